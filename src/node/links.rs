@@ -42,6 +42,9 @@ const RESTRICTED_RETRY_AFTER: Duration = Duration::from_secs(15);
 /// How far a peer may overdraw its link's token bucket, in multiples of the burst size, before the
 /// link is closed (P-9).
 const MAX_DEBT_BURSTS: u64 = 4;
+/// The cost of an invalid HEAD gossip message on a consensus link, in tokens of the link's rate
+/// limit. It covers the signatures of a full message (M-58.1).
+const INVALID_HEAD_MESSAGE_TOKENS: usize = 100;
 
 /// The server's decision whether to accept a link from a client that has authenticated in the
 /// handshake (L-23).
@@ -704,6 +707,7 @@ impl Node {
         let was_member = !is_member && entry.restricted.as_ref().is_none_or(|link| link.is_demoted);
         let dialled = entry.dialled.filter(|_| entry.restricted.is_some());
         let is_member_link = entry.is_member_link();
+        let is_consensus_link = entry.is_consensus_link();
         let is_allowed = |kind| match kind {
             MessageKind::BlockSync => true,
             MessageKind::Join => !is_member,
@@ -713,6 +717,13 @@ impl Node {
         };
         let kind = MessageKind::of(bytes);
         let result = match kind {
+            // M-58.1: consensus must not depend on HEAD gossip being free of errors.
+            Some(MessageKind::Head) if is_member && is_consensus_link => self
+                .dispatch_message(self.clocks(now), id, MessageKind::Head, bytes)
+                .or_else(|error| {
+                    debug!(link = ?id, %error, "dropping invalid HEAD message");
+                    Ok(INVALID_HEAD_MESSAGE_TOKENS)
+                }),
             Some(kind) if is_allowed(kind) => {
                 self.dispatch_message(self.clocks(now), id, kind, bytes)
             }

@@ -340,7 +340,11 @@ impl Broadcast {
                     // Do not forward the post. Otherwise each restarted bot would renew its
                     // lifetime in the caches, and it could circulate indefinitely.
                     self.plumtree.ignore(now, message_id);
-                } else {
+                } else if author == self.local_id
+                    || !self.plumtree.is_collision(message_id, post.message())
+                {
+                    // S-3.1. This bot's own ids never collide, and the replay of a recording signs
+                    // its posts with another key.
                     self.plumtree.handle_duplicate(now, link, message_id);
                 }
                 PostVerdict::Duplicate
@@ -391,7 +395,9 @@ impl Broadcast {
         // S-7.3: replay protection.
         if self.envelopes.is_replay(envelope) {
             trace!(?link, %from, "dropping duplicate envelope");
-            if envelope.is_broadcast() {
+            if envelope.is_broadcast()
+                && !self.plumtree.is_collision(message_id, envelope.message())
+            {
                 self.plumtree.handle_duplicate(now, link, message_id);
             }
             return Ok(());

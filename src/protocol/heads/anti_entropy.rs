@@ -26,7 +26,7 @@ const EAGER_DIGEST_INTERVAL: Duration = Duration::from_secs(60);
 /// Delay before the next anti-entropy round after a mismatch. Doubles with each consecutive
 /// mismatch (H-15.3).
 const MISMATCH_RETRY_DELAY: Duration = Duration::from_secs(1);
-/// Maximum number of HEADs sent in response to one request, about 36 kB. A further round fetches
+/// Maximum number of HEADs sent in response to one request, about 44 kB. A further round fetches
 /// the rest (H-11.3).
 const MAX_HEADS_PER_RESPONSE: usize = 256;
 
@@ -176,7 +176,7 @@ impl Heads {
     ) {
         let mut remote: BTreeMap<MemberIndex, &HeadSummary> = BTreeMap::new();
         for summary in summaries {
-            if let Some(index) = self.table.find_by_prefix(&summary.prefix) {
+            if let Some(index) = self.table.index_of(&summary.author) {
                 remote.insert(index, summary);
             }
         }
@@ -202,15 +202,15 @@ impl Heads {
         for (index, summary) in remote {
             let local = self.table.get(index);
             if local.is_none_or(|local| local.summary().version < summary.version) {
-                to_request.push(summary.prefix);
+                to_request.push(summary.author);
             }
             // H-9.3: a peer that lists an equivocator does not have the proof.
             if local.is_some_and(|local| local.has_equivocated) {
                 self.send_proof(from, index);
             }
         }
-        for prefixes in to_request.chunks(MAX_REQUESTED) {
-            self.send(from, HeadMessage::GetHeads(prefixes.to_vec()));
+        for authors in to_request.chunks(MAX_REQUESTED) {
+            self.send(from, HeadMessage::GetHeads(authors.to_vec()));
         }
         self.send_heads(from, to_send);
     }

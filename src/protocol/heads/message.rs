@@ -6,16 +6,17 @@ use alloc::vec::Vec;
 use bytes::{BufMut, Bytes, BytesMut};
 
 use super::info::{BotInfoHash, MAX_INFO_LEN};
-use super::state::{HEAD_LEN, HeadVersion, PREFIX_LEN, RawHead};
+use super::state::{AUTHOR_LEN, HEAD_LEN, HeadVersion, RawHead};
+use crate::identity::BotId;
 use crate::wire::number::head::{
     BUCKETS, DIGEST, GET_HEADS, GET_INFO, HEADS, INFO, PROOF, SUMMARIES,
 };
 use crate::wire::{CborError, CborReader, CborWriter};
 
-/// Maximum number of HEADs in one message. About 9 kB, which limits head-of-line blocking.
+/// Maximum number of HEADs in one message. About 11 kB, which limits head-of-line blocking.
 pub const MAX_HEADS_PER_MESSAGE: usize = 64;
 /// Maximum number of status reports (HEADs) that one anti-entropy SUMMARIES message may list.
-pub const MAX_SUMMARIES: usize = 512;
+pub const MAX_SUMMARIES: usize = 256;
 /// Maximum number of members that one request for HEADs (GET_HEADS) may name, and of hashes in one
 /// request for bot info (GET_INFO).
 pub const MAX_REQUESTED: usize = 64;
@@ -48,8 +49,8 @@ pub struct DigestParams {
 /// The author, version and hash of a stored status report (HEAD), as listed during anti-entropy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HeadSummary {
-    /// Prefix of the id of the HEAD's author.
-    pub prefix: [u8; PREFIX_LEN],
+    /// The HEAD's author, which need not be a member or a valid key.
+    pub author: BotId,
     /// The incarnation and sequence number of the status report (HEAD) that this summary describes.
     pub version: HeadVersion,
     /// Truncated hash of the HEAD's body. Different hashes for the same author and version indicate
@@ -92,8 +93,8 @@ pub enum HeadMessage {
         /// digests differ.
         summaries: Vec<HeadSummary>,
     },
-    /// GET_HEADS: requests the HEADs of the members with these id prefixes.
-    GetHeads(Vec<[u8; PREFIX_LEN]>),
+    /// GET_HEADS: requests the HEADs of the members with these ids, which need not be valid keys.
+    GetHeads(Vec<BotId>),
     /// PROOF: two different HEADs with the same author and version, which prove equivocation (H-9).
     Proof(Box<[RawHead; 2]>),
     /// GET_INFO: requests the bot info with these hashes.
@@ -102,9 +103,9 @@ pub enum HeadMessage {
     Info(Bytes),
 }
 
-/// Length in bytes of an encoded [`HeadSummary`]: author id prefix, incarnation, sequence number
+/// Length in bytes of an encoded [`HeadSummary`]: author id, incarnation, sequence number
 /// and truncated hash.
-const SUMMARY_LEN: usize = PREFIX_LEN + 16;
+const SUMMARY_LEN: usize = AUTHOR_LEN + 16;
 /// Maximum length of the CBOR array that encodes a batch of status reports (HEADS message): one
 /// item for the message number and three per report.
 const MAX_HEADS_ITEMS: u64 = 1 + 3 * MAX_HEADS_PER_MESSAGE as u64;
@@ -133,11 +134,9 @@ impl HeadMessage {
                 digests: read_digests(r.bytes()?)?,
             },
             (SUMMARIES, 4) => read_summaries(&mut r)?,
-            (GET_HEADS, 2) => Self::GetHeads(read_list(
-                r.bytes()?,
-                1..=MAX_REQUESTED,
-                |prefix: &[u8; PREFIX_LEN]| *prefix,
-            )?),
+            (GET_HEADS, 2) => Self::GetHeads(read_list(r.bytes()?, 1..=MAX_REQUESTED, |author| {
+                BotId::from_bytes_unchecked(*author)
+            })?),
             (PROOF, 3) => Self::Proof(Box::new([
                 RawHead(*r.byte_array()?),
                 RawHead(*r.byte_array()?),
@@ -194,8 +193,10 @@ impl HeadMessage {
                     .bytes(&buckets)
                     .bytes(&packed(summaries, summary_bytes));
             }
-            Self::GetHeads(prefixes) => {
-                w.array(2).uint(GET_HEADS).bytes(&prefixes.concat());
+            Self::GetHeads(authors) => {
+                w.array(2)
+                    .uint(GET_HEADS)
+                    .bytes(&packed(authors, |author| *author.as_bytes()));
             }
             Self::Proof(proof) => {
                 let [one, other] = &**proof;
@@ -266,10 +267,10 @@ fn read_summaries(r: &mut CborReader<'_>) -> Result<HeadMessage, CborError> {
 
 fn summary_bytes(summary: &HeadSummary) -> [u8; SUMMARY_LEN] {
     let mut out = [0; SUMMARY_LEN];
-    out[..PREFIX_LEN].copy_from_slice(&summary.prefix);
-    out[PREFIX_LEN..][..8].copy_from_slice(&summary.version.incarnation.to_be_bytes());
-    out[PREFIX_LEN + 8..][..4].copy_from_slice(&summary.version.seq.to_be_bytes());
-    out[PREFIX_LEN + 12..].copy_from_slice(&summary.tag.to_be_bytes());
+    out[..AUTHOR_LEN].copy_from_slice(summary.author.as_bytes());
+    out[AUTHOR_LEN..][..8].copy_from_slice(&summary.version.incarnation.to_be_bytes());
+    out[AUTHOR_LEN + 8..][..4].copy_from_slice(&summary.version.seq.to_be_bytes());
+    out[AUTHOR_LEN + 12..].copy_from_slice(&summary.tag.to_be_bytes());
     out
 }
 
@@ -280,12 +281,12 @@ fn read_summary(bytes: &[u8; SUMMARY_LEN]) -> HeadSummary {
             .fold(0, |value, byte| value << 8 | u64::from(*byte))
     };
     HeadSummary {
-        prefix: core::array::from_fn(|index| bytes[index]),
+        author: BotId::from_bytes_unchecked(core::array::from_fn(|index| bytes[index])),
         version: HeadVersion {
-            incarnation: number(PREFIX_LEN, PREFIX_LEN + 8),
-            seq: number(PREFIX_LEN + 8, PREFIX_LEN + 12) as u32,
+            incarnation: number(AUTHOR_LEN, AUTHOR_LEN + 8),
+            seq: number(AUTHOR_LEN + 8, AUTHOR_LEN + 12) as u32,
         },
-        tag: number(PREFIX_LEN + 12, SUMMARY_LEN) as u32,
+        tag: number(AUTHOR_LEN + 12, SUMMARY_LEN) as u32,
     }
 }
 

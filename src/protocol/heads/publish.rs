@@ -313,7 +313,7 @@ impl Heads {
         if self.local.rollback_detected || !is_unknown {
             return Ok(());
         }
-        let head = raw.with_author(self.local_id);
+        let head = raw.into_head();
         if !head.verify(&self.community, &*self.crypto) {
             debug!("rejecting HEAD with own id and invalid signature");
             return Err(ForgedHead);

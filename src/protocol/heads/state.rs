@@ -11,10 +11,12 @@ use crate::time::UnixMillis;
 use crate::wire::{DecodeError, FixedReader};
 
 /// Length of an encoded HEAD in bytes, including its signature.
-pub const HEAD_LEN: usize = 146;
-/// Length in bytes of the prefix of the author's id in an encoded status report (HEAD). Generating
-/// a key with another member's 96-bit prefix is infeasible.
-pub(super) const PREFIX_LEN: usize = 12;
+pub const HEAD_LEN: usize = 166;
+/// Length in bytes of the author's id, with which an encoded status report (HEAD) starts.
+///
+/// A prefix would not do: an attacker can generate two keys that share one, and a valid HEAD of one
+/// key would then look forged to a bot that takes it for the other's.
+pub(super) const AUTHOR_LEN: usize = 32;
 /// Length in bytes of an encoded HEAD without its signature.
 const BODY_LEN: usize = HEAD_LEN - 64;
 /// The bit of a HEAD's capability byte that encodes [`HeadState::is_synchronised`].
@@ -89,7 +91,6 @@ pub struct HeadState {
 #[derive(Clone, Copy, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct Head {
-    author: BotId,
     #[cfg_attr(feature = "serde", serde(with = "crate::ids::as_bytes"))]
     bytes: [u8; HEAD_LEN],
 }
@@ -105,7 +106,7 @@ impl Head {
         signer: &dyn Signer,
     ) -> Self {
         let mut body = Vec::with_capacity(HEAD_LEN);
-        body.extend_from_slice(&author.as_bytes()[..PREFIX_LEN]);
+        body.extend_from_slice(author.as_bytes());
         body.extend_from_slice(&version.incarnation.to_be_bytes());
         body.extend_from_slice(&version.seq.to_be_bytes());
         body.extend_from_slice(&state.epoch.height.to_be_bytes());
@@ -120,10 +121,9 @@ impl Head {
         }
         body.extend_from_slice(&[flags, state.free_slots]);
         body.extend_from_slice(&state.last_post.to_be_bytes());
-        let signature = signer.sign(&signed_bytes(community, &author, &body));
+        let signature = signer.sign(&signed_bytes(community, &body));
         body.extend_from_slice(&signature);
         Self {
-            author,
             bytes: body.try_into().expect("fields add up to HEAD_LEN bytes"),
         }
     }
@@ -135,8 +135,8 @@ impl Head {
             .split_last_chunk::<64>()
             .expect("a HEAD is longer than its signature");
         crypto.verify(
-            self.author.as_bytes(),
-            &signed_bytes(community, &self.author, body),
+            self.author().as_bytes(),
+            &signed_bytes(community, body),
             signature,
         )
     }
@@ -144,7 +144,7 @@ impl Head {
     /// Returns the member that signed the HEAD.
     #[must_use]
     pub const fn author(&self) -> BotId {
-        self.author
+        RawHead(self.bytes).author()
     }
 
     /// Returns the version of the HEAD, which orders the HEADs of one author.
@@ -184,7 +184,7 @@ impl Head {
 
     /// Decodes the member status and the signing time from an encoded status report (HEAD).
     fn decode_body(&self) -> Result<(HeadState, UnixMillis), DecodeError> {
-        let mut r = FixedReader::new(&self.bytes[PREFIX_LEN + 12..BODY_LEN]);
+        let mut r = FixedReader::new(&self.bytes[AUTHOR_LEN + 12..BODY_LEN]);
         let epoch = Epoch {
             height: r.u32()?,
             id: *r.array()?,
@@ -211,28 +211,20 @@ impl Head {
 impl fmt::Debug for Head {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let HeadVersion { incarnation, seq } = self.version();
-        write!(f, "Head({} {incarnation}/{seq})", self.author.short())
+        write!(f, "Head({} {incarnation}/{seq})", self.author().short())
     }
 }
 
-/// Returns the bytes that the signature of a status report (HEAD) covers. They include the author's
-/// full id, although the report carries only a prefix of it.
-fn signed_bytes(community: &CommunityId, author: &BotId, body: &[u8]) -> Box<[u8]> {
-    [
-        DOMAIN,
-        community.as_bytes(),
-        author.as_bytes(),
-        &body[PREFIX_LEN..],
-    ]
-    .concat()
-    .into()
+/// Returns the bytes that the signature of a status report (HEAD) with this `body` covers.
+fn signed_bytes(community: &CommunityId, body: &[u8]) -> Box<[u8]> {
+    [DOMAIN, community.as_bytes(), body].concat().into()
 }
 
 fn truncate_hash<const N: usize>(hash: &[u8; 32]) -> [u8; N] {
     core::array::from_fn(|offset| hash[offset])
 }
 
-/// An encoded HEAD as received, before its author is resolved and its signature verified.
+/// An encoded HEAD as received, before its author and signature are checked.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct RawHead(pub [u8; HEAD_LEN]);
 
@@ -242,26 +234,22 @@ impl RawHead {
     pub fn version(&self) -> HeadVersion {
         let bytes_at =
             |offset: usize| core::array::from_fn::<u8, 4, _>(|byte| self.0[offset + byte]);
-        let incarnation = u64::from(u32::from_be_bytes(bytes_at(PREFIX_LEN))) << 32
-            | u64::from(u32::from_be_bytes(bytes_at(PREFIX_LEN + 4)));
+        let incarnation = u64::from(u32::from_be_bytes(bytes_at(AUTHOR_LEN))) << 32
+            | u64::from(u32::from_be_bytes(bytes_at(AUTHOR_LEN + 4)));
         HeadVersion {
             incarnation,
-            seq: u32::from_be_bytes(bytes_at(PREFIX_LEN + 8)),
+            seq: u32::from_be_bytes(bytes_at(AUTHOR_LEN + 8)),
         }
     }
 
-    /// Returns the prefix of the author's id with which the encoded HEAD starts.
-    pub(super) fn prefix(&self) -> [u8; PREFIX_LEN] {
-        core::array::from_fn(|offset| self.0[offset])
+    /// Returns the claimed author of the encoded HEAD. It is a valid key only if it is a member's.
+    pub(super) const fn author(&self) -> BotId {
+        BotId::from_bytes_unchecked(*self.0.first_chunk().expect("a HEAD is longer than an id"))
     }
 
-    /// Attaches the author's full id to a received HEAD, which contains only a prefix of it. Does
-    /// not verify the signature.
-    pub(super) const fn with_author(self, author: BotId) -> Head {
-        Head {
-            author,
-            bytes: self.0,
-        }
+    /// Converts a received HEAD whose author is a member. Does not verify the signature.
+    pub(super) const fn into_head(self) -> Head {
+        Head { bytes: self.0 }
     }
 }
 

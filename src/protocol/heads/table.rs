@@ -5,7 +5,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use super::message::{DigestParams, HeadSummary, MAX_BUCKETS, RelayedHead};
-use super::state::{Head, PREFIX_LEN, RawHead};
+use super::state::{Head, RawHead};
 use crate::crypto::sha256;
 use crate::identity::BotId;
 use crate::time::Instant;
@@ -115,7 +115,7 @@ impl TableEntry {
     pub(super) fn summary(&self) -> HeadSummary {
         let raw = RawHead(*self.head.as_bytes());
         HeadSummary {
-            prefix: raw.prefix(),
+            author: raw.author(),
             version: raw.version(),
             tag: (self.tag >> 32) as u32,
         }
@@ -187,18 +187,6 @@ impl HeadTable {
             .binary_search(member)
             .ok()
             .and_then(|index| MemberIndex::try_from(index).ok())
-    }
-
-    /// Returns the index of the member whose id starts with `prefix`, or `None` if there is none.
-    pub(super) fn find_by_prefix(&self, prefix: &[u8; PREFIX_LEN]) -> Option<MemberIndex> {
-        let index = self
-            .members
-            .partition_point(|member| member.as_bytes()[..PREFIX_LEN] < prefix[..]);
-        let is_match = self
-            .members
-            .get(index)
-            .is_some_and(|member| member.as_bytes().starts_with(prefix));
-        MemberIndex::try_from(index).ok().filter(|_| is_match)
     }
 
     pub(super) fn member(&self, index: MemberIndex) -> Option<BotId> {

@@ -50,10 +50,10 @@ impl Heads {
                 buckets,
                 summaries,
             } => self.handle_summaries(from, bits, &buckets, &summaries),
-            HeadMessage::GetHeads(prefixes) => {
-                let indices = prefixes
+            HeadMessage::GetHeads(authors) => {
+                let indices = authors
                     .iter()
-                    .filter_map(|prefix| self.table.find_by_prefix(prefix))
+                    .filter_map(|author| self.table.index_of(author))
                     .collect();
                 self.send_heads(from, indices);
             }
@@ -78,7 +78,7 @@ impl Heads {
         let mut stats = ReceiveStats::default();
         for relayed in relayed {
             // H-6.1: an unknown author is not an error, because member lists can differ briefly.
-            let Some(index) = self.table.find_by_prefix(&relayed.head.prefix()) else {
+            let Some(index) = self.table.index_of(&relayed.head.author()) else {
                 debug!(?from, "dropping HEAD from non-member");
                 continue;
             };
@@ -118,7 +118,7 @@ impl Heads {
                 Some(entry) if ordering != HeadOrder::Newer => {
                     trace!(?from, ?version, "dropping HEAD with known version");
                     stats.duplicates += 1;
-                    let other = relayed.head.with_author(entry.head.author());
+                    let other = relayed.head.into_head();
                     if other.body() != entry.head.body() {
                         // H-9: the same version with different contents is equivocation.
                         let proof = [*entry.head.as_bytes(), relayed.head.0].map(RawHead);
@@ -190,7 +190,7 @@ impl Heads {
         let Some(member) = self.table.member(index) else {
             return Ok(());
         };
-        let head = relayed.head.with_author(member);
+        let head = relayed.head.into_head();
         if !head.verify(&self.community, &*self.crypto) {
             debug!(?from, author = %member, "rejecting HEAD with invalid signature");
             return Err(ForgedHead);
@@ -289,13 +289,13 @@ impl Heads {
         proof.sort_unstable_by_key(|head| head.0);
         let index = self
             .table
-            .find_by_prefix(&proof[0].prefix())
-            .filter(|_| proof[0].prefix() == proof[1].prefix());
+            .index_of(&proof[0].author())
+            .filter(|_| proof[0].author() == proof[1].author());
         let Some(member) = index.and_then(|index| self.table.member(index)) else {
             debug!(?from, "dropping proof whose HEADs are not from one member");
             return Ok(());
         };
-        let [one, other] = proof.map(|head| head.with_author(member));
+        let [one, other] = proof.map(RawHead::into_head);
         let now = self.now.instant;
         // H-9.4: accept at most one proof per author and minute.
         let is_known = self

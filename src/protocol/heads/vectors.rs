@@ -209,7 +209,7 @@ fn messages() -> Vec<Value> {
         ),
         (
             "GET_HEADS",
-            HeadMessage::GetHeads([raw(one).prefix()].into()),
+            HeadMessage::GetHeads([raw(one).author()].into()),
         ),
         ("PROOF", HeadMessage::Proof([raw(one), raw(other)].into())),
         (
@@ -237,26 +237,26 @@ fn rejected() -> Vec<Value> {
         (
             "HEADS with a truncated HEAD",
             array(4, 51, &|w| {
-                w.uint(0).uint(0).bytes(&zeros(145));
+                w.uint(0).uint(0).bytes(&zeros(165));
             }),
         ),
         (
             "HEADS with 256 hops",
             array(4, 51, &|w| {
-                w.uint(256).uint(0).bytes(&zeros(146));
+                w.uint(256).uint(0).bytes(&zeros(166));
             }),
         ),
         (
             "HEADS with an age of 2^32",
             array(4, 51, &|w| {
-                w.uint(0).uint(1 << 32).bytes(&zeros(146));
+                w.uint(0).uint(1 << 32).bytes(&zeros(166));
             }),
         ),
         (
             "HEADS with 65 entries",
             array(196, 51, &|w| {
                 for _ in 0..65 {
-                    w.uint(0).uint(0).bytes(&zeros(146));
+                    w.uint(0).uint(0).bytes(&zeros(166));
                 }
             }),
         ),
@@ -303,21 +303,21 @@ fn rejected() -> Vec<Value> {
             }),
         ),
         (
-            "SUMMARIES with 513 entries",
+            "SUMMARIES with 257 entries",
             array(4, 54, &|w| {
-                w.uint(0).bytes(&[0, 0]).bytes(&zeros(513 * 28));
+                w.uint(0).bytes(&[0, 0]).bytes(&zeros(257 * 48));
             }),
         ),
         (
-            "GET_HEADS without prefixes",
+            "GET_HEADS without ids",
             array(2, 55, &|w| {
                 w.bytes(&[]);
             }),
         ),
         (
-            "GET_HEADS with 65 prefixes",
+            "GET_HEADS with 65 ids",
             array(2, 55, &|w| {
-                w.bytes(&zeros(65 * 12));
+                w.bytes(&zeros(65 * 32));
             }),
         ),
         (
@@ -437,13 +437,7 @@ fn status_gossip_encodings_match_test_vectors() {
         let seed =
             u8::try_from(case["seed"].as_u64().expect("JSON number")).expect("seed fits in a byte");
         let raw = RawHead(array(case["head"].as_str().expect("JSON string")));
-        assert!(
-            raw.with_author(identity(seed).id())
-                .verify(&community(), &RustCrypto)
-        );
-        assert!(
-            !raw.with_author(identity(seed + 1).id())
-                .verify(&community(), &RustCrypto)
-        );
+        assert_eq!(raw.author(), identity(seed).id());
+        assert!(raw.into_head().verify(&community(), &RustCrypto));
     }
 }

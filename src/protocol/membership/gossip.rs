@@ -29,6 +29,9 @@ const RESERVATION_FACTOR: u32 = 3;
 /// The number of reservations for which an offer waits at most. Without this bound, malicious peers
 /// that take turns could renew the reservation of an item forever (M-37).
 const MAX_RESERVATIONS: u32 = 3;
+/// The longest time for which an offer waits for other links, however slow its own link is. It must
+/// be far below the longest timeout of consensus (M-37).
+const MAX_DEFERRAL: Duration = Duration::from_secs(5);
 
 /// A request for items that awaits its response.
 struct PendingWant {
@@ -373,7 +376,7 @@ pub(super) fn schedule_requests<'a>(
             if inventory.contains(&offer.id) {
                 return false;
             }
-            let deadline = offer.received_at + MAX_RESERVATIONS * reservation;
+            let deadline = offer.received_at + (MAX_RESERVATIONS * reservation).min(MAX_DEFERRAL);
             match reserved
                 .get(&offer.id)
                 .map(|since| deadline.min(*since + reservation))

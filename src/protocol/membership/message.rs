@@ -27,12 +27,13 @@ pub const OFFER_WINDOW: usize = 1024;
 /// Maximum total length in bytes of the items or blocks in one message (M-37, M-44). Any single
 /// valid item, block or genesis fits.
 pub const MAX_PAYLOAD_LEN: usize = 16 * 1024;
-/// Length of an [`ItemId`] in bytes.
-const ITEM_ID_LEN: usize = 16;
+/// Length of an [`ItemId`] in bytes. It must resist birthday collisions: a bot never fetches an
+/// item whose id it holds, so a malicious leader could hide its block's polka behind another item.
+const ITEM_ID_LEN: usize = 24;
 
 hash_id! {
     /// The truncated hash by which peers offer and request a [`GossipItem`].
-    ItemId, 16
+    ItemId, 24
 }
 
 /// A class of [`GossipItem`]s that has its own flow control on each link (M-36).

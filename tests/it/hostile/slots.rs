@@ -1,7 +1,8 @@
 //! Peers that occupy the inbound slots of a node whose members are decided by vote (M-57, M-58).
 
-use interbot::bytes::Bytes;
+use interbot::bytes::{Bytes, BytesMut};
 use interbot::membership::{Genesis, Invitation, InvitationOptions, Rules};
+use interbot::protocol::heads::{HEAD_LEN, HeadMessage, RawHead, RelayedHead};
 
 use super::*;
 
@@ -204,6 +205,32 @@ fn post_on_a_consensus_link_closes_it() {
     assert!(peer.link.send(T0, &encoded(&post)));
     let (drained, _) = exchange(&mut node, &mut peer, T0);
     assert_eq!(drained.reasons(), [PeerError::BadMessage.into()]);
+}
+
+#[test]
+fn invalid_head_message_does_not_close_a_consensus_link() {
+    let mut forged = RawHead([1; HEAD_LEN]);
+    forged.0[..32].copy_from_slice(identity(3).id().as_bytes());
+    let mut message = BytesMut::new();
+    let relayed = RelayedHead {
+        hops: 0,
+        age: 0,
+        head: forged,
+    };
+    HeadMessage::Heads(vec![relayed]).encode(&mut message);
+    for (bytes, error) in [
+        (&message[..], PeerError::BadSignature),
+        (&message[..20], PeerError::BadMessage),
+    ] {
+        let mut node = founder();
+        let mut member = accept(&mut node, 2, LinkKind::Member, None);
+        exchange(&mut node, &mut member, T0);
+        let (consensus, _) = open_consensus(&mut node, 2, &[0]);
+        for (mut peer, expected) in [(consensus, vec![]), (member, vec![error.into()])] {
+            assert!(peer.link.send(T0, bytes));
+            assert_eq!(exchange(&mut node, &mut peer, T0).0.reasons(), expected);
+        }
+    }
 }
 
 #[test]

@@ -564,7 +564,7 @@ impl Subject {
     /// bot does not request it. After a violation, the link is replaced.
     pub(super) fn offer(&mut self, item: Vec<u8>) -> Result<(), MembershipViolation> {
         let (id, lane) = GossipItem::decode_exact(&item)
-            .map_or((ItemId([0; 16]), GossipLane::Mempool), |item| {
+            .map_or((ItemId([0; 24]), GossipLane::Mempool), |item| {
                 (item.id(), item.lane())
             });
         let peer = self.peer();

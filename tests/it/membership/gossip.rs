@@ -38,9 +38,10 @@ fn operation(community: &Community, author: usize, number: usize) -> SignedOpera
 
 /// Returns an offer of ids that belong to no item.
 fn bogus_offer(lane: GossipLane, numbers: Range<u128>) -> MembershipMessage {
+    let id = |number: u128| ItemId(std::array::from_fn(|at| number.to_be_bytes()[at % 16]));
     MembershipMessage::Have {
         lane,
-        ids: numbers.map(|number| ItemId(number.to_be_bytes())).collect(),
+        ids: numbers.map(id).collect(),
         is_complete: true,
     }
 }
@@ -154,6 +155,27 @@ fn fast_withholding_peers_cannot_keep_an_item_from_a_slow_link() {
 }
 
 #[test]
+fn withheld_item_is_requested_on_a_very_slow_link_after_five_seconds() {
+    let mut community = lone_bot();
+    let item = GossipItem::Operation(operation(&community, 1, 0));
+    // The honest peer takes 20 s to respond, and three times that is the longest timeout.
+    community.link_config.latency = 10 * SECOND;
+    community.take_over(3);
+    community.run_for(MINUTE);
+    community.offer(3, 0, [GossipItem::Operation(operation(&community, 3, 1))]);
+    community.run_for(MINUTE);
+    community.script(1).is_withholding = true;
+    community.offer(3, 0, [item.clone()]);
+    community.run_for(9 * SECOND);
+    community.offer(1, 0, [item]);
+    // The offer arrives after 1 s, and the request needs another 10 s.
+    community.run_for(15 * SECOND);
+    assert_eq!(requests(&community, 3), 1);
+    community.run_for(2 * SECOND);
+    assert_eq!(requests(&community, 3), 2);
+}
+
+#[test]
 fn items_for_another_tip_are_ignored() {
     let mut community = lone_bot();
     let mut tip = community.ledger(0).tip();
@@ -216,7 +238,7 @@ fn second_request_before_the_response_closes_the_link() {
     // Bot 0 can send nothing on these links, as if the peer had stopped reading.
     community.link_config.window = Some(0);
     for request in [
-        MembershipMessage::Want(vec![ItemId([0; 16])]),
+        MembershipMessage::Want(vec![ItemId([0; 24])]),
         MembershipMessage::GetBlocks { from: 0, anchor },
     ] {
         community.restart(1);
@@ -323,7 +345,7 @@ fn ids_of_vote_and_withdrawal_match_the_specification() {
             .chain_update(signed.author.as_bytes())
             .chain_update([tag, 0, 0, 0, 0, 0, 0, 0, 1, revision])
             .finalize();
-        assert_eq!(GossipItem::Operation(signed).id().0, hash[..16]);
+        assert_eq!(GossipItem::Operation(signed).id().0, hash[..24]);
     }
 }
 

@@ -361,6 +361,13 @@ impl Plumtree {
         self.cache.contains(message_id)
     }
 
+    /// Returns `true` if the cache holds a message other than `bytes` under `message_id`. An author
+    /// can give two of its messages the same id (S-3.1).
+    pub fn is_collision(&mut self, message_id: MessageId, bytes: &Bytes) -> bool {
+        let entry = self.cache.get_mut(message_id);
+        entry.is_some_and(|entry| !entry.bytes.is_empty() && entry.bytes != bytes)
+    }
+
     /// Returns the number of announced messages that no announcer supplied on request.
     #[must_use]
     pub const fn missed(&self) -> u64 {

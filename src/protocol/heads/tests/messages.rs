@@ -16,9 +16,14 @@ fn any_raw_head() -> impl Strategy<Value = RawHead> {
 }
 
 fn any_summaries() -> impl Strategy<Value = HeadMessage> {
-    let summaries = (any::<[u8; 12]>(), any::<u64>(), any::<u32>(), any::<u32>());
-    let summaries = summaries.prop_map(|(prefix, incarnation, seq, tag)| HeadSummary {
-        prefix,
+    let summaries = (
+        any::<[u8; 32]>().prop_map(BotId::from_bytes_unchecked),
+        any::<u64>(),
+        any::<u32>(),
+        any::<u32>(),
+    );
+    let summaries = summaries.prop_map(|(author, incarnation, seq, tag)| HeadSummary {
+        author,
         version: HeadVersion { incarnation, seq },
         tag,
     });
@@ -56,7 +61,11 @@ pub(super) fn any_message() -> impl Strategy<Value = HeadMessage> {
             }
         }),
         any_summaries(),
-        prop::collection::vec(any::<[u8; 12]>(), 1..=MAX_REQUESTED).prop_map(HeadMessage::GetHeads),
+        prop::collection::vec(
+            any::<[u8; 32]>().prop_map(BotId::from_bytes_unchecked),
+            1..=MAX_REQUESTED
+        )
+        .prop_map(HeadMessage::GetHeads),
         (any_raw_head(), any_raw_head())
             .prop_map(|(one, other)| HeadMessage::Proof([one, other].into())),
         prop::collection::vec(any::<[u8; 16]>().prop_map(BotInfoHash), 1..=MAX_REQUESTED)

@@ -647,3 +647,41 @@ fn bot_info_that_a_relay_withholds_is_requested_from_its_author() {
     heads.handle_link_up(now(0), LinkId(3), id(3), false);
     assert_eq!(requests(&mut heads), [3]);
 }
+
+#[test]
+fn heads_of_keys_that_share_a_long_prefix_are_told_apart() {
+    let twins = [0, 1].map(|last| {
+        let mut key = [7; 32];
+        key[31] = last;
+        BotId::from_bytes_unchecked(key)
+    });
+    let signed = twins.map(|author| {
+        let version = HeadVersion {
+            incarnation: INCARNATION,
+            seq: 1,
+        };
+        let signer = crate::crypto::InsecureSigner(*author.as_bytes());
+        let time = UnixMillis(START);
+        Head::sign(
+            author,
+            version,
+            &default_state(),
+            time,
+            &community(),
+            &signer,
+        )
+    });
+    // The receiver can be behind or ahead of the sender, and so know only one of the keys.
+    for known in [&twins[..1], &twins[1..], &twins[..]] {
+        let (mut heads, _) = bot();
+        let mut all = [&members(0..8), known].concat();
+        all.sort_unstable();
+        heads.set_members(now(0), Epoch::default(), all.into());
+        let accepted = receive(&mut heads, 0, 1, &signed).map(|stats| stats.new);
+        assert_eq!(accepted, Ok(known.len()));
+        for head in signed {
+            let stored = heads.get(&head.author()).map(|entry| entry.head);
+            assert_eq!(stored, known.contains(&head.author()).then_some(head));
+        }
+    }
+}

@@ -89,7 +89,7 @@ impl Validator {
     }
 
     /// Handles an item from a peer (M-38). Returns its id, or `None` if it is invalid.
-    pub(super) fn receive(&mut self, item: &[u8]) -> Option<[u8; 16]> {
+    pub(super) fn receive(&mut self, item: &[u8]) -> Option<[u8; 24]> {
         let (reading, branch) = (self.state.reading, self.state.branch);
         let mut id = hash(&reading.labelled("interbot item 1", &[item]));
         match item.split_first()? {
@@ -425,11 +425,13 @@ impl Validator {
         let (reading, round, step) = (self.state.reading, self.round, self.step);
         let thresholds = self.state.thresholds();
         let current = || {
-            self.stored
-                .proposals
-                .iter()
-                .copied()
-                .filter(|proposal| proposal.0 == round)
+            let stored = self.stored.proposals.iter().copied();
+            let stored = stored.filter(move |proposal| proposal.0 == round);
+            // M-28
+            let implied = (stored.clone())
+                .filter(|&(round, id, _)| self.has_quorum(round, PREVOTE, Some(id)))
+                .map(|(round, id, _)| (round, id, None));
+            stored.chain(implied)
         };
         let any_quorum = |step| self.count(round, |s, _| s == step) >= thresholds.quorum;
 

@@ -460,8 +460,8 @@ pub(super) fn check_message(reading: Reading, bytes: &[u8]) -> Option<()> {
         }
         (17, [lane, ids, complete]) => uint(lane, 0, 2)
             .and(uint(complete, 0, 1))
-            .and(require(size(ids, 0, 4096)? % 16 == 0)),
-        (18, [ids]) => require(size(ids, 16, 4096)? % 16 == 0),
+            .and(require(size(ids, 0, 6144)? % 24 == 0)),
+        (18, [ids]) => require(size(ids, 24, 6144)? % 24 == 0),
         (19, [answered, items]) => {
             require(items.as_array()?.len() as u64 <= uint(answered, 1, 256)?).and(batch(items))
         }
