@@ -6,13 +6,21 @@
 use std::collections::VecDeque;
 use std::io;
 use std::net::UdpSocket;
+use std::pin::Pin;
 use std::sync::{Arc, Mutex};
+use std::time::Instant;
 
-use interbot_host::transport::Incoming;
+use interbot_host::transport::{BoxFuture, Incoming};
 use iroh_relay::quic::{ALPN_QUIC_ADDR_DISC, QUIC_ADDR_DISC_CLOSE_CODE};
 use noq::crypto::rustls::QuicServerConfig;
-use noq::{Connection, Endpoint, EndpointConfig, ServerConfig, TokioRuntime, TransportConfig};
+use noq::{
+    AsyncTimer, AsyncUdpSocket, Connection, Endpoint, EndpointConfig, Runtime, ServerConfig,
+    TokioRuntime, TransportConfig,
+};
+use tokio::task::JoinSet;
+use tokio::time::timeout;
 
+use super::CLOSE_TIMEOUT;
 use crate::lock;
 
 /// Maximum number of open connections. The oldest is closed first, and its client reconnects.
@@ -20,7 +28,9 @@ const MAX_CONNECTIONS: usize = 512;
 
 #[derive(Debug)]
 pub(super) struct AddressDiscovery {
-    endpoint: Endpoint,
+    /// `None` once it is closed.
+    endpoint: Mutex<Option<Endpoint>>,
+    tasks: Arc<Tasks>,
     /// A client keeps its connection open, in order to learn when its address changes.
     connections: Arc<Mutex<VecDeque<Connection>>>,
 }
@@ -37,9 +47,16 @@ impl AddressDiscovery {
             .send_observed_address_reports(true);
         let mut config = ServerConfig::with_crypto(Arc::new(tls));
         config.transport_config(Arc::new(transport));
-        let runtime = Arc::new(TokioRuntime);
+        let tasks = Arc::new(Tasks::default());
+        let endpoint = Endpoint::new(
+            EndpointConfig::default(),
+            Some(config),
+            socket,
+            tasks.clone(),
+        )?;
         Ok(Self {
-            endpoint: Endpoint::new(EndpointConfig::default(), Some(config), socket, runtime)?,
+            endpoint: Mutex::new(Some(endpoint)),
+            tasks,
             connections: Arc::default(),
         })
     }
@@ -47,14 +64,22 @@ impl AddressDiscovery {
     /// Closes all connections, and releases the port.
     pub(super) async fn close(&self) {
         lock(&self.connections).clear();
-        self.endpoint.close(QUIC_ADDR_DISC_CLOSE_CODE, b"");
-        self.endpoint.wait_idle().await;
+        let endpoint = lock(&self.endpoint).take();
+        if let Some(endpoint) = endpoint {
+            endpoint.close(QUIC_ADDR_DISC_CLOSE_CODE, b"");
+            let _ = timeout(CLOSE_TIMEOUT, endpoint.wait_idle()).await;
+        }
+        let mut tasks = std::mem::take(&mut *lock(&self.tasks.0));
+        tasks.shutdown().await;
     }
 
     /// Waits for a connection whose source address is validated.
     pub(super) async fn accept(&self) -> io::Result<Incoming<()>> {
+        let endpoint = lock(&self.endpoint)
+            .clone()
+            .ok_or(io::ErrorKind::NotConnected)?;
         let attempt = loop {
-            let attempt = self.endpoint.accept().await;
+            let attempt = endpoint.accept().await;
             let attempt = attempt.ok_or(io::ErrorKind::NotConnected)?;
             if attempt.remote_address_validated() {
                 break attempt;
@@ -74,5 +99,68 @@ impl AddressDiscovery {
             connections.push_back(connection);
             Ok(())
         }))
+    }
+}
+
+/// Owns the tasks of an endpoint. Detached ones would hold its socket for as long as a connection
+/// is draining, which takes seconds if the client is slow.
+#[derive(Debug, Default)]
+struct Tasks(Mutex<JoinSet<()>>);
+
+impl Runtime for Tasks {
+    fn spawn(&self, future: BoxFuture<'static, ()>) {
+        let mut tasks = lock(&self.0);
+        while tasks.try_join_next().is_some() {}
+        tasks.spawn(future);
+    }
+
+    fn new_timer(&self, deadline: Instant) -> Pin<Box<dyn AsyncTimer>> {
+        TokioRuntime.new_timer(deadline)
+    }
+
+    fn wrap_udp_socket(&self, socket: UdpSocket) -> io::Result<Box<dyn AsyncUdpSocket>> {
+        TokioRuntime.wrap_udp_socket(socket)
+    }
+
+    fn now(&self) -> Instant {
+        TokioRuntime.now()
+    }
+}
+
+impl Drop for AddressDiscovery {
+    fn drop(&mut self) {
+        // The tasks refer to their runtime, so the set would never be dropped.
+        lock(&self.tasks.0).abort_all();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use iroh::SecretKey;
+    use noq::crypto::rustls::QuicClientConfig;
+
+    use super::*;
+    use crate::server::RelayServer;
+
+    #[tokio::test]
+    async fn closing_during_a_handshake_releases_the_port() {
+        let local = "127.0.0.1:0".parse().unwrap();
+        let server = RelayServer::bind(&SecretKey::generate(), local, None).unwrap();
+        let tls = crate::tls::trust_anchors(Some(server.pin));
+        let mut tls = tls
+            .client_config(iroh_relay::tls::default_provider())
+            .unwrap();
+        tls.alpn_protocols = vec![ALPN_QUIC_ADDR_DISC.into()];
+        let config = noq::ClientConfig::new(Arc::new(QuicClientConfig::try_from(tls).unwrap()));
+        let client = Endpoint::client(local).unwrap();
+        let _connecting = client
+            .connect_with(config, server.local, "localhost")
+            .unwrap();
+        let endpoint = lock(&server.discovery.endpoint).clone().unwrap();
+        drop(endpoint.accept().await.unwrap().accept().unwrap());
+        drop(endpoint);
+
+        server.discovery.close().await;
+        UdpSocket::bind(server.local).unwrap();
     }
 }

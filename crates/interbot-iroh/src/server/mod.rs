@@ -146,8 +146,10 @@ impl RelayServer {
         let state = std::mem::replace(&mut *lock(&self.state), ServerState::Closed);
         if let ServerState::Running(clients, mut tasks) = state {
             tasks.shutdown().await;
-            let closed = async { tokio::join!(clients.shutdown(), self.discovery.close()) };
-            let _ = timeout(CLOSE_TIMEOUT, closed).await;
+            let _ = tokio::join!(
+                timeout(CLOSE_TIMEOUT, clients.shutdown()),
+                self.discovery.close()
+            );
         }
     }
 }
