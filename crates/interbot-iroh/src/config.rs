@@ -104,10 +104,10 @@ impl IrohConfig {
             .retain(|relay| !relay.names_operator(&identity.id()));
         async move {
             #[cfg(feature = "relay")]
-            let server = match self.serve {
-                Some(address) => Some(bind_relay(&key, address, self.public_address).await?),
-                None => None,
-            };
+            let server = self
+                .serve
+                .map(|address| RelayServer::bind(&key, address, self.public_address))
+                .transpose()?;
             Ok(IrohTransport::new(
                 key,
                 self.relays,
@@ -117,25 +117,6 @@ impl IrohConfig {
             ))
         }
     }
-}
-
-/// Binds the relay, and waits up to 4 s for its port. A relay that this process has just stopped
-/// keeps its UDP socket until its QUIC connections have drained.
-#[cfg(feature = "relay")]
-async fn bind_relay(
-    key: &SecretKey,
-    address: SocketAddr,
-    advertised: Option<(String, u16)>,
-) -> io::Result<RelayServer> {
-    let bind = || RelayServer::bind(key, address, advertised.clone());
-    for _ in 0..20 {
-        match bind() {
-            Err(error) if error.kind() == io::ErrorKind::AddrInUse => {}
-            result => return result,
-        }
-        tokio::time::sleep(std::time::Duration::from_millis(200)).await;
-    }
-    bind()
 }
 
 #[cfg(test)]

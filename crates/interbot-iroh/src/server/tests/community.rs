@@ -115,12 +115,3 @@ async fn relay_on_a_taken_port_fails_the_start_and_names_the_port() {
     let error = builder.start().await.unwrap_err();
     assert!(error.to_string().contains(&address.to_string()), "{error}");
 }
-
-#[tokio::test]
-async fn relay_waits_for_a_port_that_is_about_to_be_released() {
-    let taken = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
-    let config = serving(taken.local_addr().unwrap().port());
-    let open = config.open(&Identity::from_seed([1; 32]));
-    let (transport, ()) = tokio::join!(biased; open, async { drop(taken) });
-    transport.unwrap();
-}
