@@ -238,6 +238,32 @@ fn polka_takes_effect_although_all_stored_proposals_are_unjustified() {
 }
 
 #[test]
+fn leader_proposes_the_block_of_a_polka_that_arrived_after_its_round() {
+    let mut community = Community::new(4, 1);
+    for bot in 1..4 {
+        community.take_over(bot);
+    }
+    community.run_for(SECOND);
+    let state = community.state(0).clone();
+    let [decoy, block] = [8, 9].map(|number| community.block_by(1, &state, number));
+    let propose = |block| proposal_item(community.sign_proposal(1, 0, None, block));
+    let prevote = |bot, round, id| vote_item(community.sign_vote(bot, &state, Prevote, round, id));
+    let skip_to = |round| [2, 3].map(|bot| prevote(bot, round, None));
+    // Bot 0 learns of the polka of round 0 only in round 1, and leads round 3.
+    let mut items = vec![propose(&decoy)];
+    items.extend(skip_to(1));
+    items.push(propose(&block));
+    items.extend([1, 2, 3].map(|bot| prevote(bot, 0, Some(block.id()))));
+    items.extend([2, 3].into_iter().flat_map(skip_to));
+    for item in items {
+        community.offer(2, 0, [item]);
+        community.run_for(SECOND / 10);
+    }
+    let expected = proposal_item(community.sign_proposal(0, 3, Some(0), &block));
+    assert!(community.fetch_offered(2, 0).contains(&expected));
+}
+
+#[test]
 fn equivocating_leader_is_reported_once_and_does_not_stop_the_height() {
     let mut community = Community::new(4, 1);
     community.take_over(1);

@@ -5,7 +5,7 @@
 //! | Log before sending, and never contradict the log | [`Driver::sign`], [`Driver::restart_core`] |
 //! | Resend messages that a link has lost | `gossip.rs` |
 //! | Relay other validators' messages | [`DriverOutput::Relay`] |
-//! | Spread the polka behind a lock | [`Driver::relay_polka`] |
+//! | Spread the polka behind a lock | [`Driver::relay_polka`], [`Driver::lead`] |
 //! | Sign only if there is a valid block | [`Driver::start`] |
 //! | Authenticate messages | [`Driver::handle_message`] |
 //! | Bound memory and rounds | [`Driver::is_admissible`] |
@@ -533,20 +533,12 @@ impl Driver {
                         now + timeout(round, step, self.params.validators),
                     );
                 }
-                ConsensusOutput::GetValue { round } if self.active_signer().is_some() => {
-                    self.outputs.push_back(DriverOutput::NeedBlock { round });
-                }
-                ConsensusOutput::GetValue { .. } => {}
+                ConsensusOutput::GetValue { round } => self.lead(round, None),
                 ConsensusOutput::Propose {
                     round,
                     value,
                     valid_round,
-                } => {
-                    // After a restored backup, the lock may be known without its block.
-                    if let Some(block) = self.block(value).cloned() {
-                        self.sign_proposal(round, valid_round, block);
-                    }
-                }
+                } => self.lead(round, valid_round.map(|valid_round| (valid_round, value))),
                 ConsensusOutput::Vote { kind, round, value } => self.sign_vote(kind, round, value),
                 ConsensusOutput::Decide { round, value } => self.decide(round, value),
             }
@@ -560,6 +552,28 @@ impl Driver {
                 round, "entering consensus round"
             );
             self.highest_round = round;
+        }
+    }
+
+    /// Proposes the block of the latest polka before `round`, or else asks for a new block (M-25).
+    /// `valid` is the core's `validRound` and `validValue`.
+    ///
+    /// The core overlooks a polka that arrives after its round. Malicious leaders could use that to
+    /// keep one validator locked on a block that no honest leader proposes.
+    fn lead(&mut self, round: u32, valid: Option<(u32, BlockId)>) {
+        let mut earlier = self.rounds.range(..round).rev();
+        let polka = earlier.find_map(|(&round, stored)| Some((round, stored.polka?)));
+        match polka.max(valid) {
+            Some((valid_round, id)) => {
+                // After a restored backup, the lock may be known without its block.
+                if let Some(block) = self.block(id).cloned() {
+                    self.sign_proposal(round, Some(valid_round), block);
+                }
+            }
+            None if self.active_signer().is_some() => {
+                self.outputs.push_back(DriverOutput::NeedBlock { round });
+            }
+            None => {}
         }
     }
 
