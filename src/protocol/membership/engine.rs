@@ -642,27 +642,29 @@ impl Engine {
                 out.notify(MembershipEvent::Reminder(Box::new(proposal.clone())));
             }
         }
-        for observation in self.observer.due_observations(state) {
+        let mut observations = self.observer.due_observations(state);
+        observations.retain(|observation| {
             // M-40: a period does not end while a vote is waiting to be committed.
-            let is_blocked = matches!(observation, Observation::PeriodOver(proposal)
+            let has_vote = matches!(observation, Observation::PeriodOver(proposal)
                 if self.mempool.has_vote_on(proposal.number));
-            let may_attest = state.validator_index(&local).is_some()
-                && !is_blocked
-                && !self.mempool.has_attestation(&local, &observation)
-                && state.check_observation(&observation).is_ok();
-            if may_attest {
-                let signature = self
-                    .key
-                    .signer
-                    .sign(&observation.signed_bytes(state.branch()));
-                let attestation = Attestation {
-                    signer: local,
-                    observation,
-                    signature,
-                };
-                self.mempool.insert_attestation(&attestation);
-                self.inventory.insert(&GossipItem::Attestation(attestation));
-            }
+            state.validator_index(&local).is_some()
+                && !self.mempool.has_attestation(&local, observation)
+                && state.check_observation(observation).is_ok()
+                && !self.mempool.has_older_transaction(state, *observation)
+                && !has_vote
+        });
+        for observation in observations {
+            let signature = self
+                .key
+                .signer
+                .sign(&observation.signed_bytes(state.branch()));
+            let attestation = Attestation {
+                signer: local,
+                observation,
+                signature,
+            };
+            self.mempool.insert_attestation(&attestation);
+            self.inventory.insert(&GossipItem::Attestation(attestation));
         }
         // M-42: the proposal carries no vote, and leaves slots for the owner's own proposals.
         for key in self.observer.due_removals(state, &local) {

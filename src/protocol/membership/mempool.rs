@@ -38,6 +38,14 @@ impl OperationSlot {
     }
 }
 
+/// The transactions that were waiting for a block at one moment.
+struct Backlog {
+    /// The arrival number of the newest operation.
+    last_arrival: u64,
+    /// The observations that had a quorum of attestations.
+    attested: Vec<Observation>,
+}
+
 /// The uncommitted operations and attestations that a bot knows of. Callers verify them first.
 #[derive(Default)]
 pub(super) struct Mempool {
@@ -45,6 +53,8 @@ pub(super) struct Mempool {
     operations: BTreeMap<(OperationSlot, BotId), (u64, SignedOperation)>,
     attestations: BTreeMap<Observation, BTreeMap<BotId, Signature>>,
     arrivals: u64,
+    /// The backlog at the moment at which each observation became due on this bot (M-40).
+    backlogs: BTreeMap<Observation, Backlog>,
 }
 
 impl Mempool {
@@ -100,14 +110,43 @@ impl Mempool {
             .is_some_and(|((other, _), _)| *other == slot)
     }
 
+    /// Returns `true` if a transaction still waits that was already waiting at the first call for
+    /// the valid `observation` (M-40).
+    ///
+    /// Attestations free the proposal slots of malicious voters. Without them, malicious leaders
+    /// run out of transactions with which to fill the blocks that omit an honest one. Later
+    /// transactions do not count, or a stream of them could postpone the attestation forever.
+    pub(super) fn has_older_transaction(
+        &mut self,
+        state: &MembershipState,
+        observation: Observation,
+    ) -> bool {
+        let attested: Vec<_> = self.attested(state).collect();
+        let backlog = self.backlogs.entry(observation).or_insert_with(|| Backlog {
+            last_arrival: self.arrivals,
+            attested: attested.clone(),
+        });
+        self.operations
+            .values()
+            .any(|(arrival, _)| *arrival <= backlog.last_arrival)
+            || backlog
+                .attested
+                .iter()
+                .any(|older| attested.contains(older))
+    }
+
     /// Returns `true` if [`build_block`](Self::build_block) would return a block.
     pub(super) fn has_transaction(&self, state: &MembershipState) -> bool {
+        !self.operations.is_empty() || self.attested(state).next().is_some()
+    }
+
+    /// Returns the observations that a quorum has attested.
+    fn attested(&self, state: &MembershipState) -> impl Iterator<Item = Observation> {
         let quorum = state.thresholds().quorum;
-        !self.operations.is_empty()
-            || self
-                .attestations
-                .values()
-                .any(|signers| signers.len() >= quorum)
+        self.attestations
+            .iter()
+            .filter(move |(_, signers)| signers.len() >= quorum)
+            .map(|(observation, _)| *observation)
     }
 
     /// Drops everything that is invalid in the new `state`.
@@ -121,6 +160,8 @@ impl Mempool {
             signers.retain(|signer, _| state.validator_index(signer).is_some());
             !signers.is_empty() && state.check_observation(observation).is_ok()
         });
+        self.backlogs
+            .retain(|observation, _| state.check_observation(observation).is_ok());
     }
 
     /// Returns the contents as items to gossip.

@@ -9,7 +9,7 @@ use interbot::protocol::membership::consensus::{
 };
 use interbot::protocol::membership::{
     Block, BlockBody, Change, Choice, GossipItem, InvalidBlock, MemberRole, MembershipViolation,
-    ProposalOutcome, QuorumSignatures, Rules,
+    ProposalOutcome, QuorumSignatures, Rules, Transaction,
 };
 
 use super::harness::{
@@ -261,6 +261,55 @@ fn leader_proposes_the_block_of_a_polka_that_arrived_after_its_round() {
     }
     let expected = proposal_item(community.sign_proposal(0, 3, Some(0), &block));
     assert!(community.fetch_offered(2, 0).contains(&expected));
+}
+
+#[test]
+fn period_ends_after_older_transactions_and_regardless_of_newer_ones() {
+    let mut community = Community::new(4, 1);
+    let proposal = community.propose(1, admission(0));
+    community.run_for(SECOND);
+    community.take_over(3);
+    community.run_for(7 * DAY - MINUTE);
+
+    // No block can be committed, so an operation is waiting when the period runs out.
+    let late_author = community.id(0);
+    let is_late = move |item: &GossipItem| match item {
+        GossipItem::Operation(signed) => signed.author == late_author,
+        GossipItem::Consensus(ConsensusMessage::Proposal(proposal)) => {
+            matches!(&proposal.block.body, BlockBody::Transactions(all) if all.iter().any(
+                |one| matches!(one, Transaction::Signed(signed) if signed.author == late_author)
+            ))
+        }
+        _ => false,
+    };
+    community.filter = Some(Box::new(move |_, _, item| {
+        !has_proposal(item) && !is_late(item)
+    }));
+    community.submit(1, admission(1));
+    community.run_for(2 * MINUTE);
+    let offered = community.fetch_offered(3, 0);
+    assert!(
+        offered
+            .iter()
+            .any(|item| matches!(item, GossipItem::Operation(_)))
+    );
+    assert!(
+        !offered
+            .iter()
+            .any(|item| matches!(item, GossipItem::Attestation(_)))
+    );
+
+    // Bot 0, whose attestation is needed, gets an operation that is never committed.
+    community.submit(0, admission(2));
+    community.filter = Some(Box::new(move |_, _, item| !is_late(item)));
+    community.run_for(10 * MINUTE);
+    assert!(community.ledger(0).decision(proposal.number).is_some());
+    assert!(
+        community
+            .state(0)
+            .proposals()
+            .all(|open| open.author != late_author)
+    );
 }
 
 #[test]
