@@ -8,8 +8,8 @@ use interbot::protocol::membership::consensus::{
     ConsensusMessage, ConsensusVote, Polka, RoundStep, Statement,
 };
 use interbot::protocol::membership::{
-    Block, BlockBody, Change, Choice, GossipItem, InvalidBlock, MemberRole, MembershipViolation,
-    ProposalOutcome, QuorumSignatures, Rules, Transaction,
+    Block, BlockBody, Change, Choice, GossipItem, InvalidBlock, MemberRole, MembershipMessage,
+    MembershipViolation, ProposalOutcome, QuorumSignatures, Rules, Transaction,
 };
 
 use super::harness::{
@@ -259,6 +259,13 @@ fn leader_proposes_the_block_of_a_polka_that_arrived_after_its_round() {
         community.offer(2, 0, [item]);
         community.run_for(SECOND / 10);
     }
+    let status = MembershipMessage::Status {
+        tip: state.tip(),
+        round: 3,
+        resend: false,
+    };
+    community.send(2, 0, &status);
+    community.run_for(SECOND / 10);
     let expected = proposal_item(community.sign_proposal(0, 3, Some(0), &block));
     assert!(community.fetch_offered(2, 0).contains(&expected));
 }
@@ -286,6 +293,7 @@ fn period_ends_after_older_transactions_and_regardless_of_newer_ones() {
         !has_proposal(item) && !is_late(item)
     }));
     community.submit(1, admission(1));
+    community.offer(3, 0, []);
     community.run_for(2 * MINUTE);
     let offered = community.fetch_offered(3, 0);
     assert!(
