@@ -243,6 +243,8 @@ proc interbot::config {} {
         dict lappend owners [string tolower $handle] [json_string $mask]
     }
     foreach handle [userlist $::interbot(owner-flag)] {
+        # An owner without hosts has an empty list, which prevents all bans.
+        dict lappend owners [string tolower $handle]
         foreach mask [getuser $handle HOSTS] {
             # Hosts that start with -telnet! are for the party line.
             if {[regexp {^[^-!@,][^!@,]*![^!@,]+@[^!@,]+$} $mask]} {

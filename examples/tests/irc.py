@@ -179,7 +179,7 @@ class IrcServer:
         flags = "-n" if (directory / "users").exists() else "-mn"
         testbed.start(name, "eggdrop", flags, "eggdrop.conf", **user)
 
-    def limnoria(self, name, bans="announce", more=None, plugins=()):
+    def limnoria(self, name, bans="announce", more=None, plugins=(), more_users=""):
         testbed = self.testbed
         plugin = testbed.root / name / "plugins/Interbot"
         shutil.copytree(EXAMPLES / "limnoria/Interbot", plugin, dirs_exist_ok=True)
@@ -204,7 +204,8 @@ class IrcServer:
         testbed.write(name, "limnoria.conf", "".join(lines))
         owner = ["name ann", "hashed True", "password x|y", "capability owner"]
         owner.append(f"hostmask {OWNER_MASK}")
-        testbed.write(name, "conf/users.conf", "\n  ".join(["user 1", *owner]) + "\n\n")
+        users = "\n  ".join(["user 1", *owner]) + "\n\n" + more_users
+        testbed.write(name, "conf/users.conf", users)
         supybot = os.path.join(os.path.dirname(sys.executable), "supybot")
         testbed.start(name, supybot, "--allow-root", "limnoria.conf")
 

@@ -113,3 +113,19 @@ def test_extbans_and_short_masks_are_set_and_removed(testbed, kind):
     for mask in masks:
         voters.unban(mask)
     until(lambda: not ann.bans())
+
+
+@pytest.mark.parametrize("kind", ["eggdrop", "limnoria"])
+def test_ban_is_refused_while_an_owner_has_no_hostmask(testbed, server, kind):
+    dora = {
+        "eggdrop": {"more": "adduser dora; chattr dora +n"},
+        "limnoria": {"more_users": "user 2\n  name dora\n  password x\n  capability owner\n\n"},
+    }
+    voters = Voters(testbed)
+    start_as_operator(server, kind, **dora[kind])
+    time.sleep(QUIET_PERIOD)
+    voters.ban("*!*@dora.example")
+    server.ann.expect(contains="does not set the ban of *!*@dora.example", target="ann")
+    assert not server.ann.bans()
+    if kind == "limnoria":
+        assert "Add dora=NICK!USER@HOST" in testbed.log("bot")

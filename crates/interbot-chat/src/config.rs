@@ -31,7 +31,7 @@ json_types! {
         /// A wildcard protects every user that it matches, so `*!*@home.example` rules out all bans
         /// by nickname. Bans by host are set only if each list has a hostmask, bans by account only
         /// if each has an account, and bans by real name only if each has a real name. An empty
-        /// list is ignored.
+        /// list prevents all bans.
         #[serde(default)]
         pub owners: Vec<Vec<Mask>>,
         /// The server's `CASEMAPPING`. Defaults to `rfc1459`.

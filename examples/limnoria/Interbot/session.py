@@ -43,6 +43,8 @@ class Session:
         self._managed = ManagedBans(irc.network)
         # The channels whose ban lists have not arrived yet.
         self._loading = ircutils.IrcSet()
+        # The owners of whom no mask is known.
+        self._unknown_owners = set()
         self._is_closed = False
         self._events = plugin.requests.submit(self._api.chat_open, config=self._config())
         threading.Thread(target=guarded, args=[self._read_events], daemon=True).start()
@@ -114,6 +116,7 @@ class Session:
             if capabilities & set(user.capabilities):
                 masks = owners.setdefault(user.name.lower(), [])
                 masks += [*user.hostmasks, *(hostmask for _, hostmask in user.auth)]
+        self._warn_about({name for name, masks in owners.items() if not masks})
         mapping = irc.state.supported.get("casemapping")
         return interbot.types.ChatConfig(
             network=self._network,
@@ -127,6 +130,16 @@ class Session:
             # Limnoria decides which messages address the bot.
             prefix="",
         )
+
+    def _warn_about(self, unknown_owners):
+        for name in unknown_owners - self._unknown_owners:
+            log.warning(
+                "Interbot: no shared ban can be applied while the owner %s has no hostmask. "
+                "Add %s=NICK!USER@HOST to plugins.Interbot.protected.",
+                name,
+                name,
+            )
+        self._unknown_owners = unknown_owners
 
     def _report(self, name):
         irc, state = self._irc, self._irc.state.channels[name]

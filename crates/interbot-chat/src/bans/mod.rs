@@ -276,7 +276,7 @@ fn matches_owner(mask: &Mask, config: &Config) -> Option<bool> {
     {
         return Some(true);
     }
-    let mut owners = config.owners.iter().filter(|masks| !masks.is_empty());
+    let mut owners = config.owners.iter();
     owners
         .all(|masks| masks.iter().any(|owner| owner.kind() == mask.kind()))
         .then_some(false)
@@ -383,6 +383,17 @@ mod tests {
         check(
             &config_with_owners(&owners),
             &[("$a:troll", None), ("*!*@spam.example", None)],
+        );
+    }
+
+    #[test]
+    fn ban_with_an_owner_without_masks_is_unverifiable() {
+        let mut config = config_with_owners(&["ann!*@user/ann $a:ann"]);
+        config.owners.push(Vec::new());
+        let masks = ["*!*@home.example", "$a:bob"];
+        check(
+            &config,
+            &masks.map(|mask| (mask, Some(Objection::Unverifiable))),
         );
     }
 
