@@ -292,6 +292,7 @@ proc interbot::handle_event {event} {
         unban {
             set channel [dict get $event channel]
             foreach mask [dict get $event masks] {
+                set ::interbot::unbanning([string tolower "$channel $mask"]) 1
                 remove_stored_ban $channel $mask
                 pushmode $channel -b $mask
             }
@@ -390,13 +391,17 @@ proc interbot::handle_user_change {args} {
 }
 
 proc interbot::handle_mode {nick uhost handle channel mode target} {
+    # An array of the removals that the session has requested, by channel and mask.
+    variable unbanning
     # Otherwise eggdrop would set a shared ban again that an operator has removed.
     if {$mode eq "-b" && ![isbotnick $nick]} { remove_stored_ban $channel $target }
-    # With +dynamicbans, eggdrop removes an extban after `ban-time`. That is not an operator's
-    # decision, so the session must start afresh in this channel.
-    if {$mode eq "-b" && [isbotnick $nick] && [is_extban $target]} {
+    # Eggdrop removes a ban by itself when an operator's record of it expires, or after `ban-time`.
+    # That is not an operator's decision, so the session must start afresh in this channel.
+    set key [string tolower "$channel $target"]
+    if {$mode eq "-b" && [isbotnick $nick] && ![info exists unbanning($key)]} {
         chat leave_channel [list channel [json_string $channel]]
     }
+    if {$mode in {+b -b}} { unset -nocomplain unbanning($key) }
     if {$mode in {+b -b} || [isbotnick $target]} schedule_synchronise
     return 0
 }

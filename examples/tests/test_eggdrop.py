@@ -1,6 +1,7 @@
 """Behaviour that only the eggdrop script has."""
 
 import signal
+import time
 
 from irc import CHANNEL
 from test_bans import Voters, start_as_operator
@@ -49,6 +50,22 @@ def test_operators_stored_ban_outlasts_a_shared_ban_of_the_same_mask(testbed, se
     voters.unban(mask)
     ann.expect(contains="has ended")
     assert ann.ask("bot", "creators", "by") == "by ann"
+
+
+def test_shared_ban_is_set_again_when_the_operators_record_ends(testbed, server):
+    ann, voters, mask = server.ann, Voters(testbed), "*!*@spam.example"
+    stored = f"""
+        utimer 1 {{ newchanban {CHANNEL} {mask} ann spam 0 }}
+        bind msg n expire expire
+        proc expire {{args}} {{ killchanban {CHANNEL} {mask} }}
+    """
+    start_as_operator(server, "eggdrop", more=stored)
+    voters.ban(mask)
+    until(lambda: ann.bans() == {mask})
+    time.sleep(3)
+    since = ann.say("bot", "expire")
+    ann.expect(since, "-b", command="MODE")
+    until(lambda: ann.bans() == {mask})
 
 
 def test_rehash_loads_the_script_and_then_keeps_the_program(testbed, server):
