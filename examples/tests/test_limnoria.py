@@ -3,6 +3,7 @@
 import socket
 
 from irc import User
+from testbed import until
 
 
 def test_brackets_and_quotes_are_not_interpreted(server):
@@ -27,6 +28,16 @@ def test_factoids_plugin_keeps_its_commands(server):
     ann.ask("lim", "interbot learn tea = shared", "Learned `tea`.")
     ann.ask("lim", "whatis #tea tea", "local")
     assert ann.answers("!what tea") == ["ann: tea = shared"]
+
+
+def test_nickname_within_the_word_interbot_does_not_address_the_bot(testbed, server):
+    for bot in testbed.community("inter", "bot"):
+        bot.close()
+    server.limnoria("inter")
+    server.limnoria("bot")
+    server.await_bots("inter", "bot")
+    until(lambda: "offline" not in server.ann.ask("bot", "members", '"inter"'))
+    assert server.ann.answers("!interbot karma tea") == ["ann: `tea` has karma 0."]
 
 
 def test_ignored_user_gets_no_answer(server):

@@ -13,6 +13,7 @@ import interbot
 # The name of a network whose server does not announce one. All integrations use the same.
 DEFAULT_NETWORK = "irc"
 CASE_MAPPINGS = ("ascii", "strict-rfc1459", "rfc7613", "rfc8265")
+NICK = re.compile(r"[\w\[\]\\`^{|}-]+")
 
 
 def guarded(function, **arguments):
@@ -64,7 +65,8 @@ class Session:
         role = "trusted" if state and state.isOp(msg.nick) else "visitor"
         # Limnoria has removed the bot's name, which shows that no other bot answers.
         address = msg.args[1].replace(text, "", 1)
-        if addressed and msg.channel and self._irc.nick.lower() in address.lower():
+        words = NICK.findall(address.lower())
+        if addressed and msg.channel and self._irc.nick.lower() in words:
             text = f"{self._irc.nick}: {text}"
         message = interbot.types.ChatMessage(
             channel=msg.channel,
