@@ -19,6 +19,7 @@ pub(super) struct Inherited {
     pub(super) value: Record,
     pub(super) author: NamedBot,
     pub(super) was_voter: bool,
+    pub(super) holder_was_voter: bool,
 }
 
 impl BanStore {

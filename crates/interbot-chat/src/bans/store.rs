@@ -160,7 +160,7 @@ impl BanStore {
                 groups.entry(entry.key).or_default().push(endorsed);
             }
         }
-        let mut inherited = BTreeMap::<String, Vec<Endorsed>>::new();
+        let mut inherited = BTreeMap::<String, (Vec<Endorsed>, bool)>::new();
         for Entry {
             value: copy,
             expires_at,
@@ -171,11 +171,13 @@ impl BanStore {
                 && let Some(record) = copy.value.validated(&copy.key)
             {
                 let endorsed = record.endorsement(copy.author, bounded(expires_at, now));
-                inherited.entry(copy.key).or_default().push(endorsed);
+                let (copies, was_voter) = inherited.entry(copy.key).or_default();
+                copies.push(endorsed);
+                *was_voter |= copy.holder_was_voter;
             }
         }
-        for (id, copies) in inherited {
-            self.add_inherited(groups.entry(id).or_default(), copies);
+        for (id, (copies, was_voter)) in inherited {
+            self.add_inherited(groups.entry(id).or_default(), copies, was_voter);
         }
         let mut bans: Vec<Ban> = groups
             .into_iter()
@@ -186,14 +188,15 @@ impl BanStore {
     }
 
     /// Adds the inherited `copies` to the endorsements in `group`, if they reach the threshold with
-    /// this bot's own. An author's current endorsement takes the place of its copy.
-    fn add_inherited(&self, group: &mut Vec<Endorsed>, copies: Vec<Endorsed>) {
+    /// this bot's own, which counts if it `was_voter` before the move. An author's current
+    /// endorsement takes the place of its copy.
+    fn add_inherited(&self, group: &mut Vec<Endorsed>, copies: Vec<Endorsed>, was_voter: bool) {
         let mut authors: BTreeSet<BotId> = copies.iter().map(|(.., it)| it.bot.id).collect();
         authors.extend(
             group
                 .iter()
                 .map(|(.., it)| it.bot.id)
-                .find(|id| *id == self.bot.id()),
+                .find(|id| was_voter && *id == self.bot.id()),
         );
         if authors.len() < self.config.limits.ban_threshold as usize {
             return;

@@ -354,9 +354,11 @@ fn inherited_ban_holds_only_on_the_bot_that_moved_until_it_is_withdrawn_or_remov
     Sim::run(1, async |sim| {
         let bots = community(&sim, NAMES).await;
         let former = sim.create("former").await.id();
+        // The bot had no vote in the community from which it has brought this ban.
+        let as_learner = "learner!*@*";
         let inherit = async |mask: &str, author: BotId, was_voter: bool| {
             let (id, value) = record(mask, "spam");
-            let copy = json!({"key": id, "value": value, "author": {"id": author, "name": "old"}, "was_voter": was_voter});
+            let copy = json!({"key": id, "value": value, "author": {"id": author, "name": "old"}, "was_voter": was_voter, "holder_was_voter": mask != as_learner});
             let copies = bots[0].bot.per_author::<Value>("inherited-values");
             copies
                 .put(&format!("chat-bans/{id}/{}", author.short()), &copy)
@@ -365,12 +367,12 @@ fn inherited_ban_holds_only_on_the_bot_that_moved_until_it_is_withdrawn_or_remov
         };
         let [own, others, pending, no_vote] =
             ["own!*@*", "others!*@*", "pending!*@*", "novote!*@*"];
-        for mask in [own, others, pending] {
+        for mask in [own, others, pending, as_learner] {
             inherit(mask, former, true).await;
         }
         inherit(others, bots[1].bot.id(), true).await;
         inherit(no_vote, former, false).await;
-        endorse(&sim, &bots[..1], &[own, no_vote]).await;
+        endorse(&sim, &bots[..1], &[own, no_vote, as_learner]).await;
         // The second bot has made the same move.
         endorse(&sim, &bots[1..2], &[others, pending]).await;
         assert_eq!(bots[0].banned(), [others, own]);

@@ -256,6 +256,7 @@ impl Copier<'_> {
                         self.namespace,
                         entry,
                         voters.contains(&author),
+                        voters.contains(&self.target.id()),
                     )?);
                 }
             }

@@ -26,6 +26,8 @@ pub struct InheritedValue<T = Json> {
     pub author: NamedBot,
     /// `true` if the author was a voter there at the time of the move.
     pub was_voter: bool,
+    /// `true` if the bot that holds the copy was a voter there at the time of the move.
+    pub holder_was_voter: bool,
 }
 
 impl InheritedValue {
@@ -37,6 +39,7 @@ impl InheritedValue {
         namespace: &str,
         entry: Entry,
         was_voter: bool,
+        holder_was_voter: bool,
     ) -> Result<BatchEntry, Error> {
         let hash = blake3::hash(format!("{} {}", entry.author.id, entry.key).as_bytes()).to_hex();
         let characters = entry.key.char_indices();
@@ -52,6 +55,7 @@ impl InheritedValue {
                 value: entry.value,
                 author: entry.author,
                 was_voter,
+                holder_was_voter,
             })?,
         })
     }

@@ -95,6 +95,7 @@ async fn migration_carries_all_values_in_effect_and_reports_the_rest() {
         (&*copy.key, &*copy.value, copy.author.id, copy.was_voter),
         ("today", "fine", bob.id(), false)
     );
+    assert!(copy.holder_was_voter);
     let brief = moved
         .map::<String>("facts")
         .entry("brief")
