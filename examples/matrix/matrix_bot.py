@@ -33,6 +33,10 @@ class MatrixBot:
             if not event.content.get("is_direct"):
                 await self.announce_bans_in(room)
 
+    async def on_member(self, room, event):
+        if event.membership == "leave" and self.created_rooms.get(event.state_key) == room.room_id:
+            del self.created_rooms[event.state_key]
+
     async def announce_bans_in(self, room):
         channel = ChatChannel(name=room.room_id, announce=True)
         # Without a session, the event `opened` is still to come.
@@ -67,8 +71,9 @@ class MatrixBot:
                 return room.room_id
         if user not in self.created_rooms:
             response = await self.client.room_create(is_direct=True, invite=[user])
-            self.created_rooms[user] = getattr(response, "room_id", None)
-        return self.created_rooms[user]
+            if isinstance(response, nio.RoomCreateResponse):
+                self.created_rooms[user] = response.room_id
+        return self.created_rooms.get(user)
 
     async def send(self, room_id, text, msgtype="m.notice", in_reply_to=None):
         # Bots ignore notices, which prevents loops. Empty mentions keep `@room` from notifying.
@@ -115,6 +120,7 @@ async def main(args):
         bot = await stack.enter_async_context(interbot.open(args.data_dir, **options))
         matrix = MatrixBot(client, bot, args.owner)
         client.add_event_callback(matrix.on_invite, nio.InviteMemberEvent)
+        client.add_event_callback(matrix.on_member, nio.RoomMemberEvent)
         await client.sync(full_state=True)  # Messages from before the start are not answered.
         await client.sync()  # Synapse may have cached the first response before a restart.
         client.add_event_callback(matrix.on_message, nio.RoomMessageText)

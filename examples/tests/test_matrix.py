@@ -1,11 +1,15 @@
 """The Matrix bot with a real Synapse."""
 
+import asyncio
 import json
+import runpy
 import sys
 import time
 import urllib.request
 import uuid
+from unittest import mock
 
+import nio
 from testbed import EXAMPLES, QUIET_PERIOD, count_voters, is_listening, until
 
 PASSWORD = "secret"
@@ -67,14 +71,18 @@ class MatrixUser:
         texts = [e["content"]["body"] for e in events if e["content"].get("msgtype") == "m.notice"]
         return [text for text in texts if contains in text]
 
-    def accept_invitation(self, sender):
-        """Joins the room to which `sender` has invited this user, and returns its id."""
+    def await_invitation(self, sender):
+        """Returns the id of the room to which `sender` has invited this user."""
 
         def find():
             invitations = self.request("GET", "sync").get("rooms", {}).get("invite", {})
             return [room for room, state in invitations.items() if sender in json.dumps(state)]
 
         [room] = until(find)
+        return room
+
+    def accept_invitation(self, sender):
+        room = self.await_invitation(sender)
         self.request("POST", f"join/{room}", {})
         return room
 
@@ -99,11 +107,14 @@ def test_fact_from_matrix_is_answered_once_on_each_network(testbed, server):
             *["--listen", testbed.address(name), "--data-dir", testbed.data_dir(name)],
             env={"MATRIX_PASSWORD": PASSWORD},
         )
-    with_mat, with_new = (ann.accept_invitation(f"@{name}:localhost") for name in ["mat", "new"])
+    with_new = ann.accept_invitation("@new:localhost")
+    # After a declined invitation, the bot creates another room when it needs one.
+    ann.request("POST", f"rooms/{ann.await_invitation('@mat:localhost')}/leave", {})
     server.await_bots("egg", "tea")
 
     # An invitation that is requested in public is sent in private.
     ann.say(room, "mat: invite")
+    with_mat = ann.accept_invitation("@mat:localhost")
     [invitation] = until(lambda: ann.notices(with_mat, "ibot1"))
     ann.say(with_new, f"join {invitation}")
     server.ann.ask("tea", "!vote 3 yes", "votes yes")
@@ -119,3 +130,12 @@ def test_fact_from_matrix_is_answered_once_on_each_network(testbed, server):
     until(lambda: ann.notices(room, "hot"))
     time.sleep(QUIET_PERIOD)
     assert ann.notices(room) == ["Learned `tea`.", "tea = hot 🍵"]
+
+
+def test_failed_creation_of_a_private_room_is_tried_again():
+    responses = [nio.RoomCreateError("overloaded"), nio.RoomCreateResponse("!new:localhost")]
+    client = mock.Mock(rooms={}, room_create=mock.AsyncMock(side_effect=responses))
+    module = runpy.run_path(str(EXAMPLES / "matrix/matrix_bot.py"))
+    bot = module["MatrixBot"](client, mock.Mock(), [])
+    rooms = [asyncio.run(bot.private_room("@ann:localhost")) for _ in range(3)]
+    assert rooms == [None, "!new:localhost", "!new:localhost"]
