@@ -152,7 +152,9 @@ impl Migration {
     /// written the most are dropped, and reported.
     ///
     /// If several bots make the same move, a counter is added only once. If they move at the same
-    /// time, it is too high until they are running again and have synchronised.
+    /// time, it is too high until they are running again and have synchronised. Only moves from the
+    /// same community are recognised: if one bot moves from A to C, and another from A to B and
+    /// then to C, the totals of A are added twice.
     ///
     /// If the old community has other members, the bot leaves it. The old state is kept in the data
     /// directory.
