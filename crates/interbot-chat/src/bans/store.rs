@@ -115,6 +115,9 @@ pub(crate) struct Lift {
     /// The ban's id, `/`, and a hash that keeps the names of secret channels out of the store.
     pub(super) key: String,
     last_endorsed_at: UnixMillis,
+    /// The ban's mask and the channel's name, for the notice to the owners.
+    pub(crate) mask: Mask,
+    pub(crate) channel: String,
 }
 
 impl Lift {
@@ -127,6 +130,8 @@ impl Lift {
                 &blake3::hash(place.as_bytes()).to_hex()[..16]
             ),
             last_endorsed_at: ban.last_endorsed_at().unwrap_or(UnixMillis(0)),
+            mask: ban.mask.clone(),
+            channel: channel.into(),
         }
     }
 }

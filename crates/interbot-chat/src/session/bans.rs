@@ -88,7 +88,8 @@ impl Chat {
         }
     }
 
-    /// Stores the lifts of all channels. One that cannot be stored stays in effect in memory.
+    /// Stores the lifts of all channels, and tells the owners. One that cannot be stored stays in
+    /// effect in memory.
     async fn save_lifts(&self) {
         let lifts: Vec<_> = self
             .state()
@@ -103,6 +104,12 @@ impl Chat {
             for list in self.state().channels.values_mut() {
                 list.unsaved_lifts.retain(|it| *it != lift);
             }
+            let Ok(now) = self.now().await else { return };
+            let text = format!(
+                "An operator has removed the shared ban of {} from {}. This bot sets it there again only after `ban add`.",
+                lift.mask, lift.channel
+            );
+            self.notice(now, Topic::LiftedBans, &text);
         }
     }
 

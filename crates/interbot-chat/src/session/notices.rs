@@ -19,12 +19,13 @@ pub(super) enum Topic {
     Warnings,
     RefusedBans,
     BanLists,
+    LiftedBans,
 }
 
 impl Topic {
     fn rate(self) -> Rate {
         let (burst, minutes) = match self {
-            Self::JoinRequests | Self::RefusedBans | Self::BanLists => (3, 20),
+            Self::JoinRequests | Self::RefusedBans | Self::BanLists | Self::LiftedBans => (3, 20),
             Self::Proposals | Self::Members | Self::Warnings => (10, 2),
         };
         Rate {
@@ -40,6 +41,10 @@ impl Topic {
             Self::Members => ("more change", "`members` lists the members"),
             Self::Warnings => ("more warning", "`interbot doctor` checks this bot"),
             Self::RefusedBans => ("more refused ban", "`bans` lists them"),
+            Self::LiftedBans => (
+                "more lifted ban",
+                "Compare `bans` with the channels' ban lists",
+            ),
             Self::BanLists => (
                 "more full ban list",
                 "Check the channels in which this bot sets bans",
@@ -51,7 +56,7 @@ impl Topic {
 
 /// For each [`Topic`], its rate limit and the number of notices that await a summary.
 #[derive(Default)]
-pub(super) struct NoticeLimits([(Limiter, usize); 6]);
+pub(super) struct NoticeLimits([(Limiter, usize); 7]);
 
 impl Chat {
     /// Notifies the owners or, beyond the topic's rate limit, counts the notice in a later summary.

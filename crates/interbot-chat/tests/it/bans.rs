@@ -579,6 +579,8 @@ fn only_managed_bans_are_removed_and_operators_are_not_fought() {
             [Event::Unban {
                 channel: CHANNEL.into(),
                 masks: vec!["stale!*@*".parse().unwrap()]
+            }, Event::NotifyOwners {
+                text: "An operator has removed the shared ban of troll!*@* from #tea. This bot sets it there again only after `ban add`.".into()
             }]
         );
     });
