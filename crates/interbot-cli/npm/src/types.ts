@@ -1219,8 +1219,8 @@ export interface ChatConfig {
    *
    * A wildcard protects every user that it matches, so `*!*@home.example` rules out all bans by
    * nickname. Bans by host are set only if each list has a hostmask, bans by account only if
-   * each has an account, and bans by real name only if each has a real name. An empty list is
-   * ignored.
+   * each has an account, and bans by real name only if each has a real name. An empty list
+   * prevents all bans.
    */
   owners?: Array<Array<string>>;
   /**

@@ -1244,7 +1244,7 @@ class ChatConfig:
     A wildcard protects every user that it matches, so `*!*@home.example` rules out all bans
     by nickname. Bans by host are set only if each list has a hostmask, bans by account only
     if each has an account, and bans by real name only if each has a real name. An empty list
-    is ignored.
+    prevents all bans.
     """
     prefix: str | None = None
     """The text that marks a message as a command. Defaults to `!`. If it is empty, the bot must
