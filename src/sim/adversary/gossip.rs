@@ -199,7 +199,7 @@ impl GossipAdversary {
         let mut head = *self.received.get(index)?;
         if self.rng.below(8) == 0 {
             // Raise the sequence number, which invalidates the signature.
-            head.0[22] = head.0[22].wrapping_add(1);
+            head.0[42] = head.0[42].wrapping_add(1);
         }
         let relayed = RelayedHead {
             hops: 0,
