@@ -90,7 +90,13 @@ impl Horizon {
             }
             clock_offset_ms(now.wall, &entry)
         });
-        let age_ms = i128::from(now.wall.0) + offset_ms - i128::from(post.time().0);
+        let local_age_ms = i128::from(now.wall.0) - i128::from(post.time().0);
+        // An offset that dates the post in the future is wrong, for example because the HEAD has
+        // waited in the socket of a suspended relay.
+        let age_ms = match local_age_ms + offset_ms {
+            ..0 => local_age_ms + offset_ms.max(0),
+            age_ms => age_ms,
+        };
         // The wall clock counts whole milliseconds, so `max_age` is rounded up.
         let max_age_ms = max_age.as_nanos().div_ceil(1_000_000).cast_signed();
         let is_after = !is_reported && age_ms <= max_age_ms;
