@@ -166,7 +166,7 @@ def relaying(kind):
 
 
 def founder_behind_a_nat():
-    """No member has a public address, so they use a third party's relay, as with --public-relays."""
+    """No member has a public address, so both use a third party's relay."""
     host, name = network.public_host("relay"), "relay.example.org"
     create_certificate(host, f"DNS:{name}")
     program = Path(bots.PROGRAM).parent / "examples/standalone_relay"
