@@ -174,14 +174,16 @@ fn nine_nodes_survive_the_death_of_their_controller_and_a_restart() {
         unreachable!()
     };
 
-    ann.type_line(&format!("/add {}", text(&handles[8])));
+    // One after the other, because calls that cross can leave a session half open (see the README).
+    let added = ann.ask(&format!("/add {}", text(&handles[8])), "friend_added");
+    ben.wait("friend_request");
     let confirmed = ben.ask(&format!("/add {}", text(&handles[7])), "key_confirmed");
     assert_eq!(
         (&confirmed["id"], &confirmed["members"]),
         (&ann.started["id"], &json!(9))
     );
     let code = ben.wait("friend_added")["safety_code"].clone();
-    assert_eq!(ann.wait("friend_added")["safety_code"], code);
+    assert_eq!(added["safety_code"], code);
     ann.deliver("node9", ben, "hello");
 
     assert_eq!(
