@@ -3,7 +3,6 @@
 mod blocks;
 mod chain;
 mod decisions;
-mod model;
 mod proofs;
 mod properties;
 mod rules;
