@@ -95,8 +95,7 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
-//! Scenarios and schedules implement `Serialize` and `Deserialize`. The program in
-//! `examples/simulator` runs them from JSON files and draws failures as HTML and SVG.
+//! Scenarios and schedules implement `Serialize` and `Deserialize`.
 //!
 //! # What is simulated
 //!

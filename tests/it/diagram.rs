@@ -10,7 +10,7 @@ use interbot::sim::Scenario;
 fn shrunk_simulation_failure_is_drawn_as_mermaid_diagram() -> Result<(), Box<dyn std::error::Error>>
 {
     let root = Path::new(crate::ROOT);
-    let json = fs::read_to_string(root.join("examples/simulator/scenarios/injected_bug.json"))?;
+    let json = fs::read_to_string(root.join("tests/scenarios/injected_bug.json"))?;
     let scenario: Scenario = serde_json::from_str(&json)?;
     let seed = (1..100)
         .find(|seed| {

@@ -1,6 +1,6 @@
 //! Tests of the simulator: fault injection, adversaries, invariants and scenario validation.
 
-#[path = "../../examples/simulator/json.rs"]
+#[path = "sim_json.rs"]
 pub(crate) mod json;
 
 use std::collections::BTreeSet;
@@ -573,7 +573,7 @@ fn mutual_dials_leave_one_link_per_pair_after_faults() {
 #[test]
 fn example_simulation_scenarios_pass_and_injected_bug_is_found() {
     let mut names = Vec::new();
-    for file in std::fs::read_dir(Path::new(crate::ROOT).join("examples/simulator/scenarios"))
+    for file in std::fs::read_dir(Path::new(crate::ROOT).join("tests/scenarios"))
         .expect("scenario directory exists")
         .flatten()
     {

@@ -1,5 +1,4 @@
-//! Sample event timelines for testing the sequence diagram renderers, including the SVG renderer in
-//! `examples/simulator`.
+//! Sample event timelines for testing the sequence diagram renderer.
 
 use super::{Delivery, EventKind, Instant, Severity, Timeline, TimelineEvent};
 
