@@ -63,7 +63,7 @@ has_target() { [ -d "$(rustc --print sysroot)/lib/rustlib/$1/lib" ]; }
 
 cxx() { provide c++ g++; }
 
-# Installs what examples/irc_bot needs to link against OpenSSL.
+# Installs what examples/integrations/irc_bot needs to link against OpenSSL.
 openssl_headers() {
     provide pkg-config pkg-config || return 1
     # The package contains no command, so `provide` always reports a failure.

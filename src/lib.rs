@@ -68,7 +68,7 @@
 //! - No input or request causes a panic. A peer's protocol violation closes its link.
 //!
 //! This host runs two nodes without sockets: the bytes that one sends are passed to the other.
-//! `examples/mio_host.rs` is a complete host with TLS and storage.
+//! `examples/mio_host.rs` in the repository is a complete host with TLS and storage.
 //!
 //! ```
 //! use interbot::api::{self, Json};

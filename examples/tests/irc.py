@@ -149,7 +149,7 @@ class IrcServer:
 
     def eggdrop(self, name, bans="announce", more="", source="source interbot.tcl"):
         testbed = self.testbed
-        testbed.write(name, "interbot.tcl", (EXAMPLES / "eggdrop/interbot.tcl").read_text())
+        testbed.write(name, "interbot.tcl", (EXAMPLES / "integrations/eggdrop/interbot.tcl").read_text())
         testbed.write(
             name,
             "eggdrop.conf",
@@ -182,7 +182,7 @@ class IrcServer:
     def limnoria(self, name, bans="announce", more=None, plugins=(), more_users=""):
         testbed = self.testbed
         plugin = testbed.root / name / "plugins/Interbot"
-        shutil.copytree(EXAMPLES / "limnoria/Interbot", plugin, dirs_exist_ok=True)
+        shutil.copytree(EXAMPLES / "integrations/limnoria/Interbot", plugin, dirs_exist_ok=True)
         plugins = ["Admin", "Channel", "Config", "Interbot", "Misc", "Owner", "User", *plugins]
         settings = {
             "nick": name,

@@ -102,7 +102,7 @@ def test_fact_from_matrix_is_answered_once_on_each_network(testbed, server):
         testbed.data_dir(name).parent.mkdir(parents=True, exist_ok=True)
         testbed.start(
             name,
-            *[sys.executable, EXAMPLES / "matrix/matrix_bot.py", "--homeserver", url],
+            *[sys.executable, EXAMPLES / "integrations/matrix/matrix_bot.py", "--homeserver", url],
             *["--user", f"@{name}:localhost", "--owner", "@ann:localhost", "--room", room],
             *["--listen", testbed.address(name), "--data-dir", testbed.data_dir(name)],
             env={"MATRIX_PASSWORD": PASSWORD},
@@ -135,7 +135,7 @@ def test_fact_from_matrix_is_answered_once_on_each_network(testbed, server):
 def test_failed_creation_of_a_private_room_is_tried_again():
     responses = [nio.RoomCreateError("overloaded"), nio.RoomCreateResponse("!new:localhost")]
     client = mock.Mock(rooms={}, room_create=mock.AsyncMock(side_effect=responses))
-    module = runpy.run_path(str(EXAMPLES / "matrix/matrix_bot.py"))
+    module = runpy.run_path(str(EXAMPLES / "integrations/matrix/matrix_bot.py"))
     bot = module["MatrixBot"](client, mock.Mock(), [])
     rooms = [asyncio.run(bot.private_room("@ann:localhost")) for _ in range(3)]
     assert rooms == [None, "!new:localhost", "!new:localhost"]

@@ -8,7 +8,7 @@ import sys
 from mcp import Client, StdioServerParameters
 from testbed import EXAMPLES, TIMEOUT
 
-SCRIPT = str(EXAMPLES / "mcp/mcp_server.py")
+SCRIPT = str(EXAMPLES / "integrations/mcp/mcp_server.py")
 
 
 def client(data_dir):

@@ -2,8 +2,8 @@
 //! a value. The program uses no clock, socket, file or random generator, so it runs as WebAssembly:
 //!
 //! ```sh
-//! cargo build -p wasm --target wasm32-unknown-unknown
-//! node examples/wasm/run.mjs target/wasm32-unknown-unknown/debug/wasm.wasm
+//! cargo build -p interbot-examples --example wasm --target wasm32-unknown-unknown
+//! node examples/wasm/run.mjs target/wasm32-unknown-unknown/debug/examples/wasm.wasm
 //! ```
 //!
 //! A host in a browser would pass WebSocket data, `performance.now()`, `Date.now()` and bytes from

@@ -1,6 +1,6 @@
 //! Integration tests of whole nodes, in virtual time.
 //!
-//! They form one test binary so that the library is linked once. `cargo test --test it own_bot::`
+//! They form one test binary so that the library is linked once. `cargo test --test it tutorial::`
 //! runs the tests of one module.
 
 mod api;
@@ -19,7 +19,6 @@ mod memory;
 mod messaging;
 mod modules;
 mod network;
-mod own_bot;
 mod posts;
 mod recording;
 mod sim;

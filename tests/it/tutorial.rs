@@ -1,7 +1,7 @@
 //! The first, faulty version of the tutorial's karma bot, and the checks that keep the tutorial
 //! true.
 //!
-//! The corrected version and its tests are in `own_bot.rs`.
+//! The corrected version and its tests are in `examples/test_your_bot.rs`.
 
 use std::cell::RefCell;
 use std::fs;
@@ -100,8 +100,8 @@ fn tutorial_quotes_only_tested_code() {
     let read = |path| fs::read_to_string(format!("{}/{path}", crate::ROOT)).unwrap();
     let sources = [
         "tests/it/tutorial.rs",
-        "tests/it/own_bot.rs",
-        "crates/interbot-host/examples/karma.rs",
+        "examples/test_your_bot.rs",
+        "examples/karma.rs",
     ]
     .map(read)
     .concat();

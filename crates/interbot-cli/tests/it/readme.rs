@@ -1,7 +1,7 @@
 //! Runs the snippets in the documentation.
 //!
-//! The README's Rust snippets are compiled from `snippets/`, and a test checks that they are equal.
-//! `.ci/run` runs its first two commands.
+//! The README's Rust snippets are compiled from `examples/hello_bot.rs` and `snippets/`, and a test
+//! checks that they are equal.
 
 use std::fs;
 use std::os::unix::process::CommandExt;
@@ -29,7 +29,7 @@ macro_rules! program {
     };
 }
 
-program!(bot, "snippets/bot.rs");
+program!(bot, "../../../../examples/hello_bot.rs");
 program!(sans_io, "snippets/sans_io.rs");
 include!("snippets/simulator.rs");
 
@@ -90,8 +90,10 @@ impl Drop for Script {
 
 #[test]
 fn readme_quotes_the_compiled_snippets() {
+    let hello_bot = include_str!("../../../../examples/hello_bot.rs");
+    let (_introduction, hello_bot) = hello_bot.split_once("\n\n").unwrap();
     let compiled = [
-        include_str!("snippets/bot.rs"),
+        hello_bot,
         include_str!("snippets/sans_io.rs"),
         include_str!("snippets/simulator.rs"),
     ];

@@ -1,13 +1,13 @@
-//! Runs the examples of this package against a community on the tokio host.
+//! Runs the examples in the root of the repository against a community on the tokio host.
 
 #[allow(dead_code)]
-#[path = "../../examples/karma.rs"]
+#[path = "../../../../examples/karma.rs"]
 mod karma;
 #[allow(dead_code)]
-#[path = "../../examples/mio_host.rs"]
+#[path = "../../../../examples/mio_host.rs"]
 pub(crate) mod mio_host;
 #[allow(dead_code)]
-#[path = "../../examples/teabot.rs"]
+#[path = "../../../../examples/teabot.rs"]
 mod teabot;
 
 use interbot::Start;

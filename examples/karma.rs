@@ -1,8 +1,8 @@
 //! The karma bot of the tutorial, with standard input as its chat channel.
 //!
 //! ```sh
-//! cargo run -p interbot-host --example karma -- ann 127.0.0.1:7700
-//! cargo run -p interbot-host --example karma -- bob 127.0.0.1:7701 INVITATION
+//! cargo run --example karma -- ann 127.0.0.1:7700
+//! cargo run --example karma -- bob 127.0.0.1:7701 INVITATION
 //! ```
 
 use interbot::prelude::*;

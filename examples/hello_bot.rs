@@ -1,3 +1,6 @@
+// A first bot. Run it with `cargo run --example hello_bot`, and again to see that it remembers.
+// To join a community, set INVITATION to the output of `interbot invite` before the first run.
+
 use interbot::prelude::*;
 
 #[tokio::main]

@@ -1,7 +1,7 @@
 //! A complete member on `mio`, without tokio: TLS, durable storage, creating, joining and resuming.
 //!
 //! ```sh
-//! cargo run -p interbot-host --example mio_host -- DIR IP:PORT [INVITATION]
+//! cargo run --example mio_host -- DIR IP:PORT [INVITATION]
 //! ```
 //!
 //! For brevity, it blocks on the disk and on name lookups, does not pace TLS handshakes, and does

@@ -1,8 +1,8 @@
 //! A tour of the client API on tokio: shared values, counters, topics, messages and commands.
 //!
 //! ```sh
-//! cargo run -p interbot-host --example teabot -- teabot 127.0.0.1:7700
-//! cargo run -p interbot-host --example teabot -- eggbot 127.0.0.1:7701 INVITATION
+//! cargo run --example teabot -- teabot 127.0.0.1:7700
+//! cargo run --example teabot -- eggbot 127.0.0.1:7701 INVITATION
 //! ```
 //!
 //! The first argument is the bot's name and data directory.

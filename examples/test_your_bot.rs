@@ -1,4 +1,6 @@
 //! How to test your own bot: a karma bot in a unit test, a property test and a fuzz harness.
+//!
+//! Run it with `cargo test --test test_your_bot`. It needs the features `arbitrary` and `proptest`.
 
 use interbot::prelude::*;
 use interbot::sim::{HostileMember, Sim, strategies};

@@ -4,9 +4,9 @@
 //! Two bots exchange three posts each over loopback TCP. Copy `Bot` as a starting point: one thread
 //! owns the node, and one reader thread per stream feeds its channel.
 //!
-//! The bots use neither TLS nor a disk. The example `mio_host` of `interbot-host` adds both.
+//! The bots use neither TLS nor a disk. The example `mio_host` adds both.
 //!
-//! Run it with `cargo run --example two_bots_std`.
+//! Run it with `cargo run --example blocking_host`.
 
 use std::collections::{HashMap, HashSet};
 use std::io::{Read, Write};
