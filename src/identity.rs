@@ -247,9 +247,8 @@ impl Identity {
         Self { seed, id }
     }
 
-    /// Creates a bot identity that has an id but no matching secret key, for replaying a recorded
-    /// run of that bot.
-    #[cfg(feature = "sim")]
+    /// Creates a bot identity that has an id but no matching secret key, to test invalid keys.
+    #[cfg(all(test, feature = "sim"))]
     pub(crate) fn without_secret(id: BotId) -> Self {
         Self {
             seed: Zeroizing::new([0; 32]),

@@ -132,8 +132,8 @@
 //! | `schemars` | Implements `JsonSchema` for the types of the `api` module. |
 //! | `client` | Adds the modules `client` and `prelude`: an async handle to a node that depends on no runtime. |
 //! | `tracing` | Logs dropped messages and closed links through the `tracing` crate. |
-//! | `trace` | Adds the modules `trace` (structured events for tools) and `recording` (a flight recorder). |
-//! | `sim` | Adds the module `sim`, a deterministic network simulator with fault injection. Implies `trace`. |
+//! | `recording` | Adds the module `recording`: a flight recorder, and the replay of its files. |
+//! | `sim` | Adds the module `sim`, a deterministic network simulator with fault injection. Implies `client` and `recording`. |
 //! | `proptest` | Adds strategies that generate and shrink fault schedules. Implies `sim`. |
 //! | `arbitrary` | Adds `Arbitrary` for inputs and requests, and a harness for fuzzing a bot's handlers. Implies `sim`. |
 //! | `internals` | Exposes the individual state machines, their wire formats, and the synchronous methods of `Node`. These are exempt from semantic versioning. |
@@ -163,13 +163,11 @@ mod ids;
 #[doc(hidden)]
 pub mod macros;
 pub mod manual;
-#[cfg(feature = "trace")]
+#[cfg(feature = "recording")]
 pub mod recording;
 #[cfg(feature = "sim")]
 pub mod sim;
 mod time;
-#[cfg(feature = "trace")]
-pub mod trace;
 
 // These modules are public only with the feature `internals`. The lints for unused items run in
 // that configuration, because some items exist only for the companion crates.
@@ -552,7 +550,7 @@ pub mod merkle {
 
 /// Settings for the overlay, which chooses a bot's neighbours in hub mode or p2p mode.
 ///
-/// They are part of [`Config`], and [`api::ListPeers`] shows the resulting links. Rules N-1 to N-9
+/// They are part of [`Options`], and [`api::ListPeers`] shows the resulting links. Rules N-1 to N-9
 /// of the [specification](manual::network) define the protocol.
 pub mod overlay {
     #[cfg_attr(not(feature = "internals"), doc(hidden))]

@@ -18,9 +18,12 @@ macro_rules! __redacted_debug {
 pub use __redacted_debug as redacted_debug;
 
 #[cfg(feature = "tracing")]
-pub use tracing::{debug, trace, warn};
+pub use tracing::{debug, info, trace, warn};
 #[cfg(not(feature = "tracing"))]
-pub use {crate::__no_log as debug, crate::__no_log as trace, crate::__no_log as warn};
+pub use {
+    crate::__no_log as debug, crate::__no_log as info, crate::__no_log as trace,
+    crate::__no_log as warn,
+};
 
 /// Stands in for the `tracing` macros if that feature is off.
 ///

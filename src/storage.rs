@@ -103,7 +103,7 @@ pub(crate) fn encode_item(local_id: &BotId, key: &[u8], body: &[u8]) -> Bytes {
 
 /// Returns the bot id in the header of a stored value, without verifying the checksum.
 #[cfg_attr(feature = "internals", visibility::make(pub))]
-pub(crate) fn item_bot_id(value: &[u8]) -> Option<BotId> {
+fn item_bot_id(value: &[u8]) -> Option<BotId> {
     BotId::from_bytes(*value.get(1..)?.first_chunk()?).ok()
 }
 
@@ -193,18 +193,6 @@ impl StoredState {
             self.0.append(&mut matching.split_off(&end));
         }
         matching.into_iter().collect()
-    }
-
-    /// Returns a copy of the storage items that were loaded at startup and that no state machine
-    /// has consumed yet.
-    pub(crate) fn to_vec(&self) -> Vec<StorageItem> {
-        self.0
-            .iter()
-            .map(|(key, value)| StorageItem {
-                key: key.clone(),
-                value: value.clone(),
-            })
-            .collect()
     }
 }
 

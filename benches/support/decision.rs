@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use interbot::crypto::CryptoProviders;
+use interbot::crypto::CryptoProvider;
 use interbot::protocol::membership::{
     Bootstrap, Choice, Ledger, LinkAccess, MemberRole, Membership, MembershipAction,
     MembershipEvent, MembershipMessage,
@@ -46,7 +46,7 @@ impl Network {
         };
         let now = net.now();
         let bootstrap = Bootstrap::Genesis(genesis(voters, &InsecureCrypto).into());
-        let crypto = CryptoProviders::new(Arc::new(InsecureCrypto));
+        let crypto: Arc<dyn CryptoProvider> = Arc::new(InsecureCrypto);
         let keys: Vec<BotId> = (0..voters).map(|index| identity(index).id()).collect();
         for index in 0..voters {
             let (mut bot, _) =

@@ -18,7 +18,7 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use interbot::crypto::{CryptoProviders, Signer};
+use interbot::crypto::{CryptoProvider, Signer};
 use interbot::protocol::membership::consensus::{
     BlockProposal, ConsensusMessage, ConsensusVote, Statement, VoteKind,
 };
@@ -264,7 +264,7 @@ impl World {
             self.unlink(bot, peer);
         }
         let (crypto, state) = (
-            CryptoProviders::new(Arc::new(HashCrypto)),
+            Arc::new(HashCrypto) as Arc<dyn CryptoProvider>,
             &mut self.bots[bot],
         );
         let (machine, corrupted) = Membership::start(

@@ -7,7 +7,7 @@
 use std::sync::{Arc, LazyLock};
 
 use bytes::{Bytes, BytesMut};
-use interbot::crypto::CryptoProviders;
+use interbot::crypto::CryptoProvider;
 use interbot::protocol::membership::*;
 use interbot::wire::FixedReader;
 use interbot::{CommunityId, Instant, Now, UnixMillis, storage};
@@ -147,7 +147,7 @@ fn check_stored_item(key: &'static str, body: &[u8]) {
         instant: Instant::ZERO,
         wall: UnixMillis(0),
     };
-    let crypto = CryptoProviders::new(Arc::new(HashCrypto));
+    let crypto: Arc<dyn CryptoProvider> = Arc::new(HashCrypto);
     // Any outcome but a panic is acceptable.
     let _ = Membership::start(
         now,

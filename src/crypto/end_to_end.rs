@@ -151,7 +151,7 @@ impl HpkeSealer {
 }
 
 /// The start of the HPKE `info` of a direct message.
-pub(crate) const DIRECT_MESSAGE_DOMAIN: &str = "interbot direct message 1\0";
+const DIRECT_MESSAGE_DOMAIN: &str = "interbot direct message 1\0";
 
 impl core::fmt::Debug for HpkeSealer {
     fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {

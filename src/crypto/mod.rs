@@ -18,7 +18,6 @@ mod keys;
 mod rust_crypto;
 
 use alloc::boxed::Box;
-use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::fmt;
 
@@ -28,8 +27,6 @@ use hkdf::Hkdf;
 use sha2::{Digest, Sha256};
 use zeroize::Zeroizing;
 
-#[cfg(feature = "trace")]
-pub(crate) use end_to_end::DIRECT_MESSAGE_DOMAIN;
 #[cfg_attr(feature = "internals", visibility::make(pub))]
 pub(crate) use end_to_end::{HPKE_OVERHEAD, HpkeSealer, SealPurpose};
 #[cfg(any(test, feature = "sim"))]
@@ -127,41 +124,6 @@ pub trait CryptoProvider: fmt::Debug + Send + Sync {
     fn hpke_open(&self, seed: &[u8; 32], info: &[u8], sealed: &[u8]) -> Option<Vec<u8>> {
         end_to_end::open(seed, info, sealed)
     }
-    /// Lets a session recorder capture non-secret random or derived bytes, and lets a replay
-    /// overwrite them with the recorded ones.
-    ///
-    /// The flight recorder logs these bytes, and a replay restores them without knowing the secret
-    /// seed. Other providers should keep the default, which does nothing.
-    fn observe_random(&self, _bytes: &mut [u8]) {}
-    /// Lets a session recorder capture the result of a comparison that involves a secret. Returns
-    /// the result to use, which in a replay is the recorded one.
-    ///
-    /// The flight recorder logs the result, and a replay restores it without knowing the secret.
-    /// Other providers must keep the default, which returns `is_equal`.
-    fn observe_comparison(&self, is_equal: bool) -> bool {
-        is_equal
-    }
-}
-
-/// The crypto providers of one node, split by purpose so that a session recorder can intercept each
-/// separately for later replay.
-#[derive(Clone, Debug)]
-pub struct CryptoProviders {
-    /// The crypto provider for link handshakes, link encryption and broadcast posts.
-    pub links: Arc<dyn CryptoProvider>,
-    /// The crypto provider for all signatures other than those of link handshakes and broadcast
-    /// posts.
-    pub other: Arc<dyn CryptoProvider>,
-}
-
-impl CryptoProviders {
-    /// Creates a set of crypto providers that uses `crypto` for all purposes.
-    pub fn new(crypto: Arc<dyn CryptoProvider>) -> Self {
-        Self {
-            links: crypto.clone(),
-            other: crypto,
-        }
-    }
 }
 
 /// A single-use X25519 key pair. Implementations must zero the secret on drop.
@@ -239,8 +201,6 @@ pub(crate) fn expand(prk: &[u8; 32], info: &[&[u8]], out: &mut [u8]) {
 #[cfg_attr(feature = "internals", visibility::make(pub))]
 pub(crate) struct Random {
     stream: ChaCha20Rng,
-    /// The crypto provider that is shown all non-secret random output, for recording and replay.
-    observer: Option<Arc<dyn CryptoProvider>>,
 }
 
 impl Random {
@@ -261,27 +221,13 @@ impl Random {
     pub(crate) fn from_seed(seed: &[u8; 32]) -> Self {
         Self {
             stream: ChaCha20Rng::from_seed(*seed),
-            observer: None,
         }
     }
 
-    /// Makes this random number generator pass its non-secret output to
-    /// [`CryptoProvider::observe_random`] of `crypto`, for recording and replay.
-    pub(crate) fn observed_by(self, crypto: &Arc<dyn CryptoProvider>) -> Self {
-        Self {
-            observer: Some(crypto.clone()),
-            ..self
-        }
-    }
-
-    /// Fills `out` with non-secret random bytes, which may be saved in a session recording. Use
-    /// [`Self::secret`] for keys.
+    /// Fills `out` with random bytes. Use [`Self::secret`] for keys.
     #[cfg_attr(feature = "internals", visibility::make(pub))]
     pub(crate) fn fill(&mut self, out: &mut [u8]) {
         self.stream.fill_bytes(out);
-        if let Some(crypto) = &self.observer {
-            crypto.observe_random(out);
-        }
     }
 
     /// Returns 32 random bytes that are zeroed on drop.
@@ -295,11 +241,7 @@ impl Random {
     /// Returns a uniformly distributed `u64`.
     #[cfg_attr(feature = "internals", visibility::make(pub))]
     pub(crate) fn u64(&mut self) -> u64 {
-        let mut bytes = self.stream.next_u64().to_be_bytes();
-        if let Some(crypto) = &self.observer {
-            crypto.observe_random(&mut bytes);
-        }
-        u64::from_be_bytes(bytes)
+        self.stream.next_u64()
     }
 
     /// Returns a uniformly distributed integer in `0..bound`, or 0 if `bound` is 0.

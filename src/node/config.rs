@@ -18,31 +18,7 @@ use crate::protocol::overlay::OverlayConfig;
 use crate::time::UnixMillis;
 
 /// The detailed settings of a [`Node`](super::Node), such as its limits.
-///
-/// [`Node::open`](super::Node::open) derives them from its [`Options`](super::Options) and the
-/// stored state. The defaults suit most bots, and [`Options::configure`](super::Options::configure)
-/// can change them.
-///
-/// # Serialisation
-///
-/// With the feature `serde`, the crypto provider and the monitors are skipped, and the token of an
-/// invitation is replaced by zeros.
-///
-/// Deserialisation verifies the founders' signatures in a genesis with the default provider, and
-/// checks that [`community`](Self::community) is the community of the ledger.
-///
-/// # Examples
-///
-/// ```
-/// let mut options = interbot::Options::default();
-/// options.configure = Some(Box::new(|mut config| {
-///     config.limits.max_inbound_links = 64;
-///     config
-/// }));
-/// ```
 #[derive(Clone, Debug)]
-#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-#[cfg_attr(feature = "serde", serde(try_from = "UncheckedConfig"))]
 #[non_exhaustive]
 pub struct Config {
     /// The id of the community. The handshake succeeds only between bots with the same id.
@@ -69,7 +45,6 @@ pub struct Config {
     pub overlay: Option<OverlayConfig>,
     /// The cryptographic primitives. Defaults to [`RustCrypto`](crate::crypto::RustCrypto), with a
     /// cache of public keys if the feature `std` is enabled.
-    #[cfg_attr(feature = "serde", serde(skip))]
     pub crypto: Arc<dyn CryptoProvider>,
     /// Prefer AES-256-GCM to ChaCha20-Poly1305. Set this if the CPU has AES instructions. Defaults
     /// to `false`.
@@ -81,9 +56,7 @@ pub struct Config {
     pub limits: Limits,
     /// The rate and concurrency limits on command calls from other members.
     pub command_limits: CommandLimits,
-    /// Hooks that observe the node's inputs, outputs and messages. The Cargo feature `trace`
-    /// provides two: `Tracer` and `Recorder`.
-    #[cfg_attr(feature = "serde", serde(skip))]
+    /// Hooks that observe the node's inputs, outputs and messages.
     pub monitors: Vec<Arc<dyn Monitor>>,
 }
 
@@ -222,52 +195,5 @@ impl Config {
             membership: Some(bootstrap),
             ..Self::new(community, [], wall_clock)
         }
-    }
-}
-
-/// The deserialised fields of a [`Config`], before they are checked against each other.
-#[cfg(feature = "serde")]
-#[derive(serde::Deserialize)]
-struct UncheckedConfig {
-    community: CommunityId,
-    members: Arc<BTreeSet<BotId>>,
-    wall_clock: UnixMillis,
-    membership: Option<Bootstrap>,
-    data: Option<Quota>,
-    info: BotInfo,
-    overlay: Option<OverlayConfig>,
-    prefer_aes: bool,
-    capabilities: Capabilities,
-    limits: Limits,
-    command_limits: CommandLimits,
-}
-
-#[cfg(feature = "serde")]
-impl TryFrom<UncheckedConfig> for Config {
-    type Error = &'static str;
-
-    fn try_from(fields: UncheckedConfig) -> Result<Self, Self::Error> {
-        // The community id is the hash of the genesis. Without this check, a correctly signed
-        // genesis of other founders could be passed off under this community's id.
-        if let Some(bootstrap) = &fields.membership
-            && bootstrap.community() != fields.community
-        {
-            return Err("community id does not match the ledger's community");
-        }
-        Ok(Self {
-            community: fields.community,
-            members: fields.members,
-            wall_clock: fields.wall_clock,
-            membership: fields.membership,
-            data: fields.data,
-            info: fields.info,
-            overlay: fields.overlay,
-            crypto: default_crypto(),
-            prefer_aes: fields.prefer_aes,
-            capabilities: fields.capabilities,
-            limits: fields.limits,
-            command_limits: fields.command_limits,
-            monitors: Vec::new(),
-        })
     }
 }

@@ -7,7 +7,6 @@
 use alloc::boxed::Box;
 use alloc::collections::{BTreeSet, VecDeque};
 use alloc::vec::Vec;
-use core::fmt;
 use core::time::Duration;
 
 use bytes::{Bytes, BytesMut};
@@ -19,6 +18,7 @@ use crate::identity::BotId;
 use crate::ids::LinkId;
 use crate::macros::debug;
 use crate::protocol::link::CloseCode;
+use crate::protocol::link_table::limits::QUEUE_LOW_BYTES;
 use crate::protocol::link_table::{LinkPurpose, RestrictedLink};
 use crate::storage::StorageItem;
 use crate::time::{Instant, Now};
@@ -221,6 +221,9 @@ impl Node {
     pub fn poll(&mut self) -> Output {
         let output = self.next_output();
         for monitor in &self.monitors {
+            if let Output::Do(Action::Notify(event)) = &output {
+                monitor.on_event(event);
+            }
             monitor.on_output(&output);
         }
         output
@@ -272,18 +275,12 @@ impl Node {
 
     /// Completes a fallible call from the host into the node: runs the state machines until they
     /// are idle, reports `result` to the monitors and returns it.
-    pub(super) fn finish_input<R: fmt::Debug, E: fmt::Display>(
+    pub(super) fn finish_input<R, E>(
         &mut self,
         now: Instant,
         result: Result<R, E>,
     ) -> Result<R, E> {
         self.settle(now);
-        for monitor in &self.monitors {
-            match &result {
-                Ok(value) => monitor.on_result(Ok(value)),
-                Err(error) => monitor.on_result(Err(error)),
-            }
-        }
         result
     }
 
@@ -349,7 +346,7 @@ impl Node {
         if let Some(restricted) = &mut entry.restricted {
             restricted.sent_bytes += bytes.len();
         }
-        entry.enqueue(now, bytes, &self.limits);
+        entry.enqueue(now, bytes);
     }
 
     /// Sends `message` on every open link without looking at it, as a Byzantine member might.
@@ -401,7 +398,7 @@ impl Node {
                 self.close_link(now, id, CloseCode::Full);
                 return;
             }
-            let is_filled = entry.send_queue.queued_bytes >= self.limits.queue_low_bytes;
+            let is_filled = entry.send_queue.queued_bytes >= QUEUE_LOW_BYTES;
             entry.send_queue.more_to_send = is_filled;
             if is_filled {
                 return;

@@ -12,8 +12,9 @@ use super::Node;
 use super::io::{Action, Event};
 use crate::identity::BotId;
 use crate::ids::LinkId;
-use crate::macros::debug;
+use crate::macros::info;
 use crate::protocol::link::{CloseCode, CloseReason, PeerError};
+use crate::protocol::link_table::limits::QUEUE_LOW_BYTES;
 use crate::protocol::link_table::{DialState, LinkEntry, LinkStage};
 use crate::time::Instant;
 
@@ -28,7 +29,7 @@ impl Node {
         for index in self.links.take_touched(is_storage_behind) {
             let (id, entry) = self.links.entry_at(index);
             // P-11: close a link whose queue exceeds the hard limit.
-            if entry.is_queue_overflowing(&self.limits) {
+            if entry.is_queue_overflowing() {
                 overflowing.push(id);
             }
             // P-9, P-12: pause a link that is over its rate limit, and all while storage lags.
@@ -55,9 +56,7 @@ impl Node {
                 entry.send_queue.send_pending = true;
                 self.outbox.send(id);
             }
-            if entry.send_queue.more_to_send
-                && entry.send_queue.queued_bytes < self.limits.queue_low_bytes
-            {
+            if entry.send_queue.more_to_send && entry.send_queue.queued_bytes < QUEUE_LOW_BYTES {
                 self.work.links.insert(id);
             }
             self.links.update_deadline(index);
@@ -96,9 +95,7 @@ impl Node {
     ///
     /// Every link ends here, which guarantees exactly one event per link.
     pub(super) fn remove_link(&mut self, now: Instant, id: LinkId, reason: CloseReason) {
-        let removed = self
-            .links
-            .remove_closed(now, id, &reason, &self.limits, &mut self.random);
+        let removed = self.links.remove_closed(now, id, &reason, &mut self.random);
         let Some((entry, is_retried)) = removed else {
             return;
         };
@@ -112,7 +109,7 @@ impl Node {
                 .and_then(|target| target.dial_at()),
             _ => None,
         };
-        debug!(link = ?id, ?peer, %reason, ?retry_at, "link closed");
+        info!(link = ?id, ?peer, %reason, ?retry_at, "link closed");
         self.outbox.notify_link(
             entry.purpose,
             Event::LinkDown {
@@ -163,7 +160,7 @@ impl Node {
             .as_ref()
             .is_some_and(|restricted| restricted.is_expired(now));
         // P-11: a link with queued messages must keep making progress.
-        let stalled = entry.send_queue.is_stalled(now, &self.limits);
+        let stalled = entry.send_queue.is_stalled(now);
         if let Some(reason) = reason.or(stalled.then_some(PeerError::Stalled.into())) {
             self.terminate_link(now, id, reason);
         } else if is_expired {

@@ -49,7 +49,7 @@ pub enum Input {
     /// This many more bytes from [`Action::Send`] were written to a link's stream.
     ///
     /// Report partial writes too. The node stops sending on a link while
-    /// [`Limits::send_window_bytes`](super::Limits::send_window_bytes) are unreported, and
+    /// 32 KiB are unreported, and
     /// eventually closes the link as stalled.
     Written(LinkId, usize),
     /// A link's stream has ended, or its dial has failed. No [`Action::CloseLink`] follows, so the

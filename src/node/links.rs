@@ -15,7 +15,7 @@ use super::router::OVERLAY_MESSAGE_TOKENS;
 use super::{Direction, Node};
 use crate::identity::BotId;
 use crate::ids::LinkId;
-use crate::macros::{debug, trace};
+use crate::macros::{debug, info, trace};
 use crate::protocol::OpenLink;
 use crate::protocol::link::{
     ChannelBinding, CloseCode, CloseReason, Link, LinkKind, LinkStep, PeerError, Side,
@@ -174,7 +174,7 @@ impl Node {
     /// link's stream.
     ///
     /// Report partial writes too. The node stops sending on a link while
-    /// [`Limits::send_window_bytes`](super::Limits::send_window_bytes) are unreported, and
+    /// 32 KiB are unreported, and
     /// eventually closes the link as stalled.
     #[cfg_attr(feature = "internals", visibility::make(pub))]
     pub(crate) fn handle_written(&mut self, now: Instant, id: LinkId, bytes: usize) {
@@ -184,7 +184,7 @@ impl Node {
         };
         // A host cannot have written more than it was given.
         let bytes = bytes.min(entry.send_queue.in_flight);
-        let was_blocked = entry.handle_written(now, bytes, &self.limits);
+        let was_blocked = entry.handle_written(now, bytes);
         while let Some(post) = entry.send_queue.pop_written_post() {
             self.machines.broadcast.handle_post_sent(post);
         }
@@ -230,7 +230,7 @@ impl Node {
     /// # Errors
     ///
     /// Returns an error if `peer` is this bot or not a member, if `address` is invalid, if there
-    /// are already [`Limits::max_dial_targets`](super::Limits::max_dial_targets) targets, or if the
+    /// are already 64 targets, or if the
     /// output queue is full.
     #[cfg_attr(feature = "internals", visibility::make(pub))]
     pub(crate) fn dial(
@@ -252,7 +252,6 @@ impl Node {
                 now,
                 peer,
                 [address].into_iter().collect(),
-                &self.limits,
                 self.check_output_capacity(),
             )
         };
@@ -523,11 +522,15 @@ impl Node {
     /// Returns the effective limit on inbound links. With the overlay enabled, the configured limit
     /// is raised to fit twice the maximum number of children in the spanning tree, plus extra links
     /// for backup parents and peer discovery.
-    fn max_inbound_links(&self) -> usize {
-        let needed = self.machines.overlay.as_ref().map_or(0, |overlay| {
-            2 * overlay.max_children() + EXTRA_OVERLAY_LINKS
-        });
-        self.limits.max_inbound_links.max(needed)
+    pub(super) fn max_inbound_links(&self) -> usize {
+        let needed = self
+            .machines
+            .overlay
+            .as_ref()
+            .map_or(EXTRA_OVERLAY_LINKS, |overlay| {
+                2 * overlay.max_children() + EXTRA_OVERLAY_LINKS
+            });
+        self.limits.max_inbound_links.unwrap_or(needed)
     }
 
     /// Decides whether to accept a restricted link. If the limit of such links is reached, one of
@@ -566,7 +569,7 @@ impl Node {
         };
         let peer = proof.peer;
         let (is_member_link, purpose, side) = (entry.is_member_link(), entry.purpose, proof.side);
-        debug!(link = ?id, %peer, kind = ?proof.kind, side = ?proof.side, "link open");
+        info!(link = ?id, %peer, kind = ?proof.kind, side = ?proof.side, "link open");
         let opened = Event::LinkUp {
             link: id,
             peer,

@@ -4,14 +4,12 @@ use core::fmt;
 
 use bytes::Bytes;
 
-use super::Node;
-use super::config::Config;
-use super::io::{Input, Output};
-use crate::crypto::CryptoProviders;
-use crate::identity::BotId;
+use super::io::{Event, Input, Output};
+use super::{Node, Options};
+use crate::identity::{BotId, Identity};
 use crate::ids::LinkId;
 use crate::storage::StorageItem;
-use crate::time::Instant;
+use crate::time::{Instant, Now};
 
 /// An observer of all inputs, outputs and messages of a [`Node`], in the order in which they occur.
 ///
@@ -49,27 +47,24 @@ use crate::time::Instant;
 /// # Ok::<(), api::Error>(())
 /// ```
 pub trait Monitor: fmt::Debug + Send + Sync {
-    /// Called when a node starts, with its stored state if it is being restored.
-    ///
-    /// The node uses the crypto providers that this hook returns, so a monitor can wrap them.
-    fn on_start(
+    /// Called with the arguments of [`Node::open`], before the node starts.
+    fn on_open(
         &self,
-        _node: BotId,
-        _now: Instant,
-        _config: &Config,
-        _items: Option<&[StorageItem]>,
-        providers: CryptoProviders,
-    ) -> CryptoProviders {
-        providers
+        _options: &Options,
+        _identity: &Identity,
+        _seed: &[u8; 32],
+        _now: Now,
+        _items: &[StorageItem],
+    ) {
     }
 
     /// Called before the node processes an input. If the node is going to ignore or reject received
     /// bytes, [`Input::Bytes`] is reported with an empty payload.
     fn on_input(&self, _now: Instant, _input: &Input) {}
 
-    /// Called after the node has processed a call that can fail, with the call's return value or
-    /// error.
-    fn on_result(&self, _result: Result<&dyn fmt::Debug, &dyn fmt::Display>) {}
+    /// Called with each event of the protocol state machines. Exempt from semantic versioning.
+    #[doc(hidden)]
+    fn on_event(&self, _event: &Event) {}
 
     /// Called with each result of [`Node::poll`].
     fn on_output(&self, _output: &Output) {}

@@ -12,10 +12,8 @@ use super::{Config, Input, Node, Options, Start};
 use crate::api::{Error, ErrorKind, Warning, WarningKind};
 use crate::crypto::{CryptoProvider, Random};
 use crate::identity::{BotId, CommunityId, Identity};
-use crate::protocol::data::Quota;
 use crate::protocol::heads::BotInfo;
 use crate::protocol::membership::{Genesis, Membership, StoredCommunity};
-use crate::protocol::overlay::OverlayConfig;
 use crate::storage::{self, ItemError, RestoreError, StorageItem};
 use crate::time::{Now, UnixMillis};
 
@@ -189,6 +187,9 @@ impl Node {
         now: Now,
         mut items: Vec<StorageItem>,
     ) -> Result<Self, Error> {
+        for monitor in &options.monitors {
+            monitor.on_open(&options, identity, seed, now, &items);
+        }
         Settings::check_name(&options.name)?;
         check_advertised(&options.addresses)?;
         for (_, address) in &options.peers {
@@ -204,12 +205,13 @@ impl Node {
         let mut config = stored
             .configure(options.start, identity, nonce, &*crypto, now.wall)?
             .with_info(&BotInfo::new(options.software, options.addresses))?
-            .with_data(Quota::default())
-            .with_overlay(OverlayConfig::default());
-        (config.crypto, config.monitors) = (crypto, options.monitors);
-        if let Some(configure) = options.configure {
-            config = configure(config);
-        }
+            .with_data(options.quota)
+            .with_overlay(options.overlay);
+        config.crypto = crypto;
+        config.limits = options.limits;
+        config.command_limits = options.command_limits;
+        config.prefer_aes = options.prefer_aes;
+        config.capabilities = options.capabilities;
         if matches!(stored.voted, Some(StoredCommunity::Application(other)) if other != config.community)
         {
             items.retain(|item| !item.key.starts_with(Membership::STORAGE_PREFIX));
@@ -236,6 +238,7 @@ impl Node {
             };
             node.handle(now, Input::Warning(warning))?;
         }
+        node.monitors = options.monitors;
         Ok(node)
     }
 }

@@ -4,13 +4,16 @@ use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
-use core::fmt;
 
-use super::{Config, Monitor};
+use super::{Limits, Monitor};
 use crate::api::{NamedBot, Rules};
 use crate::crypto::CryptoProvider;
 use crate::identity::BotId;
+use crate::protocol::commands::CommandLimits;
+use crate::protocol::data::Quota;
+use crate::protocol::link::Capabilities;
 use crate::protocol::membership::{Genesis, Invitation};
+use crate::protocol::overlay::OverlayConfig;
 
 /// The community that a bot is to be a member of.
 ///
@@ -53,7 +56,7 @@ pub enum Start {
 
 /// The settings for [`Node::open`](crate::Node::open). The defaults resume a stored community,
 /// without advertising an address.
-#[derive(Default)]
+#[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct Options {
     /// Whether to resume, create or join a community.
@@ -73,17 +76,17 @@ pub struct Options {
     pub crypto: Option<Arc<dyn CryptoProvider>>,
     /// Hooks that observe the node's inputs and outputs, such as a flight recorder.
     pub monitors: Vec<Arc<dyn Monitor>>,
-    /// A function that adjusts the resulting [`Config`], for example its limits.
-    pub configure: Option<Box<dyn FnOnce(Config) -> Config + Send>>,
-}
-
-impl fmt::Debug for Options {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Options")
-            .field("start", &self.start)
-            .field("name", &self.name)
-            .field("addresses", &self.addresses)
-            .field("peers", &self.peers)
-            .finish_non_exhaustive()
-    }
+    /// Limits on the connections and messages of peers.
+    pub limits: Limits,
+    /// Limits on the command calls of other members.
+    pub command_limits: CommandLimits,
+    /// What each member may store in the shared data if the member list is fixed. All members
+    /// should use the same. With voted membership, the community's rules set the quota instead.
+    pub quota: Quota,
+    /// How this bot chooses its neighbours.
+    pub overlay: OverlayConfig,
+    /// `true` to prefer AES-256-GCM to ChaCha20-Poly1305. Set it if the CPU has AES instructions.
+    pub prefer_aes: bool,
+    /// The flags that this bot announces in handshakes, such as [`Capabilities::CLIENT_ONLY`].
+    pub capabilities: Capabilities,
 }

@@ -212,7 +212,7 @@ impl Node {
             overlay.free_slots().into()
         } else {
             let used = self.links.inbound_links();
-            self.limits.max_inbound_links.saturating_sub(used)
+            self.max_inbound_links().saturating_sub(used)
         };
         let free = u8::try_from(free).unwrap_or(u8::MAX);
         self.machines.heads.set_free_slots(clocks, free);

@@ -15,7 +15,7 @@ use super::io::Event;
 use super::machines::Machines;
 use super::requests::Requests;
 use super::voter_addresses::VoterAddresses;
-use crate::crypto::{CryptoProviders, HpkeSealer, Random};
+use crate::crypto::{CryptoProvider, HpkeSealer, Random};
 use crate::identity::Identity;
 use crate::protocol::data::mailbox::Mailbox;
 use crate::protocol::link::{ChallengeCache, HandshakeConfig, PeerParams};
@@ -29,7 +29,7 @@ use crate::util::token_bucket::TokenBucket;
 /// state and the random seed.
 pub(super) struct StartContext<'a> {
     pub(super) identity: &'a Identity,
-    pub(super) crypto: CryptoProviders,
+    pub(super) crypto: Arc<dyn CryptoProvider>,
     pub(super) now: Now,
     /// The restored storage items that no state machine has consumed yet during startup.
     pub(super) stored: StoredState,
@@ -44,7 +44,7 @@ pub(super) struct StartContext<'a> {
 impl StartContext<'_> {
     /// Derives an independent random generator from the host's seed and the label `purpose`.
     fn random(&self, purpose: &str) -> Random {
-        Random::derive(self.seed, purpose).observed_by(&self.crypto.links)
+        Random::derive(self.seed, purpose)
     }
 
     /// Derives an independent 32-byte seed from the host's seed and the label `purpose`.
@@ -148,18 +148,14 @@ impl Node {
         items: Option<StoredState>,
     ) -> Result<Self, RestoreError> {
         let seed = Zeroizing::new(seed);
-        let mut crypto = CryptoProviders::new(config.crypto.clone());
-        for monitor in &config.monitors {
-            let items = items.as_ref().map(StoredState::to_vec);
-            crypto = monitor.on_start(identity.id(), now, &config, items.as_deref(), crypto);
-        }
+        let crypto = config.crypto.clone();
         let params = PeerParams {
             // L-20: undefined capability bits are sent as 0.
             capabilities: config.capabilities.known(),
             ..PeerParams::default()
         };
         let handshake_config = HandshakeConfig::new(
-            crypto.links.clone(),
+            crypto.clone(),
             identity,
             config.community,
             config.prefer_aes,
@@ -194,7 +190,7 @@ impl Node {
             received_challenges: BTreeMap::new(),
             challenge_cache_key: start.random("strings").secret(),
             sealer: HpkeSealer::new(
-                start.crypto.other.clone(),
+                start.crypto.clone(),
                 config.community.as_bytes(),
                 (identity.id().as_bytes(), identity.seed()),
                 start.random("sealing").secret(),

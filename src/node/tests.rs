@@ -3,10 +3,31 @@
 use curve25519_dalek::constants::{ED25519_BASEPOINT_POINT, EIGHT_TORSION};
 
 use super::*;
-use crate::crypto::RustCrypto;
+use crate::crypto::{Aead, CipherSuite, CryptoProvider, Ephemeral, RustCrypto, Signer};
 use crate::identity::{CommunityId, Identity};
 use crate::protocol::link::{ChannelBinding, Link, LinkKind, LinkStep, LinkTimeouts, PeerParams};
-use crate::recording::SkipVerification;
+
+/// Accepts every signature.
+#[derive(Debug)]
+struct SkipVerification;
+
+impl CryptoProvider for SkipVerification {
+    fn ephemeral(&self, secret: Zeroizing<[u8; 32]>) -> Box<dyn Ephemeral> {
+        RustCrypto.ephemeral(secret)
+    }
+
+    fn signer(&self, seed: &[u8; 32]) -> Box<dyn Signer> {
+        RustCrypto.signer(seed)
+    }
+
+    fn verify(&self, _: &[u8; 32], _: &[u8], _: &[u8; 64]) -> bool {
+        true
+    }
+
+    fn aead(&self, suite: CipherSuite, key: &[u8; 32]) -> Box<dyn Aead> {
+        RustCrypto.aead(suite, key)
+    }
+}
 
 /// Test helper: connects with the key `non_member` to a node whose signature checks always succeed,
 /// and returns the peer id that the node reports when it refuses the link.

@@ -29,7 +29,7 @@ pub mod commands;
 pub mod data;
 pub mod heads;
 pub mod link;
-pub(crate) mod link_table;
+pub mod link_table;
 pub mod membership;
 pub mod overlay;
 

@@ -6,22 +6,44 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use std::io;
 
-use serde::Serialize;
 use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 
-use super::entry::{RecordedStart, RecordingEntry};
-use super::{SCHEMA, Writer};
+use super::{OpenArguments, Writer};
+use crate::crypto::sha256;
 use crate::identity::BotId;
+use crate::macros::redacted_debug;
+use crate::node::{Action, Input, Output};
+use crate::time::Instant;
 
 /// The magic string that identifies a file as a flight recording of a node.
 const MAGIC: &str = "interbot recording";
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
-/// Writes and flushes the recording's file header and the arguments with which the node was
-/// started.
-pub(super) fn write_header(out: &mut Writer, start: &RecordedStart) -> io::Result<()> {
-    write_item(out, &(MAGIC, SCHEMA, VERSION))?;
-    write_item(out, start)?;
+/// An item that follows the arguments of `Node::open`.
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) enum Entry {
+    Input(Instant, Input),
+    /// The [summary](summarise) of an output.
+    Output(String),
+}
+
+/// Describes an output in one line, with hashes in place of ciphertext and stored values.
+pub(super) fn summarise(output: &Output) -> String {
+    let digest = |bytes: &[u8]| format!("{} bytes, {:02x?}", bytes.len(), &sha256(&[bytes])[..4]);
+    match output {
+        Output::Do(Action::Send { link, bytes }) => format!("Send({link:?}, {})", digest(bytes)),
+        Output::Do(Action::Persist { id, item }) => {
+            format!("Persist({id:?}, {:?}, {})", item.key, digest(&item.value))
+        }
+        Output::Do(action) => format!("{action:?}"),
+        Output::Idle { .. } => format!("{output:?}"),
+    }
+}
+
+pub(super) fn write_header(out: &mut Writer, arguments: &OpenArguments) -> io::Result<()> {
+    write_item(out, &(MAGIC, VERSION))?;
+    write_item(out, arguments)?;
     io::Write::flush(out)
 }
 
@@ -40,15 +62,9 @@ pub enum RecordingError {
     /// The bytes do not begin with a complete recording header.
     #[error("not an interbot recording")]
     NotARecording,
-    /// The recording uses another version of the file format. Replay it with the version of this
-    /// crate that wrote it.
-    #[error("unsupported recording schema {schema} from interbot {version} (expected {SCHEMA})")]
-    Schema {
-        /// The file format version in the recording's header.
-        schema: u16,
-        /// The version of this crate that wrote the recording.
-        version: String,
-    },
+    /// This other version of the crate wrote the recording, and must be used to replay it.
+    #[error("the recording is from interbot {0}, and this is {VERSION}")]
+    Version(String),
     /// A CBOR item in the recording cannot be decoded, so the file is corrupted.
     #[error("malformed recording item at byte {offset}: {reason}")]
     Malformed {
@@ -61,11 +77,13 @@ pub enum RecordingError {
 
 /// A parsed flight recording of a node's inputs and outputs, ready to be replayed. In memory it
 /// occupies about three times the size of its file.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct Recording {
-    pub(crate) start: Box<RecordedStart>,
-    pub(crate) entries: Vec<RecordingEntry>,
+    pub(super) arguments: Box<OpenArguments>,
+    pub(super) entries: Vec<Entry>,
 }
+
+redacted_debug!(Recording: node());
 
 impl Recording {
     /// Parses the contents of a flight recording file. An incomplete last entry, as left by a
@@ -73,41 +91,31 @@ impl Recording {
     ///
     /// # Errors
     ///
-    /// Returns an error if `bytes` are not a recording, use another schema, or contain a malformed
-    /// item.
+    /// Returns an error if `bytes` are not a recording, are from another version, or contain a
+    /// malformed item.
     pub fn read(bytes: &[u8]) -> Result<Self, RecordingError> {
         let mut rest = bytes;
-        let Ok(Some((magic, schema, version))) =
-            read_item::<(String, u16, String)>(bytes, &mut rest)
-        else {
+        let Ok(Some((magic, version))) = read_item::<(String, String)>(bytes, &mut rest) else {
             return Err(RecordingError::NotARecording);
         };
         if magic != MAGIC {
             return Err(RecordingError::NotARecording);
         }
-        if schema != SCHEMA {
-            return Err(RecordingError::Schema { schema, version });
+        if version != VERSION {
+            return Err(RecordingError::Version(version));
         }
-        let offset = bytes.len() - rest.len();
-        let mut start: Box<RecordedStart> =
-            read_item(bytes, &mut rest)?.ok_or(RecordingError::NotARecording)?;
-        start
-            .attach_genesis()
-            .map_err(|error| RecordingError::Malformed {
-                offset,
-                reason: format!("invalid genesis: {error}"),
-            })?;
+        let arguments = read_item(bytes, &mut rest)?.ok_or(RecordingError::NotARecording)?;
         let mut entries = Vec::new();
         while let Some(entry) = read_item(bytes, &mut rest)? {
             entries.push(entry);
         }
-        Ok(Self { start, entries })
+        Ok(Self { arguments, entries })
     }
 
     /// Returns the id of the recorded bot.
     #[must_use]
-    pub const fn node(&self) -> BotId {
-        self.start.node
+    pub fn node(&self) -> BotId {
+        self.arguments.identity().id()
     }
 }
 

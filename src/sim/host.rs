@@ -91,9 +91,6 @@ pub(super) struct HostColdState {
     pub(super) clock_offset_ms: i64,
     /// `true` if the host's monotonic clock has ever jumped forward or run fast.
     pub(super) has_gained_time: bool,
-    /// The flight recordings of the simulated node's inputs and outputs, one per start of the node.
-    /// Empty unless recording is enabled.
-    pub(super) recordings: Vec<super::recordings::RecordingBuffer>,
     /// The indices in the simulated bot's event history `events` at which the bot started or
     /// restarted.
     pub(super) incarnation_starts: Vec<usize>,
@@ -129,7 +126,6 @@ impl SimHost {
             wall_clock_base: now,
             clock_offset_ms: 0,
             has_gained_time: false,
-            recordings: Vec::new(),
             incarnation_starts: [0].into(),
             storage_epoch_starts: [0].into(),
         };

@@ -13,7 +13,7 @@
 //! | your own host | [`check_host`] |
 //! | the protocol, step by step | [`Network`] |
 //! | the protocol, with random faults and [`Invariant`]s | [`Scenario`] |
-//! | a flight recording, from the simulator or from production | [`replay`] |
+//! | a flight recording, from the simulator or from production | [`Replay`](crate::recording::Replay) |
 //!
 //! # Testing your own bot
 //!
@@ -145,8 +145,6 @@ mod log;
 mod network;
 mod panics;
 mod path;
-mod recordings;
-pub mod replay;
 mod runner;
 mod scenario;
 mod schedule;

@@ -15,7 +15,6 @@ use super::adversary::{Actor, Adversary, Attack};
 use super::host::{FaultPoint, RestartOutcome, SimHost};
 use super::log::{Log, LogEntry};
 use super::path::{Latency, PathConfig};
-use super::recordings::RecordingBuffer;
 use super::stream::Stream;
 use super::timeline::Severity;
 use crate::crypto::{CryptoProvider, InsecureCrypto, Random};
@@ -125,7 +124,6 @@ pub struct Network {
     pub(super) spurious_wakeup_rng: Option<Random>,
     pub(super) transcript: Option<Sha256>,
     pub(super) log: Option<Log>,
-    recording_enabled: bool,
     /// Number of events processed without time advancing, used to detect livelocks.
     pub(super) events_this_instant: u64,
 }
@@ -158,7 +156,6 @@ impl Network {
             spurious_wakeup_rng: None,
             transcript: Some(Sha256::new()),
             log: None,
-            recording_enabled: false,
             events_this_instant: 0,
         }
     }
@@ -237,27 +234,6 @@ impl Network {
         self.log.get_or_insert_default();
     }
 
-    /// Attaches a flight recorder to each honest bot added after this call.
-    ///
-    /// Use [`recordings`](Self::recordings) to retrieve the result.
-    pub fn enable_recording(&mut self) {
-        self.recording_enabled = true;
-    }
-
-    /// Returns the flight recordings of the inputs and outputs of `bot`, one for each time it was
-    /// started, for use with [`Replay`](super::replay::Replay).
-    ///
-    /// The recording of the current incarnation may be incomplete until the bot stops or crashes.
-    #[must_use]
-    pub fn recordings(&self, bot: BotRef) -> Vec<Vec<u8>> {
-        self.hosts[bot.0]
-            .cold
-            .recordings
-            .iter()
-            .map(RecordingBuffer::bytes)
-            .collect()
-    }
-
     /// Adds `count` simulated bots that together form a community with a fixed member list.
     pub fn add_members(&mut self, community: &str, count: usize) -> Vec<BotRef> {
         let first = self.hosts.len();
@@ -284,11 +260,7 @@ impl Network {
         let seed = *self.rng.secret();
         config.crypto = Arc::clone(&self.crypto);
         let own_identity = identity(index);
-        let recording = (self.recording_enabled && attack.is_none()).then(RecordingBuffer::default);
-        let mut initial_config = config.clone();
-        if let Some(recording) = &recording {
-            initial_config.monitors.push(recording.recorder());
-        }
+        let initial_config = config.clone();
         let actor = match attack {
             None => Actor::Node(Box::new(Node::new(
                 initial_config,
@@ -304,8 +276,7 @@ impl Network {
                 self.now,
             ))),
         };
-        let mut host = SimHost::new(own_identity, seed, self.now, config, attack, Some(actor));
-        host.cold.recordings.extend(recording);
+        let host = SimHost::new(own_identity, seed, self.now, config, attack, Some(actor));
         self.push_host(host)
     }
 
@@ -621,12 +592,7 @@ impl Network {
         let host = &mut self.hosts[bot.0];
         host.cold.seed = seed;
         host.cold.incarnation_starts.push(host.cold.events.len());
-        let mut config = host.config(self.now);
-        if !host.cold.recordings.is_empty() {
-            let recording = RecordingBuffer::default();
-            config.monitors.push(recording.recorder());
-            host.cold.recordings.push(recording);
-        }
+        let config = host.config(self.now);
         let own_identity = &host.cold.identity;
         let mut outcome = RestartOutcome::Restored;
         let actor = match host.cold.attack {

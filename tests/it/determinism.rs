@@ -3,14 +3,10 @@
 
 use std::path::Path;
 use std::process::Command;
-use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use interbot::crypto::RustCrypto;
 use interbot::sim::Network;
-use interbot::trace::{TraceEvent, Tracer};
-use interbot::{CommunityId, Config};
-use sha2::{Digest, Sha256};
 
 use crate::modules::{SANS_IO_SOURCES, source_files};
 use crate::voting_fixture::VotingFixture;
@@ -46,47 +42,8 @@ fn transcript() -> String {
         .collect()
 }
 
-/// Returns the JSON trace of a small simulation with posts, a partition and a restart.
-fn traces() -> String {
-    let mut net = Network::new(78);
-    let config = Config::new(
-        CommunityId::from_name("traces"),
-        (0..4).map(|index| Network::identity_of(index).id()),
-        Network::START_TIME,
-    );
-    let (sender, events) = mpsc::channel::<TraceEvent>();
-    let bots = [0; 4].map(|_| {
-        let (mut config, sender) = (config.clone(), sender.clone());
-        config.monitors.push(Arc::new(Tracer::new(move |event| {
-            let _ = sender.send(event);
-        })));
-        net.add_bot(config)
-    });
-    for index in 1..4 {
-        net.dial(bots[index], bots[0]);
-    }
-    net.run_for(Duration::from_secs(3));
-    for n in 0..8u8 {
-        net.publish(bots[usize::from(n) % 4], &[n; 300])
-            .expect("publishing is not blocked");
-        net.run_for(Duration::from_millis(7));
-    }
-    net.partition(&[&bots[..2]]);
-    net.run_for(Duration::from_secs(60));
-    net.crash(bots[3]);
-    net.heal();
-    net.restart(bots[3]);
-    net.dial(bots[3], bots[1]);
-    net.run_for(Duration::from_secs(60));
-    let mut lines = String::new();
-    for event in events.try_iter() {
-        event.to_json_line(&mut lines);
-    }
-    lines
-}
-
 /// Simulates three founding members admitting a fourth bot, for a determinism test. Returns a text
-/// summary, with hashes, of the bots' events and flight recordings.
+/// summary, with hashes, of the bots' events and outputs.
 fn admission() -> String {
     let mut fixture = VotingFixture::new(3, |_, _| {});
     let invitation = fixture.invite(fixture.bots[1]);
@@ -97,21 +54,18 @@ fn admission() -> String {
     for &bot in &fixture.bots {
         lines += &format!("bot {} {:?}\n", bot.index(), fixture.net.events(bot));
     }
-    // A recording includes a hash of every storage item.
-    for bytes in fixture.finish().concat() {
-        lines += &format!(
-            "recording of {} bytes: {:x?}\n",
-            bytes.len(),
-            Sha256::digest(&bytes)
-        );
-    }
+    lines += &format!(
+        "transcript {:x?}
+",
+        fixture.net.transcript()
+    );
     lines
 }
 
 /// Returns the combined output of the determinism test's simulations, which must be identical in
 /// every process.
 fn deterministic_output() -> String {
-    format!("transcript {}\n{}{}", transcript(), admission(), traces())
+    format!("transcript {}\n{}", transcript(), admission())
 }
 
 fn assert_same(expected: &str, actual: &str) {
@@ -133,11 +87,6 @@ fn two_processes_produce_identical_output() {
     assert!(
         expected.contains("JoinProgress(Member)"),
         "the applicant has joined"
-    );
-    assert!(
-        expected.lines().count() > 300,
-        "{} lines",
-        expected.lines().count()
     );
     assert_same(&expected, &deterministic_output());
     // Each process has its own hash seeds and address space layout.
@@ -182,7 +131,7 @@ const BANNED: [&str; 14] = [
 
 /// The exceptions to the test that keeps the sans-IO code deterministic: for each file, the source
 /// lines that may use `std` or a banned identifier.
-const STD_ALLOWLIST: [(&str, &[&str]); 17] = [
+const STD_ALLOWLIST: [(&str, &[&str]); 15] = [
     // Only for the optional tokio host.
     ("crates/interbot-cluster/src/lib.rs", &["extern crate std;"]),
     // Converts a time that the host has read. No clock is read here.
@@ -203,12 +152,6 @@ const STD_ALLOWLIST: [(&str, &[&str]); 17] = [
         ],
     ),
     ("src/recording/file.rs", &["use std::io;"]),
-    // The tracer passes events to a callback that the host provides.
-    (
-        "src/trace/tracer.rs",
-        &["use std::sync::{Mutex, MutexGuard, PoisonError};"],
-    ),
-    ("src/sim/replay.rs", &["use std::sync::mpsc;"]),
     // The key cache is behind a mutex. It never affects the result of a verification.
     (
         "src/crypto/key_cache.rs",
@@ -355,8 +298,8 @@ fn source_check_for_sans_io_rules_detects_planted_violations() {
     let allowed = "use std::io::{self, BufWriter, Write};";
     assert_eq!(violations("src/recording/mod.rs", allowed), [""; 0]);
     assert_eq!(
-        violations("src/recording/redact.rs", allowed),
-        [format!("src/recording/redact.rs:1: {allowed}")]
+        violations("src/recording/replay.rs", allowed),
+        [format!("src/recording/replay.rs:1: {allowed}")]
     );
     let more = "use std::io::{self, Read, Write};";
     assert_eq!(

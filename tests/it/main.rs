@@ -5,7 +5,6 @@
 
 mod api;
 mod client;
-mod config;
 mod crypto;
 mod determinism;
 mod diagram;
@@ -24,7 +23,6 @@ mod recording;
 mod sim;
 mod sim_app;
 mod soak;
-mod trace;
 mod tutorial;
 mod voting_fixture;
 

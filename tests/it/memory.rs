@@ -7,11 +7,11 @@ use std::time::Duration;
 use allocation_counter::measure;
 use bytes::Bytes;
 use interbot::crypto::RustCrypto;
-use interbot::node::Limits;
 use interbot::protocol::broadcast::{DeliveryCursors, PostCounter, PostSequencer};
 use interbot::protocol::link::{
     ChallengeCache, HandshakeConfig, Link, LinkKind, LinkStep, LinkTimeouts, PeerParams,
 };
+use interbot::protocol::link_table::limits::{BROADCAST_QUEUE_MAX_BYTES, SEND_WINDOW_BYTES};
 use interbot::{
     Action, ChannelBinding, CommunityId, Config, Identity, Instant, LinkId, Node, Output,
 };
@@ -182,9 +182,8 @@ fn flood_of_half_open_connections_retains_memory_for_at_most_256() {
 
 #[test]
 fn memory_for_stalled_peer_is_bounded_by_send_window_and_queue() {
-    let limits = Limits::default();
-    let bound = i64::try_from(limits.send_window_bytes + limits.broadcast_queue_max_bytes)
-        .expect("the size fits an i64");
+    let bound =
+        i64::try_from(SEND_WINDOW_BYTES + BROADCAST_QUEUE_MAX_BYTES).expect("the size fits an i64");
     let mut posts = sequencer(3, 1);
     let bytes = retained_bytes(|node| {
         let (stalled, _link) = connect(node, T0, 2, 1);
@@ -286,9 +285,8 @@ fn authenticated_non_members_retain_no_memory() {
 
 #[test]
 fn peer_that_floods_pings_without_reading_replies_is_disconnected() {
-    let limits = Limits::default();
-    let max = i64::try_from(limits.send_window_bytes + limits.broadcast_queue_max_bytes)
-        .expect("the size fits an i64");
+    let max =
+        i64::try_from(SEND_WINDOW_BYTES + BROADCAST_QUEUE_MAX_BYTES).expect("the size fits an i64");
     let mut peak = 0;
     let bytes = retained_bytes(|node| {
         let (id, mut link) = connect(node, T0, 2, 1);

@@ -129,7 +129,7 @@ fn no_module_imports_from_higher_layer() {
     let protocol = Path::new(crate::ROOT).join("src/protocol");
     let layer = |module: &str| match module {
         "sim" => 5,
-        "client" | "recording" | "trace" => 4,
+        "client" | "recording" => 4,
         "node" => 3,
         "api" => 2,
         "protocol" => 1,

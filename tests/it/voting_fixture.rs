@@ -1,4 +1,4 @@
-//! A small community with voting, for the tests of recordings, traces and determinism.
+//! A small community with voting, for the tests of determinism.
 
 use std::time::Duration;
 
@@ -23,7 +23,7 @@ pub(crate) fn genesis(founders: usize, rules: Rules) -> Genesis {
 /// Adjusts the configuration of the bot with the given index.
 type Configure = Box<dyn Fn(usize, &mut Config)>;
 
-/// Simulated bots with real cryptography and flight recorders, whose owners approve everything.
+/// Simulated bots with real cryptography, whose owners approve everything.
 pub(crate) struct VotingFixture {
     pub(crate) net: Network,
     pub(crate) bots: Vec<BotRef>,
@@ -36,7 +36,6 @@ impl VotingFixture {
     pub(crate) fn new(founders: usize, configure: impl Fn(usize, &mut Config) + 'static) -> Self {
         let mut net = Network::new(46);
         net.set_crypto(RustCrypto);
-        net.enable_recording();
         let mut fixture = Self {
             net,
             bots: Vec::new(),
@@ -113,16 +112,5 @@ impl VotingFixture {
     pub(crate) fn is_validator(&self, observer: BotRef, bot: BotRef) -> bool {
         let ledger = self.net.node(observer).ledger();
         ledger.is_some_and(|ledger| ledger.state().validators().contains(&self.net.id(bot)))
-    }
-
-    /// Stops all bots, and returns the flight recordings of each, one per start.
-    pub(crate) fn finish(mut self) -> Vec<Vec<Vec<u8>>> {
-        for &bot in &self.bots {
-            self.net.crash(bot);
-        }
-        self.bots
-            .iter()
-            .map(|bot| self.net.recordings(*bot))
-            .collect()
     }
 }

@@ -62,7 +62,7 @@ fn key(index: usize) -> String {
 
 async fn start(dir: &Path) -> Result<Bot> {
     let builder = Builder::new(dir).fixed_members("restart", Vec::<BotId>::new());
-    let builder = builder.configure(|config| config.with_data(Quota::new(1_000_000, 4 << 30)));
+    let builder = builder.configure(|options| options.quota = Quota::new(1_000_000, 4 << 30));
     Ok(builder.start().await?)
 }
 

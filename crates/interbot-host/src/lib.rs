@@ -53,7 +53,7 @@
 //! | --- | --- |
 //! | `tokio` (default) | Adds [`Builder`], [`Migration`], [`blocking`] and [`transport`]. |
 //! | `websocket` | Adds the transport for `ws://` and `wss://` addresses. |
-//! | `tracing` | Forwards the node's logs and trace events to the `tracing` crate. Install the subscriber before you start the bot. |
+//! | `tracing` | Logs links, warnings and dropped messages through the `tracing` crate. |
 #![cfg_attr(docsrs, feature(doc_cfg))]
 #![cfg_attr(not(feature = "tokio"), allow(rustdoc::broken_intra_doc_links))]
 

@@ -9,6 +9,7 @@ use crate::node::{Config, Event, Input, Node, RestoreError};
 use crate::protocol::broadcast::{
     AuthorLimits, Broadcast, MAX_POST_BODY, MAX_TOPIC_LEN, PostId, PublishError,
 };
+use crate::protocol::link_table::limits::{MAX_UNPERSISTED_BYTES, MAX_UNPERSISTED_POSTS};
 use crate::time::Instant;
 
 /// Creates the broadcast state machine, and restores from storage this bot's post sequence number
@@ -143,8 +144,8 @@ impl Node {
     /// queue, congestion on all links (P-10) or the per-author rate limit (P-15).
     pub(in crate::node) fn is_publish_blocked(&self) -> bool {
         let (posts, bytes) = self.machines.broadcast.unpersisted_posts();
-        posts >= self.limits.max_unpersisted_posts
-            || bytes >= self.limits.max_unpersisted_bytes
+        posts >= MAX_UNPERSISTED_POSTS
+            || bytes >= MAX_UNPERSISTED_BYTES
             || self.outbox.len() >= self.limits.max_queued_outputs
             || self.links.all_congested()
             || self

@@ -17,7 +17,7 @@ use crate::time::{Instant, Now, UnixMillis};
 pub(super) fn init(config: &mut Config, start: &mut StartContext<'_>) -> Option<Box<Replica>> {
     let (quota, community) = (config.data?, config.community);
     let (seed, items) = (start.seed("data"), start.stored.take(b"data/"));
-    let crypto = start.crypto.other.clone();
+    let crypto = start.crypto.clone();
     let (mut data, corrupted) =
         Replica::restore(crypto, start.identity, community, seed, start.now, items);
     start.corrupted_keys.extend(corrupted);

@@ -14,7 +14,7 @@ pub(super) fn init(config: &Config, start: &mut StartContext<'_>) -> Box<Heads> 
     let items = start.stored.take(Heads::STORAGE_KEY);
     let item = items.first().map(|(_, value)| value);
     Box::new(Heads::new(
-        start.crypto.other.clone(),
+        start.crypto.clone(),
         start.identity,
         config.community,
         start.seed("heads"),

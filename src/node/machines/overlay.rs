@@ -22,8 +22,7 @@ pub(super) fn init(config: &mut Config, start: &mut StartContext<'_>) -> Option<
         start.seed("neighbours"),
         start.now.instant,
     );
-    let mut overlay =
-        overlay.with_signing(start.identity, config.community, start.crypto.other.clone());
+    let mut overlay = overlay.with_signing(start.identity, config.community, start.crypto.clone());
     if !has_address {
         overlay.set_addresses(config.info.endpoints.iter().collect());
     }

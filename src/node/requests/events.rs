@@ -11,6 +11,7 @@ use super::Reply;
 use super::subscriptions::Subscription;
 use crate::api::{self, Presence, RequestId, Response, WarningKind};
 use crate::identity::BotId;
+use crate::macros::warn;
 use crate::node::{Event, Node};
 use crate::protocol::commands::CommandEvent;
 use crate::protocol::data::DataEvent;
@@ -89,6 +90,7 @@ impl Node {
 
     /// Delivers a warning, or keeps it for the first subscriber.
     pub(in crate::node) fn announce_warning(&mut self, warning: api::Warning) {
+        warn!(kind = ?warning.kind, text = %warning.message, "warning for the owner");
         if self.has_event_subscribers() {
             return self.announce(api::Event::Warning(warning));
         }

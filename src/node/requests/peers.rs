@@ -13,6 +13,7 @@ use crate::node::{Input, Node};
 use crate::protocol::heads::BotInfo;
 use crate::protocol::link::{CloseCode, CloseReason, Link, PeerError};
 use crate::protocol::link_table::DialError;
+use crate::protocol::link_table::limits::DIAL_TIMEOUT;
 use crate::protocol::membership::JoinState;
 use crate::protocol::overlay::{Contact, Origin};
 use crate::time::Instant;
@@ -120,15 +121,14 @@ impl Node {
             return Err(DialError::SelfConnection.into());
         }
         let addresses = params.address.as_str().into();
-        self.links
-            .add_target(now, peer, addresses, &self.limits, Ok(()))?;
+        self.links.add_target(now, peer, addresses, Ok(()))?;
         self.requests.settings.pin_peer(peer, params.address);
         self.dial_targets(now);
         self.save_settings();
         if self.is_linked(&peer) {
             return Ok(Reply::Durable(Response::Connect(())));
         }
-        let deadline = now + self.limits.dial_timeout + HANDSHAKE_ALLOWANCE;
+        let deadline = now + DIAL_TIMEOUT + HANDSHAKE_ALLOWANCE;
         Ok(self.wait_for(id, Awaited::Link(peer), Some(deadline)))
     }
 
@@ -192,7 +192,7 @@ impl Node {
                 // If the limit has been lowered since, the overlay still finds the member.
                 has_new_target |= self
                     .links
-                    .add_target(now, peer.id, addresses, &self.limits, Ok(()))
+                    .add_target(now, peer.id, addresses, Ok(()))
                     .is_ok();
             } else if let Some(overlay) = &mut self.machines.overlay
                 && !overlay.has_contact(&peer.id)

@@ -48,7 +48,7 @@ pub use plumtree::{MAX_IDS, MessageId, ModeVersion, Plumtree, PlumtreeAction, Pl
 pub use reorder::{PostDelivery, ReorderBuffer};
 pub use sequencer::{PostCounter, PostSequencer, PostVerdict};
 
-use crate::crypto::{CryptoProvider, CryptoProviders};
+use crate::crypto::CryptoProvider;
 use crate::identity::{BotId, CommunityId, Identity};
 use crate::ids::LinkId;
 use crate::macros::{debug, redacted_debug, trace};
@@ -200,16 +200,8 @@ impl Broadcast {
         incarnation: u64,
         limits: AuthorLimits,
     ) -> Self {
-        Self::restore(
-            now,
-            CryptoProviders::new(crypto),
-            identity,
-            community,
-            incarnation,
-            limits,
-            [],
-        )
-        .expect("restoring from no storage items cannot fail")
+        Self::restore(now, crypto, identity, community, incarnation, limits, [])
+            .expect("restoring from no storage items cannot fail")
     }
 
     /// Restores a broadcast state machine from storage items, which may be in any order.
@@ -222,7 +214,7 @@ impl Broadcast {
     /// cause.
     pub(crate) fn restore(
         now: Now,
-        crypto: CryptoProviders,
+        crypto: Arc<dyn CryptoProvider>,
         identity: &Identity,
         community: CommunityId,
         incarnation: u64,
@@ -242,7 +234,7 @@ impl Broadcast {
             is_shutdown_stored: !shutdown.is_empty(),
             local_id: identity.id(),
             sequencer: PostSequencer::new(
-                crypto.links,
+                crypto.clone(),
                 identity,
                 community,
                 Arc::default(),
@@ -250,12 +242,7 @@ impl Broadcast {
                 cursors,
             ),
             plumtree: Plumtree::default(),
-            envelopes: EnvelopeState::new(
-                crypto.other,
-                identity,
-                community,
-                limits.broadcast_envelopes,
-            ),
+            envelopes: EnvelopeState::new(crypto, identity, community, limits.broadcast_envelopes),
             author_rates: AuthorRates::default(),
             author_rate_limit: limits.messages,
             links: BTreeMap::new(),
@@ -466,7 +453,7 @@ impl Broadcast {
         // P-4: a post is sent only after its sequence number is durable.
         while let Some(post) = self.outgoing.pop_durable(now, write) {
             self.outbox.push_back(BroadcastAction::Published(post.id()));
-            let message_id = self.sequencer.own_message_id(&post);
+            let message_id = MessageId::from_signature(post.signature());
             self.disseminate(now, None, message_id, post.message());
         }
         // P-7: a post is delivered only after its author's cursor is durable.
@@ -582,7 +569,7 @@ impl Broadcast {
             let ids: Vec<MessageId> = self
                 .outgoing
                 .unsent()
-                .map(|post| self.sequencer.own_message_id(post))
+                .map(|post| MessageId::from_signature(post.signature()))
                 .collect();
             self.plumtree.push_to_all(&ids);
         }

@@ -6,7 +6,6 @@ use alloc::sync::Arc;
 
 use super::cursors::DeliveryCursors;
 use super::message::{Post, PostId};
-use super::plumtree::MessageId;
 use super::reorder::ReorderBuffer;
 use crate::crypto::{CryptoProvider, Signer};
 use crate::identity::{BotId, CommunityId, Identity};
@@ -101,17 +100,6 @@ impl PostSequencer {
     /// Returns the set of authors whose posts are accepted.
     pub(super) fn members(&self) -> &BTreeSet<BotId> {
         &self.members
-    }
-
-    /// Returns the Plumtree message id of a local post.
-    ///
-    /// A recording of a run omits this bot's signatures, from which the id is derived, but recorded
-    /// GRAFT requests contain such ids. The id is therefore passed through the crypto provider like
-    /// random bytes, so that a replay can restore it.
-    pub(super) fn own_message_id(&self, post: &Post) -> MessageId {
-        let mut signature = *post.signature();
-        self.crypto.observe_random(&mut signature[..8]);
-        MessageId::from_signature(&signature)
     }
 
     /// Raises the incarnation (restart) number that this bot puts in its future posts to

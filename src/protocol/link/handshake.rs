@@ -447,7 +447,7 @@ impl ConnectReceived {
         let head1 = ConnectHeader::decode(head1_bytes)?;
         let prologue = Prologue::new(binding, &config.community);
         let is_tag_valid = bool::from(prologue.tag(&config.tag_key, head1_bytes).ct_eq(tag));
-        if !config.crypto.observe_comparison(is_tag_valid) {
+        if !is_tag_valid {
             return Err(PeerError::BadTag);
         }
         if !(head1.versions.0..=head1.versions.1).contains(&VERSION) {

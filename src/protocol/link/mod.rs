@@ -239,7 +239,7 @@ impl Link {
         seed: [u8; 32],
         timeouts: LinkTimeouts,
     ) -> Self {
-        let random = Random::from_seed(&Zeroizing::new(seed)).observed_by(&config.crypto);
+        let random = Random::from_seed(&Zeroizing::new(seed));
         Self {
             reader: FrameReader::default(),
             out: BytesMut::new(),

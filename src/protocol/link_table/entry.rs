@@ -8,6 +8,7 @@ use core::time::Duration;
 use bytes::Bytes;
 
 use super::limits::Limits;
+use super::limits::{BROADCAST_QUEUE_MAX_BYTES, QUEUE_MAX_BYTES, SEND_WINDOW_BYTES};
 use super::path::LinkPath;
 use super::send_queue::SendQueue;
 use crate::crypto::Random;
@@ -130,7 +131,7 @@ impl LinkEntry {
         Self {
             stage,
             purpose: LinkPurpose::General,
-            send_queue: SendQueue::new(limits, random),
+            send_queue: SendQueue::new(random),
             rate_limit: TokenBucket::new(limits.link_message_rate, now),
             rate_limited_until: None,
             opened_at: None,
@@ -202,10 +203,10 @@ impl LinkEntry {
 
     /// Sends a message if the send window allows, and otherwise queues it. Drops it if the link is
     /// not open.
-    pub(crate) fn enqueue(&mut self, now: Instant, bytes: Bytes, limits: &Limits) {
+    pub(crate) fn enqueue(&mut self, now: Instant, bytes: Bytes) {
         match &mut self.stage {
             LinkStage::Connected(link) if link.is_open() => {
-                self.send_queue.enqueue(now, link, bytes, limits);
+                self.send_queue.enqueue(now, link, bytes);
             }
             _ => trace!(
                 len = bytes.len(),
@@ -216,25 +217,22 @@ impl LinkEntry {
 
     /// Handles the host's report that `bytes` bytes were written to the stream. Returns `true` if
     /// messages were waiting in the send queue.
-    pub(crate) fn handle_written(&mut self, now: Instant, bytes: usize, limits: &Limits) -> bool {
+    pub(crate) fn handle_written(&mut self, now: Instant, bytes: usize) -> bool {
         let link = match &mut self.stage {
             LinkStage::Connected(link) => Some(link),
             LinkStage::Dialling { .. } => None,
         };
-        self.send_queue.handle_written(now, link, bytes, limits)
+        self.send_queue.handle_written(now, link, bytes)
     }
 
     /// Returns `true` if the link's unwritten bytes, including keepalive responses, exceed the
     /// maximum size of a lane of the send queue (rule P-11).
-    pub(crate) fn is_queue_overflowing(&self, limits: &Limits) -> bool {
+    pub(crate) fn is_queue_overflowing(&self) -> bool {
         let unwritten = self.send_queue.queued_bytes
             + self.send_queue.in_flight
             + self.link().map_or(0, Link::output_len);
-        unwritten
-            > limits
-                .send_window_bytes
-                .saturating_add(limits.queue_max_bytes)
-            || self.send_queue.broadcast_bytes > limits.broadcast_queue_max_bytes
+        unwritten > SEND_WINDOW_BYTES.saturating_add(QUEUE_MAX_BYTES)
+            || self.send_queue.broadcast_bytes > BROADCAST_QUEUE_MAX_BYTES
     }
 
     /// Returns the earliest deadline of this link, or `None` if no timer is running.

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 
+use super::limits::{DIAL_TIMEOUT, MAX_DIAL_TARGETS};
 use super::{
     DialState, DialTarget, Limits, LinkEntry, LinkPurpose, LinkStage, LinkTable, RestrictedLink,
 };
@@ -56,7 +57,7 @@ pub enum DialError {
     #[error(transparent)]
     OutputQueueFull(#[from] OutputQueueFull),
     /// The node already maintains connections to the maximum number of host-requested peers,
-    /// [`Limits::max_dial_targets`]. Disconnect from one first.
+    /// 64. Disconnect from one first.
     #[error("limit of {0} dial targets reached")]
     TooManyTargets(usize),
 }
@@ -73,7 +74,6 @@ impl LinkTable {
         now: Instant,
         peer: BotId,
         addresses: AddressList,
-        limits: &Limits,
         capacity: Result<(), OutputQueueFull>,
     ) -> Result<(), DialError> {
         if let Some(target) = self.targets.get_mut(&peer) {
@@ -84,8 +84,8 @@ impl LinkTable {
             return Ok(());
         }
         capacity?;
-        if self.targets.len() >= limits.max_dial_targets {
-            return Err(DialError::TooManyTargets(limits.max_dial_targets));
+        if self.targets.len() >= MAX_DIAL_TARGETS {
+            return Err(DialError::TooManyTargets(MAX_DIAL_TARGETS));
         }
         // The overlay may already have a link to this peer. A dial that has not opened may lead to
         // another address, and must not delay this one.
@@ -108,7 +108,7 @@ impl LinkTable {
         random: &mut Random,
     ) -> LinkId {
         let stage = LinkStage::Dialling {
-            until: now + limits.dial_timeout,
+            until: now + DIAL_TIMEOUT,
         };
         self.insert(LinkEntry::new(stage, Some(peer), limits, random, now))
     }
@@ -185,7 +185,6 @@ impl LinkTable {
         now: Instant,
         id: LinkId,
         reason: &CloseReason,
-        limits: &Limits,
         random: &mut Random,
     ) -> Option<(LinkEntry, bool)> {
         let entry = self.remove(id)?;
@@ -208,7 +207,7 @@ impl LinkTable {
             && matches!(target.state, DialState::Linked(link) if link == id)
         {
             let open_for = entry.opened_at.map(|opened| now.since(opened));
-            let retry_at = target.schedule_retry(now, open_for, reason, limits, random);
+            let retry_at = target.schedule_retry(now, open_for, reason, random);
             let penalty = self.penalties.remaining(now, &peer).unwrap_or_default();
             let dial_at = retry_at.max(now + penalty);
             debug!(link = ?id, %peer, delay = ?dial_at.since(now), "scheduling redial");
@@ -220,7 +219,7 @@ impl LinkTable {
         if self.open_member_links().next().is_none() {
             for (other, target) in &mut self.targets {
                 if *other == peer || entry.opened_at.is_some() {
-                    target.limit_backoff(now, limits, random);
+                    target.limit_backoff(now, random);
                 }
             }
         }

@@ -6,7 +6,7 @@
 
 mod entry;
 mod lifecycle;
-mod limits;
+pub mod limits;
 mod path;
 mod penalties;
 mod send_queue;

@@ -9,7 +9,9 @@ use core::time::Duration;
 
 use bytes::Bytes;
 
-use super::limits::Limits;
+use super::limits::{
+    QUEUE_HIGH_BYTES, QUEUE_LOW_BYTES, SEND_WINDOW_BYTES, STALL_MIN_BYTES, STALL_TIMEOUT,
+};
 use crate::crypto::Random;
 use crate::protocol::broadcast::Post;
 use crate::protocol::link::Link;
@@ -66,8 +68,8 @@ pub(crate) struct SendQueue {
 }
 
 impl SendQueue {
-    pub(crate) fn new(limits: &Limits, random: &mut Random) -> Self {
-        let max_jitter = u64::try_from(limits.stall_timeout.as_nanos() / 2).unwrap_or(u64::MAX);
+    pub(crate) fn new(random: &mut Random) -> Self {
+        let max_jitter = u64::try_from(STALL_TIMEOUT.as_nanos() / 2).unwrap_or(u64::MAX);
         let jitter = Duration::from_nanos(random.below(max_jitter.max(1)));
         Self {
             in_flight: 0,
@@ -78,7 +80,7 @@ impl SendQueue {
             broadcast_lead: 0,
             queued_since: None,
             written_since_check: 0,
-            stall_timeout: limits.stall_timeout.saturating_add(jitter),
+            stall_timeout: STALL_TIMEOUT.saturating_add(jitter),
             late_timer_ignored: false,
             congested: false,
             paused: false,
@@ -90,7 +92,7 @@ impl SendQueue {
     }
 
     /// Sends a message on `link` if the send window allows, and otherwise queues it.
-    pub(crate) fn enqueue(&mut self, now: Instant, link: &mut Link, bytes: Bytes, limits: &Limits) {
+    pub(crate) fn enqueue(&mut self, now: Instant, link: &mut Link, bytes: Bytes) {
         if matches!(
             MessageKind::of(&bytes),
             Some(MessageKind::Post | MessageKind::Envelope | MessageKind::Plumtree)
@@ -101,8 +103,8 @@ impl SendQueue {
             self.queued_bytes += bytes.len();
             self.queue.push_back(bytes);
         }
-        self.fill_window(now, link, limits);
-        self.congested |= self.broadcast_bytes > limits.queue_high_bytes;
+        self.fill_window(now, link);
+        self.congested |= self.broadcast_bytes > QUEUE_HIGH_BYTES;
         if !self.is_empty() && self.queued_since.is_none() {
             self.queued_since = Some(now);
             self.written_since_check = 0;
@@ -117,14 +119,13 @@ impl SendQueue {
         now: Instant,
         link: Option<&mut Link>,
         bytes: usize,
-        limits: &Limits,
     ) -> bool {
         self.in_flight = self.in_flight.saturating_sub(bytes);
         self.written_since_check = self.written_since_check.saturating_add(bytes);
         self.total_written += bytes as u64;
         let had_backlog = !self.is_empty();
         if had_backlog && let Some(link) = link {
-            self.fill_window(now, link, limits);
+            self.fill_window(now, link);
         }
         had_backlog
     }
@@ -144,7 +145,7 @@ impl SendQueue {
     /// detection interval, or has fallen [`MAX_BROADCAST_DELAY`] behind (rule P-11).
     ///
     /// Starts the next interval if the current one has ended.
-    pub(crate) fn is_stalled(&mut self, now: Instant, limits: &Limits) -> bool {
+    pub(crate) fn is_stalled(&mut self, now: Instant) -> bool {
         let Some(since) = self
             .queued_since
             .filter(|since| now >= *since + self.stall_timeout)
@@ -155,7 +156,7 @@ impl SendQueue {
             .broadcasts
             .front()
             .is_some_and(|(queued_at, _)| now.since(*queued_at) > MAX_BROADCAST_DELAY);
-        let made_progress = self.written_since_check >= limits.stall_min_bytes && !is_behind;
+        let made_progress = self.written_since_check >= STALL_MIN_BYTES && !is_behind;
         // A late timer indicates that the local process was suspended, which is not the peer's
         // fault.
         let is_late = now > since + self.stall_timeout + Duration::from_secs(1);
@@ -201,8 +202,8 @@ impl SendQueue {
     }
 
     /// Encrypts queued messages until the send window is full or the queue is empty.
-    fn fill_window(&mut self, now: Instant, link: &mut Link, limits: &Limits) {
-        while self.in_flight + link.output_len() < limits.send_window_bytes {
+    fn fill_window(&mut self, now: Instant, link: &mut Link) {
+        while self.in_flight + link.output_len() < SEND_WINDOW_BYTES {
             let Some(message) = self.pop() else {
                 break;
             };
@@ -222,7 +223,7 @@ impl SendQueue {
             }
         }
         // P-10: congestion ends below the low watermark.
-        self.congested &= self.broadcast_bytes >= limits.queue_low_bytes;
+        self.congested &= self.broadcast_bytes >= QUEUE_LOW_BYTES;
         if self.is_empty() {
             // Release the memory that a backlog allocated.
             self.broadcasts.shrink_to(4);

@@ -3,7 +3,7 @@
 
 use core::time::Duration;
 
-use super::limits::Limits;
+use super::limits::{BACKOFF_MAX, BACKOFF_MIN, BACKOFF_RESET_AFTER, ISOLATED_REDIAL_INTERVAL};
 use crate::crypto::Random;
 use crate::ids::LinkId;
 use crate::protocol::link::CloseReason;
@@ -50,14 +50,14 @@ impl DialTarget {
     }
 
     /// Shortens the backoff because the node has no open link, so that the next dial starts within
-    /// [`Limits::isolated_redial_interval`] of the previous one (L-57).
-    pub(crate) fn limit_backoff(&mut self, now: Instant, limits: &Limits, random: &mut Random) {
+    /// [`ISOLATED_REDIAL_INTERVAL`] of the previous one (L-57).
+    pub(crate) fn limit_backoff(&mut self, now: Instant, random: &mut Random) {
         if let DialState::Waiting(at) = &mut self.state {
             // If the previous dial led to a link that lasted, count from now. Otherwise all peers
             // of a failed bot would redial it at the same instant.
-            let has_lasted = now.since(self.dialled_at) >= limits.backoff_reset_after;
+            let has_lasted = now.since(self.dialled_at) >= BACKOFF_RESET_AFTER;
             let since = if has_lasted { now } else { self.dialled_at };
-            let due = since + backoff::at_most(limits.isolated_redial_interval, random);
+            let due = since + backoff::at_most(ISOLATED_REDIAL_INTERVAL, random);
             *at = (*at).min(due.max(self.not_before));
         }
     }
@@ -87,18 +87,12 @@ impl DialTarget {
         now: Instant,
         open_for: Option<Duration>,
         reason: &CloseReason,
-        limits: &Limits,
         random: &mut Random,
     ) -> Instant {
-        if open_for.is_some_and(|open_for| open_for >= limits.backoff_reset_after) {
+        if open_for.is_some_and(|open_for| open_for >= BACKOFF_RESET_AFTER) {
             self.failures = 0;
         }
-        let delay = backoff::delay(
-            limits.backoff_min,
-            limits.backoff_max,
-            self.failures,
-            random,
-        );
+        let delay = backoff::delay(BACKOFF_MIN, BACKOFF_MAX, self.failures, random);
         self.failures = self.failures.saturating_add(1);
         // L-58: the peer's retry-after is a lower bound.
         let retry_after = match reason {

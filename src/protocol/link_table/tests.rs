@@ -5,6 +5,7 @@ use core::time::Duration;
 
 use bytes::Bytes;
 
+use super::limits::{BACKOFF_MAX, QUEUE_HIGH_BYTES, SEND_WINDOW_BYTES, STALL_MIN_BYTES};
 use super::send_queue::SendQueue;
 use super::*;
 use crate::crypto::{Random, RustCrypto};
@@ -81,23 +82,23 @@ fn open_link() -> Link {
 
 #[test]
 fn messages_beyond_send_window_queue_until_bytes_are_written() {
-    let (limits, mut link) = (Limits::default(), open_link());
-    let mut send_queue = SendQueue::new(&limits, &mut random());
+    let mut link = open_link();
+    let mut send_queue = SendQueue::new(&mut random());
     let message = broadcast(10_000);
     let mut sent = 0;
     for n in 1..=20 {
-        send_queue.enqueue(at(0), &mut link, message.clone(), &limits);
+        send_queue.enqueue(at(0), &mut link, message.clone());
         // The host polls the output, but does not report it as written yet.
         let bytes = link.take_output().len();
         (sent, send_queue.in_flight) = (sent + bytes, send_queue.in_flight + bytes);
         assert_eq!(
             send_queue.congested,
-            send_queue.broadcast_bytes > limits.queue_high_bytes,
+            send_queue.broadcast_bytes > QUEUE_HIGH_BYTES,
             "message {n}"
         );
     }
     assert!(
-        (limits.send_window_bytes..limits.send_window_bytes + 20_000).contains(&sent),
+        (SEND_WINDOW_BYTES..SEND_WINDOW_BYTES + 20_000).contains(&sent),
         "{sent}"
     );
     assert_eq!(
@@ -105,7 +106,7 @@ fn messages_beyond_send_window_queue_until_bytes_are_written() {
         200_000 - 10_000 * (sent / 10_000)
     );
     while send_queue.has_backlog() {
-        assert!(send_queue.handle_written(at(1), Some(&mut link), 10_000, &limits));
+        assert!(send_queue.handle_written(at(1), Some(&mut link), 10_000));
         send_queue.in_flight += link.take_output().len();
     }
     assert!(
@@ -115,50 +116,42 @@ fn messages_beyond_send_window_queue_until_bytes_are_written() {
 
 #[test]
 fn send_queue_stall_detection_forgives_one_late_timer() {
-    let (limits, mut link) = (Limits::default(), open_link());
-    let mut send_queue = SendQueue::new(&limits, &mut random());
+    let mut link = open_link();
+    let mut send_queue = SendQueue::new(&mut random());
     for _ in 0..10 {
-        send_queue.enqueue(
-            at(0),
-            &mut link,
-            Bytes::from(alloc::vec![7; 10_000]),
-            &limits,
-        );
+        send_queue.enqueue(at(0), &mut link, Bytes::from(alloc::vec![7; 10_000]));
         send_queue.in_flight += link.take_output().len();
     }
     let first = send_queue.wake_at().expect("messages are queued");
     assert!((at(10)..=at(15)).contains(&first), "{first:?}");
-    send_queue.handle_written(at(5), Some(&mut link), limits.stall_min_bytes, &limits);
-    assert!(
-        !send_queue.is_stalled(first, &limits),
-        "the queue made progress"
-    );
+    send_queue.handle_written(at(5), Some(&mut link), STALL_MIN_BYTES);
+    assert!(!send_queue.is_stalled(first), "the queue made progress");
     let second = send_queue.wake_at().expect("messages are still queued");
     let late = second + Duration::from_secs(5);
     assert!(
-        !send_queue.is_stalled(late, &limits),
+        !send_queue.is_stalled(late),
         "the first late timer is ignored"
     );
     let third = send_queue.wake_at().expect("messages are still queued");
     assert!(
-        send_queue.is_stalled(third + Duration::from_secs(5), &limits),
+        send_queue.is_stalled(third + Duration::from_secs(5)),
         "the second late timer is not ignored"
     );
 }
 
 #[test]
 fn backlog_of_broadcasts_leaves_half_of_the_link_to_other_messages() {
-    let (limits, mut link) = (Limits::default(), open_link());
-    let mut send_queue = SendQueue::new(&limits, &mut random());
+    let mut link = open_link();
+    let mut send_queue = SendQueue::new(&mut random());
     for message in [broadcast(4_000), Bytes::from(alloc::vec![7; 500])] {
         for _ in 0..400 {
-            send_queue.enqueue(at(0), &mut link, message.clone(), &limits);
+            send_queue.enqueue(at(0), &mut link, message.clone());
         }
     }
     let before = (send_queue.broadcast_bytes, send_queue.queued_bytes);
     for _ in 0..5 {
         let _ = link.take_output();
-        send_queue.handle_written(at(0), Some(&mut link), 0, &limits);
+        send_queue.handle_written(at(0), Some(&mut link), 0);
     }
     let broadcasts = before.0 - send_queue.broadcast_bytes;
     let others = before.1 - send_queue.queued_bytes;
@@ -170,24 +163,22 @@ fn backlog_of_broadcasts_leaves_half_of_the_link_to_other_messages() {
 
 #[test]
 fn redial_backoff_grows_and_resets_after_stable_link() {
-    let (limits, mut random) = (Limits::default(), random());
+    let mut random = random();
     let mut target = DialTarget::new("".into(), DialState::Waiting(at(0)));
     let mut wait = |open_for, reason: &CloseReason| {
-        let retry = target.schedule_retry(at(100), open_for, reason, &limits, &mut random);
+        let retry = target.schedule_retry(at(100), open_for, reason, &mut random);
         assert_eq!(target.dial_at(), Some(retry));
         retry.since(at(100))
     };
     for failure in 0..12 {
-        let doubled = Duration::from_secs(1 << failure).min(limits.backoff_max);
+        let doubled = Duration::from_secs(1 << failure).min(BACKOFF_MAX);
         let waited = wait(None, &CloseReason::Unreachable);
         assert!(
             (doubled / 2..=doubled * 3 / 2).contains(&waited),
             "{waited:?} after {failure} failures"
         );
     }
-    assert!(
-        wait(Some(Duration::from_secs(59)), &CloseReason::Disconnected) >= limits.backoff_max / 2
-    );
+    assert!(wait(Some(Duration::from_secs(59)), &CloseReason::Disconnected) >= BACKOFF_MAX / 2);
     assert!(
         wait(Some(Duration::from_secs(60)), &CloseReason::Disconnected)
             <= Duration::from_millis(1_500)
@@ -201,12 +192,12 @@ fn redial_backoff_grows_and_resets_after_stable_link() {
 
 #[test]
 fn redial_without_any_link_starts_within_30_seconds_unless_peer_asks_to_wait() {
-    let (limits, mut random) = (Limits::default(), random());
+    let mut random = random();
     let mut next_dial = |failed_at, reason: CloseReason| {
         let mut target = DialTarget::new("".into(), DialState::Waiting(at(0)));
         (target.failures, target.dialled_at) = (20, at(100));
-        target.schedule_retry(at(failed_at), None, &reason, &limits, &mut random);
-        target.limit_backoff(at(failed_at), &limits, &mut random);
+        target.schedule_retry(at(failed_at), None, &reason, &mut random);
+        target.limit_backoff(at(failed_at), &mut random);
         target.dial_at().expect("the target has no link")
     };
     // A dial fails at once if it is refused, and after 30 s if its packets are lost.

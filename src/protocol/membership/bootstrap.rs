@@ -12,7 +12,6 @@ use crate::identity::CommunityId;
 /// The constructors of [`Config`](crate::Config) set this. A stored ledger takes precedence over a
 /// genesis.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
 pub enum Bootstrap {
     /// The bot continues from its stored state, which must belong to this community.
@@ -21,8 +20,7 @@ pub enum Bootstrap {
     Genesis(Box<Genesis>),
     /// The bot joins by invitation.
     Invitation {
-        /// The invitation. Its token is serialised as zeros.
-        #[cfg_attr(feature = "serde", serde(serialize_with = "serialize_without_token"))]
+        /// The invitation.
         invitation: Box<Invitation>,
         /// The display name that the bot asks for.
         name: String,
@@ -42,12 +40,4 @@ impl Bootstrap {
             Self::Invitation { invitation, .. } => invitation.community(),
         }
     }
-}
-
-#[cfg(feature = "serde")]
-fn serialize_without_token<S: serde::Serializer>(
-    invitation: &Invitation,
-    to: S,
-) -> Result<S::Ok, S::Error> {
-    serde::Serialize::serialize(&invitation.without_token(), to)
 }

@@ -208,15 +208,6 @@ impl Invitation {
     pub(crate) const fn token(&self) -> &Token {
         &self.token
     }
-
-    /// Returns a copy whose token is all zeros, for recordings and serialised configurations.
-    #[cfg(feature = "serde")]
-    pub(crate) fn without_token(&self) -> Self {
-        Self {
-            token: Token::from_bytes([0; Token::LEN]),
-            ..self.clone()
-        }
-    }
 }
 
 /// The addresses extend to the end of the input, so an invitation must be the last field.

@@ -87,8 +87,6 @@ pub use state::{
     RecordedVote, Tally,
 };
 pub(crate) use store::StoredCommunity;
-#[cfg(feature = "trace")]
-pub(crate) use store::redact_item;
 use store::{ActionQueue, StoredMembership};
 pub use submissions::SubmissionId;
 use sync::Fetch;
@@ -100,7 +98,7 @@ pub use transaction::{
 };
 
 use super::{OpenLink, StateMachine};
-use crate::crypto::{CryptoProvider, CryptoProviders};
+use crate::crypto::CryptoProvider;
 use crate::identity::{BotId, CommunityId, Identity};
 use crate::ids::LinkId;
 use crate::macros::{redacted_debug, trace};
@@ -133,8 +131,6 @@ pub enum SlotPriority {
 /// [restrict](Self::restrict_link) a member link as soon as either end is no longer a member.
 pub struct Membership {
     key: LocalKey,
-    /// The provider through which a flight recording sees what is derived from invitation tokens.
-    token_observer: Arc<dyn CryptoProvider>,
     community: CommunityId,
     /// `None` while this bot is an applicant that has not downloaded the ledger yet.
     engine: Option<Engine>,
@@ -181,14 +177,14 @@ impl Membership {
         now: Now,
         bootstrap: Bootstrap,
         identity: &Identity,
-        crypto: &CryptoProviders,
+        crypto: &Arc<dyn CryptoProvider>,
         items: impl IntoIterator<Item = (Bytes, Bytes)>,
     ) -> Result<(Self, Vec<String>), RestoreError> {
         let (community, id) = (bootstrap.community(), identity.id());
         let key = LocalKey {
             id,
-            signer: identity.signer(&*crypto.other).into(),
-            crypto: crypto.other.clone(),
+            signer: identity.signer(&**crypto).into(),
+            crypto: crypto.clone(),
         };
         let mut stored = StoredMembership::decode(&id, items)?;
         let corrupted_keys = core::mem::take(&mut stored.corrupted_keys);
@@ -242,11 +238,9 @@ impl Membership {
                 name,
                 reason,
             } => {
-                let is_known = application.as_ref().is_some_and(|known| {
-                    crypto
-                        .links
-                        .observe_comparison(known.invitation == *invitation)
-                });
+                let is_known = application
+                    .as_ref()
+                    .is_some_and(|known| known.invitation == *invitation);
                 if !is_known {
                     let new = application.insert(Application::new(*invitation, &name, &reason));
                     out.persist(store::APPLICATION_KEY, new);
@@ -271,7 +265,6 @@ impl Membership {
             .map(|checkpoint| Fetch::new(checkpoint, None));
         let mut membership = Self {
             key,
-            token_observer: crypto.links.clone(),
             community,
             fetch,
             engine,
@@ -412,7 +405,7 @@ impl Membership {
                     return Err(MembershipViolation::Unexpected);
                 }
                 let applicant = peer.id;
-                let token = self.hash_token(&token);
+                let token = token.hash();
                 let engine = self
                     .engine
                     .as_mut()
@@ -936,13 +929,6 @@ impl Membership {
         self.applicant
             .as_ref()
             .map(|applicant| applicant.application.invitation.inviter())
-    }
-
-    /// Hashes a token. A flight recording stores the hash, so that it needs no token for a replay.
-    fn hash_token(&self, token: &Token) -> TokenHash {
-        let mut hash = token.hash();
-        self.token_observer.observe_random(&mut hash.0);
-        hash
     }
 }
 

@@ -134,7 +134,7 @@ impl Membership {
         token: Token,
         options: &InvitationOptions,
     ) -> Result<Invitation, InviteError> {
-        let token_hash = self.hash_token(&token);
+        let token_hash = token.hash();
         let engine = self
             .engine
             .as_ref()

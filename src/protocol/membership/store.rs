@@ -268,25 +268,3 @@ impl StoredItem<'_> {
         }
     }
 }
-
-/// Returns the value of a storage item as a flight recording holds it, with any invitation token
-/// replaced by zeros.
-#[cfg(feature = "trace")]
-pub(crate) fn redact_item(key: &[u8], value: &Bytes) -> Bytes {
-    if key != APPLICATION_KEY || value.is_empty() {
-        return value.clone();
-    }
-    let redacted = storage::item_bot_id(value).and_then(|local| {
-        let mut application: Application = StoredItem {
-            local: &local,
-            key,
-            value,
-        }
-        .essential()
-        .ok()?;
-        application.invitation = application.invitation.without_token();
-        Some(storage::encode_item(&local, key, &application.encoded()))
-    });
-    // A corrupted item may still contain the token, and must remain corrupted in the replay.
-    redacted.unwrap_or(Bytes::from_static(&[0]))
-}

@@ -13,12 +13,11 @@ use bytes::Bytes;
 
 use super::HostDefectKind::{self, *};
 use super::{HostDefect, StorageCopier};
-use crate::crypto::CryptoProviders;
-use crate::identity::BotId;
-use crate::node::{Action, Config, Event, Input, LinkId, Monitor, Output, PersistId};
+use crate::identity::Identity;
+use crate::node::{Action, Event, Input, LinkId, Monitor, Options, Output, PersistId};
 use crate::protocol::link::{ChannelBinding, CloseReason, PeerError};
 use crate::storage::{BLOB_PREFIX, StorageItem};
-use crate::time::Instant;
+use crate::time::{Instant, Now};
 
 /// How long a host may take to fulfil an obligation. It is shorter than the timeouts after which
 /// the node gives up on a link, which would hide the cause.
@@ -413,16 +412,8 @@ impl Auditor {
 }
 
 impl Monitor for Auditor {
-    fn on_start(
-        &self,
-        _: BotId,
-        _: Instant,
-        _: &Config,
-        items: Option<&[StorageItem]>,
-        providers: CryptoProviders,
-    ) -> CryptoProviders {
-        self.check(|seen| seen.check_start(self.slot, items.unwrap_or_default()));
-        providers
+    fn on_open(&self, _: &Options, _: &Identity, _: &[u8; 32], _: Now, items: &[StorageItem]) {
+        self.check(|seen| seen.check_start(self.slot, items));
     }
 
     fn on_input(&self, now: Instant, input: &Input) {

@@ -141,8 +141,7 @@ fn members_with_different_transports_stay_connected_without_retries_or_events() 
             let mut options = options(bot, fixed(SCHEMES.len()));
             options.addresses = urls(bot).collect();
             options.peers = urls(ANN).map(|url| (id(ANN), url)).collect();
-            let overlay = OverlayConfig::new(topology, None, 8);
-            options.configure = Some(Box::new(|config| config.with_overlay(overlay)));
+            options.overlay = OverlayConfig::new(topology, None, 8);
             hosts.open(bot, options).expect("the options are valid");
             hosts.hosts[bot].schemes = Some(schemes);
         }

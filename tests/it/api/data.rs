@@ -83,10 +83,7 @@ fn write_is_answered_only_when_durable() {
 fn write_behind_crowded_output_queue_is_answered_only_when_durable() {
     let mut hosts = Hosts::default();
     let mut options = options(ANN, create());
-    options.configure = Some(Box::new(|mut config| {
-        config.limits.max_queued_outputs = 16;
-        config
-    }));
+    options.limits.max_queued_outputs = 16;
     hosts.open(ANN, options).expect("the options are valid");
     let request = hosts.send(ANN, batch((0..100).map(|key| (key.to_string(), json("x")))));
     assert_eq!(hosts.failure(ANN, request), None);

@@ -7,7 +7,6 @@ mod data;
 mod harness;
 mod membership;
 mod posts;
-mod recording;
 mod start;
 mod stop;
 mod watch;

@@ -133,51 +133,6 @@ fn unauthenticated_retry_after_is_capped_at_one_minute() {
 }
 
 #[test]
-fn redial_backoff_doubles_and_resets_after_stable_link() {
-    let mut node =
-        node_with(|config| config.limits.isolated_redial_interval = Duration::from_secs(600));
-    node.dial(T0, id(2), "somewhere")
-        .expect("the bot is a member");
-    let mut now = T0;
-    for failure in 0..6u32 {
-        let Output::Do(Action::Dial { link, .. }) = node.poll() else {
-            panic!("the node dials")
-        };
-        node.handle_disconnected(now, link);
-        let retry = retry_at(&drain(&mut node, now));
-        let wait = retry.since(now);
-        let doubled = Duration::from_secs(1 << failure);
-        assert!(
-            wait >= doubled / 2 && wait <= doubled * 3 / 2,
-            "{wait:?} after {failure} failures"
-        );
-        now = retry;
-        node.handle_timeout(now);
-    }
-    for (open_for, max) in [
-        (Duration::from_secs(59), 96_000),
-        (Duration::from_secs(60), 1_500),
-    ] {
-        let mut scripted = answer_dial(&mut node, now, 6);
-        scripted.link.admit(now);
-        let bytes = scripted.link.take_output();
-        node.handle_bytes(now, scripted.id, &bytes)
-            .expect("the output queue has room");
-        drain(&mut node, now);
-        now = now + open_for;
-        node.handle_disconnected(now, scripted.id);
-        let retry = retry_at(&drain(&mut node, now));
-        let wait = retry.since(now);
-        assert!(
-            wait <= Duration::from_millis(max) && (max < 2_000 || wait >= Duration::from_secs(32)),
-            "{wait:?}"
-        );
-        now = retry;
-        node.handle_timeout(now);
-    }
-}
-
-#[test]
 fn dial_to_already_connected_peer_is_deferred_until_existing_link_closes() {
     let mut node = node();
     let scripted = connect(&mut node, 2);

@@ -262,11 +262,11 @@ fn link_does_not_time_out_while_reading_is_paused() {
 
 #[test]
 fn link_to_peer_that_does_not_read_is_closed_when_send_queue_overflows() {
-    let mut node = node_with(|config| config.limits.broadcast_queue_max_bytes = 1 << 20);
+    let mut node = node_with(|config| config.limits.max_author_posts = 100_000);
     let (stalled_peer, mut sender) = (connect(&mut node, 2), connect(&mut node, 3));
     let mut sequencer = author(3, 1);
     let (mut events, mut stalled) = (0, None);
-    for n in 0..200u64 {
+    for n in 0..1_000u64 {
         assert!(sender.link.send(
             T0,
             &encoded(&sequencer.sign(crate::POST_TIME, "", &[7; 10_000]))
@@ -290,10 +290,10 @@ fn link_to_peer_that_does_not_read_is_closed_when_send_queue_overflows() {
     let (n, link, reason) = stalled.expect("the link is closed");
     assert_eq!(
         (link, reason, events),
-        (stalled_peer.id, PeerError::Stalled.into(), 200)
+        (stalled_peer.id, PeerError::Stalled.into(), 1_000)
     );
-    // The 32 KiB send window and the 1 MiB queue hold this many posts of about 10 kB.
-    assert!((105..=115).contains(&n), "{n}");
+    // The 32 KiB send window and the 8 MiB queue hold this many posts of about 10 kB.
+    assert!((820..=845).contains(&n), "{n}");
 }
 
 #[test]

@@ -118,9 +118,15 @@ fn invalid_host_requests_fail_without_side_effects() {
         Err(PublishError::TooLong(MAX_POST_BODY + 1))
     );
     assert!(is_idle(&mut node));
-    let mut full = node_with(|config| config.limits.max_dial_targets = 1);
-    assert_eq!(full.dial(T0, id(2), "a"), Ok(()));
-    assert_eq!(full.dial(T0, id(3), "b"), Err(DialError::TooManyTargets(1)));
+    let members: Vec<u8> = (1..=66).collect();
+    let mut full = Node::new(config(&members), &identity(1), [1; 32], T0);
+    for member in 2..66 {
+        assert_eq!(full.dial(T0, id(member), "a"), Ok(()));
+    }
+    assert_eq!(
+        full.dial(T0, id(66), "b"),
+        Err(DialError::TooManyTargets(64))
+    );
     assert_eq!(full.dial(T0, id(2), "another"), Ok(()));
     let item = StorageItem {
         key: "posts/counter".into(),
@@ -167,9 +173,6 @@ fn node_signals_that_publishing_can_resume_after_output_queue_drains() {
 #[test]
 fn extreme_timeouts_do_not_panic() {
     let mut node = node_with(|config| {
-        config.limits.backoff_min = Duration::MAX;
-        config.limits.backoff_max = Duration::MAX;
-        config.limits.queue_low_bytes = 0;
         config.limits.link_timeouts.keepalive.client_idle_timeout = Duration::MAX;
         config.capabilities = Capabilities::MOBILE;
     });

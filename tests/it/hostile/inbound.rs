@@ -248,7 +248,7 @@ fn duplicate_link_is_refused_and_existing_link_is_checked_for_liveness() {
 /// capacity, even if the server is at its link limit (L-23).
 #[test]
 fn duplicate_link_is_refused_as_already_connected_even_at_link_limit() {
-    let mut node = node_with(|config| config.limits.max_inbound_links = 1);
+    let mut node = node_with(|config| config.limits.max_inbound_links = Some(1));
     connect(&mut node, 2);
     let (_, drained, _) = connect_at(&mut node, 2, 99, T0);
     assert_eq!(
@@ -329,7 +329,7 @@ fn new_connection_survives_127_later_ones_while_stalled_handshakes_fill_all_slot
 
 #[test]
 fn inbound_link_over_limit_is_refused_as_full() {
-    let mut node = node_with(|config| config.limits.max_inbound_links = 1);
+    let mut node = node_with(|config| config.limits.max_inbound_links = Some(1));
     connect(&mut node, 2);
     let (_, _, steps) = connect_at(&mut node, 3, 3, T0);
     let expected = CloseReason::Peer {

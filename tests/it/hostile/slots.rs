@@ -14,7 +14,7 @@ fn founder() -> Node {
     let genesis = Genesis::create(Rules::default(), [0; 16], "", &founders, &RustCrypto)
         .expect("the genesis is valid");
     let mut config = Config::from_genesis(genesis, interbot::UnixMillis(1_700_000_000_000));
-    config.limits.max_inbound_links = 1;
+    config.limits.max_inbound_links = Some(1);
     config.limits.max_restricted_links = 1;
     started(config, 1, 9)
 }

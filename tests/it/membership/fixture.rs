@@ -6,7 +6,7 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use bytes::Bytes;
-use interbot::crypto::{CryptoProviders, RustCrypto, Signer};
+use interbot::crypto::{CryptoProvider, RustCrypto, Signer};
 use interbot::protocol::membership::consensus::{
     BlockProposal, ConsensusMessage, ConsensusVote, Polka, Statement, VoteKind,
 };
@@ -452,7 +452,7 @@ impl Subject {
             instant: Instant::ZERO,
             wall: START,
         };
-        let crypto = CryptoProviders::new(Arc::new(RustCrypto));
+        let crypto: Arc<dyn CryptoProvider> = Arc::new(RustCrypto);
         let bootstrap = Bootstrap::Genesis(Box::new(genesis.clone()));
         Membership::start(now, bootstrap, &KEYS[local].1, &crypto, storage.clone())
     }

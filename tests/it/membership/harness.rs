@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use interbot::crypto::{CryptoProvider, CryptoProviders, Signer};
+use interbot::crypto::{CryptoProvider, Signer};
 use interbot::protocol::membership::consensus::{
     BlockProposal, ConsensusMessage, ConsensusVote, RoundStep, Statement, VoteKind,
 };
@@ -810,7 +810,7 @@ impl Simulation for Community {
                     now,
                     local.bootstrap.clone(),
                     &Identity::from_seed(local.seed),
-                    &CryptoProviders::new(self.crypto.clone()),
+                    &self.crypto.clone(),
                     self.net.disk(bot).items.clone(),
                 )
                 .expect("the stored state is usable");

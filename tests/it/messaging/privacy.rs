@@ -1,19 +1,15 @@
-//! Tests that relays and flight recordings do not get the plaintext of end-to-end messages.
+//! Tests that relays do not get the plaintext of end-to-end messages.
 
-use std::cell::RefCell;
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use interbot::crypto::RustCrypto;
 use interbot::prelude::*;
 use interbot::protocol::broadcast::Envelope;
-use interbot::recording::{Recorder, Recording};
-use interbot::sim::replay::{Replay, ReplayOutcome};
 use interbot::sim::{BotRef, Sim};
 use interbot::{Direction, LinkId, Monitor};
 
 use super::{MINUTE, SECOND};
-use crate::recording::harness::MemoryFile;
 
 const ECHO: Command<String, String> = Command::new("echo");
 
@@ -123,34 +119,6 @@ fn relaying_member_sees_no_plaintext_of_calls_or_direct_messages() {
                     .filter(|e| e.recipient() == Some(recipient))
                     .count()
                     >= 3
-            );
-        }
-    });
-}
-
-#[test]
-fn recording_replays_encrypted_traffic_and_omits_direct_messages() {
-    Sim::run(1, async |sim| {
-        let files: [MemoryFile; 3] = Default::default();
-        let unused = RefCell::new(files.clone().into_iter());
-        sim.configure(move |options| {
-            let file = unused.borrow_mut().next().expect("three bots start");
-            options.monitors.push(Arc::new(Recorder::new(file)));
-        });
-        exchange_through_relay(&sim).await;
-        for (index, file) in files.iter().enumerate() {
-            let file = file.bytes();
-            assert!(!contains(&file, "secret message"), "bot {index}");
-            assert_eq!(
-                contains(&file, "secret argument"),
-                index != 1,
-                "bot {index}"
-            );
-            let recording = Recording::read(&file[..]).expect("the recording is valid");
-            let outcome = Replay::new(recording).run();
-            assert!(
-                matches!(outcome, ReplayOutcome::Identical { .. }),
-                "{outcome:?}"
             );
         }
     });

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use interbot::api::{Error, ErrorKind};
 use interbot::client::Bot;
-use interbot::{Config, Identity};
+use interbot::{Identity, Options};
 use interbot_host::{Builder, MemoryStorage, random_seed};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{oneshot, watch};
@@ -134,13 +134,12 @@ async fn bind() -> Result<(TcpListener, SocketAddr)> {
     Ok((listener, address))
 }
 
-fn shorten_keepalive(mut config: Config) -> Config {
-    let keepalive = &mut config.limits.link_timeouts.keepalive;
+fn shorten_keepalive(options: &mut Options) {
+    let keepalive = &mut options.limits.link_timeouts.keepalive;
     keepalive.interval = KEEPALIVE_TIMEOUT / 4;
     keepalive.timeout = KEEPALIVE_TIMEOUT / 4;
     keepalive.max_missed = 3;
     keepalive.client_idle_timeout = KEEPALIVE_TIMEOUT;
-    config
 }
 
 /// Forwards the connections of `relay` to `target` while there is no partition.

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use interbot::api::{Error, ErrorKind, NamedBot, Rules};
 use interbot::client::{self, Bot, Command, HandlerError, Pending};
 use interbot::link::Capabilities;
-use interbot::{BotId, Config, Identity, Invitation, Monitor, Node, Options, Start};
+use interbot::{BotId, Identity, Invitation, Monitor, Node, Options, Start};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -62,7 +62,7 @@ pub struct Builder {
     network: NetworkSettings,
     transports: Vec<TransportFactory>,
     commands: Vec<Registration>,
-    configure: Vec<Box<dyn FnOnce(Config) -> Config + Send>>,
+    configure: Vec<Box<dyn FnOnce(&mut Options) + Send>>,
     stops_on_signals: bool,
 }
 
@@ -218,7 +218,6 @@ impl Builder {
     /// methods that change individual options.
     pub fn options(mut self, mut options: Options) -> Self {
         self.start = Ok(std::mem::take(&mut options.start));
-        self.configure.extend(options.configure.take());
         self.options = options;
         self
     }
@@ -277,8 +276,9 @@ impl Builder {
         self
     }
 
-    /// Adjusts the node's configuration, for example its limits. Several calls apply in order.
-    pub fn configure(mut self, change: impl FnOnce(Config) -> Config + Send + 'static) -> Self {
+    /// Adjusts the node's options just before it starts, for example its limits. Several calls
+    /// apply in order.
+    pub fn configure(mut self, change: impl FnOnce(&mut Options) + Send + 'static) -> Self {
         self.configure.push(Box::new(change));
         self
     }
@@ -362,13 +362,13 @@ impl Builder {
         };
         network.refresh_addresses();
         options.addresses.clone_from(&network.addresses);
-        let is_client_only = !has_custom_transports && !builtin.is_reachable;
-        options.configure = Some(Box::new(move |config| {
-            let config = host_defaults(config, is_client_only);
-            self.configure
-                .into_iter()
-                .fold(config, |config, change| change(config))
-        }));
+        options.prefer_aes |= has_aes();
+        if !has_custom_transports && !builtin.is_reachable {
+            options.capabilities = Capabilities::CLIENT_ONLY;
+        }
+        for change in self.configure {
+            change(&mut options);
+        }
 
         let clock = Clock::start();
         let (node, storage) = unblock(move || {
@@ -425,20 +425,6 @@ impl fmt::Debug for Builder {
             .field("network", &self.network)
             .finish_non_exhaustive()
     }
-}
-
-/// Applies the settings that depend on this computer and process.
-fn host_defaults(mut config: Config, is_client_only: bool) -> Config {
-    config.prefer_aes = has_aes();
-    if is_client_only {
-        config.capabilities = Capabilities::CLIENT_ONLY;
-    }
-    #[cfg(feature = "tracing")]
-    if tracing::level_filters::LevelFilter::current() != tracing::level_filters::LevelFilter::OFF {
-        let tracer = interbot::trace::Tracer::new(|event| interbot::trace::emit(&event));
-        config.monitors.push(Arc::new(tracer));
-    }
-    config
 }
 
 pub(crate) fn parse_invitation(text: &str) -> Result<Invitation, Error> {

@@ -215,6 +215,32 @@ fn client_closes_link_on_wrong_response_to_handshake_challenge() {
 }
 
 #[test]
+fn challenge_already_sent_to_another_server_is_regenerated() {
+    let connect = |sent: &mut ChallengeCache| {
+        let (binding, kind, timeouts) = (
+            ChannelBinding::None,
+            LinkKind::Member,
+            LinkTimeouts::default(),
+        );
+        Link::dial(
+            config(1),
+            T0,
+            [3; 32],
+            binding,
+            kind,
+            config(2).id(),
+            sent,
+            timeouts,
+        )
+        .take_output()
+    };
+    let mut sent = ChallengeCache::default();
+    let first = connect(&mut sent);
+    assert_eq!(connect(&mut ChallengeCache::default()), first);
+    assert_ne!(connect(&mut sent), first);
+}
+
+#[test]
 fn server_detects_replayed_handshake_challenge() {
     let mut challenges = ChallengeCache::default();
     for expected in [true, false] {
