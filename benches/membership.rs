@@ -15,8 +15,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 
 use interbot::crypto::{Aead, CipherSuite, CryptoProvider, Ephemeral, RustCrypto, Signer};
-use interbot::protocol::membership::consensus::Statement;
-use interbot::protocol::membership::{
+use interbot::internal::protocol::membership::consensus::Statement;
+use interbot::internal::protocol::membership::{
     Block, BlockBody, Certificate, Change, Choice, CommittedBlock, Genesis, Ledger, MemberRole,
     Operation, Proof, QuorumSignatures, Rules, SignedOperation, Transaction,
 };

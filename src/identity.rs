@@ -124,8 +124,8 @@ impl BotId {
     /// Use this only for a key that has just verified a signature, or that comes from local
     /// storage. Signature verification does not exclude mixed-order keys; the lookup in the member
     /// list does.
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) const fn from_bytes_unchecked(bytes: [u8; 32]) -> Self {
+    #[doc(hidden)]
+    pub const fn from_bytes_unchecked(bytes: [u8; 32]) -> Self {
         Self(bytes)
     }
 
@@ -258,7 +258,7 @@ impl Identity {
 
     /// Returns a copy of the identity. `Clone` is not implemented, to keep copies of the key
     /// explicit.
-    #[cfg(feature = "internals")]
+    #[doc(hidden)]
     #[must_use]
     pub fn duplicate(&self) -> Self {
         Self {
@@ -315,8 +315,8 @@ impl Identity {
     }
 
     /// Returns the secret Ed25519 seed.
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn seed(&self) -> &[u8; 32] {
+    #[doc(hidden)]
+    pub fn seed(&self) -> &[u8; 32] {
         &self.seed
     }
 }

@@ -136,11 +136,10 @@
 //! | `sim` | Adds the module `sim`, a deterministic network simulator with fault injection. Implies `client` and `recording`. |
 //! | `proptest` | Adds strategies that generate and shrink fault schedules. Implies `sim`. |
 //! | `arbitrary` | Adds `Arbitrary` for inputs and requests, and a harness for fuzzing a bot's handlers. Implies `sim`. |
-//! | `internals` | Exposes the individual state machines, their wire formats, and the synchronous methods of `Node`. These are exempt from semantic versioning. |
 #![cfg_attr(not(feature = "std"), no_std)]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 // Every type in a stable signature must have a stable path.
-#![cfg_attr(not(feature = "internals"), warn(unnameable_types))]
+#![warn(unnameable_types)]
 
 extern crate alloc;
 
@@ -163,39 +162,37 @@ mod ids;
 #[doc(hidden)]
 pub mod macros;
 pub mod manual;
+mod node;
+mod protocol;
 #[cfg(feature = "recording")]
 pub mod recording;
 #[cfg(feature = "sim")]
 pub mod sim;
-mod time;
-
-// These modules are public only with the feature `internals`. The lints for unused items run in
-// that configuration, because some items exist only for the companion crates.
-#[cfg(feature = "internals")]
-pub mod node;
-#[cfg(not(feature = "internals"))]
-#[allow(dead_code, unreachable_pub, unused_imports)]
-mod node;
-#[cfg(feature = "internals")]
-pub mod protocol;
-#[cfg(not(feature = "internals"))]
-#[allow(dead_code, unreachable_pub, unused_imports)]
-mod protocol;
-#[cfg(feature = "internals")]
-pub mod storage;
-#[cfg(not(feature = "internals"))]
-#[allow(dead_code, unreachable_pub, unused_imports)]
 mod storage;
-#[cfg(feature = "internals")]
-pub mod util;
-#[cfg(not(feature = "internals"))]
-#[allow(dead_code, unreachable_pub, unused_imports)]
+mod time;
 mod util;
-#[cfg(feature = "internals")]
-pub mod wire;
-#[cfg(not(feature = "internals"))]
-#[allow(dead_code, unreachable_pub, unused_imports)]
 mod wire;
+
+/// The parts that this repository's tests, benchmarks, fuzz targets and other protocols share with
+/// the library. They are not part of the public API, and may change in any release.
+#[doc(hidden)]
+pub mod internal {
+    pub mod node {
+        pub use crate::node::*;
+    }
+    pub mod protocol {
+        pub use crate::protocol::*;
+    }
+    pub mod storage {
+        pub use crate::storage::*;
+    }
+    pub mod util {
+        pub use crate::util::*;
+    }
+    pub mod wire {
+        pub use crate::wire::*;
+    }
+}
 
 /// The `bytes` crate, whose types appear in this API.
 pub use bytes;
@@ -220,21 +217,20 @@ pub use {
 // The hidden variants of `Input`, `Action::Notify` and the conversions into `api::Error` mention
 // protocol types. Here and in the topic modules, those types are therefore hidden instead of
 // private.
-#[cfg_attr(not(feature = "internals"), doc(hidden))]
+#[doc(hidden)]
 pub use {
     node::{AcceptError, DialError, Event, OutputQueueFull, PublishError, RestoreError, Settings},
     protocol::broadcast::{Post, PostId},
     protocol::claims::ClaimError,
 };
 
-#[cfg(feature = "internals")]
+#[doc(hidden)]
 pub use {
     node::{LinkInfo, Roster, Stats},
     protocol::broadcast::BroadcastStats,
 };
 
-#[cfg(feature = "internals")]
-#[doc(no_inline)]
+#[doc(hidden)]
 pub use {
     commands::{
         CallRequest, CallStatus, CallTarget, CommandEvent, CommandName, CommandScope,
@@ -264,7 +260,7 @@ pub mod prelude {
 /// [`api::Call`]. Rules K-n of the [specification](manual::network) define the protocol.
 pub mod commands {
     pub use crate::protocol::commands::CommandLimits;
-    #[cfg_attr(not(feature = "internals"), doc(hidden))]
+    #[doc(hidden)]
     pub use crate::protocol::commands::{
         CallError, CallId, CallRequest, CallStatus, CallTarget, CommandEvent, CommandName,
         CommandScope, HandlerResult, InvalidCommandName, Invocation, InvocationId, Principal,
@@ -277,7 +273,7 @@ pub mod commands {
 /// Applications use it through requests such as [`api::Put`], [`api::Scan`] and [`api::Watch`]. The
 /// [specification](manual::data) defines the protocol.
 pub mod data {
-    #[cfg_attr(not(feature = "internals"), doc(hidden))]
+    #[doc(hidden)]
     pub use crate::protocol::data::{
         InvalidNamespace, MergeKind, Namespace, SignedEntry, Value, ValueHash,
         replica::{DataEvent, DataStatus, MergeReport, ReplicaDivergence, SyncState},
@@ -296,7 +292,7 @@ pub mod data {
 /// [specification](manual::network) define the protocol.
 pub mod heads {
     pub use crate::protocol::heads::{BotInfo, CommandInfo};
-    #[cfg_attr(not(feature = "internals"), doc(hidden))]
+    #[doc(hidden)]
     pub use crate::protocol::heads::{
         BotInfoError, BotInfoHash, Epoch, Freshness, Head, HeadEntry, HeadEvent, HeadState,
         HeadVersion, Heads,
@@ -393,7 +389,7 @@ pub mod membership {
         MembershipState, ParseCodeError, ParseProposalIdError, Proof, Proposal, ProposalHash,
         ProposalId, ProposalOutcome, RecordedVote, Rules, Tally, Thresholds,
     };
-    #[cfg_attr(not(feature = "internals"), doc(hidden))]
+    #[doc(hidden)]
     pub use crate::protocol::membership::{
         Bootstrap, CheckpointPreview, Evidence, Health, InvitationOptions, InviteError,
         JoinRequest, JoinState, MembershipError, MembershipEvent, NextStep, StatusCause,
@@ -553,7 +549,7 @@ pub mod merkle {
 /// They are part of [`Options`], and [`api::ListPeers`] shows the resulting links. Rules N-1 to N-9
 /// of the [specification](manual::network) define the protocol.
 pub mod overlay {
-    #[cfg_attr(not(feature = "internals"), doc(hidden))]
+    #[doc(hidden)]
     pub use crate::protocol::overlay::{Neighbour, Overlay, Role};
     pub use crate::protocol::overlay::{OverlayConfig, Topology};
 }

@@ -19,8 +19,7 @@ use crate::identity::BotId;
 
 /// The version of the storage format that this library writes. A host must not modify stored state
 /// that was written in a newer format.
-#[cfg_attr(feature = "internals", visibility::make(pub))]
-pub(crate) const FORMAT_VERSION: u8 = 1;
+pub const FORMAT_VERSION: u8 = 1;
 /// Length in bytes of the header of a stored value: the format version and the bot id.
 const HEADER_LEN: usize = 33;
 /// Length in bytes of the checksum of a stored value. It detects accidental corruption, not
@@ -29,8 +28,7 @@ const CHECKSUM_LEN: usize = 8;
 
 /// An error from decoding the value of a storage item.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[cfg_attr(feature = "internals", visibility::make(pub))]
-pub(crate) enum ItemError {
+pub enum ItemError {
     /// The stored value is truncated or modified, or was written under a different storage key.
     Corrupted,
     /// The storage item was written by the bot with this id, not by the local bot.
@@ -78,8 +76,7 @@ fn checksum(key: &[u8], contents: &[u8]) -> [u8; 32] {
 }
 
 /// Returns the storage key that consists of the prefix `kind` and the hex encoding of `name`.
-#[cfg_attr(feature = "internals", visibility::make(pub))]
-pub(crate) fn item_key(kind: &str, name: &[u8]) -> Bytes {
+pub fn item_key(kind: &str, name: &[u8]) -> Bytes {
     let digit = |value: u8| b"0123456789abcdef"[usize::from(value)];
     kind.bytes()
         .chain(
@@ -90,8 +87,7 @@ pub(crate) fn item_key(kind: &str, name: &[u8]) -> Bytes {
 }
 
 /// Returns the value to store under `key`: `body` with the item header and checksum added.
-#[cfg_attr(feature = "internals", visibility::make(pub))]
-pub(crate) fn encode_item(local_id: &BotId, key: &[u8], body: &[u8]) -> Bytes {
+pub fn encode_item(local_id: &BotId, key: &[u8], body: &[u8]) -> Bytes {
     let mut value = Vec::with_capacity(HEADER_LEN + body.len() + CHECKSUM_LEN);
     value.push(FORMAT_VERSION);
     value.extend_from_slice(local_id.as_bytes());
@@ -102,8 +98,7 @@ pub(crate) fn encode_item(local_id: &BotId, key: &[u8], body: &[u8]) -> Bytes {
 }
 
 /// Returns the bot id in the header of a stored value, without verifying the checksum.
-#[cfg_attr(feature = "internals", visibility::make(pub))]
-fn item_bot_id(value: &[u8]) -> Option<BotId> {
+pub fn item_bot_id(value: &[u8]) -> Option<BotId> {
     BotId::from_bytes(*value.get(1..)?.first_chunk()?).ok()
 }
 
@@ -112,8 +107,7 @@ fn item_bot_id(value: &[u8]) -> Option<BotId> {
 /// # Errors
 ///
 /// Returns an error if the value is corrupted or was written by another bot.
-#[cfg_attr(feature = "internals", visibility::make(pub))]
-pub(crate) fn decode_item(local_id: &BotId, key: &[u8], value: &Bytes) -> Result<Bytes, ItemError> {
+pub fn decode_item(local_id: &BotId, key: &[u8], value: &Bytes) -> Result<Bytes, ItemError> {
     let (contents, found) = value
         .split_last_chunk::<CHECKSUM_LEN>()
         .ok_or(ItemError::Corrupted)?;

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use interbot::crypto::CryptoProvider;
-use interbot::protocol::membership::{
+use interbot::internal::protocol::membership::{
     Bootstrap, Choice, Ledger, LinkAccess, MemberRole, Membership, MembershipAction,
     MembershipEvent, MembershipMessage,
 };

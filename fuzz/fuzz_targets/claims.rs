@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use interbot::protocol::claims::{
+use interbot::internal::protocol::claims::{
     ClaimAction, ClaimMessage, ClaimUpdate, Claims, TaskId, TaskState, Ticket,
 };
 use interbot::{Instant, Now, UnixMillis};

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use interbot::crypto::RustCrypto;
-use interbot::wire::CborWriter;
+use interbot::internal::wire::CborWriter;
 use interbot::{BotId, CommunityId, Identity, Instant, LinkId, Now, UnixMillis};
 use interbot_cluster::{Cluster, ClusterAction, ClusterConfig, Incoming};
 use libfuzzer_sys::fuzz_target;

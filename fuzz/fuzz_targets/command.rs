@@ -11,7 +11,7 @@ use std::alloc::System;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::{Bytes, BytesMut};
-use interbot::protocol::commands::{
+use interbot::internal::protocol::commands::{
     CallId, CallTarget, CommandAction, CommandMessage, CommandScope, Commands, Cookie,
     HandlerResult, InvocationId, Principal, ShortText,
 };

@@ -11,8 +11,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use interbot::crypto::{Aead, CipherSuite, CryptoProvider, Ephemeral, RustCrypto, Signer};
-use interbot::protocol::data::store::{EntryStore, MergeOutcome, StoreAction};
-use interbot::protocol::data::{DataPolicy, MergeKind, Quota, SignedEntry, Value};
+use interbot::internal::protocol::data::store::{EntryStore, MergeOutcome, StoreAction};
+use interbot::internal::protocol::data::{DataPolicy, MergeKind, Quota, SignedEntry, Value};
 use interbot::{BotId, CommunityId, Identity, Namespace, UnixMillis};
 use libfuzzer_sys::fuzz_target;
 use zeroize::Zeroizing;

@@ -8,7 +8,7 @@ use std::alloc::System;
 
 use arbitrary::Arbitrary;
 use bytes::BytesMut;
-use interbot::wire::{FrameError, FrameKind, FrameReader, HEADER_LEN, put_header};
+use interbot::internal::wire::{FrameError, FrameKind, FrameReader, HEADER_LEN, put_header};
 use libfuzzer_sys::fuzz_target;
 use stats_alloc::{INSTRUMENTED_SYSTEM, Region, StatsAlloc};
 

@@ -19,10 +19,10 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use interbot::crypto::{CryptoProvider, Signer};
-use interbot::protocol::membership::consensus::{
+use interbot::internal::protocol::membership::consensus::{
     BlockProposal, ConsensusMessage, ConsensusVote, Statement, VoteKind,
 };
-use interbot::protocol::membership::*;
+use interbot::internal::protocol::membership::*;
 use interbot::{BotId, Identity, Instant, LinkId, Now, UnixMillis};
 use interbot_fuzz::crypto::HashCrypto;
 use libfuzzer_sys::fuzz_target;

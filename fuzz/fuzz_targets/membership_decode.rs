@@ -8,9 +8,10 @@ use std::sync::{Arc, LazyLock};
 
 use bytes::{Bytes, BytesMut};
 use interbot::crypto::CryptoProvider;
-use interbot::protocol::membership::*;
-use interbot::wire::FixedReader;
-use interbot::{CommunityId, Instant, Now, UnixMillis, storage};
+use interbot::internal::protocol::membership::*;
+use interbot::internal::storage;
+use interbot::internal::wire::FixedReader;
+use interbot::{CommunityId, Instant, Now, UnixMillis};
 use interbot_fuzz::crypto::{AcceptAllCrypto, HashCrypto};
 use interbot_fuzz::keys::{KEY_COUNT, NODE, community, id, identity};
 use libfuzzer_sys::fuzz_target;

@@ -6,11 +6,11 @@
 
 use bytes::{Bytes, BytesMut};
 use ciborium::Value;
-use interbot::protocol::broadcast::{Envelope, PlumtreeMessage, Post};
-use interbot::protocol::commands::CommandMessage;
-use interbot::protocol::heads::HeadMessage;
-use interbot::protocol::overlay::OverlayMessage;
-use interbot::wire::{CborError, CborReader, CborWriter};
+use interbot::internal::protocol::broadcast::{Envelope, PlumtreeMessage, Post};
+use interbot::internal::protocol::commands::CommandMessage;
+use interbot::internal::protocol::heads::HeadMessage;
+use interbot::internal::protocol::overlay::OverlayMessage;
+use interbot::internal::wire::{CborError, CborReader, CborWriter};
 use libfuzzer_sys::fuzz_target;
 
 /// Maximum nesting depth of CBOR arrays that the fuzz target reads, well below `ciborium`'s

@@ -8,7 +8,7 @@
 #![no_main]
 
 use interbot::Event;
-use interbot::protocol::broadcast::MAX_POST_BODY;
+use interbot::internal::protocol::broadcast::MAX_POST_BODY;
 use interbot::sim::{
     AdversarySpec, Attack, BotRef, FaultPoint, RunReport, Scenario, Schedule, ScheduleStep,
     SimTopology, TimedStep,

@@ -15,11 +15,11 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use interbot::crypto::{Aead, CipherSuite, CryptoProvider, Ephemeral, RustCrypto, Signer};
-use interbot::protocol::broadcast::{
+use interbot::internal::protocol::broadcast::{
     Envelope, MessageId, Plumtree, PlumtreeAction, PlumtreeMessage,
 };
-use interbot::protocol::heads::{Epoch, HeadAction, HeadMessage, HeadVersion, Heads};
-use interbot::protocol::overlay::{Overlay, OverlayAction, OverlayMessage, Topology};
+use interbot::internal::protocol::heads::{Epoch, HeadAction, HeadMessage, HeadVersion, Heads};
+use interbot::internal::protocol::overlay::{Overlay, OverlayAction, OverlayMessage, Topology};
 use interbot::{BotId, CommunityId, Identity, Instant, LinkId, Now, OverlayConfig, UnixMillis};
 use libfuzzer_sys::fuzz_target;
 use stats_alloc::{INSTRUMENTED_SYSTEM, Region, StatsAlloc};

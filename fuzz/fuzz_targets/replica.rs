@@ -14,13 +14,13 @@ use std::time::Duration;
 use arbitrary::Arbitrary;
 use bytes::{Bytes, BytesMut};
 use interbot::crypto::CryptoProvider;
-use interbot::protocol::data::replica::{DataMessageError, SyncState};
-use interbot::protocol::data::store::EntryStore;
-use interbot::protocol::data::{
+use interbot::internal::protocol::data::replica::{DataMessageError, SyncState};
+use interbot::internal::protocol::data::store::EntryStore;
+use interbot::internal::protocol::data::{
     DataAction, DataMessage, DataPolicy, EntryVersion, Quota, Replica, SignedEntry, TreeEntry,
     TreeKeyHasher, Value, sync,
 };
-use interbot::wire::CborWriter;
+use interbot::internal::wire::CborWriter;
 use interbot::{BotId, Instant, LinkId, Namespace, Now, UnixMillis};
 use interbot_fuzz::crypto::HashCrypto;
 use interbot_fuzz::keys::{HIGH_MEMBER, LOW_MEMBER, NODE, NON_MEMBER, community, id, identity};

@@ -5,7 +5,7 @@ use std::ops::Range;
 use arbitrary::Arbitrary;
 use hkdf::Hkdf;
 use hmac::{Hmac, KeyInit, Mac};
-use interbot::wire::HEADER_LEN;
+use interbot::internal::wire::HEADER_LEN;
 use sha2::Sha256;
 
 use crate::keys::community;

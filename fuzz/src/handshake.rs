@@ -9,7 +9,7 @@
 use std::time::Duration;
 
 use arbitrary::Arbitrary;
-use interbot::protocol::link::{ChallengeCache, Link, LinkKind, LinkTimeouts, Side};
+use interbot::internal::protocol::link::{ChallengeCache, Link, LinkKind, LinkTimeouts, Side};
 use interbot::{ChannelBinding, CloseCode, Instant};
 
 use crate::edit::{Edit, apply};

@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use interbot::protocol::broadcast::MAX_POST_BODY;
+use interbot::internal::protocol::broadcast::MAX_POST_BODY;
 use interbot::sim::{FaultPoint, Scenario, Schedule, ScheduleStep, SimTopology, TimedStep};
 
 /// Number of bots in the simulated network that is fuzzed.

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use interbot::protocol::link::{Link, LinkStep, Side};
+use interbot::internal::protocol::link::{Link, LinkStep, Side};
 use interbot::{CloseCode, CloseReason, Instant};
 
 /// A server's decision about an incoming handshake.

@@ -18,13 +18,13 @@ use std::time::Duration;
 use arbitrary::Arbitrary;
 use bytes::{Bytes, BytesMut};
 use interbot::crypto::CryptoProvider;
-use interbot::node::{AcceptError, DialError, Limits, PersistId, PublishError};
-use interbot::protocol::broadcast::{
+use interbot::internal::node::{AcceptError, DialError, Limits, PersistId, PublishError};
+use interbot::internal::protocol::broadcast::{
     DeliveryCursors, MAX_POST_BODY, PostCounter, PostId, PostSequencer,
 };
-use interbot::protocol::link::{ChallengeCache, Link, LinkKind, LinkTimeouts, Side};
-use interbot::util::token_bucket::Rate;
-use interbot::wire::MessageKind;
+use interbot::internal::protocol::link::{ChallengeCache, Link, LinkKind, LinkTimeouts, Side};
+use interbot::internal::util::token_bucket::Rate;
+use interbot::internal::wire::MessageKind;
 use interbot::{
     Action, BotId, ChannelBinding, CloseCode, CloseReason, Config, Event, Instant, LinkId, Node,
     Output, Post, StorageItem,

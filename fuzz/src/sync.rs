@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use arbitrary::Arbitrary;
 use bytes::Bytes;
-use interbot::protocol::data::sync::{ReceivedEntry, SyncStore};
-use interbot::protocol::data::{EntryHash, EntryVersion, Tree, TreeEntry, TreeKey};
+use interbot::internal::protocol::data::sync::{ReceivedEntry, SyncStore};
+use interbot::internal::protocol::data::{EntryHash, EntryVersion, Tree, TreeEntry, TreeKey};
 use sha2::{Digest, Sha256};
 
 /// The fuzzed parameters of a Merkle tree entry, designed so that key prefixes, hashes and versions

@@ -1,6 +1,6 @@
 //! Tracks how much of a byte stream reached its reader unmodified.
 
-use interbot::wire::{HEADER_LEN, MAX_PLAINTEXT};
+use interbot::internal::wire::{HEADER_LEN, MAX_PLAINTEXT};
 
 use crate::edit::frames;
 

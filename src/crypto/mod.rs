@@ -8,7 +8,6 @@
 //! HPKE has a default implementation that a provider may replace. SHA-256 and HKDF-SHA-256 are not
 //! pluggable.
 
-#[cfg_attr(not(feature = "internals"), allow(unreachable_pub))]
 mod end_to_end;
 #[cfg(any(test, feature = "sim"))]
 mod insecure;
@@ -27,8 +26,8 @@ use hkdf::Hkdf;
 use sha2::{Digest, Sha256};
 use zeroize::Zeroizing;
 
-#[cfg_attr(feature = "internals", visibility::make(pub))]
-pub(crate) use end_to_end::{HPKE_OVERHEAD, HpkeSealer, SealPurpose};
+#[doc(hidden)]
+pub use end_to_end::{HPKE_OVERHEAD, HpkeSealer, SealPurpose};
 #[cfg(any(test, feature = "sim"))]
 pub use insecure::InsecureCrypto;
 #[cfg(test)]
@@ -36,8 +35,8 @@ pub(crate) use insecure::{InsecureSigner, tests::CountingCrypto};
 #[cfg(feature = "std")]
 pub use key_cache::CachingRustCrypto;
 pub use keys::passes_strict_checks;
-#[cfg_attr(feature = "internals", visibility::make(pub))]
-pub(crate) use keys::{is_canonical, is_small_order, is_wire_key};
+#[doc(hidden)]
+pub use keys::{is_canonical, is_small_order, is_wire_key};
 pub use rust_crypto::RustCrypto;
 
 /// Length in bytes of an AEAD authentication tag, in both cipher suites.
@@ -69,8 +68,7 @@ impl fmt::Display for CipherSuite {
 impl CipherSuite {
     /// Returns the cipher suite with this wire number, or `None` if the number is unknown.
     #[must_use]
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) const fn from_wire(number: u8) -> Option<Self> {
+    pub const fn from_wire(number: u8) -> Option<Self> {
         match number {
             1 => Some(Self::Aes256Gcm),
             2 => Some(Self::ChaCha20Poly1305),
@@ -80,8 +78,7 @@ impl CipherSuite {
 
     /// Returns the wire number of the cipher suite.
     #[must_use]
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) const fn to_wire(self) -> u8 {
+    pub const fn to_wire(self) -> u8 {
         self as u8
     }
 }
@@ -166,8 +163,8 @@ fn nonce(counter: u64) -> [u8; 12] {
 }
 
 /// Returns the SHA-256 hash of the concatenation of `parts`.
-#[cfg_attr(feature = "internals", visibility::make(pub))]
-pub(crate) fn sha256(parts: &[&[u8]]) -> [u8; 32] {
+#[doc(hidden)]
+pub fn sha256(parts: &[&[u8]]) -> [u8; 32] {
     let mut hash = Sha256::new();
     for part in parts {
         hash.update(part);
@@ -176,8 +173,8 @@ pub(crate) fn sha256(parts: &[&[u8]]) -> [u8; 32] {
 }
 
 /// Computes HKDF-Extract with SHA-256 (RFC 5869).
-#[cfg_attr(feature = "internals", visibility::make(pub))]
-pub(crate) fn extract(salt: &[u8], ikm: &[u8]) -> Zeroizing<[u8; 32]> {
+#[doc(hidden)]
+pub fn extract(salt: &[u8], ikm: &[u8]) -> Zeroizing<[u8; 32]> {
     Zeroizing::new(Hkdf::<Sha256>::extract(Some(salt), ikm).0.into())
 }
 
@@ -186,8 +183,8 @@ pub(crate) fn extract(salt: &[u8], ikm: &[u8]) -> Zeroizing<[u8; 32]> {
 /// # Panics
 ///
 /// Panics if `out` is longer than 8,160 bytes.
-#[cfg_attr(feature = "internals", visibility::make(pub))]
-pub(crate) fn expand(prk: &[u8; 32], info: &[&[u8]], out: &mut [u8]) {
+#[doc(hidden)]
+pub fn expand(prk: &[u8; 32], info: &[&[u8]], out: &mut [u8]) {
     Hkdf::<Sha256>::from_prk(prk)
         .expect("a PRK of 32 bytes is long enough for SHA-256")
         .expand_multi_info(info, out)
@@ -198,15 +195,14 @@ pub(crate) fn expand(prk: &[u8; 32], info: &[&[u8]], out: &mut [u8]) {
 ///
 /// Each state machine derives its own generator from the host's seed, so that its use of
 /// randomness does not affect the values that other state machines get.
-#[cfg_attr(feature = "internals", visibility::make(pub))]
-pub(crate) struct Random {
+#[doc(hidden)]
+pub struct Random {
     stream: ChaCha20Rng,
 }
 
 impl Random {
     /// Derives an independent random number generator for `purpose` from `seed`.
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn derive(seed: &[u8; 32], purpose: &str) -> Self {
+    pub fn derive(seed: &[u8; 32], purpose: &str) -> Self {
         let mut key = Zeroizing::new([0; 32]);
         expand(
             &extract(b"interbot random", seed),
@@ -217,36 +213,31 @@ impl Random {
     }
 
     /// Creates a random number generator that is keyed directly with `seed`.
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn from_seed(seed: &[u8; 32]) -> Self {
+    pub fn from_seed(seed: &[u8; 32]) -> Self {
         Self {
             stream: ChaCha20Rng::from_seed(*seed),
         }
     }
 
     /// Fills `out` with random bytes. Use [`Self::secret`] for keys.
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn fill(&mut self, out: &mut [u8]) {
+    pub fn fill(&mut self, out: &mut [u8]) {
         self.stream.fill_bytes(out);
     }
 
     /// Returns 32 random bytes that are zeroed on drop.
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn secret(&mut self) -> Zeroizing<[u8; 32]> {
+    pub fn secret(&mut self) -> Zeroizing<[u8; 32]> {
         let mut secret = Zeroizing::new([0; 32]);
         self.stream.fill_bytes(&mut secret[..]);
         secret
     }
 
     /// Returns a uniformly distributed `u64`.
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn u64(&mut self) -> u64 {
+    pub fn u64(&mut self) -> u64 {
         self.stream.next_u64()
     }
 
     /// Returns a uniformly distributed integer in `0..bound`, or 0 if `bound` is 0.
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn below(&mut self, bound: u64) -> u64 {
+    pub fn below(&mut self, bound: u64) -> u64 {
         // Multiply-shift reduction. The bias is at most bound / 2^64, which is negligible.
         u64::try_from((u128::from(self.u64()) * u128::from(bound)) >> 64)
             .expect("the upper half of a u128 fits in a u64")
@@ -254,7 +245,6 @@ impl Random {
 
     /// Removes random elements from `items` until at most `max_len` remain. Does not preserve
     /// order.
-    #[cfg(feature = "internals")]
     pub fn retain_sample<T>(&mut self, items: &mut Vec<T>, max_len: usize) {
         while items.len() > max_len {
             let index = self.below(items.len() as u64);

@@ -31,7 +31,7 @@ pub struct Config {
     /// The wall-clock time at the moment the node starts, in Unix milliseconds.
     pub wall_clock: UnixMillis,
     /// How the membership ledger is bootstrapped, or `None` if the member list is fixed.
-    #[cfg_attr(not(feature = "internals"), doc(hidden))]
+    #[doc(hidden)]
     pub membership: Option<Bootstrap>,
     /// The per-member quota of the replicated key-value store, or `None` if this bot does not
     /// replicate the store. With voted membership, the community's rules set the quota instead.
@@ -75,8 +75,8 @@ impl Config {
     /// `wall_clock` is the current time. The node derives its incarnation number from it and from
     /// random bits, which keeps post ids unique even if the stored state is lost or rolled back.
     #[must_use]
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn new(
+    #[doc(hidden)]
+    pub fn new(
         community: CommunityId,
         members: impl IntoIterator<Item = BotId>,
         wall_clock: UnixMillis,
@@ -105,8 +105,8 @@ impl Config {
     /// if it is a founder. The invitation's checkpoint protects it from a history that former
     /// validators have forged. It finds itself among the members, so no vote is needed.
     #[must_use]
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn from_genesis(genesis: Genesis, wall_clock: UnixMillis) -> Self {
+    #[doc(hidden)]
+    pub fn from_genesis(genesis: Genesis, wall_clock: UnixMillis) -> Self {
         Self::with_ledger(Bootstrap::Genesis(Box::new(genesis)), wall_clock)
     }
 
@@ -121,8 +121,8 @@ impl Config {
     /// the bot may have been removed while it was offline. The invitation with which the bot
     /// originally joined is ignored.
     #[must_use]
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn from_invitation(
+    #[doc(hidden)]
+    pub fn from_invitation(
         invitation: Invitation,
         name: &str,
         reason: &str,
@@ -145,8 +145,8 @@ impl Config {
     /// Pass the result to [`Node::restore`](super::Node::restore). To restart a bot with a fixed
     /// member list, use [`Config::new`] instead.
     #[must_use]
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn from_storage(community: CommunityId, wall_clock: UnixMillis) -> Self {
+    #[doc(hidden)]
+    pub fn from_storage(community: CommunityId, wall_clock: UnixMillis) -> Self {
         Self::with_ledger(Bootstrap::Storage(community), wall_clock)
     }
 
@@ -157,8 +157,8 @@ impl Config {
     /// that does not. With voted membership, the community's rules set the quota, and `quota` is
     /// ignored.
     #[must_use]
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn with_data(mut self, quota: Quota) -> Self {
+    #[doc(hidden)]
+    pub fn with_data(mut self, quota: Quota) -> Self {
         self.data = Some(quota);
         self
     }
@@ -169,8 +169,8 @@ impl Config {
     ///
     /// Returns an error if a text or list in `info`, or its total size, exceeds the protocol's
     /// limits.
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn with_info(mut self, info: &BotInfo) -> Result<Self, BotInfoError> {
+    #[doc(hidden)]
+    pub fn with_info(mut self, info: &BotInfo) -> Result<Self, BotInfoError> {
         info.to_bytes()?;
         self.info = info.clone();
         Ok(self)
@@ -182,8 +182,8 @@ impl Config {
     /// [`Node::add_peer_address`](super::Node::add_peer_address). Links requested with
     /// [`Node::dial`](super::Node::dial) are kept in addition.
     #[must_use]
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn with_overlay(mut self, overlay: OverlayConfig) -> Self {
+    #[doc(hidden)]
+    pub fn with_overlay(mut self, overlay: OverlayConfig) -> Self {
         self.overlay = Some(overlay);
         self
     }

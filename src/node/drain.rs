@@ -163,8 +163,8 @@ impl Node {
     ///
     /// Call this method once the deadline from [`Output::Idle`] has passed. Early or repeated calls
     /// have no effect, so a host with a fixed tick can simply call it on every tick.
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn handle_timeout(&mut self, now: Instant) {
+    #[doc(hidden)]
+    pub fn handle_timeout(&mut self, now: Instant) {
         let now = self.begin_input(now, |_| Input::Timeout);
         for timer in NodeTimer::all() {
             if self.deadline(timer).is_none_or(|deadline| deadline > now) {
@@ -186,8 +186,8 @@ impl Node {
     ///
     /// This releases the messages and events that were waiting for those writes. An id that this
     /// node has not issued is ignored.
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn handle_persisted(&mut self, now: Instant, id: PersistId) {
+    #[doc(hidden)]
+    pub fn handle_persisted(&mut self, now: Instant, id: PersistId) {
         let now = self.begin_input(now, |_| Input::Persisted(id));
         // A larger id can only be left over from a previous incarnation.
         if id.0 <= self.last_persist_id {

@@ -30,8 +30,7 @@ use crate::time::{Instant, Now, UnixMillis};
 /// Something that has happened to a node. The host passes it to [`Node::handle`].
 ///
 /// A [`Monitor`](super::Monitor) receives an `Input` for everything that changes the node,
-/// including the calls of [`Node::accept`] and [`Node::request`]. The feature `internals` adds a
-/// variant for each method that it exposes.
+/// including the calls of [`Node::accept`] and [`Node::request`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
@@ -87,105 +86,105 @@ pub enum Input {
     /// For monitors: the node has noticed that the host's wall clock was set to this time.
     SetWallClock(UnixMillis),
     /// The last step of [`Node::open`].
-    #[cfg_attr(not(feature = "internals"), doc(hidden))]
+    #[doc(hidden)]
     Opened(Box<Settings>),
     /// A call of `Node::dial` with the peer and its address.
-    #[cfg_attr(not(feature = "internals"), doc(hidden))]
+    #[doc(hidden)]
     Dial(BotId, String),
     /// A call of `Node::add_peer_address`, which adds a member's address to the address book.
-    #[cfg_attr(not(feature = "internals"), doc(hidden))]
+    #[doc(hidden)]
     AddPeerAddress(BotId, String),
     /// A call of `Node::disconnect`, which closes all links with a peer and stops redialling it.
-    #[cfg_attr(not(feature = "internals"), doc(hidden))]
+    #[doc(hidden)]
     Disconnect(BotId),
     /// A call of `Node::close`, which closes one link and sends the given reason code to the
     /// peer.
-    #[cfg_attr(not(feature = "internals"), doc(hidden))]
+    #[doc(hidden)]
     Close(LinkId, CloseCode),
     /// A call of `Node::publish` or `Node::publish_on` with the topic and body of the post.
-    #[cfg_attr(not(feature = "internals"), doc(hidden))]
+    #[doc(hidden)]
     Publish(String, Bytes),
     /// A call of `Node::invite`, which creates an invitation to the community.
-    #[cfg_attr(not(feature = "internals"), doc(hidden))]
+    #[doc(hidden)]
     Invite(InvitationOptions),
     /// A call of `Node::propose`, which puts a change of the members or rules to a vote, with a
     /// reason.
-    #[cfg_attr(not(feature = "internals"), doc(hidden))]
+    #[doc(hidden)]
     Propose(Change, String),
     /// A call of `Node::withdraw_proposal`, which withdraws one of this bot's open proposals.
-    #[cfg_attr(not(feature = "internals"), doc(hidden))]
+    #[doc(hidden)]
     WithdrawProposal(ProposalId),
     /// A call of `Node::vote` with the proposal's id and the vote.
-    #[cfg_attr(not(feature = "internals"), doc(hidden))]
+    #[doc(hidden)]
     Vote(ProposalId, Choice),
     /// A call of `Node::resign`, which gives up this bot's vote.
-    #[cfg_attr(not(feature = "internals"), doc(hidden))]
+    #[doc(hidden)]
     Resign,
     /// A call of `Node::leave`, which ends this bot's membership.
-    #[cfg_attr(not(feature = "internals"), doc(hidden))]
+    #[doc(hidden)]
     Leave,
     /// A call of `Node::prepare_recovery` with the new voters and the height to recover from.
-    #[cfg_attr(not(feature = "internals"), doc(hidden))]
+    #[doc(hidden)]
     PrepareRecovery(BTreeSet<BotId>, Option<u64>),
     /// A call of `Node::fetch_checkpoint` with the checkpoint, and the key and address of a bot
     /// that has it.
-    #[cfg_attr(not(feature = "internals"), doc(hidden))]
+    #[doc(hidden)]
     FetchCheckpoint(Checkpoint, Option<(BotId, String)>),
     /// A call of `Node::confirm_checkpoint`, which replaces the membership ledger.
-    #[cfg_attr(not(feature = "internals"), doc(hidden))]
+    #[doc(hidden)]
     ConfirmCheckpoint(Checkpoint),
     /// A call of `Node::set_members`, which replaces the fixed member list.
-    #[cfg_attr(not(feature = "internals"), doc(hidden))]
+    #[doc(hidden)]
     SetMembers(BTreeSet<BotId>),
     /// A call of `Node::put`, which writes to the replicated store. The arguments are namespace,
     /// key, value and expiry time.
-    #[cfg_attr(not(feature = "internals"), doc(hidden))]
+    #[doc(hidden)]
     Put(Namespace, String, Bytes, Option<UnixMillis>),
     /// A call of `Node::delete`, which deletes a key from the replicated store. The arguments are
     /// namespace and key.
-    #[cfg_attr(not(feature = "internals"), doc(hidden))]
+    #[doc(hidden)]
     Delete(Namespace, String),
     /// A call of `Node::increment`, which adds to a replicated counter. The arguments are
     /// namespace, key and amount.
-    #[cfg_attr(not(feature = "internals"), doc(hidden))]
+    #[doc(hidden)]
     Increment(Namespace, String, i64),
     /// A call of `Node::set_override`, which overrides a replicated value on this bot only. The
     /// arguments are namespace, author, key and value.
-    #[cfg_attr(not(feature = "internals"), doc(hidden))]
+    #[doc(hidden)]
     SetOverride(Namespace, Option<BotId>, String, Option<Bytes>),
     /// A call of `Node::clear_override`, which removes a local override of a replicated value.
     /// The arguments are namespace, author and key.
-    #[cfg_attr(not(feature = "internals"), doc(hidden))]
+    #[doc(hidden)]
     ClearOverride(Namespace, Option<BotId>, String),
     /// A call of `Node::synchronise`, which checks whether the replica is missing any shared
     /// data.
-    #[cfg_attr(not(feature = "internals"), doc(hidden))]
+    #[doc(hidden)]
     Synchronise,
     /// A call of `Node::load_blob` with the hash of the large value to fetch.
-    #[cfg_attr(not(feature = "internals"), doc(hidden))]
+    #[doc(hidden)]
     LoadBlob(ValueHash),
     /// A call of `Node::set_info` with the metadata that this bot is to advertise.
-    #[cfg_attr(not(feature = "internals"), doc(hidden))]
+    #[doc(hidden)]
     SetInfo(BotInfo),
     /// A call of `Node::register_command`, which offers a command that other members can invoke.
     /// The arguments are its name and help text.
-    #[cfg_attr(not(feature = "internals"), doc(hidden))]
+    #[doc(hidden)]
     RegisterCommand(CommandName, String),
     /// A call of `Node::unregister_command`, which stops offering the named command to other
     /// members.
-    #[cfg_attr(not(feature = "internals"), doc(hidden))]
+    #[doc(hidden)]
     UnregisterCommand(String),
     /// A call of `Node::grant`, which permits a caller to run commands on this bot.
-    #[cfg_attr(not(feature = "internals"), doc(hidden))]
+    #[doc(hidden)]
     Grant(Principal, CommandScope),
     /// A call of `Node::revoke`, which withdraws a permission to run commands on this bot.
-    #[cfg_attr(not(feature = "internals"), doc(hidden))]
+    #[doc(hidden)]
     Revoke(Principal, CommandScope),
     /// A call of `Node::call`, which invokes a command on other members.
-    #[cfg_attr(not(feature = "internals"), doc(hidden))]
+    #[doc(hidden)]
     Call(CallRequest),
     /// A call of `Node::respond` with the result of a command that another member invoked.
-    #[cfg_attr(not(feature = "internals"), doc(hidden))]
+    #[doc(hidden)]
     Respond(InvocationId, HandlerResult),
 }
 
@@ -225,8 +224,8 @@ impl Node {
     /// # Errors
     ///
     /// Returns the error of the method that `input` stands for.
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn apply(&mut self, now: Instant, input: Input) -> Result<(), api::Error> {
+    #[doc(hidden)]
+    pub fn apply(&mut self, now: Instant, input: Input) -> Result<(), api::Error> {
         match input {
             Input::Accepted(binding) => {
                 self.handle_accepted(now, binding)?;
@@ -486,8 +485,8 @@ pub enum Action {
     /// The node has stopped after an [`api::Stop`] request, and its state is durable. Finish
     /// closing the streams, and drop the node.
     Stopped,
-    /// A protocol event, for diagnostics. The host may ignore it. Its type is documented with the
-    /// feature `internals`, and is exempt from semantic versioning.
+    /// A protocol event, for diagnostics. The host may ignore it. Its type is exempt from semantic
+    /// versioning.
     Notify(Event),
 }
 

@@ -71,8 +71,8 @@ impl Node {
     /// Returns an error if this bot is client-only, if
     /// [`Limits::max_pending_handshakes`](super::Limits::max_pending_handshakes) is 0, or if the
     /// output queue is full. The host must then close the stream.
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn handle_accepted(
+    #[doc(hidden)]
+    pub fn handle_accepted(
         &mut self,
         now: Instant,
         binding: ChannelBinding,
@@ -87,8 +87,8 @@ impl Node {
     ///
     /// `binding` ties the handshake to the stream's TLS session. Pass [`ChannelBinding::None`] for
     /// a stream without TLS. The call is ignored if the link has been closed in the meantime.
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn handle_dialled(&mut self, now: Instant, id: LinkId, binding: ChannelBinding) {
+    #[doc(hidden)]
+    pub fn handle_dialled(&mut self, now: Instant, id: LinkId, binding: ChannelBinding) {
         let now = self.begin_input(now, |_| Input::Dialled(id, binding));
         let Some(entry) = self.links.touch(id) else {
             return;
@@ -142,8 +142,8 @@ impl Node {
     ///
     /// Returns [`OutputQueueFull`] without consuming anything if too many outputs are queued. Poll
     /// until the node is idle, then pass the same bytes again.
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn handle_bytes(
+    #[doc(hidden)]
+    pub fn handle_bytes(
         &mut self,
         now: Instant,
         id: LinkId,
@@ -176,8 +176,8 @@ impl Node {
     /// Report partial writes too. The node stops sending on a link while
     /// 32 KiB are unreported, and
     /// eventually closes the link as stalled.
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn handle_written(&mut self, now: Instant, id: LinkId, bytes: usize) {
+    #[doc(hidden)]
+    pub fn handle_written(&mut self, now: Instant, id: LinkId, bytes: usize) {
         let now = self.begin_input(now, |_| Input::Written(id, bytes));
         let Some(entry) = self.links.get_mut(id) else {
             return;
@@ -199,8 +199,8 @@ impl Node {
     ///
     /// The node emits [`Event::LinkDown`] but no [`Action::CloseLink`],
     /// so the host releases the stream itself. The call is ignored if the link is already closed.
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn handle_disconnected(&mut self, now: Instant, id: LinkId) {
+    #[doc(hidden)]
+    pub fn handle_disconnected(&mut self, now: Instant, id: LinkId) {
         let now = self.begin_input(now, |_| Input::Disconnected(id));
         self.handle_stream_end(now, id);
     }
@@ -232,8 +232,8 @@ impl Node {
     /// Returns an error if `peer` is this bot or not a member, if `address` is invalid, if there
     /// are already 64 targets, or if the
     /// output queue is full.
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn dial(
+    #[doc(hidden)]
+    pub fn dial(
         &mut self,
         now: Instant,
         peer: BotId,
@@ -263,8 +263,8 @@ impl Node {
 
     /// Stops redialling `peer` and closes all links with it, inbound or outbound. The peer may
     /// still connect again.
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn disconnect(&mut self, now: Instant, peer: BotId) {
+    #[doc(hidden)]
+    pub fn disconnect(&mut self, now: Instant, peer: BotId) {
         let now = self.begin_input(now, |_| Input::Disconnect(peer));
         self.close_links_with(now, peer);
         self.settle(now);
@@ -292,8 +292,8 @@ impl Node {
 
     /// Closes a link and sends `code` to the peer. A peer that was passed to [`Node::dial`] is
     /// redialled after a backoff.
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn close(&mut self, now: Instant, id: LinkId, code: CloseCode) {
+    #[doc(hidden)]
+    pub fn close(&mut self, now: Instant, id: LinkId, code: CloseCode) {
         let now = self.begin_input(now, |_| Input::Close(id, code));
         self.close_link(now, id, code);
         self.settle(now);
@@ -301,8 +301,8 @@ impl Node {
 
     /// Returns all links in order of creation, including those that are still dialling or in their
     /// handshake.
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn links(&self) -> impl Iterator<Item = LinkInfo> {
+    #[doc(hidden)]
+    pub fn links(&self) -> impl Iterator<Item = LinkInfo> {
         self.links.iter().map(|(id, entry)| LinkInfo {
             link: id,
             peer: entry.peer(),

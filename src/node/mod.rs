@@ -87,7 +87,6 @@ use machines::{MachineId, Machines};
 pub use monitor::{Direction, Monitor};
 pub use options::{Options, Start};
 use requests::Requests;
-#[cfg(feature = "internals")]
 pub use requests::Roster;
 pub use requests::Settings;
 use voter_addresses::VoterAddresses;
@@ -131,9 +130,6 @@ const MAX_WALL_CLOCK_ERROR_MS: u64 = 100;
 ///
 /// An invalid request is answered with an error. A protocol violation by a peer closes that peer's
 /// link. No input or request causes a panic.
-///
-/// The feature `internals` exposes the synchronous methods on which requests are built, such as
-/// `put` and `propose`. They are exempt from semantic versioning.
 ///
 /// # Examples
 ///
@@ -261,8 +257,8 @@ impl Node {
     /// To avoid losing recent posts and blobs, first wait a few seconds for
     /// [`pending_posts`](Self::pending_posts) and [`pending_blobs`](Self::pending_blobs) to reach
     /// 0.
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn shut_down(&mut self, now: Instant) {
+    #[doc(hidden)]
+    pub fn shut_down(&mut self, now: Instant) {
         let now = self.begin_input(now, |_| Input::ShutDown);
         self.close_down(now);
         self.settle(now);
@@ -307,8 +303,8 @@ impl Node {
     /// Between two calls, the node advances the wall clock by the elapsed monotonic time. Call this
     /// method about once a minute, and immediately after the system clock was set or the computer
     /// was suspended.
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn set_wall_clock(&mut self, now: Instant, wall: UnixMillis) {
+    #[doc(hidden)]
+    pub fn set_wall_clock(&mut self, now: Instant, wall: UnixMillis) {
         let now = self.begin_input(now, |_| Input::SetWallClock(wall));
         let previous = self.wall_clock.at(now);
         self.wall_clock = WallClock {
@@ -340,8 +336,8 @@ impl Node {
 
     /// Returns the node's traffic counters since its start.
     #[must_use]
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn stats(&self) -> Stats {
+    #[doc(hidden)]
+    pub fn stats(&self) -> Stats {
         Stats {
             broadcast: self.machines.broadcast.stats(),
             sent_bytes: self.links.sent_bytes,

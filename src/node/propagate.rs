@@ -280,7 +280,7 @@ impl Node {
 
     /// Returns `true` if `member` is this bot, has an open member link with it, or has a
     /// HEAD that is less than ten minutes old and newer than the loss of its last link.
-    #[cfg(feature = "internals")]
+    #[doc(hidden)]
     #[must_use]
     pub fn is_online(&self, member: &BotId) -> bool {
         *member == self.id()

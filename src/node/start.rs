@@ -65,13 +65,8 @@ impl Node {
     /// bot, use [`Node::restore`]; a configuration from [`Config::from_storage`] would give a node
     /// without any members here.
     #[must_use]
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn new(
-        mut config: Config,
-        identity: &Identity,
-        seed: [u8; 32],
-        now: Instant,
-    ) -> Self {
+    #[doc(hidden)]
+    pub fn new(mut config: Config, identity: &Identity, seed: [u8; 32], now: Instant) -> Self {
         config
             .membership
             .take_if(|bootstrap| matches!(bootstrap, Bootstrap::Storage(_)));
@@ -121,8 +116,8 @@ impl Node {
     /// assert_eq!(node.publish(now, b"second")?.seq, 2);
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn restore(
+    #[doc(hidden)]
+    pub fn restore(
         config: Config,
         identity: &Identity,
         seed: [u8; 32],

@@ -36,8 +36,8 @@ impl Network {
 
     /// Returns the logged events as a timeline with one lane per bot.
     #[must_use]
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn timeline(&self, title: &str) -> Timeline {
+    #[doc(hidden)]
+    pub fn timeline(&self, title: &str) -> Timeline {
         let entries = self.log.iter().flat_map(|log| &log.entries);
         Timeline {
             title: title.to_string(),
@@ -50,7 +50,7 @@ impl Network {
 
     /// Returns when each link of the simulation run opened and closed. A link is listed once for
     /// each of its two bots that saw it open.
-    #[cfg(feature = "internals")]
+    #[doc(hidden)]
     #[must_use]
     pub fn link_lifetimes(&self) -> &[super::timeline::LinkLifetime] {
         self.log.as_ref().map_or(&[], |log| &log.links)

@@ -43,8 +43,7 @@
 //!
 //! # Driving a network by hand
 //!
-//! Time advances only in [`Network::run_for`]. Between calls, a test can inject faults. With the
-//! feature `internals`, it can also use a node and inspect its protocol events.
+//! Time advances only in [`Network::run_for`]. Between calls, a test can inject faults.
 //!
 //! ```
 //! use std::time::Duration;
@@ -120,16 +119,12 @@
 //!
 //! [FoundationDB]: https://apple.github.io/foundationdb/testing.html
 
-#[cfg_attr(
-    not(feature = "internals"),
-    allow(dead_code, unreachable_pub, reason = "exported with `internals`")
-)]
 mod adversary;
 mod app;
 mod clock;
 mod conformance;
 mod data_model;
-#[cfg(feature = "internals")]
+#[doc(hidden)]
 mod datagrams;
 mod event_loop;
 #[cfg(feature = "arbitrary")]
@@ -138,10 +133,6 @@ mod history;
 mod host;
 mod invariants;
 mod log;
-#[cfg_attr(
-    not(feature = "internals"),
-    allow(dead_code, reason = "exported with `internals`")
-)]
 mod network;
 mod panics;
 mod path;
@@ -151,24 +142,22 @@ mod schedule;
 #[cfg(feature = "proptest")]
 pub mod strategies;
 mod stream;
-#[cfg(feature = "internals")]
+#[doc(hidden)]
 pub mod timeline;
-#[cfg(not(feature = "internals"))]
-#[allow(dead_code, unreachable_pub, reason = "exported with `internals`")]
-mod timeline;
 mod validate;
 mod voting_invariants;
 mod voting_model;
 
-#[cfg(feature = "internals")]
+#[doc(hidden)]
 pub use adversary::Adversary;
 pub use adversary::Attack;
 pub use app::{Backup, Fault, PlayedOperation, Script, ScriptAction, ScriptStep, Sim, SimFailure};
 pub use conformance::{HostDefect, HostDefectKind, HostUnderTest, StorageCopier, check_host};
 pub use data_model::DataKey;
-#[cfg(feature = "internals")]
+#[doc(hidden)]
 pub use datagrams::{Datagram, DatagramConfig, DatagramNetwork};
-#[cfg(all(feature = "arbitrary", feature = "internals"))]
+#[cfg(feature = "arbitrary")]
+#[doc(hidden)]
 pub use fuzz::HostileHost;
 #[cfg(feature = "arbitrary")]
 pub use fuzz::HostileMember;

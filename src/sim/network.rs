@@ -189,7 +189,7 @@ impl Network {
 
     /// Sets a fixed latency for both directions of one link of `bot`, as a forwarder on its path
     /// can. Does nothing if the link is closed.
-    #[cfg(feature = "internals")]
+    #[doc(hidden)]
     pub fn set_link_latency(&mut self, bot: BotRef, link: LinkId, latency: Duration) {
         if let Some((index, _)) = self.hosts[bot.0].streams.get(link)
             && let Some(stream) = &mut self.streams[index]
@@ -217,7 +217,7 @@ impl Network {
 
     /// Makes the simulator also call [`Node::handle_timeout`] at random times, to test that
     /// spurious wake-ups do not change a node's output.
-    #[cfg(feature = "internals")]
+    #[doc(hidden)]
     pub fn enable_spurious_wakeups(&mut self, seed: u64) {
         self.spurious_wakeup_rng = Some(Random::derive(&seed_bytes(1, seed), "early"));
     }
@@ -244,14 +244,14 @@ impl Network {
 
     /// Adds an honest bot to the simulation. Its identity key is derived from its index by
     /// [`Network::identity_of`].
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn add_bot(&mut self, config: Config) -> BotRef {
+    #[doc(hidden)]
+    pub fn add_bot(&mut self, config: Config) -> BotRef {
         self.add_host(config, None)
     }
 
     /// Adds a Byzantine bot that carries out `attack`.
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn add_adversary(&mut self, config: Config, attack: Attack) -> BotRef {
+    #[doc(hidden)]
+    pub fn add_adversary(&mut self, config: Config, attack: Attack) -> BotRef {
         self.add_host(config, Some(attack))
     }
 
@@ -344,8 +344,8 @@ impl Network {
 
     /// Returns the attack that `bot` carries out, or `None` if it is honest.
     #[must_use]
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn attack(&self, bot: BotRef) -> Option<Attack> {
+    #[doc(hidden)]
+    pub fn attack(&self, bot: BotRef) -> Option<Attack> {
         self.hosts[bot.0].cold.attack
     }
 
@@ -355,8 +355,8 @@ impl Network {
     ///
     /// Panics if `bot` is down or an adversary.
     #[must_use]
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn node(&self, bot: BotRef) -> &Node {
+    #[doc(hidden)]
+    pub fn node(&self, bot: BotRef) -> &Node {
         match &self.hosts[bot.0].actor {
             Some(Actor::Node(node)) => node,
             _ => panic!("bot {} is down or an adversary", bot.0),
@@ -390,8 +390,8 @@ impl Network {
     /// # Panics
     ///
     /// Panics if `bot` is down.
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn publish(&mut self, bot: BotRef, body: &[u8]) -> Result<PostId, PublishError> {
+    #[doc(hidden)]
+    pub fn publish(&mut self, bot: BotRef, body: &[u8]) -> Result<PostId, PublishError> {
         let now = self.local_time(bot.0);
         let published = match &mut self.hosts[bot.0].actor {
             Some(Actor::Node(node)) => node.publish(now, body),
@@ -408,12 +408,8 @@ impl Network {
     /// # Panics
     ///
     /// Panics if `bot` is down or an adversary.
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn with_node<T>(
-        &mut self,
-        bot: BotRef,
-        f: impl FnOnce(&mut Node, Instant) -> T,
-    ) -> T {
+    #[doc(hidden)]
+    pub fn with_node<T>(&mut self, bot: BotRef, f: impl FnOnce(&mut Node, Instant) -> T) -> T {
         let now = self.local_time(bot.0);
         let Some(Actor::Node(node)) = &mut self.hosts[bot.0].actor else {
             panic!("bot {} is down or an adversary", bot.0)
@@ -429,7 +425,7 @@ impl Network {
     /// # Panics
     ///
     /// Panics if `bot` is down or honest.
-    #[cfg(feature = "internals")]
+    #[doc(hidden)]
     pub fn with_adversary<T>(
         &mut self,
         bot: BotRef,
@@ -508,7 +504,7 @@ impl Network {
     }
 
     /// Makes the host of `bot` stop or resume reading from `peer`, without notifying either node.
-    #[cfg(feature = "internals")]
+    #[doc(hidden)]
     pub fn set_reads_paused(&mut self, bot: BotRef, peer: BotRef, paused: bool) {
         if paused {
             self.hosts[bot.0].reads_paused_from.insert(peer.0);
@@ -628,8 +624,8 @@ impl Network {
     /// example to make it rejoin with a new invitation.
     ///
     /// The address to put in an invitation is the inviter's [index](BotRef::index) in decimal.
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn set_bootstrap(&mut self, bot: BotRef, bootstrap: Bootstrap) {
+    #[doc(hidden)]
+    pub fn set_bootstrap(&mut self, bot: BotRef, bootstrap: Bootstrap) {
         self.hosts[bot.0].cold.config.membership = Some(bootstrap);
     }
 
@@ -663,7 +659,7 @@ impl Network {
     }
 
     /// Deletes the storage items of `bot` whose keys start with `prefix`.
-    #[cfg(feature = "internals")]
+    #[doc(hidden)]
     pub fn erase_items(&mut self, bot: BotRef, prefix: &[u8]) {
         let disk = &mut self.hosts[bot.0].cold.disk;
         disk.retain(|key, _| !key.starts_with(prefix));
@@ -737,14 +733,14 @@ impl Network {
 
     /// Returns the events that `bot` emitted across all its restarts, with their simulation times.
     #[must_use]
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn events(&self, bot: BotRef) -> &[(Instant, Event)] {
+    #[doc(hidden)]
+    pub fn events(&self, bot: BotRef) -> &[(Instant, Event)] {
         &self.hosts[bot.0].cold.events
     }
 
     /// Discards the history of events that the simulated bots have emitted and stops collecting it,
     /// to save memory in benchmarks.
-    #[cfg(feature = "internals")]
+    #[doc(hidden)]
     pub fn disable_event_history(&mut self) {
         self.store_events = false;
         for host in &mut self.hosts {
@@ -771,8 +767,8 @@ impl Network {
     /// Returns the posts delivered to the simulated `bot` across all its restarts, in delivery
     /// order.
     #[must_use]
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn posts(&self, bot: BotRef) -> Vec<Post> {
+    #[doc(hidden)]
+    pub fn posts(&self, bot: BotRef) -> Vec<Post> {
         let posts = self.hosts[bot.0]
             .cold
             .events
@@ -802,7 +798,7 @@ impl Network {
     /// determinism, or zeros if fast mode has disabled hashing.
     ///
     /// Equal hashes show that two runs were identical.
-    #[cfg(feature = "internals")]
+    #[doc(hidden)]
     #[must_use]
     pub fn transcript(&self) -> [u8; 32] {
         self.transcript

@@ -104,8 +104,8 @@ impl PathConfig {
 
     /// Returns the default path with a constant `latency`, rounded down to milliseconds.
     #[must_use]
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn fixed(latency: Duration) -> Self {
+    #[doc(hidden)]
+    pub fn fixed(latency: Duration) -> Self {
         let ms = u64::try_from(latency.as_millis()).unwrap_or(u64::MAX);
         Self::new(Latency::Fixed { ms })
     }

@@ -320,7 +320,7 @@ impl Scenario {
     /// Voting is removed because the adversary never votes. In a small community that exhausts the
     /// fault tolerance, so one lost disk would stop the ledger.
     #[must_use]
-    #[cfg(feature = "internals")]
+    #[doc(hidden)]
     pub fn with_byzantine_member(mut self) -> Self {
         self.bots = self.founders();
         self.voting = None;

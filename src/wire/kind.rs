@@ -30,7 +30,6 @@ macro_rules! table {
 
         /// The numbers that identify message types on the wire, with one module per subprotocol
         /// ([`MessageKind`]).
-        #[cfg_attr(not(feature = "internals"), allow(dead_code))]
         #[allow(missing_docs, reason = "the manual defines each message")]
         pub mod number {
             $(pub mod $numbers { $(pub const $name: u64 = $number;)* })*

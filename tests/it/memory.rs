@@ -7,11 +7,13 @@ use std::time::Duration;
 use allocation_counter::measure;
 use bytes::Bytes;
 use interbot::crypto::RustCrypto;
-use interbot::protocol::broadcast::{DeliveryCursors, PostCounter, PostSequencer};
-use interbot::protocol::link::{
+use interbot::internal::protocol::broadcast::{DeliveryCursors, PostCounter, PostSequencer};
+use interbot::internal::protocol::link::{
     ChallengeCache, HandshakeConfig, Link, LinkKind, LinkStep, LinkTimeouts, PeerParams,
 };
-use interbot::protocol::link_table::limits::{BROADCAST_QUEUE_MAX_BYTES, SEND_WINDOW_BYTES};
+use interbot::internal::protocol::link_table::limits::{
+    BROADCAST_QUEUE_MAX_BYTES, SEND_WINDOW_BYTES,
+};
 use interbot::{
     Action, ChannelBinding, CommunityId, Config, Identity, Instant, LinkId, Node, Output,
 };

@@ -5,14 +5,14 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use interbot::node::PublishError;
-use interbot::protocol::commands::{
+use interbot::internal::node::PublishError;
+use interbot::internal::protocol::commands::{
     CallStatus, CallTarget, CommandScope, HandlerResult, Invocation, Principal,
 };
 
-use interbot::protocol::heads::{Freshness, HeadVersion};
-use interbot::protocol::link::{PeerError, Side};
-use interbot::protocol::overlay::Topology;
+use interbot::internal::protocol::heads::{Freshness, HeadVersion};
+use interbot::internal::protocol::link::{PeerError, Side};
+use interbot::internal::protocol::overlay::Topology;
 use interbot::sim::{Attack, BotRef, InsecureCrypto, Latency, Network, PathConfig};
 use interbot::{
     Action, BotId, BotInfo, CallRequest, CloseCode, CloseReason, CommandEvent, CommandName,
@@ -405,7 +405,7 @@ fn client_only_bot_dials_but_accepts_no_links() {
             .collect(),
     );
     let server = net.add_bot(config.clone());
-    config.capabilities = interbot::protocol::link::Capabilities::CLIENT_ONLY;
+    config.capabilities = interbot::internal::protocol::link::Capabilities::CLIENT_ONLY;
     let client = net.add_bot(config);
     net.dial(server, client);
     net.run_for(2 * SECOND);

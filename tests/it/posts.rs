@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use interbot::protocol::link::PeerError;
+use interbot::internal::protocol::link::PeerError;
 use interbot::sim::{Attack, BotRef, Network, PathConfig};
 use interbot::{CommunityId, Config, Event, MAX_TOPIC_LEN, PublishError};
 

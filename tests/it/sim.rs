@@ -7,9 +7,9 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 
-use interbot::node::RestoreError;
+use interbot::internal::node::RestoreError;
 
-use interbot::protocol::link::{PeerError, Side};
+use interbot::internal::protocol::link::{PeerError, Side};
 use interbot::sim::{
     AdversarySpec, Attack, BotRef, FaultPoint, InsecureCrypto, Invariant, Latency, Network,
     PathConfig, PostWorkload, RestartOutcome, RunReport, Scenario, Schedule, ScheduleStep,
@@ -387,7 +387,7 @@ fn scripted_adversary_sends_arbitrary_link_layer_record() {
 
 /// Forges a post for a test: returns the wire encoding of `post` with a different author, which
 /// invalidates the signature.
-fn forged(post: &interbot::protocol::broadcast::Post, author: BotId) -> Vec<u8> {
+fn forged(post: &interbot::internal::protocol::broadcast::Post, author: BotId) -> Vec<u8> {
     let (mut bytes, adversary) = (post.message().to_vec(), post.id().author);
     let index = bytes
         .windows(32)

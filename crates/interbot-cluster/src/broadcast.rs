@@ -9,10 +9,10 @@ use core::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use interbot::crypto::sha256;
+use interbot::internal::protocol::broadcast::{MessageId, PlumtreeAction, PlumtreeMessage};
+use interbot::internal::protocol::link::{CloseCode, PeerError};
+use interbot::internal::util::token_bucket::Rate;
 use interbot::macros::{debug, trace};
-use interbot::protocol::broadcast::{MessageId, PlumtreeAction, PlumtreeMessage};
-use interbot::protocol::link::{CloseCode, PeerError};
-use interbot::util::token_bucket::Rate;
 use interbot::{BotId, LinkId};
 
 use super::Cluster;

@@ -8,7 +8,7 @@ use core::net::{IpAddr, Ipv6Addr, SocketAddr};
 
 use bytes::Bytes;
 use interbot::crypto::{is_wire_key, sha256};
-use interbot::wire::{DecodeError, FixedReader};
+use interbot::internal::wire::{DecodeError, FixedReader};
 use interbot::{BotId, CommunityId};
 
 use super::election::Term;

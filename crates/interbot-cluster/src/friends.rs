@@ -11,11 +11,11 @@ use core::net::SocketAddr;
 use core::time::Duration;
 
 use bytes::Bytes;
+use interbot::internal::protocol::link::CloseCode;
+use interbot::internal::storage;
+use interbot::internal::util::replay_window::ReplayWindow;
+use interbot::internal::wire::{DecodeError, FixedReader};
 use interbot::macros::debug;
-use interbot::protocol::link::CloseCode;
-use interbot::storage;
-use interbot::util::replay_window::ReplayWindow;
-use interbot::wire::{DecodeError, FixedReader};
 use interbot::{BotId, LinkId, Now};
 
 use super::directory::{address_bytes, read_address, sanitize_name};

@@ -9,8 +9,8 @@ use alloc::vec::Vec;
 use core::net::IpAddr;
 use core::time::Duration;
 
+use interbot::internal::protocol::link::CloseCode;
 use interbot::macros::debug;
-use interbot::protocol::link::CloseCode;
 use interbot::{BotId, LinkId, Now};
 
 use super::directory::{

@@ -76,13 +76,13 @@ use core::net::{IpAddr, SocketAddr};
 
 use bytes::Bytes;
 use interbot::crypto::{CryptoProvider, Random, Signer, sha256};
+use interbot::internal::protocol::broadcast::Plumtree;
+use interbot::internal::protocol::link::PeerError;
+use interbot::internal::storage;
+use interbot::internal::util::timers::Deadlines;
+use interbot::internal::util::token_bucket::{Rate, TokenBucket};
+use interbot::internal::wire::MessageKind;
 use interbot::macros::{debug, redacted_debug, warn};
-use interbot::protocol::broadcast::Plumtree;
-use interbot::protocol::link::PeerError;
-use interbot::storage;
-use interbot::util::timers::Deadlines;
-use interbot::util::token_bucket::{Rate, TokenBucket};
-use interbot::wire::MessageKind;
 use interbot::{BotId, Identity, Instant, LinkId, Now};
 
 use links::{ClusterLink, LinkPurpose};

@@ -8,11 +8,11 @@ use core::net::{IpAddr, SocketAddr};
 use core::time::Duration;
 
 use bytes::Bytes;
+use interbot::internal::protocol::link::CloseCode;
+use interbot::internal::util::address::share_source_prefix;
+use interbot::internal::util::backoff;
+use interbot::internal::util::token_bucket::{Rate, TokenBucket};
 use interbot::macros::debug;
-use interbot::protocol::link::CloseCode;
-use interbot::util::address::share_source_prefix;
-use interbot::util::backoff;
-use interbot::util::token_bucket::{Rate, TokenBucket};
 use interbot::{BotId, LinkId, Now};
 use subtle::ConstantTimeEq;
 

@@ -10,10 +10,10 @@ use alloc::vec::Vec;
 use core::net::SocketAddr;
 
 use bytes::Bytes;
+use interbot::internal::protocol::link::PeerError;
+use interbot::internal::storage;
+use interbot::internal::util::address::is_public;
 use interbot::macros::{debug, trace, warn};
-use interbot::protocol::link::PeerError;
-use interbot::storage;
-use interbot::util::address::is_public;
 use interbot::{BotId, Instant, LinkId};
 
 use super::directory::{

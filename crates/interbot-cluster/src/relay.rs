@@ -10,8 +10,8 @@ use alloc::vec::Vec;
 use core::net::SocketAddr;
 use core::time::Duration;
 
+use interbot::internal::protocol::link::CloseCode;
 use interbot::macros::debug;
-use interbot::protocol::link::CloseCode;
 use interbot::{BotId, LinkId};
 
 use super::directory::ClusterMember;

@@ -5,7 +5,7 @@ use core::net::SocketAddr;
 
 use bytes::{Bytes, BytesMut};
 use interbot::crypto::{CryptoProvider, RustCrypto};
-use interbot::wire::CborWriter;
+use interbot::internal::wire::CborWriter;
 use interbot::{BotId, CommunityId, Identity};
 use interbot_testkit::vectors::{check, hex};
 use serde_json::{Value, json};

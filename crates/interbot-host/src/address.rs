@@ -25,7 +25,7 @@ pub fn check_address(address: &str) -> Result<(), Error> {
 /// or a private, loopback, link-local or carrier-grade NAT address. Names are not resolved.
 #[must_use]
 pub fn is_private_address(address: &str) -> bool {
-    interbot::util::address::is_private_address(address)
+    interbot::internal::util::address::is_private_address(address)
 }
 
 /// Returns the IP address from which this computer currently reaches `remote`. No packet is sent.

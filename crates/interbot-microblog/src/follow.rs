@@ -8,8 +8,8 @@ use core::net::SocketAddr;
 use core::time::Duration;
 
 use interbot::Instant;
+use interbot::internal::util::backoff;
 use interbot::macros::{debug, warn};
-use interbot::util::backoff;
 
 use crate::http::read_peer;
 use crate::reader::{TooLarge, TreeReader, Visited};

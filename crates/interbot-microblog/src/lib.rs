@@ -53,8 +53,8 @@ use core::time::Duration;
 
 use bytes::Bytes;
 use interbot::crypto::Random;
+use interbot::internal::util::token_bucket::{Rate, TokenBucket};
 use interbot::macros::debug;
-use interbot::util::token_bucket::{Rate, TokenBucket};
 use interbot::{Instant, Now};
 
 use dispatch::InboundSessions;

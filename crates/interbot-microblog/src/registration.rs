@@ -6,8 +6,8 @@ use core::net::SocketAddr;
 use core::time::Duration;
 
 use interbot::Instant;
+use interbot::internal::util::backoff;
 use interbot::macros::{debug, trace};
-use interbot::util::backoff;
 
 use crate::follow::{HTTP_RESPONSE_TIMEOUT, MAX_RETRY_DELAY, MIN_RETRY_DELAY};
 use crate::http::{read_addresses, read_peer};

@@ -8,7 +8,7 @@ use core::time::Duration;
 use bytes::Bytes;
 use interbot::Instant;
 use interbot::crypto::Random;
-use interbot::util::timers::Deadlines;
+use interbot::internal::util::timers::Deadlines;
 
 use super::names::BlogName;
 use super::tree::BlogHash;

@@ -11,7 +11,7 @@ use alloc::vec::Vec;
 use chacha20poly1305::aead::{Aead, KeyInit, Payload};
 use chacha20poly1305::{XChaCha20Poly1305, XNonce};
 use interbot::crypto::{CryptoProvider, Random, Signer, expand, extract};
-use interbot::util::replay_window::ReplayWindow;
+use interbot::internal::util::replay_window::ReplayWindow;
 use interbot::{Identity, UnixMillis};
 use serde_json::{Value, json};
 use zeroize::Zeroizing;

@@ -85,8 +85,8 @@ use core::net::SocketAddr;
 use core::time::Duration;
 
 use interbot::crypto::{CryptoProvider, Random};
+use interbot::internal::util::token_bucket::{Rate, TokenBucket};
 use interbot::macros::{debug, trace};
-use interbot::util::token_bucket::{Rate, TokenBucket};
 use interbot::{Identity, Instant, Now};
 
 pub use crate::attachment::{Attachment, MAX_ATTACHMENT_BYTES, MAX_ATTACHMENTS};

@@ -8,8 +8,8 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use interbot::LinkId;
+use interbot::internal::util::head_order::{HeadOrder, compare_heads};
 use interbot::macros::{debug, trace};
-use interbot::util::head_order::{HeadOrder, compare_heads};
 
 use crate::head::{HeadLine, HeadValidation, RawHead, SignedHead};
 use crate::links::LinkState;

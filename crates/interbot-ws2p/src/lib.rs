@@ -118,8 +118,8 @@ use core::fmt;
 use core::time::Duration;
 
 use interbot::crypto::{CryptoProvider, Random, Signer};
+use interbot::internal::util::timers::Deadlines;
 use interbot::macros::debug;
-use interbot::util::timers::Deadlines;
 use interbot::{Identity, Instant, LinkId};
 
 use crate::access::AccessControl;

@@ -8,8 +8,8 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use interbot::crypto::sha256;
+use interbot::internal::util::token_bucket::{Rate, TokenBucket};
 use interbot::macros::{debug, trace, warn};
-use interbot::util::token_bucket::{Rate, TokenBucket};
 use interbot::{Instant, LinkId};
 use serde::Deserialize;
 use serde_json::{Map, Value};

@@ -6,8 +6,8 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use interbot::LinkId;
+use interbot::internal::util::backoff;
 use interbot::macros::debug;
-use interbot::util::backoff;
 
 use crate::access::LinkPeer;
 use crate::document::{Document, DocumentKind};

@@ -74,8 +74,8 @@ impl Node {
     /// assert_eq!(published, Some(post));
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn publish(&mut self, now: Instant, body: &[u8]) -> Result<PostId, PublishError> {
+    #[doc(hidden)]
+    pub fn publish(&mut self, now: Instant, body: &[u8]) -> Result<PostId, PublishError> {
         self.publish_on(now, "", body)
     }
 
@@ -89,8 +89,8 @@ impl Node {
     ///
     /// Returns [`PublishError::TopicTooLong`] if `topic` is longer than 64 bytes, and otherwise the
     /// errors of [`Node::publish`].
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn publish_on(
+    #[doc(hidden)]
+    pub fn publish_on(
         &mut self,
         now: Instant,
         topic: &str,
@@ -135,8 +135,8 @@ impl Node {
     /// [`Event::Published`] on. Before calling [`Node::shut_down`], confirm all writes and then
     /// wait a few seconds for the count to reach 0.
     #[must_use]
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn pending_posts(&self) -> usize {
+    #[doc(hidden)]
+    pub fn pending_posts(&self) -> usize {
         self.machines.broadcast.pending_posts()
     }
 

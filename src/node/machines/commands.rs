@@ -61,8 +61,8 @@ impl Node {
     /// # on_event(&mut node, now, Event::PublishReady);
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn register_command(
+    #[doc(hidden)]
+    pub fn register_command(
         &mut self,
         now: Instant,
         name: CommandName,
@@ -96,8 +96,8 @@ impl Node {
 
     /// Removes a registered command and stops advertising it. Does nothing if no command has this
     /// name.
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn unregister_command(&mut self, now: Instant, name: &str) {
+    #[doc(hidden)]
+    pub fn unregister_command(&mut self, now: Instant, name: &str) {
         let now = self.begin_input(now, |_| Input::UnregisterCommand(name.into()));
         self.machines.commands.unregister_command(name);
         self.publish_info(now);
@@ -106,8 +106,8 @@ impl Node {
 
     /// Permits the caller `principal` to invoke the commands in `scope` on this bot. Permissions
     /// are not persisted, so they must be granted again after a restart.
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn grant(&mut self, now: Instant, principal: Principal, scope: CommandScope) {
+    #[doc(hidden)]
+    pub fn grant(&mut self, now: Instant, principal: Principal, scope: CommandScope) {
         self.begin_input(now, |_| Input::Grant(principal, scope.clone()));
         self.machines.commands.grant(principal, scope);
     }
@@ -117,8 +117,8 @@ impl Node {
     ///
     /// This does not deny access: a member that is covered by another grant can still call the
     /// command.
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn revoke(&mut self, now: Instant, principal: Principal, scope: CommandScope) {
+    #[doc(hidden)]
+    pub fn revoke(&mut self, now: Instant, principal: Principal, scope: CommandScope) {
         self.begin_input(now, |_| Input::Revoke(principal, scope.clone()));
         self.machines.commands.revoke(principal, scope);
     }
@@ -133,8 +133,8 @@ impl Node {
     ///
     /// Returns an error if the arguments exceed 16 KiB, the timeout is out of range, no member
     /// matches the target, or too many calls are pending.
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn call(&mut self, now: Instant, request: CallRequest) -> Result<CallId, CallError> {
+    #[doc(hidden)]
+    pub fn call(&mut self, now: Instant, request: CallRequest) -> Result<CallId, CallError> {
         let now = self.begin_input(now, |_| Input::Call(request.clone()));
         let clocks = self.clocks(now);
         let result = self.machines.commands.call(clocks, request);
@@ -150,8 +150,8 @@ impl Node {
     ///
     /// Returns an error if the invocation is unknown, already completed or past its deadline, or if
     /// the result exceeds 16 KiB.
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn respond(
+    #[doc(hidden)]
+    pub fn respond(
         &mut self,
         now: Instant,
         invocation: &InvocationId,
@@ -165,8 +165,8 @@ impl Node {
 
     /// Returns read access to the commands that this bot and the other members have registered.
     #[must_use]
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn commands(&self) -> &Commands {
+    #[doc(hidden)]
+    pub fn commands(&self) -> &Commands {
         &self.machines.commands
     }
 }

@@ -59,8 +59,8 @@ impl Node {
     /// assert!(data.get(wall_clock, FACTS, None, "motd").is_some());
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn put(
+    #[doc(hidden)]
+    pub fn put(
         &mut self,
         now: Instant,
         namespace: Namespace,
@@ -87,8 +87,8 @@ impl Node {
     ///
     /// Returns an error if the namespace holds counters, there is no value under the key, or this
     /// bot may not write. [`WriteError`] lists all cases.
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn delete(
+    #[doc(hidden)]
+    pub fn delete(
         &mut self,
         now: Instant,
         namespace: Namespace,
@@ -123,8 +123,8 @@ impl Node {
     /// assert_eq!(node.data().map(|data| data.counter(KARMA, "alice")), Some(2));
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn increment(
+    #[doc(hidden)]
+    pub fn increment(
         &mut self,
         now: Instant,
         namespace: Namespace,
@@ -145,8 +145,8 @@ impl Node {
     /// before calling [`Node::shut_down`]; otherwise those writes reach no other member until this
     /// bot is back.
     #[must_use]
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn pending_blobs(&self) -> usize {
+    #[doc(hidden)]
+    pub fn pending_blobs(&self) -> usize {
         self.machines
             .data
             .as_ref()
@@ -155,8 +155,8 @@ impl Node {
 
     /// Checks immediately whether the local replica of the key-value store is missing any entries,
     /// instead of waiting for the periodic check.
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn synchronise(&mut self, now: Instant) {
+    #[doc(hidden)]
+    pub fn synchronise(&mut self, now: Instant) {
         let now = self.begin_input(now, |_| Input::Synchronise);
         self.with_replica(now, |replica, now| replica.sync(now));
         self.settle(now);
@@ -167,8 +167,8 @@ impl Node {
     ///
     /// The blob is read from storage, or fetched from a neighbour if the stored copy is lost or
     /// corrupted. It arrives as [`DataEvent::Blob`](crate::DataEvent::Blob).
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn load_blob(&mut self, now: Instant, value: ValueHash) {
+    #[doc(hidden)]
+    pub fn load_blob(&mut self, now: Instant, value: ValueHash) {
         let now = self.begin_input(now, |_| Input::LoadBlob(value));
         self.with_replica(now, |replica, now| replica.load_blob(now, value));
         self.settle(now);
@@ -176,8 +176,8 @@ impl Node {
 
     /// Passes the result of an [`Action::Load`](crate::Action::Load) to the node. `value` is `None`
     /// if no item is stored under `key`.
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn handle_loaded(&mut self, now: Instant, key: &Bytes, value: Option<Bytes>) {
+    #[doc(hidden)]
+    pub fn handle_loaded(&mut self, now: Instant, key: &Bytes, value: Option<Bytes>) {
         let now = self.begin_input(now, |_| Input::Loaded(key.clone(), value.clone()));
         self.with_replica(now, |replica, now| {
             replica.handle_blob_loaded(now, key, value)
@@ -194,8 +194,8 @@ impl Node {
     /// # Errors
     ///
     /// Returns an error if the namespace holds counters, or if the key or value is invalid.
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn set_override(
+    #[doc(hidden)]
+    pub fn set_override(
         &mut self,
         now: Instant,
         namespace: Namespace,
@@ -214,8 +214,8 @@ impl Node {
 
     /// Removes the override that [`Node::set_override`] set, so that the replicated value applies
     /// again.
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn clear_override(
+    #[doc(hidden)]
+    pub fn clear_override(
         &mut self,
         now: Instant,
         namespace: Namespace,
@@ -232,16 +232,16 @@ impl Node {
     /// Returns read access to the local replica of the shared data, or `None` if shared data is
     /// disabled.
     #[must_use]
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn data(&self) -> Option<&EntryStore> {
+    #[doc(hidden)]
+    pub fn data(&self) -> Option<&EntryStore> {
         Some(self.machines.data.as_ref()?.store())
     }
 
     /// Returns the synchronisation state, size and Merkle root of the local replica of the
     /// key-value store, or `None` if the store is disabled.
     #[must_use]
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn data_status(&mut self) -> Option<DataStatus> {
+    #[doc(hidden)]
+    pub fn data_status(&mut self) -> Option<DataStatus> {
         Some(self.machines.data.as_mut()?.status())
     }
 

@@ -27,8 +27,8 @@ impl Node {
     /// Returns read access to the latest signed status report (HEAD) and advertised metadata of
     /// every member. The age of each report is computed as of the node's latest input.
     #[must_use]
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn heads(&self) -> &Heads {
+    #[doc(hidden)]
+    pub fn heads(&self) -> &Heads {
         &self.machines.heads
     }
 
@@ -41,8 +41,8 @@ impl Node {
     ///
     /// Returns an error if a text or list in `info`, or its total size, exceeds the protocol's
     /// limits. The previous info then stays in effect.
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn set_info(&mut self, now: Instant, info: &BotInfo) -> Result<(), BotInfoError> {
+    #[doc(hidden)]
+    pub fn set_info(&mut self, now: Instant, info: &BotInfo) -> Result<(), BotInfoError> {
         let now = self.begin_input(now, |_| Input::SetInfo(info.clone()));
         let result = info.to_bytes().map(|_encoded| ());
         if result.is_ok() {

@@ -44,16 +44,16 @@ impl Node {
     /// Returns `None` if the member list is fixed, or if this bot is an applicant that has not
     /// downloaded the ledger yet.
     #[must_use]
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn ledger(&self) -> Option<&Ledger> {
+    #[doc(hidden)]
+    pub fn ledger(&self) -> Option<&Ledger> {
         self.machines.membership.as_ref()?.ledger()
     }
 
     /// Reports whether the community can decide anything as of the node's latest input, and what to
     /// do if it cannot. Returns `None` if there is no membership ledger.
     #[must_use]
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn health(&self) -> Option<Health> {
+    #[doc(hidden)]
+    pub fn health(&self) -> Option<Health> {
         self.machines
             .membership
             .as_ref()?
@@ -96,8 +96,8 @@ impl Node {
     /// assert_eq!(ledger.decision(1).map(|d| d.outcome), Some(ProposalOutcome::Passed));
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn propose(
+    #[doc(hidden)]
+    pub fn propose(
         &mut self,
         now: Instant,
         change: Change,
@@ -117,8 +117,8 @@ impl Node {
     ///
     /// Returns an error if no such proposal is open. After a recovery that discarded blocks, it
     /// also fails if this bot has announced a different proposal under the same number.
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn find_proposal(&self, number: u64) -> Result<ProposalId, MembershipError> {
+    #[doc(hidden)]
+    pub fn find_proposal(&self, number: u64) -> Result<ProposalId, MembershipError> {
         self.machines
             .membership
             .as_ref()
@@ -132,8 +132,8 @@ impl Node {
     /// The period runs only while a quorum is reachable. Each bot measures it from when it learnt
     /// of the proposal, so a bot that was offline overestimates the remaining time.
     #[must_use]
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn voting_time_left(&self, number: u64) -> Option<Duration> {
+    #[doc(hidden)]
+    pub fn voting_time_left(&self, number: u64) -> Option<Duration> {
         self.machines
             .membership
             .as_ref()?
@@ -153,8 +153,8 @@ impl Node {
     ///
     /// Returns an error if this bot is not a voter, the proposal is not open, or the vote repeats
     /// the previous one or can no longer be changed.
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn vote(
+    #[doc(hidden)]
+    pub fn vote(
         &mut self,
         now: Instant,
         proposal: ProposalId,
@@ -174,8 +174,8 @@ impl Node {
     /// # Errors
     ///
     /// Returns an error if the proposal is not open, or another member made it.
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn withdraw_proposal(
+    #[doc(hidden)]
+    pub fn withdraw_proposal(
         &mut self,
         now: Instant,
         proposal: ProposalId,
@@ -192,8 +192,8 @@ impl Node {
     /// # Errors
     ///
     /// Returns an error if this bot has no vote, or if too few validators would remain.
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn resign(&mut self, now: Instant) -> Result<SubmissionId, MembershipError> {
+    #[doc(hidden)]
+    pub fn resign(&mut self, now: Instant) -> Result<SubmissionId, MembershipError> {
         let now = self.begin_input(now, |_| Input::Resign);
         self.run_owner_call(now, |membership, now| {
             membership.leave(now, Departure::Resign)
@@ -208,8 +208,8 @@ impl Node {
     /// # Errors
     ///
     /// Returns an error if this bot is not a member, or if too few validators would remain.
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn leave(&mut self, now: Instant) -> Result<SubmissionId, MembershipError> {
+    #[doc(hidden)]
+    pub fn leave(&mut self, now: Instant) -> Result<SubmissionId, MembershipError> {
         let now = self.begin_input(now, |_| Input::Leave);
         let result = self.submit_exit(now);
         self.finish_input(now, result)
@@ -238,8 +238,8 @@ impl Node {
     ///
     /// Returns an error if `options` are invalid, or if the invitation would not work: this bot is
     /// client-only or not a member, no quorum is reachable, or the community is full.
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn invite(
+    #[doc(hidden)]
+    pub fn invite(
         &mut self,
         now: Instant,
         options: &InvitationOptions,
@@ -269,8 +269,8 @@ impl Node {
 
     /// Returns the join requests that learners have forwarded, and that wait for a voter to
     /// [propose](Node::propose) them.
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn join_requests(&self) -> impl Iterator<Item = &JoinRequest> {
+    #[doc(hidden)]
+    pub fn join_requests(&self) -> impl Iterator<Item = &JoinRequest> {
         let wall = self.wall_clock.at(self.now);
         self.machines
             .membership
@@ -284,14 +284,14 @@ impl Node {
     /// [`MembershipEvent::JoinProgress`](crate::MembershipEvent::JoinProgress) reports every
     /// change, including the admission.
     #[must_use]
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn join_state(&self) -> Option<JoinState> {
+    #[doc(hidden)]
+    pub fn join_state(&self) -> Option<JoinState> {
         self.machines.membership.as_ref()?.join_state()
     }
 
     /// Returns the stored evidence against members that have signed conflicting consensus messages.
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn evidence(&self) -> impl Iterator<Item = &Evidence> {
+    #[doc(hidden)]
+    pub fn evidence(&self) -> impl Iterator<Item = &Evidence> {
         self.machines
             .membership
             .iter()
@@ -312,8 +312,8 @@ impl Node {
     ///
     /// Returns an error if the ledger has no block at `height`, if `voters` are not 1 to 100
     /// members at that height, or if the ledger already contains this recovery.
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn prepare_recovery(
+    #[doc(hidden)]
+    pub fn prepare_recovery(
         &mut self,
         now: Instant,
         voters: impl IntoIterator<Item = BotId>,
@@ -339,8 +339,8 @@ impl Node {
     /// # Errors
     ///
     /// Returns an error if there is no ledger, or if it already contains the checkpoint.
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn fetch_checkpoint(
+    #[doc(hidden)]
+    pub fn fetch_checkpoint(
         &mut self,
         now: Instant,
         checkpoint: Checkpoint,
@@ -362,8 +362,8 @@ impl Node {
     ///
     /// Returns an error if that checkpoint is not the one that was last prepared or fetched, or if
     /// it would undo a removal that happened after its preview. A new preview is then emitted.
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn confirm_checkpoint(
+    #[doc(hidden)]
+    pub fn confirm_checkpoint(
         &mut self,
         now: Instant,
         checkpoint: Checkpoint,
@@ -381,8 +381,8 @@ impl Node {
     ///
     /// Removing a member voids all its entries in the shared data, including its deletions, so the
     /// values that those hid come back (E-3).
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn set_members(&mut self, now: Instant, members: impl IntoIterator<Item = BotId>) {
+    #[doc(hidden)]
+    pub fn set_members(&mut self, now: Instant, members: impl IntoIterator<Item = BotId>) {
         let members: BTreeSet<BotId> = members.into_iter().collect();
         let now = self.begin_input(now, |_| Input::SetMembers(members.clone()));
         if !self.has_ledger() {

@@ -37,8 +37,8 @@ impl Node {
     /// Returns read access to this bot's neighbours and their roles, or `None` if the overlay is
     /// disabled.
     #[must_use]
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn overlay(&self) -> Option<&Overlay> {
+    #[doc(hidden)]
+    pub fn overlay(&self) -> Option<&Overlay> {
         self.machines.overlay.as_deref()
     }
 
@@ -48,13 +48,8 @@ impl Node {
     /// further ones from its peers. The call is ignored if the overlay is disabled, if `address` is
     /// invalid, or if `peer` is not a member. An applicant should therefore repeat
     /// it after its admission.
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn add_peer_address(
-        &mut self,
-        now: Instant,
-        peer: BotId,
-        address: impl Into<String>,
-    ) {
+    #[doc(hidden)]
+    pub fn add_peer_address(&mut self, now: Instant, peer: BotId, address: impl Into<String>) {
         let address = address.into();
         let now = self.begin_input(now, |_| Input::AddPeerAddress(peer, address.clone()));
         if AddressList::is_valid_address(&address) && self.members.contains(&peer) {

@@ -30,7 +30,6 @@ mod peers;
 mod proposals;
 mod read;
 mod recovery;
-#[cfg(feature = "internals")]
 mod roster;
 mod settings;
 mod status;
@@ -49,7 +48,6 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 pub(super) use peers::{check_address, check_advertised};
-#[cfg(feature = "internals")]
 pub use roster::Roster;
 pub use settings::Settings;
 

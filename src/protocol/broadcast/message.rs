@@ -96,8 +96,8 @@ impl Post {
     /// # Errors
     ///
     /// Returns [`CborError`] if `message` is malformed or is not a POST.
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn decode(message: &Bytes) -> Result<Self, CborError> {
+    #[doc(hidden)]
+    pub fn decode(message: &Bytes) -> Result<Self, CborError> {
         let signed = SignedMessage::decode(&POST_KIND, message)?;
         let number = |offset| u64::from_be_bytes(signed.bytes_at(offset));
         let id = PostId {
@@ -115,8 +115,8 @@ impl Post {
 
     /// Returns the encoded POST message, which relays forward unchanged.
     #[must_use]
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) const fn message(&self) -> &Bytes {
+    #[doc(hidden)]
+    pub const fn message(&self) -> &Bytes {
         self.signed.message()
     }
 

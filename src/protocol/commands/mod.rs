@@ -71,7 +71,7 @@ const RETENTION_MS: u64 = 24 * 60 * 60 * 1000;
 /// # Examples
 ///
 /// ```
-/// use interbot::protocol::commands::*;
+/// use interbot::internal::protocol::commands::*;
 /// use interbot::{Identity, Instant, Now, UnixMillis};
 ///
 /// let ids = [1, 2].map(|seed| Identity::from_seed([seed; 32]).id());

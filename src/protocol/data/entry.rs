@@ -211,8 +211,7 @@ impl SignedEntry {
     /// # Errors
     ///
     /// Returns [`DecodeError`] if `bytes` is not exactly one canonically encoded entry.
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn decode(bytes: Bytes) -> Result<Self, DecodeError> {
+    pub fn decode(bytes: Bytes) -> Result<Self, DecodeError> {
         if Self::validate_first(&bytes)? == bytes.len() {
             Ok(Self(bytes))
         } else {
@@ -277,8 +276,7 @@ impl SignedEntry {
 
     /// Returns the canonical encoding of this key-value entry, including its signature.
     #[must_use]
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) const fn bytes(&self) -> &Bytes {
+    pub const fn bytes(&self) -> &Bytes {
         &self.0
     }
 
@@ -358,8 +356,7 @@ impl SignedEntry {
     /// Returns the SHA-256 hash of the [signed bytes](Self::signed_bytes), which identifies the
     /// entry.
     #[must_use]
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn hash(&self, community: &CommunityId) -> EntryHash {
+    pub fn hash(&self, community: &CommunityId) -> EntryHash {
         EntryHash(sha256(&[
             ENTRY_DOMAIN,
             community.as_bytes(),
@@ -376,8 +373,7 @@ impl SignedEntry {
 
     /// Returns the message that the signature covers, for verification with external tools.
     #[must_use]
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn signed_bytes(&self, community: &CommunityId) -> Vec<u8> {
+    pub fn signed_bytes(&self, community: &CommunityId) -> Vec<u8> {
         [ENTRY_DOMAIN, community.as_bytes(), self.unsigned()].concat()
     }
 

@@ -56,11 +56,9 @@ impl Namespace {
     /// name.
     pub(crate) const GC: Self = Self::from_valid(MergeKind::PerAuthor, b"_gc");
     /// The reserved namespace of direct messages.
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) const MAIL: Self = Self::from_valid(MergeKind::PerAuthor, b"_mail");
+    pub const MAIL: Self = Self::from_valid(MergeKind::PerAuthor, b"_mail");
     /// The reserved namespace of the acknowledgements of direct messages.
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) const ACK: Self = Self::from_valid(MergeKind::PerAuthor, b"_ack");
+    pub const ACK: Self = Self::from_valid(MergeKind::PerAuthor, b"_ack");
 
     /// Creates the id of the namespace with this merge kind and name.
     ///

@@ -31,13 +31,13 @@ hash_id! {
 impl BotInfoHash {
     /// The all-zero hash, which a status report (HEAD) contains if its author publishes no
     /// metadata.
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) const NONE: Self = Self([0; 16]);
+    #[doc(hidden)]
+    pub const NONE: Self = Self([0; 16]);
 
     /// Computes the hash of the encoded bot info `info`.
     #[must_use]
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn of(info: &[u8]) -> Self {
+    #[doc(hidden)]
+    pub fn of(info: &[u8]) -> Self {
         let hash = sha256(&[b"interbot info 1\0", info]);
         Self(core::array::from_fn(|index| hash[index]))
     }
@@ -108,8 +108,8 @@ impl BotInfo {
     /// # Errors
     ///
     /// Returns [`BotInfoError`] if a string, a list or the whole encoding exceeds its limit.
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn to_bytes(&self) -> Result<Bytes, BotInfoError> {
+    #[doc(hidden)]
+    pub fn to_bytes(&self) -> Result<Bytes, BotInfoError> {
         let mut out = Vec::new();
         write_text(&mut out, &self.software)?;
         write_list(&mut out, &self.endpoints, |out, endpoint| {
@@ -136,8 +136,8 @@ impl BotInfo {
     ///
     /// Returns [`DecodeError`] if `bytes` is truncated, has an oversized list or contains invalid
     /// UTF-8.
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn from_bytes(bytes: &[u8]) -> Result<Self, DecodeError> {
+    #[doc(hidden)]
+    pub fn from_bytes(bytes: &[u8]) -> Result<Self, DecodeError> {
         let mut r = FixedReader::new(bytes);
         Ok(Self {
             software: read_text(&mut r)?,

@@ -88,8 +88,7 @@ impl Heads {
     /// (H-7.2).
     ///
     /// The first HEAD of a batch starts the timer, and later ones do not extend it.
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) const RELAY_DELAY: Duration = Duration::from_millis(20);
+    pub const RELAY_DELAY: Duration = Duration::from_millis(20);
     /// The largest step of the wall clock, in milliseconds, that does not trigger a HEAD (H-3.1).
     const MAX_SILENT_CLOCK_STEP_MS: u64 = 2_000;
 
@@ -98,8 +97,7 @@ impl Heads {
     /// `seed` must be 32 fresh random bytes at each start. `stored` is the last value persisted
     /// under [`Heads::STORAGE_KEY`], if any.
     #[must_use]
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn new(
+    pub fn new(
         crypto: Arc<dyn CryptoProvider>,
         identity: &Identity,
         community: CommunityId,
@@ -136,8 +134,7 @@ impl Heads {
     ///
     /// `dialled` is `true` if this bot opened the link, in which case it also initiates the later
     /// rounds (H-15).
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn handle_link_up(&mut self, now: Now, link: LinkId, peer: BotId, dialled: bool) {
+    pub fn handle_link_up(&mut self, now: Now, link: LinkId, peer: BotId, dialled: bool) {
         self.advance_time(now);
         // H-4.2: send the local HEAD, and the peer's own HEAD so that it can detect a rollback.
         let both = [self.local_id, peer].map(|member| {
@@ -160,8 +157,7 @@ impl Heads {
     }
 
     /// Handles the closing of a link by discarding its queued HEAD messages.
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn handle_link_down(&mut self, now: Now, link: LinkId) {
+    pub fn handle_link_down(&mut self, now: Now, link: LinkId) {
         self.advance_time(now);
         self.peers.remove(&link);
         self.info_cache.remove_link(link);
@@ -174,8 +170,7 @@ impl Heads {
     /// # Errors
     ///
     /// Returns [`ForgedHead`] if a signature is invalid. The caller must close the link.
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn handle_message(
+    pub fn handle_message(
         &mut self,
         now: Now,
         link: LinkId,
@@ -194,8 +189,7 @@ impl Heads {
     }
 
     /// Runs the HEAD gossip timers that are due at `now`. Early or repeated calls are harmless.
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn handle_timeout(&mut self, now: Now) {
+    pub fn handle_timeout(&mut self, now: Now) {
         self.advance_time(now);
         self.run_due_tasks();
     }
@@ -203,8 +197,7 @@ impl Heads {
     /// Handles confirmation that the write with id `write` and all earlier writes are durable.
     ///
     /// The bot publishes no HEAD until its incarnation is durable (H-2.2).
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn handle_persisted(&mut self, now: Now, write: u64) {
+    pub fn handle_persisted(&mut self, now: Now, write: u64) {
         self.advance_time(now);
         self.local.is_durable |= write >= self.last_write;
         self.run_due_tasks();
@@ -212,8 +205,7 @@ impl Heads {
 
     /// Replaces the member list, together with the `epoch` (ledger height and block hash) that
     /// identifies that list. `members` must be sorted and should include this bot.
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn set_members(&mut self, now: Now, epoch: Epoch, members: Arc<[BotId]>) {
+    pub fn set_members(&mut self, now: Now, epoch: Epoch, members: Arc<[BotId]>) {
         self.advance_time(now);
         let remap = self.table.set_members(members);
         for peer in self.peers.values_mut() {
@@ -233,8 +225,7 @@ impl Heads {
 
     /// Enables or disables the relaying of other members' HEADs on `link` (H-7.1). It is enabled on
     /// a new link.
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn set_eager(&mut self, now: Now, link: LinkId, is_eager: bool) {
+    pub fn set_eager(&mut self, now: Now, link: LinkId, is_eager: bool) {
         self.advance_time(now);
         if let Some(peer) = self.peers.get_mut(&link) {
             peer.is_eager = is_eager;
@@ -248,8 +239,7 @@ impl Heads {
     /// The values are published with the next HEAD. They trigger a HEAD only if the bot is now
     /// synchronised and its last HEAD reported otherwise. Every write changes all members' roots,
     /// so they would otherwise all publish at once (H-3).
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn set_data(&mut self, now: Now, root: [u8; 16], is_synchronised: bool) {
+    pub fn set_data(&mut self, now: Now, root: [u8; 16], is_synchronised: bool) {
         self.advance_time(now);
         self.local.state.data_root = root;
         self.local.state.is_synchronised = is_synchronised;
@@ -259,8 +249,7 @@ impl Heads {
 
     /// Sets the number of further links that this bot advertises it will accept. A new status
     /// report is published only if the number changes to or from zero (H-3.1).
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn set_free_slots(&mut self, now: Now, free: u8) {
+    pub fn set_free_slots(&mut self, now: Now, free: u8) {
         self.advance_time(now);
         if (free == 0) == (self.local.state.free_slots == 0) {
             self.local.state.free_slots = free;
@@ -294,8 +283,7 @@ impl Heads {
 
     /// Sets the capability flags that this bot advertises in its status report (HEAD). They are the
     /// same flags as in the link handshake.
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn set_capabilities(&mut self, now: Now, capabilities: u8) {
+    pub fn set_capabilities(&mut self, now: Now, capabilities: u8) {
         self.advance_time(now);
         self.local.update(|state| state.capabilities = capabilities);
         self.run_due_tasks();
@@ -308,7 +296,6 @@ impl Heads {
     ///
     /// Returns [`BotInfoError`] if `info` exceeds a size limit. The previous bot info then stays in
     /// effect.
-    #[cfg(feature = "internals")]
     pub fn set_info(&mut self, now: Now, info: &BotInfo) -> Result<(), BotInfoError> {
         self.set_info_bytes(now, info.to_bytes()?);
         Ok(())
@@ -324,8 +311,7 @@ impl Heads {
     }
 
     /// Returns the next HEAD gossip action, or `None` if there is none.
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn poll(&mut self) -> Option<HeadAction> {
+    pub fn poll(&mut self) -> Option<HeadAction> {
         self.outbox.pop_front()
     }
 
@@ -333,16 +319,14 @@ impl Heads {
     ///
     /// HEADs are looked up at this point, so one that was superseded while queued is never sent
     /// (H-7.3).
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn next_message(&mut self, link: LinkId) -> Option<HeadMessage> {
+    pub fn next_message(&mut self, link: LinkId) -> Option<HeadMessage> {
         let peer = self.peers.get_mut(&link)?;
         peer.next_message(self.now.instant, &self.table, &self.info_cache)
     }
 
     /// Returns when [`Heads::handle_timeout`] is next due, or `None` if no timer is running.
     #[must_use]
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn wake_at(&self) -> Option<Instant> {
+    pub fn wake_at(&self) -> Option<Instant> {
         let digest_at = self.peers.values().filter_map(|peer| peer.digest_at).min();
         let publish_at = self
             .table
@@ -390,15 +374,13 @@ impl Heads {
     /// Returns the version of this bot's latest status report (HEAD). The sequence number is 0
     /// until the first report after a restart is published.
     #[must_use]
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) const fn version(&self) -> HeadVersion {
+    pub const fn version(&self) -> HeadVersion {
         self.local.version
     }
 
     /// Returns this bot's current state, which its next HEAD will report.
     #[must_use]
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) const fn state(&self) -> &HeadState {
+    pub const fn state(&self) -> &HeadState {
         &self.local.state
     }
 

@@ -187,8 +187,7 @@ impl LocalHead {
 
 impl Heads {
     /// Key of the storage item that holds the version of this bot's latest HEAD.
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) const STORAGE_KEY: &[u8] = b"heads/incarnation";
+    pub const STORAGE_KEY: &[u8] = b"heads/incarnation";
 
     /// Persists this bot's new incarnation number, and publishes no status report (HEAD) until that
     /// write is durable (H-2.2).

@@ -50,8 +50,7 @@ impl Epoch {
     /// Returns the identifier (epoch) of a static member list, for a community that has no
     /// membership ledger. The order of `members` is irrelevant.
     #[must_use]
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn of_list<'a>(members: impl IntoIterator<Item = &'a BotId>) -> Self {
+    pub fn of_list<'a>(members: impl IntoIterator<Item = &'a BotId>) -> Self {
         let mut members: Vec<&[u8]> = members
             .into_iter()
             .map(|member| &member.as_bytes()[..])
@@ -171,8 +170,7 @@ impl Head {
 
     /// Returns the wire encoding of the HEAD.
     #[must_use]
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) const fn as_bytes(&self) -> &[u8; HEAD_LEN] {
+    pub const fn as_bytes(&self) -> &[u8; HEAD_LEN] {
         &self.bytes
     }
 

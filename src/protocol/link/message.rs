@@ -64,8 +64,8 @@ impl Capabilities {
 
     /// Creates capabilities from their wire representation, keeping unknown bits.
     #[must_use]
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) const fn from_bits(bits: u32) -> Self {
+    #[doc(hidden)]
+    pub const fn from_bits(bits: u32) -> Self {
         Self(bits)
     }
 

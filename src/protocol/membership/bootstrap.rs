@@ -32,8 +32,8 @@ pub enum Bootstrap {
 impl Bootstrap {
     /// Returns the id of the community.
     #[must_use]
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn community(&self) -> CommunityId {
+    #[doc(hidden)]
+    pub fn community(&self) -> CommunityId {
         match self {
             Self::Storage(community) => *community,
             Self::Genesis(genesis) => genesis.community(),

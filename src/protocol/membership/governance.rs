@@ -211,8 +211,8 @@ impl MembershipState {
     /// # Errors
     ///
     /// Returns the reason why a block that contains the operation would be invalid.
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn check_operation(
+    #[doc(hidden)]
+    pub fn check_operation(
         &self,
         author: &BotId,
         operation: &Operation,
@@ -280,11 +280,8 @@ impl MembershipState {
     /// # Errors
     ///
     /// Returns the reason why a block that contains the observation would be invalid.
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn check_observation(
-        &self,
-        observation: &Observation,
-    ) -> Result<(), InvalidTransaction> {
+    #[doc(hidden)]
+    pub fn check_observation(&self, observation: &Observation) -> Result<(), InvalidTransaction> {
         match observation {
             // M-16: the period of a void proposal ends too, which frees its slot.
             Observation::PeriodOver(id) => match self.proposals.get(&id.number) {

@@ -149,8 +149,8 @@ impl Invitation {
     /// # Errors
     ///
     /// Returns an error if there is no address, an address is invalid, or they are too long.
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn new(
+    #[doc(hidden)]
+    pub fn new(
         community: CommunityId,
         inviter: BotId,
         addresses: &[&str],
@@ -204,8 +204,8 @@ impl Invitation {
 
     /// Returns the secret token.
     #[must_use]
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) const fn token(&self) -> &Token {
+    #[doc(hidden)]
+    pub const fn token(&self) -> &Token {
         &self.token
     }
 }

@@ -44,8 +44,8 @@ pub struct Ledger {
 impl Ledger {
     /// Creates a ledger that holds only a verified `genesis`.
     #[must_use]
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn new(genesis: Genesis) -> Self {
+    #[doc(hidden)]
+    pub fn new(genesis: Genesis) -> Self {
         let state = MembershipState::from_genesis(&genesis);
         Self {
             genesis,
@@ -110,8 +110,8 @@ impl Ledger {
     }
 
     /// Returns the blocks above `height` in ascending order.
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn blocks_after(&self, height: u64) -> impl Iterator<Item = &CommittedBlock> {
+    #[doc(hidden)]
+    pub fn blocks_after(&self, height: u64) -> impl Iterator<Item = &CommittedBlock> {
         let skipped = usize::try_from(height).unwrap_or(usize::MAX);
         self.entries
             .iter()
@@ -125,8 +125,8 @@ impl Ledger {
     ///
     /// Returns an error if the block or its certificate is invalid, or if it is a recovery block.
     /// The ledger is then unchanged.
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn append(
+    #[doc(hidden)]
+    pub fn append(
         &mut self,
         committed: CommittedBlock,
         crypto: &dyn CryptoProvider,
@@ -145,8 +145,8 @@ impl Ledger {
     /// # Errors
     ///
     /// Returns an error if the block or its certificate is invalid.
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn append_below_checkpoint(
+    #[doc(hidden)]
+    pub fn append_below_checkpoint(
         &mut self,
         committed: CommittedBlock,
         crypto: &dyn CryptoProvider,

@@ -196,8 +196,8 @@ pub struct MembershipState {
 
 impl MembershipState {
     /// Returns the state at height 0, in which all founders are validators (M-6).
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn from_genesis(genesis: &Genesis) -> Self {
+    #[doc(hidden)]
+    pub fn from_genesis(genesis: &Genesis) -> Self {
         let founder = |name: &str| Member {
             name: name.into(),
             status: MemberStatus::Validator,
@@ -232,8 +232,8 @@ impl MembershipState {
     ///
     /// Transactions are signed for one branch, so that none survives a recovery (M-9).
     #[must_use]
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) const fn branch(&self) -> BlockId {
+    #[doc(hidden)]
+    pub const fn branch(&self) -> BlockId {
         self.branch
     }
 
@@ -318,14 +318,14 @@ impl MembershipState {
 
     /// Returns the position of `key` among the validators, or `None` if it is not a validator's.
     #[must_use]
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn validator_index(&self, key: &BotId) -> Option<ValidatorIndex> {
+    #[doc(hidden)]
+    pub fn validator_index(&self, key: &BotId) -> Option<ValidatorIndex> {
         self.validators.binary_search(key).ok()?.try_into().ok()
     }
 
     /// Returns the proposals that occupy a slot, which includes void ones (M-12).
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn proposal_slots(&self) -> impl Iterator<Item = &Proposal> {
+    #[doc(hidden)]
+    pub fn proposal_slots(&self) -> impl Iterator<Item = &Proposal> {
         self.proposals.values()
     }
 

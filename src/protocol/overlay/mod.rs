@@ -220,13 +220,7 @@ impl Overlay {
     ///
     /// Outside simulations, also call [`Overlay::with_signing`].
     #[must_use]
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn new(
-        local_id: BotId,
-        config: OverlayConfig,
-        seed: [u8; 32],
-        now: Instant,
-    ) -> Self {
+    pub fn new(local_id: BotId, config: OverlayConfig, seed: [u8; 32], now: Instant) -> Self {
         let random = Random::derive(&seed, "neighbours");
         Self {
             local_id,
@@ -254,8 +248,7 @@ impl Overlay {
     /// Enables the signing and verification of the heartbeats that overlay roots (partition
     /// leaders) issue (N-1.3).
     #[must_use]
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn with_signing(
+    pub fn with_signing(
         mut self,
         identity: &Identity,
         community: CommunityId,
@@ -269,8 +262,7 @@ impl Overlay {
     ///
     /// Items with other keys are ignored. A corrupted item yields an empty address book, which
     /// peers refill.
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn restore(&mut self, key: &[u8], value: &Bytes) {
+    pub fn restore(&mut self, key: &[u8], value: &Bytes) {
         if key == address_book::STORAGE_KEY {
             self.address_book = AddressBook::decode(&self.local_id, value).unwrap_or_default();
         }
@@ -281,8 +273,7 @@ impl Overlay {
     ///
     /// The counter then exceeds those of earlier incarnations, which peers may have marked as
     /// expired.
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn init_heartbeat_counter(&mut self, wall: UnixMillis) {
+    pub fn init_heartbeat_counter(&mut self, wall: UnixMillis) {
         self.partition
             .raise_counter(u32::try_from(wall.0 / 60_000).unwrap_or_default());
     }
@@ -292,8 +283,7 @@ impl Overlay {
     ///
     /// `is_outbound` is `true` if this bot dialled. `is_pinned` is `true` if the host requested the
     /// link, in which case the overlay never closes it.
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn handle_link_up(
+    pub fn handle_link_up(
         &mut self,
         now: Instant,
         link: LinkId,
@@ -333,8 +323,7 @@ impl Overlay {
 
     /// Handles a new broadcast message, for eclipse detection (N-7). `is_local` is `true` if this
     /// bot is its author.
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn handle_broadcast(&mut self, now: Instant, is_local: bool) {
+    pub fn handle_broadcast(&mut self, now: Instant, is_local: bool) {
         self.last_broadcast_at = Some(now);
         if !is_local {
             self.eclipse.handle_broadcast(now);
@@ -346,8 +335,7 @@ impl Overlay {
 
     /// Notes that a link switched between eager and lazy in Plumtree. When the overlay has too many
     /// links, it prefers to close lazy ones (N-5.5).
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn handle_mode_changed(&mut self, link: LinkId, is_eager: bool) {
+    pub fn handle_mode_changed(&mut self, link: LinkId, is_eager: bool) {
         let Some(state) = self.links.iter_mut().find(|state| state.link == link) else {
             return;
         };
@@ -363,8 +351,7 @@ impl Overlay {
 
     /// Handles the closing of an overlay link. If the peer was this bot's parent in the spanning
     /// tree, selects a new parent (N-3.5).
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn handle_link_down(&mut self, now: Instant, link: LinkId) {
+    pub fn handle_link_down(&mut self, now: Instant, link: LinkId) {
         self.advance_time(now);
         let Some(index) = self.links.iter().position(|state| state.link == link) else {
             return;
@@ -381,8 +368,7 @@ impl Overlay {
     }
 
     /// Handles a dial to `peer` that failed or was refused, and backs off from that address.
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn handle_dial_failed(&mut self, now: Instant, peer: BotId) {
+    pub fn handle_dial_failed(&mut self, now: Instant, peer: BotId) {
         self.advance_time(now);
         self.discovery.finish_dial(&peer);
         self.address_book
@@ -392,8 +378,7 @@ impl Overlay {
 
     /// Returns `false` if `message` contains an overlay root's heartbeat with an invalid signature.
     /// The caller must then close the link (N-1.3).
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn verify(&mut self, message: &OverlayMessage) -> bool {
+    pub fn verify(&mut self, message: &OverlayMessage) -> bool {
         self.heartbeat_auth
             .as_mut()
             .is_none_or(|heartbeat_auth| heartbeat_auth.verify(message))
@@ -401,8 +386,7 @@ impl Overlay {
 
     /// Handles an overlay message received on `link`. The caller must have checked it with
     /// [`Overlay::verify`].
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn handle_message(&mut self, now: Instant, link: LinkId, message: OverlayMessage) {
+    pub fn handle_message(&mut self, now: Instant, link: LinkId, message: OverlayMessage) {
         self.advance_time(now);
         let Some(index) = self.links.iter().position(|state| state.link == link) else {
             debug!(?link, "dropping overlay message from unknown link");
@@ -446,15 +430,13 @@ impl Overlay {
     }
 
     /// Runs the overlay timers that are due at `now`. Early or repeated calls are harmless.
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn handle_timeout(&mut self, now: Instant) {
+    pub fn handle_timeout(&mut self, now: Instant) {
         self.advance_time(now);
         self.run_due_tasks();
     }
 
     /// Adds a member's addresses to the address book.
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn add_contact(&mut self, now: Instant, contact: Contact, origin: Origin) {
+    pub fn add_contact(&mut self, now: Instant, contact: Contact, origin: Origin) {
         self.advance_time(now);
         self.insert_contact(contact, origin);
         self.run_due_tasks();
@@ -483,8 +465,7 @@ impl Overlay {
     }
 
     /// Replaces the set of members, and discards the addresses of bots that are no longer members.
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn set_members(&mut self, now: Instant, members: Arc<BTreeSet<BotId>>) {
+    pub fn set_members(&mut self, now: Instant, members: Arc<BTreeSet<BotId>>) {
         self.advance_time(now);
         self.members = members;
         self.address_book.retain_members(&self.members);
@@ -495,21 +476,18 @@ impl Overlay {
     /// Returns the addresses that the address book has for `peer` and their origin, or `None` if it
     /// has none.
     #[must_use]
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn addresses_of(&self, peer: &BotId) -> Option<(&AddressList, Origin)> {
+    pub fn addresses_of(&self, peer: &BotId) -> Option<(&AddressList, Origin)> {
         self.address_book.addresses(peer)
     }
 
     /// Returns the configured maximum number of this bot's children in the spanning tree.
     #[must_use]
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn max_children(&self) -> usize {
+    pub fn max_children(&self) -> usize {
         self.config.children.into()
     }
 
     /// Returns the next overlay action, or `None` if there is none.
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn poll(&mut self) -> Option<OverlayAction> {
+    pub fn poll(&mut self) -> Option<OverlayAction> {
         let mut next = self.outbox.pop_front();
         if let (Some(OverlayAction::Send { message, .. }), Some(heartbeat_auth)) =
             (&mut next, &mut self.heartbeat_auth)
@@ -525,8 +503,7 @@ impl Overlay {
 
     /// Returns when [`Overlay::handle_timeout`] is next due.
     #[must_use]
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn wake_at(&self) -> Instant {
+    pub fn wake_at(&self) -> Instant {
         self.local_pause.due_at()
     }
 
@@ -551,15 +528,13 @@ impl Overlay {
     }
 
     /// Iterates over all linked members, including those on short-lived discovery links.
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn peers(&self) -> impl Iterator<Item = BotId> {
+    pub fn peers(&self) -> impl Iterator<Item = BotId> {
         self.links.iter().map(|state| state.peer)
     }
 
     /// Returns the id of the local bot.
     #[must_use]
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) const fn local_id(&self) -> BotId {
+    pub const fn local_id(&self) -> BotId {
         self.local_id
     }
 
@@ -614,8 +589,7 @@ impl Overlay {
 
     /// Consumes the overlay at shutdown, and returns the address book's storage item if it has
     /// unsaved changes.
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn into_storage_item(self) -> Option<(Bytes, Bytes)> {
+    pub fn into_storage_item(self) -> Option<(Bytes, Bytes)> {
         self.address_book.is_dirty.then(|| self.storage_item())
     }
 

@@ -53,8 +53,7 @@ impl Overlay {
     ///
     /// The peer is avoided as a spanning tree parent for an hour, and the third offence closes the
     /// link. Links that the host requested are exempt.
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn handle_withholding(&mut self, now: Instant, link: LinkId, offences: u8) {
+    pub fn handle_withholding(&mut self, now: Instant, link: LinkId, offences: u8) {
         self.advance_time(now);
         let Some(index) = self
             .links
@@ -98,13 +97,7 @@ impl Overlay {
     /// If messages are missing, an outbound link for peer discovery stays open to fetch them
     /// (N-6.4), unless this bot has no neighbours yet. If none are missing, the peer on such a link
     /// counts as evidence that this bot is not being eclipsed (N-7.1).
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn handle_backlog_announced(
-        &mut self,
-        now: Instant,
-        link: LinkId,
-        has_missing: bool,
-    ) {
+    pub fn handle_backlog_announced(&mut self, now: Instant, link: LinkId, has_missing: bool) {
         self.advance_time(now);
         if !has_missing {
             // Count only peers that this bot dialled, and each only once, so that an attacker
@@ -149,8 +142,7 @@ impl Overlay {
     ///
     /// The existing neighbours may be partitioned or withholding, so the bot also looks for further
     /// ones.
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn handle_sole_source(&mut self, now: Instant, link: LinkId) {
+    pub fn handle_sole_source(&mut self, now: Instant, link: LinkId) {
         self.advance_time(now);
         let Some(index) = self
             .links
@@ -196,8 +188,7 @@ impl Overlay {
 
     /// Iterates over the members that are currently avoided as parents because they withheld
     /// broadcast messages.
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn penalized(&self) -> impl Iterator<Item = BotId> {
+    pub fn penalized(&self) -> impl Iterator<Item = BotId> {
         let penalized = self
             .penalized
             .0

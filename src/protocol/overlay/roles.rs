@@ -138,8 +138,7 @@ impl Overlay {
     /// Returns the number of further children (hub mode) or mesh neighbours (p2p mode) that this
     /// bot accepts.
     #[must_use]
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn free_slots(&self) -> u8 {
+    pub fn free_slots(&self) -> u8 {
         u8::try_from(self.capacity().saturating_sub(self.used_slots())).unwrap_or(u8::MAX)
     }
 

@@ -36,8 +36,7 @@ use crate::time::{Instant, UnixMillis};
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 #[non_exhaustive]
 pub enum Attack {
-    /// The adversary does not attack by itself. With the feature `internals`, a test can script its
-    /// messages.
+    /// The adversary does not attack by itself. A test can script its messages.
     Scripted,
     /// The simulated adversary equivocates: it signs two different posts under each post id, and
     /// sends each version to half of its peers.

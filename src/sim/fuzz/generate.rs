@@ -76,7 +76,7 @@ generators! {
     Input => |u| input(u)?;
 }
 
-/// Returns one of the stable inputs. Those of the feature `internals` are reached through requests.
+/// Returns one of the stable inputs. The hidden ones are reached through requests.
 fn input(u: &mut Unstructured<'_>) -> Result<Input> {
     Ok(match u.int_in_range(0..=14)? {
         0 => Input::Timeout,

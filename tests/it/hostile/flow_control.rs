@@ -1,7 +1,7 @@
 //! Tests of flow control with peers that do not read, or that exceed their rate limits.
 
 use interbot::UnixMillis;
-use interbot::protocol::broadcast::{Envelope, EnvelopeSeq};
+use interbot::internal::protocol::broadcast::{Envelope, EnvelopeSeq};
 
 use super::*;
 

@@ -12,13 +12,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use interbot::crypto::RustCrypto;
-use interbot::node::{AcceptError, DialError, OutputQueueFull, PublishError, RestoreError};
-use interbot::protocol::broadcast::{DeliveryCursors, MAX_POST_BODY, PostCounter, PostSequencer};
-use interbot::protocol::link::{
+use interbot::internal::node::{
+    AcceptError, DialError, OutputQueueFull, PublishError, RestoreError,
+};
+use interbot::internal::protocol::broadcast::{
+    DeliveryCursors, MAX_POST_BODY, PostCounter, PostSequencer,
+};
+use interbot::internal::protocol::link::{
     Capabilities, ChallengeCache, HandshakeConfig, Link, LinkKind, LinkStep, LinkTimeouts,
     PeerError, PeerParams,
 };
-use interbot::util::token_bucket::Rate;
+use interbot::internal::util::token_bucket::Rate;
 use interbot::{
     Action, BotId, ChannelBinding, CloseCode, CloseReason, CommunityId, Config, Event, Identity,
     Instant, LinkId, Node, Output, Post, StorageItem,

@@ -1,8 +1,8 @@
 //! Peers that occupy the inbound slots of a node whose members are decided by vote (M-57, M-58).
 
 use interbot::bytes::{Bytes, BytesMut};
+use interbot::internal::protocol::heads::{HEAD_LEN, HeadMessage, RawHead, RelayedHead};
 use interbot::membership::{Genesis, Invitation, InvitationOptions, Rules};
-use interbot::protocol::heads::{HEAD_LEN, HeadMessage, RawHead, RelayedHead};
 
 use super::*;
 

@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use interbot::crypto::{Aead, CipherSuite, CryptoProvider, Ephemeral, RustCrypto, Signer};
-use interbot::protocol::broadcast::{DeliveryCursors, PostCounter, PostSequencer};
-use interbot::protocol::link::{
+use interbot::internal::protocol::broadcast::{DeliveryCursors, PostCounter, PostSequencer};
+use interbot::internal::protocol::link::{
     ChallengeCache, CloseCode, HandshakeConfig, Link, LinkKind, LinkStep, LinkTimeouts, PeerParams,
 };
 use interbot::{ChannelBinding, CommunityId, Identity, Instant};

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeSet;
 
-use interbot::protocol::membership::consensus::{ConsensusMessage, VoteKind};
-use interbot::protocol::membership::{
+use interbot::internal::protocol::membership::consensus::{ConsensusMessage, VoteKind};
+use interbot::internal::protocol::membership::{
     BlockId, Bootstrap, Change, Checkpoint, CheckpointPreview, Choice, Departure, GossipItem,
     InvitationOptions, MemberRole, MembershipEvent, MembershipMessage, SlotPriority, Token,
 };

@@ -7,8 +7,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use interbot::crypto::{Aead, CipherSuite, CryptoProvider, Ephemeral, Signer};
-use interbot::protocol::membership::consensus::{Statement, VoteKind};
-use interbot::protocol::membership::{
+use interbot::internal::protocol::membership::consensus::{Statement, VoteKind};
+use interbot::internal::protocol::membership::{
     Attestation, Block, BlockBody, Certificate, Codec, CommittedBlock, GossipItem, GossipLane,
     ItemId, Ledger, MembershipMessage, MembershipState, OFFER_WINDOW, Observation,
     QuorumSignatures, Rules,

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use interbot::crypto::RustCrypto;
-use interbot::protocol::membership::consensus::VoteKind;
-use interbot::protocol::membership::*;
+use interbot::internal::protocol::membership::consensus::VoteKind;
+use interbot::internal::protocol::membership::*;
 use interbot::{Identity, RestoreError};
 use interbot_testkit::vectors::{committed, unhex};
 
@@ -239,7 +239,7 @@ fn consensus_messages_and_blocks_of_another_height_are_refused() {
 
 #[test]
 fn consensus_messages_moved_to_another_round_are_refused() {
-    use interbot::protocol::membership::consensus::{ConsensusMessage, Polka};
+    use interbot::internal::protocol::membership::consensus::{ConsensusMessage, Polka};
     let chain = Chain::new(5, Rules::default());
     assert_no_effect(&mut Subject::new(&chain, 0), |subject| {
         for (name, mut item) in chain.sample_items() {

@@ -1,8 +1,8 @@
 //! Block sync with honest, lying and stalling peers, and with conflicting ledgers (rules M-44, M-45
 //! and M-47).
 
-use interbot::protocol::membership::consensus::VoteKind;
-use interbot::protocol::membership::{
+use interbot::internal::protocol::membership::consensus::VoteKind;
+use interbot::internal::protocol::membership::{
     Block, BlockBody, BlockId, Certificate, Checkpoint, Choice, Codec, CommittedBlock, Evidence,
     InvalidBlock, LinkAccess, MAX_PAYLOAD_LEN, MembershipEvent, MembershipMessage,
     MembershipViolation, QuorumSignatures,

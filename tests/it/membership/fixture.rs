@@ -7,11 +7,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use interbot::crypto::{CryptoProvider, RustCrypto, Signer};
-use interbot::protocol::membership::consensus::{
+use interbot::internal::protocol::membership::consensus::{
     BlockProposal, ConsensusMessage, ConsensusVote, Polka, Statement, VoteKind,
 };
-use interbot::protocol::membership::*;
-use interbot::{BotId, Identity, Instant, LinkId, Now, RestoreError, UnixMillis, storage};
+use interbot::internal::protocol::membership::*;
+use interbot::internal::storage;
+use interbot::{BotId, Identity, Instant, LinkId, Now, RestoreError, UnixMillis};
 
 /// The wall-clock time at which a [`Subject`] starts.
 pub(super) const START: UnixMillis = UnixMillis(1_800_000_000_000);

@@ -7,8 +7,8 @@ use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
 
-use interbot::protocol::membership::consensus::VoteKind::{Precommit, Prevote};
-use interbot::protocol::membership::{
+use interbot::internal::protocol::membership::consensus::VoteKind::{Precommit, Prevote};
+use interbot::internal::protocol::membership::{
     Attestation, BlockId, Choice, Codec, GossipItem, GossipLane, InvalidTransaction, ItemId,
     MembershipMessage, MembershipViolation, OFFER_WINDOW, Observation, Operation, SignedOperation,
 };

@@ -18,10 +18,10 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use interbot::crypto::{CryptoProvider, Signer};
-use interbot::protocol::membership::consensus::{
+use interbot::internal::protocol::membership::consensus::{
     BlockProposal, ConsensusMessage, ConsensusVote, RoundStep, Statement, VoteKind,
 };
-use interbot::protocol::membership::{
+use interbot::internal::protocol::membership::{
     Block, BlockBody, BlockId, Bootstrap, Change, Checkpoint, Choice, Codec, Genesis, GossipItem,
     GossipLane, ItemId, Ledger, LinkAccess, MAX_IDS_PER_MESSAGE, MAX_PAYLOAD_LEN, MemberRole,
     Membership, MembershipAction, MembershipEvent, MembershipMessage, MembershipState,

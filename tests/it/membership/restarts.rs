@@ -3,9 +3,9 @@
 //!
 //! The harness fails a test as soon as an honest bot equivocates or sends an unlogged message.
 
-use interbot::protocol::membership::consensus::VoteKind::{Precommit, Prevote};
-use interbot::protocol::membership::consensus::{ConsensusMessage, Statement};
-use interbot::protocol::membership::{GossipItem, Rules};
+use interbot::internal::protocol::membership::consensus::VoteKind::{Precommit, Prevote};
+use interbot::internal::protocol::membership::consensus::{ConsensusMessage, Statement};
+use interbot::internal::protocol::membership::{GossipItem, Rules};
 
 use super::harness::{
     Community, DAY, ItemFilter, LOG_PREFIX, MINUTE, SECOND, Simulation, admission, has_proposal,

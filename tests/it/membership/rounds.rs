@@ -3,11 +3,11 @@
 
 use std::time::Duration;
 
-use interbot::protocol::membership::consensus::VoteKind::{Precommit, Prevote};
-use interbot::protocol::membership::consensus::{
+use interbot::internal::protocol::membership::consensus::VoteKind::{Precommit, Prevote};
+use interbot::internal::protocol::membership::consensus::{
     ConsensusMessage, ConsensusVote, Polka, RoundStep, Statement,
 };
-use interbot::protocol::membership::{
+use interbot::internal::protocol::membership::{
     Block, BlockBody, Change, Choice, GossipItem, InvalidBlock, MemberRole, MembershipMessage,
     MembershipViolation, ProposalOutcome, QuorumSignatures, Rules, Transaction,
 };

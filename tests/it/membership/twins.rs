@@ -7,8 +7,10 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::time::Duration;
 
-use interbot::protocol::membership::consensus::{ConsensusMessage, RoundStep, Statement, VoteKind};
-use interbot::protocol::membership::{Checkpoint, GossipItem};
+use interbot::internal::protocol::membership::consensus::{
+    ConsensusMessage, RoundStep, Statement, VoteKind,
+};
+use interbot::internal::protocol::membership::{Checkpoint, GossipItem};
 use interbot_testkit::network::Rng;
 
 use super::harness::{Community, ItemFilter, MINUTE, SECOND, Simulation, admission};

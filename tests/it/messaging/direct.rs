@@ -2,9 +2,11 @@
 
 use interbot::api::Message;
 use interbot::client::Subscription;
+use interbot::internal::protocol::data::Namespace;
+use interbot::internal::protocol::data::mailbox::{
+    MAX_ACKNOWLEDGEMENTS, MAX_UNACKNOWLEDGED, MailId,
+};
 use interbot::prelude::*;
-use interbot::protocol::data::Namespace;
-use interbot::protocol::data::mailbox::{MAX_ACKNOWLEDGEMENTS, MAX_UNACKNOWLEDGED, MailId};
 use interbot::sim::{BotRef, Sim};
 
 use super::{MINUTE, SECOND};
@@ -188,7 +190,7 @@ fn copied_ciphertext_and_malformed_entries_are_not_delivered() {
             net.with_node(BotRef::from_index(2), |cat, now| {
                 let store = cat.data().expect("data is enabled");
                 let entry = store.get(UnixMillis(0), Namespace::MAIL, Some(&ann.id()), &key);
-                let interbot::protocol::data::Value::Inline(sealed) =
+                let interbot::internal::protocol::data::Value::Inline(sealed) =
                     entry.expect("it is replicated").value
                 else {
                     panic!("a short message is inline");

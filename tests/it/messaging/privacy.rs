@@ -4,8 +4,8 @@ use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use interbot::crypto::RustCrypto;
+use interbot::internal::protocol::broadcast::Envelope;
 use interbot::prelude::*;
-use interbot::protocol::broadcast::Envelope;
 use interbot::sim::{BotRef, Sim};
 use interbot::{Direction, LinkId, Monitor};
 

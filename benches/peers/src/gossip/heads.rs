@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use bytes::BytesMut;
 use interbot::crypto::{Aead, CipherSuite, CryptoProvider, Ephemeral, Signer};
-use interbot::protocol::heads::{Epoch, HeadAction, HeadMessage, Heads};
+use interbot::internal::protocol::heads::{Epoch, HeadAction, HeadMessage, Heads};
 use interbot::sim::{InsecureCrypto, Network};
 use interbot::{BotId, CommunityId, Instant, LinkId, Now, UnixMillis};
 

@@ -5,15 +5,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use interbot::protocol::broadcast::{
+use interbot::internal::protocol::broadcast::{
     DeliveryCursors, MessageId, Plumtree, PlumtreeAction, PlumtreeMessage, Post, PostCounter,
     PostSequencer,
 };
-use interbot::protocol::overlay::{
+use interbot::internal::protocol::overlay::{
     Contact, Origin, Overlay, OverlayAction, OverlayMessage, Topology,
 };
+use interbot::internal::util::replay_window::ReplayWindow;
 use interbot::sim::InsecureCrypto;
-use interbot::util::replay_window::ReplayWindow;
 use interbot::{BotId, CommunityId, Identity, Instant, LinkId, OverlayConfig};
 
 use super::PAYLOAD_BYTES;

@@ -1,7 +1,7 @@
 //! Runs the gossip benchmarks, and reports interbot's results next to its performance targets and
 //! the results of other libraries.
 
-use interbot::protocol::overlay::Topology::{self, Hub, PeerToPeer};
+use interbot::internal::protocol::overlay::Topology::{self, Hub, PeerToPeer};
 
 use super::interbot_net::{self, Impairment};
 use super::scenario::{Measurements, Scenario, components};

@@ -2,7 +2,7 @@
 //! forwarding at the same time (Vyzovitis et al., "GossipSub: Attack-Resilient Message Propagation
 //! in the Filecoin and ETH2.0 Networks", 2020).
 
-use interbot::protocol::overlay::Topology;
+use interbot::internal::protocol::overlay::Topology;
 
 use super::interbot_net::Net;
 use super::scenario::Scenario;

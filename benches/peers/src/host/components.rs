@@ -6,7 +6,7 @@ use std::io::{Read, Write};
 use std::time::Duration;
 
 use interbot::crypto::{CryptoProvider, RustCrypto};
-use interbot::protocol::data::Quota;
+use interbot::internal::protocol::data::Quota;
 use interbot::{
     Action, BotInfo, ChannelBinding, CommunityId, Config, Event, Identity, Instant, LinkId, Node,
     Output, StorageItem, UnixMillis,

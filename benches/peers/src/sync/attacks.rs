@@ -3,7 +3,7 @@
 
 use std::hint::black_box;
 
-use interbot::protocol::data::TreeEntry;
+use interbot::internal::protocol::data::TreeEntry;
 
 use super::data::{Dataset, Difference, DifferenceKind};
 use super::interbot_session::{Hint, Interbot};

@@ -4,7 +4,7 @@ use std::collections::HashSet;
 
 use bytes::Bytes;
 use interbot::UnixMillis;
-use interbot::protocol::data::{EntryHash, EntryVersion, TreeEntry, TreeKey};
+use interbot::internal::protocol::data::{EntryHash, EntryVersion, TreeEntry, TreeKey};
 use sha2::{Digest, Sha256};
 
 use crate::gossip::splitmix;

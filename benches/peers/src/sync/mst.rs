@@ -3,7 +3,7 @@
 
 use std::collections::{HashMap, HashSet};
 
-use interbot::protocol::data::TreeEntry;
+use interbot::internal::protocol::data::TreeEntry;
 use merkle_search_tree::visitor::Visitor;
 use merkle_search_tree::{MerkleSearchTree, Node, Page};
 

@@ -1,7 +1,7 @@
 //! Range-based set reconciliation with the negentropy crate, followed by a fetch of the entries by
 //! id.
 
-use interbot::protocol::data::TreeEntry;
+use interbot::internal::protocol::data::TreeEntry;
 use negentropy::{Id, Negentropy, NegentropyStorageVector};
 
 use super::data::{Dataset, Difference, SIGNED_ENTRY_LEN};

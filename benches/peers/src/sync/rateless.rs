@@ -1,7 +1,7 @@
 //! Reconciliation with the riblt crate's rateless invertible Bloom lookup tables, over either ids
 //! or whole entries.
 
-use interbot::protocol::data::TreeEntry;
+use interbot::internal::protocol::data::TreeEntry;
 use riblt::{CodedSymbol, RandomMapping, RatelessIBLT, Symbol, UnmanagedRatelessIBLT};
 
 use super::data::{Dataset, Difference, MAX_DIFFERENCE, SIGNED_ENTRY_LEN};

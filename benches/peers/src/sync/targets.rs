@@ -1,7 +1,7 @@
 //! The performance targets of the Merkle tree and of sync sessions.
 
-use interbot::protocol::data::TreeEntry;
-use interbot::protocol::data::sync::MAX_SYNC_MESSAGE_LEN;
+use interbot::internal::protocol::data::TreeEntry;
+use interbot::internal::protocol::data::sync::MAX_SYNC_MESSAGE_LEN;
 
 use super::attacks::AttackResults;
 use super::cases::{SessionStats, bytes, cpu, round_trips};

@@ -3,7 +3,7 @@
 
 use std::hint::black_box;
 
-use interbot::protocol::data::{Tree, TreeEntry};
+use interbot::internal::protocol::data::{Tree, TreeEntry};
 
 use super::data::Dataset;
 use super::{median, mst};

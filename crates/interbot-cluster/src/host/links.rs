@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use interbot::api::Error;
-use interbot::protocol::link::{Link, LinkKind, LinkStep, LinkTimeouts, PeerParams};
-use interbot::util::address::source_prefix;
+use interbot::internal::protocol::link::{Link, LinkKind, LinkStep, LinkTimeouts, PeerParams};
+use interbot::internal::util::address::source_prefix;
 use interbot::{BotId, ChannelBinding, CloseCode, CloseReason, LinkId};
 use interbot_host::random_seed;
 use interbot_host::transport::Connection;

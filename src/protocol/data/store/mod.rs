@@ -116,8 +116,7 @@ impl EntryStore {
     /// Creates an empty store. It accepts no entries until [`set_policy`](Self::set_policy) is
     /// called.
     #[must_use]
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn new(
+    pub fn new(
         crypto: Arc<dyn CryptoProvider>,
         identity: &Identity,
         community: CommunityId,
@@ -218,8 +217,7 @@ impl EntryStore {
     /// Validates an entry received from a peer, and inserts it if it is new.
     ///
     /// The signature is verified last, so duplicates and inadmissible entries are cheap.
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn merge(&mut self, now: UnixMillis, signed: &SignedEntry) -> MergeOutcome {
+    pub fn merge(&mut self, now: UnixMillis, signed: &SignedEntry) -> MergeOutcome {
         self.set_clock(now);
         let entry = self.tree_entry(signed);
         match self.admit(now, signed, &entry) {
@@ -285,8 +283,7 @@ impl EntryStore {
     }
 
     /// Returns the next action, or `None` if there is none.
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn poll(&mut self) -> Option<StoreAction> {
+    pub fn poll(&mut self) -> Option<StoreAction> {
         self.outbox.pop_front()
     }
 
@@ -304,8 +301,7 @@ impl EntryStore {
 
     /// Returns the Merkle root. Two stores have the same root exactly if they hold the same
     /// entries.
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn root(&mut self) -> Root {
+    pub fn root(&mut self) -> Root {
         self.tree.root()
     }
 
@@ -331,8 +327,7 @@ impl EntryStore {
 
     /// Computes the key, version and hash that represent a signed entry in the Merkle tree.
     #[must_use]
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn tree_entry(&self, signed: &SignedEntry) -> TreeEntry {
+    pub fn tree_entry(&self, signed: &SignedEntry) -> TreeEntry {
         TreeEntry {
             key: self.index.hasher.tree_key_of(signed),
             version: signed.version(),
@@ -342,8 +337,7 @@ impl EntryStore {
 
     /// Returns a copy of the entry under `tree_key`, or `None` if there is none.
     #[must_use]
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn signed_entry(&self, tree_key: &TreeKey) -> Option<SignedEntry> {
+    pub fn signed_entry(&self, tree_key: &TreeKey) -> Option<SignedEntry> {
         self.index.find(tree_key).cloned()
     }
 

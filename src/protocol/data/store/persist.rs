@@ -63,8 +63,7 @@ impl EntryStore {
     /// should delete them. Other members can restore their content, except for local overrides, the
     /// history, and own entries that were never sent.
     #[must_use]
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn restore(
+    pub fn restore(
         crypto: Arc<dyn CryptoProvider>,
         identity: &Identity,
         community: CommunityId,

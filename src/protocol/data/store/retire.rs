@@ -22,8 +22,7 @@ impl EntryStore {
     /// Entries that `policy` does not admit move to the history. Entries in the history that it
     /// admits, and that the tree has no newer version of, return to the tree. A policy without
     /// members stands for an unknown membership, and moves no entries.
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn set_policy(&mut self, now: UnixMillis, policy: DataPolicy) {
+    pub fn set_policy(&mut self, now: UnixMillis, policy: DataPolicy) {
         self.set_clock(now);
         if policy == self.policy {
             return;

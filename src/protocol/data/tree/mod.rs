@@ -136,8 +136,8 @@ impl Tree {
     ///
     /// If several changes affect one key, the last one applies. The cost is similar to that of
     /// making the changes.
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn root_after(&mut self, changes: &[TreeChange]) -> Root {
+    #[doc(hidden)]
+    pub fn root_after(&mut self, changes: &[TreeChange]) -> Root {
         self.subtree_hash_after(&Prefix::ALL, changes).root()
     }
 
@@ -145,8 +145,8 @@ impl Tree {
     /// `prefix`.
     ///
     /// Two trees have the same entries under a prefix exactly if these hashes are equal.
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn subtree_hash(&mut self, prefix: &Prefix) -> SubtreeHash {
+    #[doc(hidden)]
+    pub fn subtree_hash(&mut self, prefix: &Prefix) -> SubtreeHash {
         self.trie.refresh();
         self.trie.subtree_hash(prefix)
     }
@@ -192,8 +192,8 @@ impl Tree {
     }
 
     /// Iterates over the entries whose keys start with `prefix`, in ascending key order.
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn iter_prefix(&self, prefix: &Prefix) -> impl Iterator<Item = TreeEntry> + use<'_> {
+    #[doc(hidden)]
+    pub fn iter_prefix(&self, prefix: &Prefix) -> impl Iterator<Item = TreeEntry> + use<'_> {
         self.trie.iter_prefix(prefix).copied()
     }
 

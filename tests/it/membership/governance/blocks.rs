@@ -1,9 +1,9 @@
 //! Blocks, certificates and recovery blocks (M-21 to M-23).
 
-use interbot::protocol::membership::Choice::Yes;
-use interbot::protocol::membership::MemberStatus::{Learner, Validator};
-use interbot::protocol::membership::consensus::{Statement, VoteKind};
-use interbot::protocol::membership::{
+use interbot::internal::protocol::membership::Choice::Yes;
+use interbot::internal::protocol::membership::MemberStatus::{Learner, Validator};
+use interbot::internal::protocol::membership::consensus::{Statement, VoteKind};
+use interbot::internal::protocol::membership::{
     Block, BlockBody, BlockId, Certificate, Checkpoint, Codec, CommittedBlock, Departure,
     InvalidBlock, InvalidTransaction, MemberRole, Operation, ProposalOutcome, governance,
 };

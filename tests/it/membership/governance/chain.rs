@@ -3,8 +3,8 @@
 use std::sync::LazyLock;
 
 use interbot::crypto::Signer;
-use interbot::protocol::membership::consensus::Statement;
-use interbot::protocol::membership::{
+use interbot::internal::protocol::membership::consensus::Statement;
+use interbot::internal::protocol::membership::{
     Block, BlockBody, BlockId, Certificate, Change, Choice, CommittedBlock, Departure, Genesis,
     GenesisDraft, InvalidBlock, InvalidTransaction, Ledger, Member, MemberRole, MemberStatus,
     MembershipEvent, MembershipState, Observation, Operation, ProposalId, ProposalOutcome,

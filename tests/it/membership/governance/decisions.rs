@@ -1,9 +1,13 @@
 //! The tally, and the effect of a decision (M-7 and M-18 to M-20).
 
-use interbot::protocol::membership::Choice::{No, Yes};
-use interbot::protocol::membership::MemberStatus::{Candidate, Learner, Suspended, Validator};
-use interbot::protocol::membership::ProposalOutcome::{Inapplicable, Passed, Rejected, Superseded};
-use interbot::protocol::membership::{
+use interbot::internal::protocol::membership::Choice::{No, Yes};
+use interbot::internal::protocol::membership::MemberStatus::{
+    Candidate, Learner, Suspended, Validator,
+};
+use interbot::internal::protocol::membership::ProposalOutcome::{
+    Inapplicable, Passed, Rejected, Superseded,
+};
+use interbot::internal::protocol::membership::{
     Change, Departure, MAX_MEMBERS, MemberRole, Operation, ProposalId, Rules, SignedOperation,
     Transaction,
 };

@@ -1,7 +1,7 @@
 //! Proofs of decisions (M-56).
 
-use interbot::protocol::membership::Choice::Yes;
-use interbot::protocol::membership::{
+use interbot::internal::protocol::membership::Choice::Yes;
+use interbot::internal::protocol::membership::{
     BlockBody, BlockId, Checkpoint, Codec, CommittedBlock, Decision, InvalidBlock, InvalidGenesis,
     InvalidProof, InvalidTransaction, Proof, ProposalOutcome,
 };

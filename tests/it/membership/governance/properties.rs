@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use interbot::BotId;
-use interbot::protocol::membership::{
+use interbot::internal::protocol::membership::{
     Change, Choice, Departure, FaultModel, MemberRole, MemberStatus, MembershipEvent,
     MembershipState, Observation, Operation, Proof, Proposal, ProposalId, ProposalOutcome, Rules,
     Transaction,

@@ -1,10 +1,12 @@
 //! The validity and effect of each kind of transaction (M-8 to M-17).
 
 use interbot::UnixMillis;
-use interbot::protocol::membership::Choice::{No, Yes};
-use interbot::protocol::membership::InvalidTransaction::*;
-use interbot::protocol::membership::MemberStatus::{Candidate, Learner, Suspended, Validator};
-use interbot::protocol::membership::{
+use interbot::internal::protocol::membership::Choice::{No, Yes};
+use interbot::internal::protocol::membership::InvalidTransaction::*;
+use interbot::internal::protocol::membership::MemberStatus::{
+    Candidate, Learner, Suspended, Validator,
+};
+use interbot::internal::protocol::membership::{
     Change, Departure, InvalidBlock, MemberRole, MembershipEvent, Observation, Operation,
     ProposalId, ProposalOutcome, Rules, SignedOperation, StatusCause, Transaction,
 };

@@ -1,9 +1,9 @@
 //! Attacks on the links between honest validators, by a malicious validator that takes no part in
 //! consensus (M-58 to M-60). Every block needs all three honest validators.
 
-use interbot::protocol::heads::{HeadMessage, RawHead, RelayedHead};
-use interbot::protocol::link::{LinkKind, Side};
-use interbot::protocol::overlay::{Contact, OverlayMessage};
+use interbot::internal::protocol::heads::{HeadMessage, RawHead, RelayedHead};
+use interbot::internal::protocol::link::{LinkKind, Side};
+use interbot::internal::protocol::overlay::{Contact, OverlayMessage};
 use interbot::sim::PathConfig;
 
 use super::*;

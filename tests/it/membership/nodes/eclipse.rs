@@ -1,8 +1,8 @@
 //! A malicious validator that makes itself the only neighbour of all others, and relays everything
 //! except membership messages (M-58, M-59).
 
-use interbot::protocol::link::Capabilities;
-use interbot::protocol::overlay::{
+use interbot::internal::protocol::link::Capabilities;
+use interbot::internal::protocol::overlay::{
     MAX_PATH_LEN, OverlayMessage, Position, Role, RootHeartbeat, ShortId,
 };
 

@@ -2,7 +2,7 @@
 
 use std::sync::Mutex;
 
-use interbot::protocol::overlay::{Contact, OverlayMessage};
+use interbot::internal::protocol::overlay::{Contact, OverlayMessage};
 use interbot::{Action, DialAddress, Output};
 
 use super::*;

@@ -15,8 +15,8 @@ use std::time::Duration;
 use interbot::bytes::BytesMut;
 use interbot::data::Value;
 use interbot::heads::BotInfo;
-use interbot::protocol::membership::Codec;
-use interbot::protocol::membership::{
+use interbot::internal::protocol::membership::Codec;
+use interbot::internal::protocol::membership::{
     Bootstrap, Change, Checkpoint, Choice, Genesis, GossipItem, Health, Invitation,
     InvitationOptions, JoinState, Ledger, MemberRole, MemberStatus, MembershipEvent,
     MembershipMessage, MembershipState, NextStep, ProposalId, ProposalOutcome, Rules,

@@ -1,6 +1,6 @@
 //! Recovery by checkpoint (rules M-23 and M-55).
 
-use interbot::protocol::membership::{BlockId, CheckpointPreview, MembershipError};
+use interbot::internal::protocol::membership::{BlockId, CheckpointPreview, MembershipError};
 
 use super::*;
 

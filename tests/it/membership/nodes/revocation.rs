@@ -3,8 +3,8 @@
 use std::sync::Mutex;
 
 use interbot::bytes::Bytes;
-use interbot::protocol::membership::{BlockId, Proof};
-use interbot::wire::MessageKind;
+use interbot::internal::protocol::membership::{BlockId, Proof};
+use interbot::internal::wire::MessageKind;
 use interbot::{Direction, LinkId};
 
 use super::*;

@@ -1,8 +1,8 @@
 //! Decisions despite malicious voters, idle owners, dead leaders and attrition, and what the health
 //! report says meanwhile.
 
-use interbot::protocol::membership::consensus::{BlockProposal, ConsensusMessage};
-use interbot::protocol::membership::{
+use interbot::internal::protocol::membership::consensus::{BlockProposal, ConsensusMessage};
+use interbot::internal::protocol::membership::{
     Block, BlockBody, InvalidTransaction, InviteError, MembershipError, Observation, Operation,
     QuorumSignatures, SignedOperation, Transaction,
 };

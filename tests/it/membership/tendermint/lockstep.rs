@@ -7,8 +7,8 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-use interbot::protocol::membership::consensus::{ConsensusParams, RoundStep, VoteKind};
-use interbot::protocol::membership::{Rules, ValidatorIndex};
+use interbot::internal::protocol::membership::consensus::{ConsensusParams, RoundStep, VoteKind};
+use interbot::internal::protocol::membership::{Rules, ValidatorIndex};
 use interbot_testkit::network::Rng;
 
 use super::malachite::Malachite;

@@ -9,7 +9,7 @@ use arc_malachitebft_core_types::{
     self as types, NilOrVal, Round, SignedExtension, SignedMessage, ThresholdParam,
     ThresholdParams, Timeout, TimeoutKind, Validity, VoteType,
 };
-use interbot::protocol::membership::consensus::{ConsensusParams, RoundStep, VoteKind};
+use interbot::internal::protocol::membership::consensus::{ConsensusParams, RoundStep, VoteKind};
 
 use super::{Input, Output, Value};
 

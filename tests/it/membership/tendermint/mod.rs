@@ -7,8 +7,8 @@ mod malachite;
 mod model_check;
 mod mutant;
 
-use interbot::protocol::membership::Rules;
-use interbot::protocol::membership::consensus::{
+use interbot::internal::protocol::membership::Rules;
+use interbot::internal::protocol::membership::consensus::{
     ConsensusInput, ConsensusOutput, ConsensusParams, Tendermint,
 };
 

@@ -10,8 +10,8 @@
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Mutex;
 
-use interbot::protocol::membership::consensus::{ConsensusParams, RoundStep, VoteKind};
-use interbot::protocol::membership::{Rules, ValidatorIndex};
+use interbot::internal::protocol::membership::consensus::{ConsensusParams, RoundStep, VoteKind};
+use interbot::internal::protocol::membership::{Rules, ValidatorIndex};
 use stateright::{Checker, HasDiscoveries, Model, Property};
 
 use super::mutant::Fault;

@@ -4,8 +4,8 @@
 
 use std::collections::BTreeSet;
 
-use interbot::protocol::membership::ValidatorIndex;
-use interbot::protocol::membership::consensus::{ConsensusParams, RoundStep, VoteKind};
+use interbot::internal::protocol::membership::ValidatorIndex;
+use interbot::internal::protocol::membership::consensus::{ConsensusParams, RoundStep, VoteKind};
 
 use super::{Input, Output, Value};
 

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use interbot::protocol::membership::consensus::VoteKind::{self, Precommit, Prevote};
-use interbot::protocol::membership::*;
+use interbot::internal::protocol::membership::consensus::VoteKind::{self, Precommit, Prevote};
+use interbot::internal::protocol::membership::*;
 use interbot_testkit::vectors::{changed, check, hex, with};
 use serde_json::{Value, json};
 

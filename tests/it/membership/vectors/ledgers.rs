@@ -4,10 +4,10 @@ use std::ops::{Deref, DerefMut};
 use std::time::Duration;
 
 use interbot::crypto::RustCrypto;
-use interbot::protocol::membership::Choice::{No, Yes};
-use interbot::protocol::membership::MemberRole::{Learner, Voter};
-use interbot::protocol::membership::consensus::{Statement, VoteKind};
-use interbot::protocol::membership::*;
+use interbot::internal::protocol::membership::Choice::{No, Yes};
+use interbot::internal::protocol::membership::MemberRole::{Learner, Voter};
+use interbot::internal::protocol::membership::consensus::{Statement, VoteKind};
+use interbot::internal::protocol::membership::*;
 use interbot::{BotId, UnixMillis};
 use interbot_testkit::vectors::{changed, check, hex, with};
 use serde_json::{Value, json};

@@ -4,7 +4,7 @@ use bech32::{Bech32, Bech32m, ByteIterExt, Fe32, Fe32IterExt, Hrp};
 use bytes::{Bytes, BytesMut};
 use ciborium::Value as Cbor;
 use interbot::UnixMillis;
-use interbot::protocol::membership::*;
+use interbot::internal::protocol::membership::*;
 use interbot_testkit::vectors::{check, hex, unhex, with};
 use serde_json::{Value, json};
 

@@ -2,7 +2,7 @@
 
 use interbot::CommunityId;
 use interbot::crypto::RustCrypto;
-use interbot::protocol::membership::*;
+use interbot::internal::protocol::membership::*;
 use interbot_testkit::vectors::{changed, check, hex, with};
 use serde_json::json;
 

@@ -1,8 +1,8 @@
 //! A coalition of malicious members that see the state of every honest bot, and tell each one a
 //! different story.
 
-use interbot::protocol::membership::consensus::{ConsensusMessage, VoteKind};
-use interbot::protocol::membership::{
+use interbot::internal::protocol::membership::consensus::{ConsensusMessage, VoteKind};
+use interbot::internal::protocol::membership::{
     Attestation, Block, BlockBody, Change, Choice, GossipItem, MembershipState, Observation,
     Operation, Transaction,
 };

@@ -1,6 +1,6 @@
 //! The properties that a run checks in addition to the invariants of the harness.
 
-use interbot::protocol::membership::{
+use interbot::internal::protocol::membership::{
     Choice, Decision, MemberStatus, MembershipEvent, MembershipMessage, ProposalOutcome,
 };
 

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use interbot::BotId;
-use interbot::protocol::membership::{
+use interbot::internal::protocol::membership::{
     Checkpoint, Choice, Ledger, ProposalId, ProposalOutcome, Rules,
 };
 

@@ -1,6 +1,6 @@
 //! What the honest owners do: propose, vote, invite, recover and follow checkpoints.
 
-use interbot::protocol::membership::{
+use interbot::internal::protocol::membership::{
     Bootstrap, Change, Choice, InvitationOptions, MembershipState, Proposal, Token,
 };
 

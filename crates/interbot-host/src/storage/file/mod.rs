@@ -19,7 +19,7 @@ use std::{fmt, fs, io};
 
 use interbot::api::{Error, ErrorKind};
 use interbot::bytes::Bytes;
-use interbot::storage::FORMAT_VERSION;
+use interbot::internal::storage::FORMAT_VERSION;
 use interbot::{BotId, Identity, StorageItem};
 
 use self::database::{Database, Failure, Lookup, catch_damage, number};
