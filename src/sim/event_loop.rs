@@ -8,9 +8,10 @@ use bytes::Bytes;
 use sha2::Digest;
 
 use super::adversary::Actor;
+use super::bots::Delivered;
 use super::host::FaultPoint;
 use super::log::{LogEntry, frame_label};
-use super::network::{Network, SimEvent, closed_text};
+use super::network::{BotRef, Network, SimEvent, closed_text};
 use super::random_index;
 use super::stream::{Pipe, Stream, StreamEnd};
 use super::timeline::{Delivery, Severity};
@@ -478,7 +479,22 @@ impl Network {
         match action {
             Action::Respond { .. } | Action::Deliver { .. } | Action::Stopped => {
                 if let Some(actions) = &mut self.client_actions {
-                    actions.push((bot, action));
+                    return actions.push((bot, action));
+                }
+                let host = &mut self.hosts[bot].cold;
+                match action {
+                    Action::Respond { id, result } => {
+                        host.responses.insert(id, result);
+                    }
+                    Action::Deliver {
+                        subscription,
+                        event,
+                    } => host.delivered.push(Delivered {
+                        at: now,
+                        subscription,
+                        event,
+                    }),
+                    _ => self.power_off(bot),
                 }
             }
             Action::Send { link, bytes } => {
@@ -514,7 +530,8 @@ impl Network {
             } => {
                 let resolve = |DialAddress { address, .. }: DialAddress| {
                     let index = address.split('/').next()?.parse().ok();
-                    index.filter(|to| *to < self.hosts.len() && self.address(*to) == address)
+                    index
+                        .filter(|to| *to < self.hosts.len() && self.address(BotRef(*to)) == address)
                 };
                 // Outdated or unknown addresses map to an invalid index, so the dial fails.
                 let to = addresses

@@ -7,7 +7,9 @@ use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 
 use super::adversary::{Actor, Attack};
+use super::bots::{Delivered, OptionsHook};
 use super::clock::SimClock;
+use crate::api::{Error, Request, RequestId, Response};
 use crate::identity::Identity;
 use crate::node::{Config, Event, LinkId, Node, PersistId, StorageItem};
 use crate::time::{Instant, UnixMillis};
@@ -36,7 +38,7 @@ pub enum RestartOutcome {
     /// The node was restored from its stored state.
     Restored,
     /// The stored state could not be restored, so the host erased it and started a new node.
-    StateDiscarded(crate::node::RestoreError),
+    StateDiscarded(Error),
 }
 
 /// The simulated computer of one bot. Only the fields needed for every message delivery are stored
@@ -65,6 +67,12 @@ pub(super) struct HostColdState {
     pub(super) identity: Identity,
     pub(super) seed: [u8; 32],
     pub(super) config: Config,
+    pub(super) options: Vec<OptionsHook>,
+    /// The subscriptions to open at every start.
+    pub(super) subscriptions: Vec<Request>,
+    /// The responses since the latest start.
+    pub(super) responses: BTreeMap<RequestId, Result<Response, Error>>,
+    pub(super) delivered: Vec<Delivered>,
     pub(super) attack: Option<Attack>,
     /// The contents of the simulated disk: the durable storage items, by key.
     pub(super) disk: BTreeMap<Vec<u8>, StorageItem>,
@@ -112,6 +120,10 @@ impl SimHost {
             identity,
             seed,
             config,
+            options: Vec::new(),
+            subscriptions: Vec::new(),
+            responses: BTreeMap::new(),
+            delivered: Vec::new(),
             attack,
             disk: BTreeMap::new(),
             backup: BTreeMap::new(),

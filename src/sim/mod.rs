@@ -121,6 +121,7 @@
 
 mod adversary;
 mod app;
+mod bots;
 mod clock;
 mod conformance;
 mod data_model;
@@ -152,6 +153,7 @@ mod voting_model;
 pub use adversary::Adversary;
 pub use adversary::Attack;
 pub use app::{Backup, Fault, PlayedOperation, Script, ScriptAction, ScriptStep, Sim, SimFailure};
+pub use bots::Delivered;
 pub use conformance::{HostDefect, HostDefectKind, HostUnderTest, StorageCopier, check_host};
 pub use data_model::DataKey;
 #[doc(hidden)]

@@ -270,7 +270,7 @@ impl Network {
             ))),
             Some(attack) => Actor::Adversary(Box::new(Adversary::new(
                 attack,
-                initial_config,
+                initial_config.into(),
                 &adversary_identity(index, attack),
                 &seed,
                 self.now,
@@ -305,11 +305,12 @@ impl Network {
         BotRef(index)
     }
 
-    /// Runs `node` on the host of `bot`, which must be down.
-    pub(super) fn power_on(&mut self, bot: usize, node: Node) {
+    /// Runs `actor` on the host of `bot`, which must be down.
+    pub(super) fn power_on(&mut self, bot: usize, actor: Actor) {
         let host = &mut self.hosts[bot];
-        host.actor = Some(Actor::Node(Box::new(node)));
+        host.actor = Some(actor);
         host.cold.crash_at = None;
+        host.cold.responses.clear();
         host.cold.incarnation_starts.push(host.cold.events.len());
         self.append_log(LogEntry::Up(bot));
         self.drain(bot);
@@ -370,7 +371,12 @@ impl Network {
     ///
     /// Panics if `from` is down or its node rejects the request.
     pub fn dial(&mut self, from: BotRef, to: BotRef) {
-        let (now, peer, address) = (self.local_time(from.0), self.id(to), self.address(to.0));
+        let (now, peer, address) = (self.local_time(from.0), self.id(to), self.address(to));
+        if self.is_up(from) && !self.hosts[from.0].cold.options.is_empty() {
+            let member = peer.to_string();
+            self.request(from, crate::api::Connect { member, address });
+            return;
+        }
         match &mut self.hosts[from.0].actor {
             Some(Actor::Node(node)) => node
                 .dial(now, peer, address)
@@ -583,6 +589,9 @@ impl Network {
     ///
     /// A node does not persist its dial targets, so call [`dial`](Self::dial) again afterwards.
     pub fn restart(&mut self, bot: BotRef) -> RestartOutcome {
+        if !self.hosts[bot.0].cold.options.is_empty() {
+            return self.reopen(bot);
+        }
         self.power_off(bot.0);
         let (seed, now) = (*self.rng.secret(), self.local_time(bot.0));
         let host = &mut self.hosts[bot.0];
@@ -594,7 +603,7 @@ impl Network {
         let actor = match host.cold.attack {
             Some(attack) => Actor::Adversary(Box::new(Adversary::new(
                 attack,
-                config,
+                config.into(),
                 &adversary_identity(bot.0, attack),
                 &seed,
                 now,
@@ -604,7 +613,7 @@ impl Network {
                 let node = match Node::restore(config.clone(), own_identity, seed, now, items) {
                     Ok(node) => node,
                     Err(error) => {
-                        outcome = RestartOutcome::StateDiscarded(error);
+                        outcome = RestartOutcome::StateDiscarded(error.into());
                         let node = Node::new(config, own_identity, seed, now);
                         host.cold.disk.clear();
                         host.begin_storage_epoch();
@@ -665,6 +674,11 @@ impl Network {
         disk.retain(|key, _| !key.starts_with(prefix));
     }
 
+    /// Returns the durable storage items of `bot`, ordered by key.
+    pub fn stored_items(&self, bot: BotRef) -> impl Iterator<Item = &StorageItem> {
+        self.hosts[bot.0].cold.disk.values()
+    }
+
     /// Takes a backup of the stored state of `bot` for [`replace_disk`](Self::replace_disk).
     pub fn back_up_disk(&mut self, bot: BotRef) {
         let cold = &mut self.hosts[bot.0].cold;
@@ -687,9 +701,9 @@ impl Network {
     }
 
     /// Gives a stopped bot a new address. Dials to its previous address fail.
-    pub(super) fn change_address(&mut self, bot: BotRef) {
+    pub fn change_address(&mut self, bot: BotRef) {
         self.hosts[bot.0].cold.address_changes += 1;
-        let address = self.address(bot.0);
+        let address = self.address(bot);
         let config = &mut self.hosts[bot.0].cold.config;
         if let Some(overlay) = &mut config.overlay
             && overlay.address.is_some()
@@ -703,7 +717,8 @@ impl Network {
 
     /// Returns the current network address of a simulated bot. The address is the bot's index, with
     /// the suffix `/n` once it has changed `n` times.
-    pub(super) fn address(&self, bot: usize) -> String {
+    #[must_use]
+    pub fn address(&self, BotRef(bot): BotRef) -> String {
         match self
             .hosts
             .get(bot)

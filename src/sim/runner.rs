@@ -310,7 +310,7 @@ impl<'a> Runner<'a> {
 
     /// Adds the current address of the simulated bot `to` to the address book of `bot`.
     fn add_peer_address(&mut self, bot: usize, to: BotRef) {
-        let (peer, address) = (self.net.id(to), self.net.address(to.0));
+        let (peer, address) = (self.net.id(to), self.net.address(to));
         if self.net.is_up(BotRef(bot)) && bot != to.0 {
             self.net.with_node(BotRef(bot), |node, now| {
                 node.add_peer_address(now, peer, address)

@@ -322,7 +322,7 @@ impl VotingModel {
         sponsor: BotRef,
         bot: usize,
     ) -> Option<Box<Invitation>> {
-        let address = net.address(sponsor.0);
+        let address = net.address(sponsor);
         let invitation = net
             .with_node(sponsor, |node: &mut Node, now| {
                 node.invite(

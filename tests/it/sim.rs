@@ -99,7 +99,7 @@ fn torn_disk_write_is_detected_and_resets_post_sequence_numbers() {
     net.run_for(SECOND);
     assert_eq!(
         net.restart(bots[1]),
-        RestartOutcome::StateDiscarded(RestoreError::Corrupted("posts/counter".into()))
+        RestartOutcome::StateDiscarded(RestoreError::Corrupted("posts/counter".into()).into())
     );
     net.dial(bots[1], bots[0]);
     net.run_for(30 * SECOND);

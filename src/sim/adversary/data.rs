@@ -5,12 +5,11 @@ use alloc::vec::Vec;
 
 use bytes::{Bytes, BytesMut};
 
-use super::Attack;
 use super::gossip::AdversaryOutput;
+use super::{AdversaryConfig, Attack};
 use crate::crypto::Random;
 use crate::identity::{BotId, Identity};
 use crate::ids::LinkId;
-use crate::node::Config;
 use crate::protocol::data::replica::RootSummary;
 use crate::protocol::data::{DataAction, DataMessage, DataPolicy, Replica, SignedEntry};
 use crate::sim::random_index;
@@ -40,7 +39,7 @@ pub(super) struct DataAdversary {
 impl DataAdversary {
     pub(super) fn new(
         attack: Attack,
-        config: &Config,
+        config: &AdversaryConfig,
         identity: &Identity,
         seed: &[u8; 32],
         now: Instant,

@@ -9,11 +9,10 @@ use core::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 
-use super::Attack;
+use super::{AdversaryConfig, Attack};
 use crate::crypto::Random;
 use crate::identity::{BotId, Identity};
 use crate::ids::LinkId;
-use crate::node::Config;
 use crate::protocol::broadcast::{MessageId, Plumtree, PlumtreeAction, PlumtreeMessage, Post};
 use crate::protocol::heads::{Epoch, HeadAction, HeadMessage, Heads, RawHead, RelayedHead};
 use crate::protocol::overlay::{Contact, OverlayMessage, Position, Role, RootHeartbeat, ShortId};
@@ -57,7 +56,7 @@ pub(super) struct GossipAdversary {
 impl GossipAdversary {
     pub(super) fn new(
         attack: Attack,
-        config: &Config,
+        config: &AdversaryConfig,
         identity: &Identity,
         seed: &[u8; 32],
         now: Instant,
@@ -81,10 +80,7 @@ impl GossipAdversary {
         );
         let members: Arc<[BotId]> = config.members.iter().copied().collect();
         heads.set_members(clocks, Epoch::of_list(&*members), members);
-        let address = config
-            .overlay
-            .as_ref()
-            .and_then(|overlay| overlay.address.clone());
+        let address = config.address.clone();
         let attracts_children =
             matches!(attack, Attack::SelectiveForwarder { .. }) && address.is_some();
         Self {

@@ -7,7 +7,7 @@ mod data;
 mod gossip;
 
 use alloc::boxed::Box;
-use alloc::collections::{BTreeMap, VecDeque};
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -18,13 +18,14 @@ use serde::{Deserialize, Serialize};
 
 use self::data::DataAdversary;
 use self::gossip::{AdversaryOutput, GossipAdversary};
-use crate::crypto::Random;
-use crate::identity::{BotId, Identity};
-use crate::node::{Action, Config, DialAddress, Event, LinkId, Output};
+use crate::crypto::{CryptoProvider, Random};
+use crate::identity::{BotId, CommunityId, Identity};
+use crate::node::{Action, Config, DialAddress, Event, LinkId, Options, Output, Start};
 use crate::protocol::broadcast::{DeliveryCursors, Post, PostCounter, PostSequencer};
+use crate::protocol::data::Quota;
 use crate::protocol::link::{
-    ChallengeCache, ChannelBinding, CloseCode, CloseReason, HandshakeConfig, Link, LinkKind,
-    LinkStep, PeerParams,
+    Capabilities, ChallengeCache, ChannelBinding, CloseCode, CloseReason, HandshakeConfig, Link,
+    LinkKind, LinkStep, LinkTimeouts, PeerParams,
 };
 use crate::time::{Instant, UnixMillis};
 
@@ -144,10 +145,71 @@ struct AdversaryDialTarget {
     dial_at: Instant,
 }
 
+/// What an adversary knows about itself and its community.
+pub(super) struct AdversaryConfig {
+    crypto: Arc<dyn CryptoProvider>,
+    community: CommunityId,
+    /// The fixed members, or the founders.
+    members: Arc<BTreeSet<BotId>>,
+    wall_clock: UnixMillis,
+    address: Option<String>,
+    data: Option<Quota>,
+    prefer_aes: bool,
+    capabilities: Capabilities,
+    link_timeouts: LinkTimeouts,
+}
+
+impl AdversaryConfig {
+    pub(super) fn new(
+        options: &Options,
+        crypto: Arc<dyn CryptoProvider>,
+        wall: UnixMillis,
+    ) -> Self {
+        let (community, members) = match &options.start {
+            Start::Fixed { community, members } => (
+                CommunityId::from_name(community),
+                members.iter().map(|member| member.id).collect(),
+            ),
+            Start::Genesis(genesis) => (
+                genesis.community(),
+                genesis.draft().founders().map(|(id, _)| id).collect(),
+            ),
+            _ => panic!("an adversary must be a fixed member or a founder"),
+        };
+        Self {
+            crypto,
+            community,
+            members: Arc::new(members),
+            wall_clock: wall,
+            address: options.addresses.first().cloned(),
+            data: Some(Quota::default()),
+            prefer_aes: false,
+            capabilities: Capabilities::NONE,
+            link_timeouts: LinkTimeouts::default(),
+        }
+    }
+}
+
+impl From<Config> for AdversaryConfig {
+    fn from(config: Config) -> Self {
+        Self {
+            crypto: config.crypto,
+            community: config.community,
+            members: config.members,
+            wall_clock: config.wall_clock,
+            address: config.overlay.and_then(|overlay| overlay.address),
+            data: config.data,
+            prefer_aes: config.prefer_aes,
+            capabilities: config.capabilities,
+            link_timeouts: config.limits.link_timeouts,
+        }
+    }
+}
+
 /// A simulated Byzantine member, which a simulated host runs instead of an honest node.
 pub struct Adversary {
     attack: Attack,
-    config: Config,
+    config: AdversaryConfig,
     handshake_config: Arc<HandshakeConfig>,
     /// Two post signers with the same key and sequence counter, with which the adversary signs
     /// conflicting posts under one id.
@@ -169,7 +231,7 @@ pub struct Adversary {
 impl Adversary {
     pub(super) fn new(
         attack: Attack,
-        config: Config,
+        config: AdversaryConfig,
         identity: &Identity,
         seed: &[u8; 32],
         now: Instant,
@@ -332,7 +394,7 @@ impl Adversary {
             local_now,
             seed,
             binding,
-            self.config.limits.link_timeouts,
+            self.config.link_timeouts,
         );
         self.links.insert(id, Some(AdversaryLink::new(link)));
         id
@@ -350,7 +412,7 @@ impl Adversary {
         let handshake_config = self.dial_handshake_config();
         let seed = *self.rng.secret();
         let local_now = self.local_time(now);
-        let timeouts = self.config.limits.link_timeouts;
+        let timeouts = self.config.link_timeouts;
         let link = Link::dial(
             handshake_config,
             local_now,

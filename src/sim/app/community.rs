@@ -14,7 +14,7 @@ use crate::client::Bot;
 use crate::identity::{CommunityId, Identity};
 use crate::node::Start;
 use crate::protocol::membership::{Genesis, Invitation};
-use crate::sim::network::Network;
+use crate::sim::network::{BotRef, Network};
 
 /// How long a simulated bot may take to become ready once nothing stands in its way.
 const READY_TIMEOUT: Duration = Duration::from_secs(600);
@@ -198,7 +198,7 @@ impl Sim {
             let world = self.world();
             launch
                 .peers
-                .push((bot.id(), world.net.address(world.index_of(&bot))));
+                .push((bot.id(), world.net.address(BotRef(world.index_of(&bot)))));
             bot
         });
         self.settle().await;

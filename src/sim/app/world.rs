@@ -19,6 +19,7 @@ use crate::api::{Error, Request, Rules};
 use crate::client::{self, Bot, Driver};
 use crate::identity::{BotId, CommunityId};
 use crate::node::{Action, Node, Options, Start};
+use crate::sim::adversary::Actor;
 use crate::sim::network::{BotRef, Network};
 use crate::sim::path::{Latency, PathConfig};
 use crate::time::Instant;
@@ -124,7 +125,7 @@ impl World {
         let mut options = Options {
             start: launch.start.clone(),
             name: name.into(),
-            addresses: [self.net.address(index)].into(),
+            addresses: [self.net.address(BotRef(index))].into(),
             peers: launch.peers.clone(),
             crypto: Some(Arc::clone(&self.net.crypto)),
             ..Options::default()
@@ -159,7 +160,7 @@ impl World {
         }
         self.journal.forget_requests(name);
         self.note(Some(index), "started");
-        self.net.power_on(index, node);
+        self.net.power_on(index, Actor::Node(Box::new(node)));
         Ok(handle)
     }
 
