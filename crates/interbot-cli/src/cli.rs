@@ -81,7 +81,8 @@ enum ToolVerb {
 impl Cli {
     /// Parses the arguments of the process. Exits after `--help`, `--version` or a mistake.
     pub(crate) fn from_arguments() -> Self {
-        let matches = command().help_template(grouped_help()).get_matches();
+        let command = ignore_empty_variables(command());
+        let matches = command.help_template(grouped_help()).get_matches();
         Self::from_arg_matches(&matches).unwrap_or_else(|error| error.exit())
     }
 
@@ -142,6 +143,23 @@ fn command() -> Command {
     Cli::command()
         .after_help(GETTING_STARTED)
         .after_long_help(format!("{GETTING_STARTED}\n\n{EXIT_STATUS_HELP}"))
+}
+
+/// Treats an empty environment variable as unset, because Compose files and service units produce
+/// one for a setting that was left out.
+///
+/// An empty proxy remains an error, so that a mistake does not make the bot dial directly.
+fn ignore_empty_variables(command: Command) -> Command {
+    command
+        .mut_args(|arg| {
+            let value = arg.get_env().and_then(std::env::var_os);
+            if value.is_some_and(|value| value.is_empty()) && arg.get_id() != "proxy" {
+                arg.env(None)
+            } else {
+                arg
+            }
+        })
+        .mut_subcommands(ignore_empty_variables)
 }
 
 /// Returns a template for the top-level help that lists the subcommands by topic, which clap cannot

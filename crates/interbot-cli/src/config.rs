@@ -124,8 +124,17 @@ pub(crate) struct NetworkArgs {
     )]
     relay: Vec<String>,
     /// Use the public relays of iroh's makers, a third party
-    #[arg(long, env = "INTERBOT_PUBLIC_RELAYS", value_parser = BoolishValueParser::new())]
-    public_relays: bool,
+    #[arg(
+        long,
+        env = "INTERBOT_PUBLIC_RELAYS",
+        value_name = "BOOL",
+        value_parser = BoolishValueParser::new(),
+        num_args = 0..=1,
+        require_equals = true,
+        default_missing_value = "true",
+        hide_possible_values = true
+    )]
+    public_relays: Option<bool>,
     /// Serve /metrics, /healthz and /readyz over HTTP on this address
     #[arg(long, env = "INTERBOT_METRICS", value_name = "IP:PORT")]
     metrics: Option<SocketAddr>,
@@ -222,7 +231,7 @@ impl Settings {
         if !args.relay.is_empty() {
             self.relay.clone_from(&args.relay);
         }
-        self.public_relays |= args.public_relays;
+        self.public_relays = args.public_relays.unwrap_or(self.public_relays);
         self.metrics = args.metrics.or(self.metrics);
     }
 

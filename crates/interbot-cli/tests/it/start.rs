@@ -202,6 +202,37 @@ fn sigterm_stops_the_bot_even_if_its_log_is_closed() {
 }
 
 #[test]
+fn empty_variables_count_as_unset_except_for_the_proxy() {
+    let bot = TestBot::new();
+    let help = bot.run("create --help");
+    let names = help.split("[env: ").skip(1);
+    let names = names.filter_map(|rest| rest.split(['=', ']']).next());
+    let empty: Vec<_> = names.map(|name| (name, "")).collect();
+    assert!(empty.len() > 10, "{help}");
+
+    let mut command = bot.command("--json create --no-listen --data-dir bot");
+    let mut refused = Process::spawn(command.envs(empty));
+    assert_eq!(refused.wait(), Some(2));
+    assert!(refused.stderr().contains("proxy"), "{}", refused.stderr());
+    let mut accepted = Process::spawn(command.env_remove("INTERBOT_PROXY"));
+    assert_eq!(accepted.first_json()["type"], "started");
+}
+
+#[test]
+fn variable_turns_off_the_public_relays_of_the_configuration_file() {
+    let bot = TestBot::new();
+    // A proxy excludes relays, so the bot starts only if they are off.
+    bot.write(
+        "relays.toml",
+        "public-relays = true\nproxy = 'socks5://127.0.0.1:1'",
+    );
+    let line = "--json create --config relays.toml";
+    bot.fails(line, 2, "--public-relays");
+    let mut process = Process::spawn(bot.command(line).env("INTERBOT_PUBLIC_RELAYS", "false"));
+    assert_eq!(process.first_json()["type"], "started");
+}
+
+#[test]
 fn rust_log_enables_diagnostics() {
     let ann = TestBot::new();
     let mut process = Process::spawn(
