@@ -24,13 +24,13 @@ const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 /// How long the server tries to tell a client that it is refused.
 const REFUSAL_TIMEOUT: Duration = Duration::from_millis(100);
 
-/// Serves `socket` until the bot has stopped and the clients have been told.
+/// Serves `socket`, if there is one, until the bot has stopped and the clients have been told.
 ///
 /// If `use_stdio` is `true`, it also serves standard input and output, and stops the bot when
 /// either is closed. Returns the error that stopped the bot, if any.
 pub(crate) async fn serve(
     bot: Bot,
-    mut socket: ControlSocket,
+    mut socket: Option<ControlSocket>,
     use_stdio: bool,
     migrator: Migrator,
     network: Network,
@@ -43,7 +43,7 @@ pub(crate) async fn serve(
     let outcome = loop {
         let accepted = tokio::select! {
             outcome = bot.stopped() => break outcome,
-            accepted = socket.accept() => accepted,
+            Some(accepted) = async { Some(socket.as_mut()?.accept().await) } => accepted,
         };
         while connections.try_join_next().is_some() {}
         match accepted {

@@ -41,7 +41,8 @@ pub(crate) struct Instance {
     pub(super) bot: Bot,
     /// `true` if the program ends when the bot's application fails.
     pub(super) is_applying: bool,
-    socket: ControlSocket,
+    /// `None` if the directory cannot hold a socket, and the bot has a parent to control it.
+    socket: Option<ControlSocket>,
 }
 
 impl Service {
@@ -93,7 +94,17 @@ impl Service {
         let socket = ControlSocket::bind(&self.config.data_dir).context(format_args!(
             "cannot listen on {}",
             rpc::socket_path(&self.config.data_dir).display()
-        ))?;
+        ));
+        let socket = match socket {
+            Ok(socket) => Some(socket),
+            Err(error) if self.is_rpc => {
+                self.log.notice(&format!(
+                    "Warning: {error}. Only the program that has started this bot can control it."
+                ));
+                None
+            }
+            Err(error) => return Err(error),
+        };
         Ok(Instance {
             bot,
             socket,

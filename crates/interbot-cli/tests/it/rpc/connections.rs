@@ -132,6 +132,16 @@ fn end_of_standard_input_completes_requests_and_stops_the_bot() {
 }
 
 #[test]
+fn only_a_bot_with_a_parent_starts_without_a_control_socket() {
+    let bot = TestBot::new();
+    fs::create_dir_all(bot.path("bot/control.sock/occupied")).unwrap();
+    bot.fails("create --no-listen", 1, "control.sock");
+    let mut parent = Connection::spawn(&bot, "create --rpc --no-listen");
+    assert_eq!(parent.read()["method"], "started");
+    parent.call(1, "ready", json!({}));
+}
+
+#[test]
 fn failed_start_is_reported_on_standard_output() {
     let bot = TestBot::new();
     let message = Connection::spawn(&bot, "run --rpc --no-listen").read();
