@@ -15,6 +15,7 @@ use interbot_host::ListenAddress;
 use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::error::{Context, Result, invalid};
+use crate::run::relay::is_relay;
 
 /// The name of the configuration file in the data directory.
 const FILE_NAME: &str = "config.toml";
@@ -211,6 +212,12 @@ impl Settings {
         addresses.into_iter().map(str::parse).collect()
     }
 
+    /// Turns the default listener off, unless the bot advertises an address that relies on it.
+    pub(crate) fn listen_only_on_request(&mut self) {
+        let is_advertised = self.advertise.iter().any(|address| !is_relay(address));
+        self.no_listen |= self.listen.is_empty() && !is_advertised;
+    }
+
     /// Replaces the settings for which `args` has a value.
     pub(crate) fn apply(&mut self, args: &NetworkArgs) {
         if !args.listen.is_empty() || args.no_listen {
@@ -255,6 +262,7 @@ impl Settings {
 }
 
 /// The location and settings of a bot.
+#[derive(Clone)]
 pub(crate) struct Config {
     pub(crate) data_dir: PathBuf,
     /// The file that `--config` names, if any.

@@ -1,5 +1,6 @@
 //! The subcommands that start the bot: `create`, `join` and `run`.
 
+mod embedded;
 mod input;
 mod log;
 mod migration;
@@ -95,6 +96,13 @@ pub(crate) struct BotArgs {
     /// Also serve JSON-RPC on standard input and output, and stop when they are closed
     #[arg(long)]
     rpc: bool,
+    /// With --rpc: run as a part of the parent process, and end with it
+    ///
+    /// The bot ignores SIGTERM, SIGINT and SIGHUP, and waits up to 15 s for its directory and ports
+    /// to become free. It listens only if --listen or --advertise is set, here or in the
+    /// configuration file. `join` fails instead of migrating.
+    #[arg(long, requires = "rpc")]
+    embedded: bool,
 }
 
 impl StartVerb {
@@ -105,7 +113,15 @@ impl StartVerb {
 
     /// Runs the bot until it stops.
     pub(crate) async fn execute(self, config: Result<Config>, output: Output) -> Result<()> {
-        match async { self.start(config?, output).await }.await {
+        let start = async {
+            let config = config?;
+            if !self.bot().embedded {
+                return self.start(config, output).await;
+            }
+            embedded::ignore_signals(output)?;
+            embedded::after_predecessor(async || self.start(config.clone(), output).await).await
+        };
+        match start.await {
             Ok((service, instance)) => service.serve(instance).await,
             Err(error) => {
                 if self.bot().rpc {
@@ -120,6 +136,9 @@ impl StartVerb {
         let args = self.bot();
         let stored = config.settings.clone();
         config.settings.apply(&args.network);
+        if args.embedded {
+            config.settings.listen_only_on_request();
+        }
         config.settings.name = args.name.clone().or(config.settings.name);
         // This comes before the signal handlers, so that Ctrl-C can end the wait for input.
         let invitation = match self {
@@ -129,7 +148,7 @@ impl StartVerb {
         if let Some(warning) = relay::invitation_warning(&config.settings, &invitation) {
             output.warning(&warning);
         }
-        let service = Service::new(config, output, args.rpc).await?;
+        let service = Service::new(config, output, args).await?;
         let builder = service.builder();
         let instance = match self {
             Self::Create {
@@ -149,7 +168,7 @@ impl StartVerb {
                 .start(builder.join(&invitation).reason(reason))
                 .await
             {
-                Err(error) if error.kind == ErrorKind::WrongCommunity => {
+                Err(error) if error.kind == ErrorKind::WrongCommunity && !args.embedded => {
                     // The outcome appears in the log.
                     drop(service.migrator.begin(&invitation));
                     service.start(service.builder()).await?

@@ -14,6 +14,7 @@ use super::log::Log;
 use super::migration::{self, Applications, Migrator};
 use super::monitoring::Monitoring;
 use super::network::Network;
+use super::{BotArgs, embedded};
 use crate::config::Config;
 use crate::error::{Context, Result};
 use crate::http;
@@ -46,7 +47,7 @@ pub(crate) struct Instance {
 }
 
 impl Service {
-    pub(super) async fn new(config: Config, output: Output, is_rpc: bool) -> Result<Self> {
+    pub(super) async fn new(config: Config, output: Output, args: &BotArgs) -> Result<Self> {
         let network = Network::new(&config.settings)?;
         let monitoring = match config.settings.metrics {
             Some(address) => Some(http::bind(address, "--metrics").await?),
@@ -59,16 +60,20 @@ impl Service {
             rustix::process::Signal::XFSZ.as_raw().into(),
         ));
         let (migrator, applications) = migration::channel(&config.data_dir, network.clone());
-        let shutdown = interbot_host::shutdown_signal()
-            .context("cannot handle signals")?
-            .boxed();
-        let log = Log::new(output, is_rpc);
+        let log = Log::new(output, args.rpc);
+        let shutdown = if args.embedded {
+            embedded::parent_exit().boxed()
+        } else {
+            interbot_host::shutdown_signal()
+                .context("cannot handle signals")?
+                .boxed()
+        };
         Ok(Self {
             config,
             migrator,
             network,
             applications,
-            is_rpc,
+            is_rpc: args.rpc,
             log,
             monitoring,
             shutdown,
