@@ -15,9 +15,11 @@ from ._api import Api
 from ._client import Client, establish
 from ._codec import Duration, millis, optional_millis
 from ._commands import Allow, Command, Handler, allow_list
+from ._connection import Connection
 from ._handles import Counter, Endorsements, Map, PerAuthor, Topic
+from ._launch import Launcher, wait_for_data
 from ._subscription import GapHandler, Subscription, only
-from ._transport import Transport, dial, spawn
+from ._transport import Transport, dial
 from .errors import Error
 
 H = TypeVar("H", bound=Handler)
@@ -34,7 +36,7 @@ def open(
     proxy: str | None = None,
     relay: str | Sequence[str] = (),
     serve_relay: str | None = None,
-    public_relays: bool = False,
+    public_relays: bool | None = None,
     invitation: str | None = None,
     create: bool = True,
     wait: bool = True,
@@ -47,11 +49,19 @@ def open(
     subscriptions are restored. Requests that were open at that moment raise `StoppedError`, and may
     have taken effect.
 
+    The child ignores SIGTERM and Ctrl-C, and stops when the bot is closed or this process ends. If
+    the directory or port is in use, for example by the previous run of this program, `open` waits
+    15 seconds for it, and then raises `InUseError`.
+
+    A setting that is not given here comes from the program's environment variable, or else from
+    `config.toml` in `data_dir`.
+
     Args:
         data_dir: The directory for the bot's key and state.
         name: The name under which the bot becomes a member.
-        listen: The address on which it accepts links, such as `"0.0.0.0:7700"`. A bot that does not
-            listen can be reached, and can invite, only through a relay.
+        listen: The address on which it accepts links, such as `"0.0.0.0:7700"`. By default it
+            listens only if it has an address to `advertise`, and with `""` never. A bot that does
+            not listen can be reached, and can invite, only through a relay.
         advertise: The addresses at which other members reach it, if they differ from `listen`.
         proxy: A SOCKS5 proxy for all outbound connections, such as `"socks5://127.0.0.1:9050"`. It
             cannot be combined with relays.
@@ -60,26 +70,27 @@ def open(
             as `"0.0.0.0:7701"`.
         public_relays: If `True`, it uses the public relays of iroh's makers, a third party.
         invitation: A member's invitation. If it is to another community than the one in
-            `data_dir`, the bot migrates there once it is admitted.
+            `data_dir`, `open` waits until the bot has been admitted and has migrated there with its
+            data. If it is refused, or if `wait` is `False`, `open` raises `WrongCommunityError`.
         create: If `False`, an empty directory without an invitation is a `NoCommunityError`.
         wait: If `True`, waits like `Bot.ready`, which for a new member takes as long as the vote.
-        config: A configuration file of the program.
+            A returning member that reaches no other within 2 seconds starts with the data it has.
+        config: A configuration file to use in place of `config.toml`.
     """
-    options = ["--rpc", f"--data-dir={Path(data_dir).absolute()}"]
-    options.append(f"--listen={listen}" if listen else "--no-listen")
+    options = ["--rpc", "--embedded", f"--data-dir={Path(data_dir).absolute()}"]
+    if listen is not None:
+        options.append(f"--listen={listen}" if listen else "--no-listen")
     for option, values in {"advertise": advertise, "relay": relay}.items():
         options += [f"--{option}={v}" for v in ([values] if isinstance(values, str) else values)]
     options += [f"--serve-relay={serve_relay}"] if serve_relay else []
-    options += ["--public-relays"] if public_relays else []
+    options += [] if public_relays is None else [f"--public-relays={bool(public_relays)}"]
     options += [f"--config={Path(config).absolute()}"] if config else []
     verb = "join" if invitation else "create" if create else "run"
-    first = [verb, *options] + ([f"--name={name}"] if name and verb != "run" else [])
+    first = [verb] + ([f"--name={name}"] if name and verb != "run" else [])
     # An empty proxy is an error, so that a mistake does not make the bot dial directly.
     secrets = {} if proxy is None else {"INTERBOT_PROXY": proxy}
-    first_secrets = secrets | ({"INTERBOT_INVITATION": invitation} if invitation else {})
-    return Opening(
-        lambda: spawn(first, first_secrets), lambda: spawn(["run", *options], secrets), wait
-    )
+    launcher = Launcher(first, options, secrets, invitation, may_migrate=wait)
+    return Opening(launcher.start, launcher.resume, wait)
 
 
 def connect(data_dir: str | os.PathLike[str]) -> Opening:
@@ -89,14 +100,18 @@ def connect(data_dir: str | os.PathLike[str]) -> Opening:
     the connection, commands and subscriptions are restored.
     """
     path = Path(data_dir).absolute()
-    return Opening(lambda: dial(path), lambda: dial(path), wait=False)
+
+    async def first() -> tuple[Connection, str]:
+        return await establish(await dial(path))
+
+    return Opening(first, lambda: dial(path), wait=False)
 
 
 @dataclasses.dataclass
 class Opening:
     """A bot that is yet to be started. `async with` also closes it at the end of the block."""
 
-    first: Callable[[], Awaitable[Transport]]
+    first: Callable[[], Awaitable[tuple[Connection, str]]]
     again: Callable[[], Awaitable[Transport]]
     wait: bool
 
@@ -104,11 +119,11 @@ class Opening:
         return self.__aenter__().__await__()
 
     async def __aenter__(self) -> Bot:
-        connection, bot_id = await establish(await self.first())
+        connection, bot_id = await self.first()
         self._bot = bot = Bot(Client(connection, self.again), bot_id)
         try:
             if self.wait:
-                await bot.ready()
+                await wait_for_data(bot.api)
         except BaseException:
             with contextlib.suppress(Error):
                 await bot.close()
@@ -121,6 +136,9 @@ class Opening:
 
 class Bot:
     """A running bot. Every method raises a subclass of `Error` if it fails.
+
+    It belongs to the process that has opened it. In a fork of that, such as a `multiprocessing`
+    worker, `close` does nothing and other requests raise `InvalidStateError`. Use `connect` there.
 
     Attributes:
         id: The bot's public key.
@@ -193,7 +211,9 @@ class Bot:
 
         `allow` is `"members"`, `"voters"`, or a list of the ids or names of the permitted callers.
         If the handler raises an exception, the caller gets a `CommandFailedError` with its text.
-        The handler is cancelled when the caller stops waiting.
+
+        A coroutine is cancelled when the call's timeout has passed, or when this bot is closed. A
+        caller that gives up earlier does not tell the callee, so the handler runs on.
         """
         command = self._register(name, handler, help, allow)
         await command.registered()
@@ -223,6 +243,7 @@ class Bot:
         """Calls a command on the member `on`, or on any that has it, and returns the result.
 
         The command runs at most once. After a `TimeoutError` it may or may not have run.
+        Cancelling the call only ends the wait for its result.
         """
         member = None if on is None else _member(on)
         reply = await self.api.call(

@@ -27,6 +27,8 @@ async def establish(transport: Transport) -> tuple[Connection, str]:
         if bot_id := await connection.started:
             return connection, bot_id
     except BaseException:
+        # The program does not read its input while it waits for its directory.
+        transport.kill()
         await connection.close()
         raise
     raise await connection.closed or StoppedError("the bot stopped while it was starting")
@@ -49,6 +51,7 @@ class Client:
         self, method: str, params: dict[str, Any], optional: dict[str, Any], result_type: Any
     ) -> Any:
         """Sends a request once. If the connection is being replaced, it waits for that first."""
+        self.connection.check_process()
         while not self.connection.is_open:
             if self._is_closing:
                 raise self._failure or StoppedError("the bot has stopped")
@@ -59,13 +62,14 @@ class Client:
     def subscribe(
         self, method: str, params: dict[str, Any], optional: dict[str, Any], event_type: Any
     ) -> Subscription[Any]:
+        self.connection.check_process()
         channel = Channel(method, _merge(params, optional), event_type, self._channels.pop)
         self._channels[channel] = None
         if self._is_closing:
             channel.end(self._failure or StoppedError("the bot has stopped"))
         elif self.connection.is_open:
             channel.attach(self.connection)
-        return Subscription(channel)
+        return Subscription(channel, self.connection.check_process)
 
     def spawn(self, coroutine: Coroutine[Any, Any, None]) -> None:
         """Runs a task until it returns or the client closes."""
@@ -74,6 +78,8 @@ class Client:
         task.add_done_callback(self._tasks.discard)
 
     async def close(self) -> None:
+        if self.connection.is_inherited:
+            return
         was_running = not self._is_closing
         self._is_closing = True
         if was_running and not self.connection.is_open:
@@ -84,6 +90,7 @@ class Client:
             raise failure
 
     async def wait_closed(self) -> None:
+        self.connection.check_process()
         await asyncio.wait([self._supervisor])
         if self._failure:
             raise self._failure

@@ -51,7 +51,7 @@ class Command:
         async def respond(**outcome: Any) -> None:
             await connection.send("respond", {"invocation": invocation.id, **outcome})[1]
 
-        # An error means that the caller has stopped waiting, or that the bot has stopped.
+        # An error means that the call's timeout has passed, or that the bot has stopped.
         with contextlib.suppress(Error, asyncio.TimeoutError):
             outcome = await asyncio.wait_for(self._call(invocation), invocation.timeout_ms / 1000)
             try:

@@ -1,18 +1,24 @@
 """One JSON-RPC connection, which lasts as long as one run of the program."""
 
 import asyncio
+import collections
 import contextlib
 import itertools
-import json
+import os
 from collections.abc import Callable
 from typing import Any
 
-from ._codec import encode
+from ._json import encode, parse
 from ._transport import EXIT_TIMEOUT, Transport
-from .errors import Error, IoError, StoppedError
+from .errors import Error, InvalidStateError, IoError, StoppedError
 
 # Receives an event, and its size in bytes.
 EventHandler = Callable[[Any, int], None]
+
+# The bot refuses requests beyond 64 MiB of open ones, and counts each as at least 4 KiB. Half of
+# that is left to subscriptions and to the results of commands, which must not wait.
+WINDOW_BYTES = 32 << 20
+MIN_REQUEST_BYTES = 4 << 10
 
 
 class Connection:
@@ -28,40 +34,69 @@ class Connection:
         self.pid = transport.process.pid if transport.process else None
         self.is_open = True
         self.transport = transport
+        self._owner = os.getpid()
         self._ids = itertools.count(1)
+        # The requests that wait for room in the window, and the sizes of those that are in it.
+        self._waiting = collections.OrderedDict[int, bytes]()
+        self._window: dict[int, int] = {}
+        self._window_bytes = 0
         self._responses: dict[int, asyncio.Future[Any]] = {}
         self._subscribers: dict[int, EventHandler] = {}
         self._stopped: dict[str, Any] | None = None
         self.started: asyncio.Future[str | None] = asyncio.get_running_loop().create_future()
         self.closed = asyncio.create_task(self._read())
 
+    @property
+    def is_inherited(self) -> bool:
+        """Whether this process is a fork of the one that has opened the connection."""
+        return os.getpid() != self._owner
+
+    def check_process(self) -> None:
+        if self.is_inherited:
+            raise InvalidStateError(
+                f"this bot belongs to process {self._owner}, and a fork of that cannot use it",
+                "call `connect` with the bot's data directory in the forked process",
+            )
+
     def send(
         self, method: str, params: dict[str, Any], on_event: EventHandler | None = None
     ) -> tuple[int, asyncio.Future[Any]]:
-        """Sends a request at once. Returns its id, and a future whose cancellation cancels it."""
+        """Sends a request, after earlier ones have made room for it if too many are open.
+
+        Returns its id, and a future whose cancellation cancels it.
+        """
         id, response = next(self._ids), asyncio.get_running_loop().create_future()
         response.add_done_callback(lambda _: self._on_done(id, response))
         if not self.is_open:
             response.set_exception(StoppedError("the bot has stopped"))
             return id, response
-        self._write({"id": id, "method": method, "params": params})
+        line = _line({"id": id, "method": method, "params": params})
         self._responses[id] = response
         if on_event:
             self._subscribers[id] = on_event
+        if on_event or method == "respond":
+            self._write(line)
+        else:
+            self._waiting[id] = line
+            self._fill_window()
         return id, response
 
     def cancel(self, id: int) -> None:
         """Cancels a request or ends a subscription."""
         self._subscribers.pop(id, None)
-        self._write({"method": "cancel", "params": {"request": id}})
+        if self._waiting.pop(id, None):
+            del self._responses[id]
+            self._fill_window()
+        else:
+            self._write(_line({"method": "cancel", "params": {"request": id}}))
 
     async def close(self) -> Error | None:
         """Closes the connection, which stops the bot if it is a child. Returns like `closed`."""
         self.is_open = False
-        self.transport.writer.close()
+        self.transport.end_input()
         done, _ = await asyncio.wait([self.closed], timeout=EXIT_TIMEOUT)
         if not done:
-            await self.transport.finish()
+            self.transport.kill()
         return await asyncio.shield(self.closed)
 
     def _on_done(self, id: int, response: asyncio.Future[Any]) -> None:
@@ -70,9 +105,19 @@ class Connection:
         elif response.exception():
             self._subscribers.pop(id, None)
 
-    def _write(self, message: dict[str, Any]) -> None:
-        line = encode({"jsonrpc": "2.0", **message}) + b"\n"
-        if not self.transport.writer.is_closing():
+    def _fill_window(self) -> None:
+        while self._waiting:
+            id, line = next(iter(self._waiting.items()))
+            size = max(len(line), MIN_REQUEST_BYTES)
+            if self._window and self._window_bytes + size > WINDOW_BYTES:
+                return
+            del self._waiting[id]
+            self._window[id] = size
+            self._window_bytes += size
+            self._write(line)
+
+    def _write(self, line: bytes) -> None:
+        if self.is_open and not self.is_inherited and not self.transport.writer.is_closing():
             self.transport.writer.write(line)
 
     async def _read(self) -> Error | None:
@@ -81,7 +126,7 @@ class Connection:
             with contextlib.suppress(OSError):
                 # A line without its end is what a killed process leaves.
                 while (line := await self.transport.reader.readline()).endswith(b"\n"):
-                    self._handle(json.loads(line), len(line))
+                    self._handle(parse(line), len(line))
         except ValueError as error:
             failure = IoError(f"the bot has sent something other than JSON-RPC: {error}")
         finally:
@@ -111,8 +156,16 @@ class Connection:
                     if event == {"type": "ended"}:
                         del self._subscribers[id]
                     handler(event, size)
-            case {"id": id} if (response := self._responses.pop(id, None)) and not response.done():
+            case {"id": id} if response := self._responses.pop(id, None):
+                self._window_bytes -= self._window.pop(id, 0)
+                self._fill_window()
+                if response.done():
+                    return
                 if "error" in message:
                     response.set_exception(Error.from_json(message["error"]["data"]))
                 else:
                     response.set_result(message["result"])
+
+
+def _line(message: dict[str, Any]) -> bytes:
+    return encode({"jsonrpc": "2.0", **message}) + b"\n"

@@ -1,4 +1,4 @@
-"""Handles to namespaces and topics. Values are anything that `json` can encode, or dataclasses."""
+"""Handles to namespaces and topics."""
 
 from __future__ import annotations
 
@@ -8,7 +8,8 @@ from typing import Any, ClassVar
 
 from . import types
 from ._api import Api
-from ._codec import Duration, encode, optional_millis
+from ._codec import Duration, optional_millis
+from ._json import encode
 from ._subscription import GapHandler, Subscription, only
 
 MAX_BATCH_ENTRIES = 1000
@@ -32,6 +33,9 @@ class _Writable(_Handle):
 
         A key has 1 to 128 bytes without control characters, and a value at most 65,024 bytes of
         JSON. The value expires after `ttl` seconds, if that is given.
+
+        It comes back equal, except that a dataclass comes back as a `dict`. Anything else that JSON
+        would change, such as a tuple or a key that is no string, raises `InvalidArgumentError`.
         """
         await self._api.put(
             namespace=self.name, kind=self._kind, key=key, value=value, ttl_ms=optional_millis(ttl)

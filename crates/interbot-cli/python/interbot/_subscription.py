@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import collections
 import contextlib
+import inspect
 import logging
 import weakref
 from collections.abc import Callable, Generator
@@ -19,7 +20,8 @@ logger = logging.getLogger("interbot")
 
 T = TypeVar("T")
 U = TypeVar("U")
-GapHandler = Callable[[types.LaggedEvent | types.PostGapEvent], None]
+Gap = types.LaggedEvent | types.PostGapEvent
+GapHandler = Callable[[Gap], object]
 
 MAX_QUEUED_BYTES = 16 << 20
 # These do something when they are sent, so they are not sent again on a new connection.
@@ -129,10 +131,15 @@ class Subscription(Generic[T]):
     Events are missed during a restart, and if 16 MiB of them are unread. A subscription to all
     kinds of event then yields a `LaggedEvent`, whose `count` is 0 if the number is unknown. One to
     a single kind, such as `Map.watch`, calls its `on_gap` function, or logs a warning.
+
+    `on_gap` may be a coroutine function, and may use the bot. It runs when iteration reaches the
+    gap, and iteration continues when it has returned, or raises its exception. Cancelling the wait
+    for an event loses no event, and does not interrupt `on_gap`.
     """
 
-    def __init__(self, channel: Channel) -> None:
-        self._channel = channel
+    def __init__(self, channel: Channel, check_process: Callable[[], None]) -> None:
+        self._channel, self._check_process = channel, check_process
+        self._gap_handler: asyncio.Future[object] | None = None
         self._item_type: type = object
         self._on_gap: GapHandler | None = None
         loop = asyncio.get_running_loop()
@@ -140,6 +147,7 @@ class Subscription(Generic[T]):
 
     async def result(self) -> Any:
         """Waits for the result of the request that opens the subscription, such as `claim`."""
+        self._check_process()
         return await asyncio.shield(self._channel.result)
 
     def close(self) -> None:
@@ -160,15 +168,31 @@ class Subscription(Generic[T]):
         return self
 
     async def __anext__(self) -> T:
+        self._check_process()
         while True:
-            event = await self._channel.next()
+            if handler := self._gap_handler:
+                # Unlike `await handler`, this does not pass a cancellation on.
+                await asyncio.wait([handler])
+                self._gap_handler = None
+                handler.result()
+            event = await self._next_item_or_gap()
             if isinstance(event, self._item_type):
                 return event  # type: ignore[return-value]
-            if isinstance(event, types.LaggedEvent | types.PostGapEvent):
-                if self._on_gap:
-                    self._on_gap(event)
-                else:
-                    logger.warning("`%s` has missed events: %s", self._channel.method, event)
+            if inspect.isawaitable(outcome := self._report_gap(event)):
+                self._gap_handler = asyncio.ensure_future(outcome)
+
+    async def _next_item_or_gap(self) -> Any:
+        self._check_process()
+        while True:
+            event = await self._channel.next()
+            if isinstance(event, self._item_type | Gap):
+                return event
+
+    def _report_gap(self, gap: Gap) -> object:
+        if self._on_gap:
+            return self._on_gap(gap)
+        logger.warning("`%s` has missed events: %s", self._channel.method, gap)
+        return None
 
 
 def only(

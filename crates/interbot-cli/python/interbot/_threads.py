@@ -4,24 +4,26 @@ from __future__ import annotations
 
 import asyncio
 import functools
+import inspect
 import threading
+import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
-from typing import Any, Concatenate, Generic, ParamSpec, TypeVar
+from typing import Any, Concatenate, Generic, ParamSpec, TypeVar, cast
 
-from . import errors
+from . import _fork, errors
 from ._subscription import Subscription
 
 P = ParamSpec("P")
 T = TypeVar("T")
 
-_lock = threading.Lock()
 _background: tuple[asyncio.AbstractEventLoop, threading.Thread] | None = None
 
 
 def run(function: Callable[[], Awaitable[T]]) -> T:
     """Calls `function` on the background thread, and waits for what it returns."""
     global _background
-    with _lock:
+    # This lock is free after a fork, and is reentrant, which a signal handler needs.
+    with _fork.lock:
         # A thread does not survive a fork.
         if _background is None or not _background[1].is_alive():
             loop = asyncio.new_event_loop()
@@ -30,7 +32,7 @@ def run(function: Callable[[], Awaitable[T]]) -> T:
             _background[1].start()
         loop, thread = _background
     if threading.current_thread() is thread:
-        raise RuntimeError("a blocking method was called from an `on_gap` function")
+        raise RuntimeError("a blocking method was called on the package's own thread")
 
     async def main() -> T:
         return await function()
@@ -86,13 +88,18 @@ def blocking_subscription(
 ) -> Callable[Concatenate[Wrapper, P], BlockingSubscription[T]]:
     @functools.wraps(method)
     def wrapper(self: Wrapper, /, *args: P.args, **kwargs: P.kwargs) -> BlockingSubscription[T]:
+        if inspect.iscoroutinefunction(kwargs.get("on_gap")):
+            raise errors.InvalidArgumentError("a blocking subscription cannot await `on_gap`")
         return BlockingSubscription(run(lambda: method(self._inner, *args, **kwargs)))
 
     return wrapper
 
 
 class BlockingSubscription(Wrapper, Generic[T]):
-    """The blocking form of `interbot.Subscription`, for `for` and `with`."""
+    """The blocking form of `interbot.Subscription`, for `for` and `with`.
+
+    Its `on_gap` function runs on the thread that reads the events, and may block.
+    """
 
     result = blocking(Subscription.result)
 
@@ -101,17 +108,25 @@ class BlockingSubscription(Wrapper, Generic[T]):
 
         Raises `interbot.TimeoutError` after `timeout` seconds. No event is lost by that.
         """
+        deadline = None if timeout is None else time.monotonic() + timeout
 
-        async def get() -> T | None:
-            reader = asyncio.ensure_future(anext(self._inner, None))
+        async def read() -> Any:
+            remaining = None if deadline is None else max(deadline - time.monotonic(), 0)
+            reader = asyncio.ensure_future(self._inner._next_item_or_gap())
             try:
-                if not (await asyncio.wait([reader], timeout=timeout))[0]:
+                if not (await asyncio.wait([reader], timeout=remaining))[0]:
                     raise errors.TimeoutError(f"no event within {timeout} s")
                 return reader.result()
+            except StopAsyncIteration:
+                return None
             finally:
                 reader.cancel()
 
-        return run(get)
+        while (event := run(read)) is not None:
+            if isinstance(event, self._inner._item_type):
+                return cast(T, event)
+            self._inner._report_gap(event)
+        return None
 
     def close(self) -> None:
         """Ends the subscription. Any thread may call this, which ends a `for` loop on another."""

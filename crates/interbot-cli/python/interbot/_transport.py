@@ -3,20 +3,40 @@
 import asyncio
 import contextlib
 import os
+import socket
+import subprocess
 import sys
+import time
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from importlib import metadata
 from pathlib import Path
+from typing import Protocol
 
+from . import _fork
 from .errors import Error, IoError, StoppedError
 
 # asyncio's default of 64 KiB is less than one large value.
 MAX_LINE_LENGTH = 256 << 20
 # The seconds that a child has to stop after the end of its input, before it is killed.
 EXIT_TIMEOUT = 30
+# The seconds between the checks whether a child that has closed its output has exited.
+EXIT_POLL_INTERVAL = 0.01
 # The exit status with which the program asks to be started again, after a migration.
 EXIT_RESTART = 75
+
+
+Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
+
+
+class Process(Protocol):
+    @property
+    def pid(self) -> int: ...
+
+    @property
+    def returncode(self) -> int | None: ...
+
+    def kill(self) -> None: ...
 
 
 @dataclass
@@ -25,7 +45,23 @@ class Transport:
     writer: asyncio.StreamWriter
     # Releases the transport, and describes its end in case the bot has not.
     finish: Callable[[], Awaitable[Error]]
-    process: asyncio.subprocess.Process | None = None
+    process: Process | None = None
+
+    def end_input(self) -> None:
+        """Ends the bot's input, even if another process has a copy of the socket."""
+        if not self.writer.can_write_eof():
+            self.writer.close()
+        elif not self.writer.is_closing():
+            with contextlib.suppress(OSError):
+                self.writer.write_eof()
+
+    def kill(self) -> None:
+        """Ends the transport without waiting for the bot."""
+        if not self.writer.is_closing():
+            self.writer.transport.abort()
+        if self.process:
+            with contextlib.suppress(ProcessLookupError):
+                self.process.kill()
 
     @property
     def is_stop_final(self) -> bool:
@@ -55,36 +91,31 @@ def program() -> Path:
 
 
 async def spawn(arguments: list[str], secrets: dict[str, str]) -> Transport:
-    """Starts the program. It stops when its input ends, so it cannot outlive this process.
+    """Starts the program, which stops when its input or this process ends.
 
     `secrets` are environment variables, which unlike arguments are not visible to other users.
     """
     path = program()
     try:
-        process = await asyncio.create_subprocess_exec(
-            path,
-            *arguments,
-            stdin=asyncio.subprocess.PIPE,
-            stdout=asyncio.subprocess.PIPE,
-            env=os.environ | secrets,
-            limit=MAX_LINE_LENGTH,
-            # Ctrl-C then reaches only this process, which can still use the bot to clean up.
-            start_new_session=True,
-        )
+        return await _start_child([str(path), *arguments], os.environ | secrets)
     except OSError as error:
         raise IoError(f"cannot start {path}: {error}") from error
-    assert process.stdin and process.stdout
-    stdin = process.stdin
 
+
+def _child_transport(
+    streams: Streams, process: Process, poll: Callable[[], int | None]
+) -> Transport:
     async def finish() -> Error:
-        stdin.close()
-        try:
-            await asyncio.wait_for(process.wait(), EXIT_TIMEOUT)
-        except asyncio.TimeoutError:
-            process.kill()
-        return StoppedError(f"the interbot program has exited with status {await process.wait()}")
+        deadline = time.monotonic() + EXIT_TIMEOUT
+        # Waiting on a thread would fail in an `atexit` function, where no thread can start.
+        while (status := poll()) is None:
+            if time.monotonic() > deadline:
+                transport.kill()
+            await asyncio.sleep(EXIT_POLL_INTERVAL)
+        return StoppedError(f"the interbot program has exited with status {status}")
 
-    return Transport(process.stdout, stdin, finish, process)
+    transport = Transport(*streams, finish, process)
+    return transport
 
 
 async def dial(data_dir: Path) -> Transport:
@@ -106,9 +137,19 @@ async def dial(data_dir: Path) -> Transport:
 
 if sys.platform == "win32":
 
-    async def _open_control_socket(
-        data_dir: Path,
-    ) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+    async def _start_child(command: list[str], environment: dict[str, str]) -> Transport:
+        process = await asyncio.create_subprocess_exec(
+            *command,
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            env=environment,
+            limit=MAX_LINE_LENGTH,
+        )
+        assert process.stdin and process.stdout
+        streams = process.stdout, process.stdin
+        return _child_transport(streams, process, lambda: process.returncode)
+
+    async def _open_control_socket(data_dir: Path) -> Streams:
         loop, reader = asyncio.get_running_loop(), asyncio.StreamReader(MAX_LINE_LENGTH)
         assert isinstance(loop, asyncio.ProactorEventLoop)
         name = (data_dir / "control.pipe").read_text()
@@ -119,15 +160,49 @@ if sys.platform == "win32":
 
 else:
 
-    async def _open_control_socket(
-        data_dir: Path,
-    ) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
-        directory = os.open(data_dir, os.O_RDONLY)
+    async def _start_child(command: list[str], environment: dict[str, str]) -> Transport:
+        # asyncio's own subprocesses would let other tasks fork before the files are registered.
+        with _fork.lock:
+            # Unlike a pipe, a socket can be shut down for all processes that have a copy of it.
+            ours, theirs = socket.socketpair()
+            with theirs, contextlib.ExitStack() as on_failure:
+                on_failure.enter_context(ours)
+                process = subprocess.Popen(
+                    command,
+                    stdin=theirs.fileno(),
+                    stdout=subprocess.PIPE,
+                    env=environment,
+                    # The terminal then neither suspends nor kills the bot.
+                    start_new_session=True,
+                )
+                on_failure.pop_all()
+            assert process.stdout
+            _fork.keep_private(ours)
+            _fork.keep_private(process.stdout)
+        loop, reader = asyncio.get_running_loop(), asyncio.StreamReader(MAX_LINE_LENGTH)
         try:
+            protocol = asyncio.StreamReaderProtocol(reader)
+            await loop.connect_read_pipe(lambda: protocol, process.stdout)
+            _, writer = await asyncio.open_unix_connection(sock=ours)
+        except BaseException:
+            ours.close()
+            process.kill()
+            process.wait()
+            raise
+        return _child_transport((reader, writer), process, process.poll)
+
+    async def _open_control_socket(data_dir: Path) -> Streams:
+        with contextlib.ExitStack() as cleanup, contextlib.ExitStack() as on_failure:
+            directory = os.open(data_dir, os.O_RDONLY)
+            cleanup.callback(os.close, directory)
             # A socket address has room for only about 100 bytes.
             if sys.platform == "linux" and len(bytes(data_dir)) > 80:
                 data_dir = Path(f"/proc/self/fd/{directory}")
-            path = str(data_dir / "control.sock")
-            return await asyncio.open_unix_connection(path, limit=MAX_LINE_LENGTH)
-        finally:
-            os.close(directory)
+            with _fork.lock:
+                client = on_failure.enter_context(socket.socket(socket.AF_UNIX))
+                _fork.keep_private(client)
+            client.setblocking(False)
+            await asyncio.get_running_loop().sock_connect(client, str(data_dir / "control.sock"))
+            streams = await asyncio.open_unix_connection(sock=client, limit=MAX_LINE_LENGTH)
+            on_failure.pop_all()
+            return streams

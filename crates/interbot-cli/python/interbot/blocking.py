@@ -163,7 +163,10 @@ class Bot(Wrapper):
     def register(
         self, name: str, handler: Handler, *, help: str = "", allow: Allow = "members"
     ) -> Command:
-        """Like `interbot.Bot.register`. The handler runs on a thread of a pool, and may block."""
+        """Like `interbot.Bot.register`. The handler runs on a thread of a pool, and may block.
+
+        A thread cannot be cancelled, so a handler that has started runs to its end.
+        """
 
         def on_thread(caller: types.NamedBot, arguments: Any) -> asyncio.Future[Any]:
             loop = asyncio.get_running_loop()

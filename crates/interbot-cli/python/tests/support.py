@@ -32,7 +32,8 @@ class BotTest(unittest.IsolatedAsyncioTestCase):
         asyncio.get_event_loop().set_debug(False)
 
     async def open(self, name: str, **options: Any) -> interbot.Bot:
-        opening = interbot.open(self.directory / name, name=name, listen="127.0.0.1:0", **options)
+        options.setdefault("listen", "127.0.0.1:0")
+        opening = interbot.open(self.directory / name, name=name, **options)
         stack = contextlib.AsyncExitStack()
         self.addAsyncCleanup(stack.aclose)
         return await asyncio.wait_for(stack.enter_async_context(opening), DEADLINE)

@@ -79,8 +79,36 @@ class Data(BotTest):
         self.assertGreater((await asyncio.wait_for(gaps.get(), DEADLINE)).count, 0)
         reader.cancel()
 
+    async def test_more_requests_than_the_bot_accepts_wait_and_can_be_cancelled(self) -> None:
+        bot = await self.open("ann")
+        karma = bot.counter("karma")
+        sleeps = asyncio.gather(*(bot.api.sleep(duration_ms=1_000) for _ in range(17_000)))
+        cancelled = asyncio.create_task(karma.add("tea", 100))
+        totals = asyncio.gather(karma.add("tea", 1), karma.add("tea", 2))
+        await asyncio.sleep(0)
+        cancelled.cancel()
+        await asyncio.wait_for(sleeps, DEADLINE)
+        self.assertEqual(await totals, [1, 3])
+
 
 class Messaging(BotTest):
+    async def test_handler_is_cancelled_at_the_timeout_and_when_the_bot_closes(self) -> None:
+        bot, cancelled = await self.open("ann"), asyncio.Queue[str]()
+
+        async def think(_: types.NamedBot, name: str) -> None:
+            try:
+                await asyncio.Event().wait()
+            finally:
+                cancelled.put_nowait(name)
+
+        await bot.register("think", think)
+        long = asyncio.create_task(bot.call("think", "long", timeout=3_600))
+        with self.assertRaises(interbot.TimeoutError):
+            await bot.call("think", "short", timeout=0.5)
+        self.assertEqual(await asyncio.wait_for(cancelled.get(), DEADLINE), "short")
+        await asyncio.gather(bot.close(), long, return_exceptions=True)
+        self.assertEqual(await asyncio.wait_for(cancelled.get(), DEADLINE), "long")
+
     async def test_posts_and_messages_reach_the_other_member(self) -> None:
         ann, bob = await self.pair()
         posts = await bob.topic("news.*").subscribe()

@@ -1,5 +1,7 @@
 """The interface for threads."""
 
+import os
+import signal
 import unittest
 from concurrent.futures import ThreadPoolExecutor
 
@@ -30,6 +32,16 @@ class Blocking(unittest.TestCase):
             self.assertEqual(change and change.key, "tea")
             rest = pool.submit(lambda: list(changes))
         self.assertEqual(rest.result(), [])
+
+    def test_on_gap_can_use_the_bot(self) -> None:
+        facts = self.bot.map("facts")
+        facts.put("tea", "hot")
+        changes = facts.watch(on_gap=lambda _: facts.put("keys", [e.key for e in facts.scan()]))
+        assert self.bot.pid
+        with self.assertLogs("interbot"):
+            os.kill(self.bot.pid, signal.SIGKILL)
+            change = changes.get(DEADLINE)
+        self.assertEqual(change and change.entry and change.entry.value, ["tea"])
 
     def test_claim_is_completed_only_without_an_exception(self) -> None:
         with self.assertRaises(KeyError), self.bot.claim("#tea", "1"):

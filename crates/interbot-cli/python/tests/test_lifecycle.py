@@ -104,3 +104,54 @@ class Lifecycle(BotTest):
         await ann.map("facts").put("new", 1)
         self.assertEqual((await first(changes)).author.name, "ann")
         self.assertEqual(await bob.map("facts").get("tea"), "hot")
+
+    async def test_open_listens_only_where_an_option_or_the_configuration_file_says(self) -> None:
+        async def is_listening(listen: str | None) -> bool:
+            bot = await self.open("ann", listen=listen)
+            addresses = (await bot.status()).addresses
+            await bot.close()
+            return any(address.startswith("tcp://") for address in addresses)
+
+        self.assertFalse(await is_listening(None))
+        (self.directory / "ann/config.toml").write_text('listen = "127.0.0.1:0"')
+        self.assertEqual([await is_listening(None), await is_listening("")], [True, False])
+
+    async def test_open_returns_only_in_the_community_of_its_invitation(self) -> None:
+        ann = await self.open("ann")
+        await ann.map("facts").put("tea", "hot")
+        await (await self.open("bob")).close()
+        used = await ann.invite("learner")
+        await self.open("cat", invitation=used)
+        invitation = await ann.invite("learner")
+        with self.assertLogs("interbot"):
+            with self.assertRaises(interbot.WrongCommunityError):
+                await self.open("bob", invitation=used)
+            with self.assertRaises(interbot.WrongCommunityError):
+                await self.open("bob", invitation=invitation, wait=False)
+            bob = await self.open("bob", invitation=invitation)
+        self.assertEqual(await bob.map("facts").get("tea"), "hot")
+
+    async def test_open_does_not_wait_until_a_bot_whose_peers_are_offline_is_ready(self) -> None:
+        for bot in await self.pair():
+            await bot.close()
+        self.assertFalse((await (await self.open("bob")).status()).is_ready)
+
+    async def test_on_gap_can_scan_and_outlasts_a_cancelled_read(self) -> None:
+        bot, scanned = await self.open("ann"), list[str]()
+        facts, has_begun, may_scan = bot.map("facts"), asyncio.Event(), asyncio.Event()
+
+        async def scan(_: object) -> None:
+            has_begun.set()
+            await may_scan.wait()
+            scanned.extend([entry.key async for entry in facts.scan("kept")])
+
+        await facts.put("kept", 1)
+        changes = await facts.watch(on_gap=scan)
+        reader = asyncio.create_task(first(changes))
+        with self.assertLogs("interbot"):
+            kill(bot)
+            await asyncio.wait_for(has_begun.wait(), DEADLINE)
+        reader.cancel()
+        await facts.put("new", 2)
+        may_scan.set()
+        self.assertEqual(((await first(changes)).key, scanned), ("new", ["kept"]))
