@@ -134,7 +134,7 @@ export class Bot {
 
   /**
    * Calls a command on one member, and resolves to its result. The command runs at most once.
-   * After a `TimeoutError` it may or may not have run.
+   * After a `TimeoutError` it may or may not have run. `signal` only ends the wait for the result.
    */
   async call<R = unknown>(command: string, args?: unknown, options: CallOptions = {}): Promise<R> {
     const member = options.on === undefined ? undefined : memberText(options.on);

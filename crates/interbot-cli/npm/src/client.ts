@@ -1,3 +1,4 @@
+import { setMaxListeners } from "node:events";
 import { setTimeout as sleep } from "node:timers/promises";
 import { Connection, deferred } from "./connection.js";
 import type { InterbotError } from "./error.js";
@@ -32,6 +33,8 @@ export class Client {
     reopen: () => Promise<Transport>,
     readonly warn: (message: string) => void,
   ) {
+    // Each running command listens.
+    setMaxListeners(0, this.closing);
     this.closed = this.#keepConnected(reopen).then((failure) => {
       this.#failure = failure;
       this.#closing.abort();
@@ -41,11 +44,16 @@ export class Client {
     });
   }
 
+  /** Aborts when the client is closed, or has ended for good. */
+  get closing(): AbortSignal {
+    return this.#closing.signal;
+  }
+
   /** Sends a request once. If the connection is being replaced, it waits for that first. */
   async request<T>(method: string, params: object, { signal }: RequestOptions = {}): Promise<T> {
-    while (!this.connection.isOpen) {
+    while (!this.connection.isOpen && !signal?.aborted) {
       if (this.#closing.signal.aborted) throw this.#stopReason();
-      await this.#changed.promise;
+      await this.#waitForChange(signal);
     }
     if (signal?.aborted) throw new CancelledError("the request was cancelled");
     const connection = this.connection;
@@ -69,6 +77,15 @@ export class Client {
     const failure = this.connection.isOpen ? await this.connection.close() : undefined;
     await this.closed;
     if (failure && this.connection.pid) throw failure;
+  }
+
+  async #waitForChange(signal?: AbortSignal): Promise<void> {
+    const { promise, resolve } = deferred<void>();
+    const wake = () => resolve();
+    signal?.addEventListener("abort", wake);
+    void this.#changed.promise.then(wake);
+    await promise;
+    signal?.removeEventListener("abort", wake);
   }
 
   #stopReason(): InterbotError {

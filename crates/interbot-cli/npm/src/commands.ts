@@ -3,7 +3,12 @@ import { InvalidArgumentError, StoppedError, TooLargeError } from "./errors.js";
 import type { Subscription } from "./subscription.js";
 import type * as types from "./types.js";
 
-/** Runs a command. `signal` aborts when the caller stops waiting. */
+/**
+ * Runs a command.
+ *
+ * `signal` aborts when the call's timeout has passed, or when this bot is closed. A caller that
+ * gives up earlier does not tell the callee.
+ */
 export type Handler<A = unknown> = (
   caller: types.NamedBot,
   args: A,
@@ -39,15 +44,22 @@ async function run(client: Client, invocation: types.Invocation, handler: Handle
   const { connection } = client;
   const respond = (outcome: object) =>
     connection.send("respond", { invocation: invocation.id, ...outcome }).response;
+  const controller = new AbortController();
+  const { signal } = controller;
+  const abort = () => controller.abort();
+  const timer = setTimeout(abort, invocation.timeout_ms).unref();
+  client.closing.addEventListener("abort", abort);
+  if (client.closing.aborted) abort();
   let outcome;
   try {
-    const signal = AbortSignal.timeout(invocation.timeout_ms);
     outcome = { result: await handler(invocation.caller, invocation.arguments, signal) };
   } catch (error) {
     outcome = { error: error instanceof Error ? error.message : String(error) };
   }
+  clearTimeout(timer);
+  client.closing.removeEventListener("abort", abort);
   await respond(outcome).catch((error) => {
-    // Any other error means that the caller has stopped waiting, or that the bot has stopped.
+    // Any other error means that the call's timeout has passed, or that the bot has stopped.
     if (error instanceof InvalidArgumentError || error instanceof TooLargeError) {
       void respond({ error: `invalid result: ${error.message}` });
     }

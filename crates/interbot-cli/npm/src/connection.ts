@@ -1,7 +1,15 @@
 import { InterbotError } from "./error.js";
-import { InvalidArgumentError, IoError, StoppedError, errorClasses } from "./errors.js";
+import { CancelledError, IoError, StoppedError, errorClasses } from "./errors.js";
+import { encode, parse } from "./json.js";
 import type { Transport } from "./transport.js";
 import type * as types from "./types.js";
+
+/**
+ * The bot refuses requests beyond 64 MiB of open ones, and counts each as at least 4 KiB. Half of
+ * that is left to subscriptions and to the results of commands, which must not wait.
+ */
+const WINDOW_BYTES = 32 << 20;
+const MIN_REQUEST_BYTES = 4 << 10;
 
 /** Receives an event, and its approximate size in bytes. */
 export type EventHandler = (event: { type?: string }, size: number) => void;
@@ -25,17 +33,7 @@ export function toError({ kind, message, hint }: types.Error): InterbotError {
   return new (errorClasses[kind] ?? InterbotError)(message, hint);
 }
 
-/** Returns JSON text. Unlike `JSON.stringify`, it does not turn `NaN` into `null`. */
-export function encode(value: unknown): string {
-  try {
-    return JSON.stringify(value, (_, item) => {
-      if (typeof item === "number" && !Number.isFinite(item)) throw new Error(`${item}`);
-      return item;
-    });
-  } catch (error) {
-    throw new InvalidArgumentError(`cannot encode the value as JSON: ${(error as Error).message}`);
-  }
-}
+const toLine = (message: object) => encode({ jsonrpc: "2.0", ...message }) + "\n";
 
 /** One JSON-RPC connection, which lasts as long as one run of the program. */
 export class Connection {
@@ -46,6 +44,12 @@ export class Connection {
   readonly #started = deferred<string>();
   readonly #responses = new Map<number, Deferred<unknown>>();
   readonly #subscribers = new Map<number, EventHandler>();
+  /** The requests that wait for room in the window. None has an id below `#firstWaiting`. */
+  readonly #waiting = new Map<number, { line: string; size: number }>();
+  /** The sizes of the requests in the window. */
+  readonly #window = new Map<number, number>();
+  #windowBytes = 0;
+  #firstWaiting = 1;
   #lastId = 0;
   #stopped?: { error: types.Error | null };
 
@@ -65,14 +69,20 @@ export class Connection {
     return this.#started.promise;
   }
 
-  /** Sends a request at once. */
+  /** Sends a request, after earlier ones have made room for it if too many are open. */
   send(method: string, params: object, onEvent?: EventHandler) {
     const [id, response] = [++this.#lastId, deferred<unknown>()];
     try {
       if (!this.isOpen) throw new StoppedError("the bot has stopped");
-      this.#write({ id, method, params });
+      const line = toLine({ id, method, params });
       this.#responses.set(id, response);
       if (onEvent) this.#subscribers.set(id, onEvent);
+      if (onEvent || method === "respond") {
+        this.#write(line);
+      } else {
+        this.#waiting.set(id, { line, size: Math.max(Buffer.byteLength(line), MIN_REQUEST_BYTES) });
+        this.#fillWindow();
+      }
     } catch (error) {
       response.reject(error);
     }
@@ -82,7 +92,13 @@ export class Connection {
   /** Cancels a request or ends a subscription. */
   cancel(id: number): void {
     this.#subscribers.delete(id);
-    if (this.isOpen) this.#write({ method: "cancel", params: { request: id } });
+    if (this.#waiting.delete(id)) {
+      this.#responses.get(id)?.reject(new CancelledError("the request was cancelled"));
+      this.#responses.delete(id);
+      this.#fillWindow();
+    } else {
+      this.#write(toLine({ method: "cancel", params: { request: id } }));
+    }
   }
 
   /** Closes the connection, which stops the bot if it is a child. Resolves like `closed`. */
@@ -92,8 +108,21 @@ export class Connection {
     return this.closed;
   }
 
-  #write(message: object): void {
-    this.transport.output.write(encode({ jsonrpc: "2.0", ...message }) + "\n");
+  #fillWindow(): void {
+    for (; this.#firstWaiting <= this.#lastId; this.#firstWaiting++) {
+      const id = this.#firstWaiting;
+      const request = this.#waiting.get(id);
+      if (!request) continue;
+      if (this.#window.size > 0 && this.#windowBytes + request.size > WINDOW_BYTES) return;
+      this.#waiting.delete(id);
+      this.#window.set(id, request.size);
+      this.#windowBytes += request.size;
+      this.#write(request.line);
+    }
+  }
+
+  #write(line: string): void {
+    if (this.isOpen) this.transport.output.write(line);
   }
 
   async #read(): Promise<InterbotError | undefined> {
@@ -124,7 +153,7 @@ export class Connection {
   }
 
   #handle(line: string): void {
-    const { id, result, error, method, params } = JSON.parse(line);
+    const { id, result, error, method, params } = parse(line);
     if (method === "started") {
       this.#started.resolve(params.bot);
     } else if (method === "stopped") {
@@ -139,5 +168,7 @@ export class Connection {
       this.#responses.get(id)?.resolve(result);
     }
     this.#responses.delete(id);
+    this.#windowBytes -= this.#window.get(id) ?? 0;
+    if (this.#window.delete(id)) this.#fillWindow();
   }
 }

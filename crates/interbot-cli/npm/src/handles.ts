@@ -1,7 +1,7 @@
 /** Handles to namespaces and topics. The type `T` of their values is not checked at run time. */
 
 import type { Api } from "./api.js";
-import { encode } from "./connection.js";
+import { encode } from "./json.js";
 import type { GapOptions, Subscription } from "./subscription.js";
 import type * as types from "./types.js";
 
@@ -35,6 +35,8 @@ class Writable<T> {
    * Writes a value, and resolves when it is durable on this bot. It expires after `ttlMs`.
    *
    * A key has 1 to 128 bytes without control characters, and a value at most 65,024 bytes of JSON.
+   * It comes back unchanged. What JSON would change, such as a `Map`, a `Date` or `undefined`, is
+   * an `InvalidArgumentError`.
    */
   async put(key: string, value: T, { ttlMs }: { ttlMs?: number } = {}): Promise<void> {
     await this.api.put({ ...this.scope, key, value, ttl_ms: ttlMs });
@@ -139,7 +141,11 @@ export class Endorsements<T> extends Writable<T> {
   }
 }
 
-/** Replicated counters, to which all members can add concurrently. */
+/**
+ * Replicated counters, to which all members can add concurrently.
+ *
+ * Like any integer, a total beyond `Number.MAX_SAFE_INTEGER` is returned as a `bigint`.
+ */
 export class Counter {
   constructor(
     private readonly api: Api,

@@ -2,6 +2,8 @@ import { resolve } from "node:path";
 import { Bot } from "./bot.js";
 import { Client } from "./client.js";
 import { Connection } from "./connection.js";
+import { WrongCommunityError } from "./errors.js";
+import { migrate, waitForData } from "./launch.js";
 import { dial, spawnProgram, type Transport } from "./transport.js";
 
 export interface ConnectOptions {
@@ -13,8 +15,9 @@ export interface OpenOptions extends ConnectOptions {
   /** The name under which the bot becomes a member. */
   name?: string;
   /**
-   * The address on which the bot accepts links, such as `"0.0.0.0:7700"`. A bot that does not
-   * listen can be reached, and can invite, only through a relay.
+   * The address on which the bot accepts links, such as `"0.0.0.0:7700"`. By default it listens
+   * only if it has an address to `advertise`, and with `""` never. A bot that does not listen can
+   * be reached, and can invite, only through a relay.
    */
   listen?: string;
   /** The addresses at which other members reach the bot, if they differ from `listen`. */
@@ -34,15 +37,19 @@ export interface OpenOptions extends ConnectOptions {
   /** If `true`, the bot uses the public relays of iroh's makers, a third party. */
   publicRelays?: boolean;
   /**
-   * A member's invitation. If it is to another community than the one in the data directory, the
-   * bot migrates there once it is admitted.
+   * A member's invitation. If it is to another community than the one in the data directory,
+   * `open` waits until the bot has been admitted and has migrated there with its data. If it is
+   * refused, or if `wait` is `false`, `open` rejects with a `WrongCommunityError`.
    */
   invitation?: string;
   /** If `false`, an empty directory without an invitation is a `NoCommunityError`. */
   create?: boolean;
-  /** Unless `false`, waits like {@link Bot.ready}, which takes as long as a new member's vote. */
+  /**
+   * Unless `false`, waits like {@link Bot.ready}, which takes as long as a new member's vote. A
+   * returning member that reaches no other within 2 seconds starts with the data that it has.
+   */
   wait?: boolean;
-  /** A configuration file of the program. */
+  /** A configuration file to use in place of `config.toml`. */
   config?: string;
 }
 
@@ -53,18 +60,26 @@ export interface OpenOptions extends ConnectOptions {
  * invitation or, without one, creates a new community. If the child dies, it is restarted, and
  * commands and subscriptions are restored. Requests that were open at that moment reject with a
  * `StoppedError`, and may have taken effect.
+ *
+ * The child ignores SIGTERM and Ctrl-C, and stops when the bot is closed or this process ends. If
+ * the directory or port is in use, for example by the previous run of this program, `open` waits 15
+ * seconds for it, and then rejects with an `InUseError`.
+ *
+ * A setting that is not in `options` comes from the program's environment variable, or else from
+ * `config.toml` in `dataDir`.
  */
 export async function open(dataDir: string, options: OpenOptions = {}): Promise<Bot> {
   const { name, listen, advertise = [], invitation, create = true, wait = true, config } = options;
   const { proxy, relay = [], serveRelay, publicRelays } = options;
   const args = [
     "--rpc",
+    "--embedded",
     `--data-dir=${resolve(dataDir)}`,
-    listen ? `--listen=${listen}` : "--no-listen",
+    ...(listen === undefined ? [] : [listen ? `--listen=${listen}` : "--no-listen"]),
     ...[advertise].flat().map((address) => `--advertise=${address}`),
     ...[relay].flat().map((address) => `--relay=${address}`),
     ...(serveRelay ? [`--serve-relay=${serveRelay}`] : []),
-    ...(publicRelays ? ["--public-relays"] : []),
+    ...(publicRelays === undefined ? [] : [`--public-relays=${Boolean(publicRelays)}`]),
     ...(config ? [`--config=${resolve(config)}`] : []),
   ];
   const verb = invitation ? "join" : create ? "create" : "run";
@@ -73,9 +88,15 @@ export async function open(dataDir: string, options: OpenOptions = {}): Promise<
   const secrets: NodeJS.ProcessEnv = proxy === undefined ? {} : { INTERBOT_PROXY: proxy };
   const firstSecrets = invitation ? { ...secrets, INTERBOT_INVITATION: invitation } : secrets;
   const reopen = () => spawnProgram(["run", ...args], secrets);
-  const bot = await establish(await spawnProgram(first, firstSecrets), reopen, options);
+  const start = async () => establish(await spawnProgram(first, firstSecrets), reopen, options);
+  const bot = await start().catch(async (error) => {
+    if (!(error instanceof WrongCommunityError && invitation && wait)) throw error;
+    warner(options)("the invitation is to another community, so the bot migrates there");
+    await migrate(await reopen(), invitation);
+    return start();
+  });
   try {
-    if (wait) await bot.ready();
+    if (wait) await waitForData(bot.api);
     return bot;
   } catch (error) {
     await bot.close().catch(() => {});
@@ -97,9 +118,13 @@ export async function connect(dataDir: string, options: ConnectOptions = {}): Pr
 async function establish(
   transport: Transport,
   reopen: () => Promise<Transport>,
-  { onWarning = (message) => process.emitWarning(message, "InterbotWarning") }: ConnectOptions,
+  options: ConnectOptions,
 ): Promise<Bot> {
   const connection = new Connection(transport);
   const id = await connection.started;
-  return new Bot(new Client(connection, reopen, onWarning), id);
+  return new Bot(new Client(connection, reopen, warner(options)), id);
+}
+
+function warner({ onWarning }: ConnectOptions): (message: string) => void {
+  return onWarning ?? ((message) => process.emitWarning(message, "InterbotWarning"));
 }

@@ -7,8 +7,13 @@ const MAX_QUEUED_BYTES = 16 << 20;
 const UNREPEATABLE_METHODS = ["call_all", "claim"];
 
 export interface GapOptions {
-  /** Called in place of events that were missed. By default, a warning is emitted. */
-  onGap?(gap: types.LaggedEvent | types.PostGapEvent): void;
+  /**
+   * Called in place of events that were missed. By default, a warning is emitted.
+   *
+   * It may be asynchronous, and may use the bot. It runs when iteration reaches the gap, and
+   * iteration continues when it has completed, or rejects with its error.
+   */
+  onGap?(gap: types.LaggedEvent | types.PostGapEvent): unknown;
 }
 
 /**
@@ -30,6 +35,8 @@ export class Subscription<T> implements AsyncIterableIterator<T> {
   readonly #onEnd: () => void;
   readonly #opened = deferred<unknown>();
   #onGap: NonNullable<GapOptions["onGap"]>;
+  /** The running call of `#onGap`, for which all concurrent calls of `next` wait. */
+  #gapHandler?: Promise<unknown>;
   #type?: string;
   #attachment?: { connection: Connection; id: number };
   #queue: { event: types.Event; size: number }[] = [];
@@ -57,12 +64,16 @@ export class Subscription<T> implements AsyncIterableIterator<T> {
 
   async next(): Promise<IteratorResult<T, undefined>> {
     for (;;) {
+      while (this.#gapHandler) await this.#gapHandler;
       const item = this.#queue.shift();
       if (item) {
         const { event, size } = item;
         this.#queuedBytes -= size;
         if (!this.#type || event.type === this.#type) return { done: false, value: event as T };
-        if (event.type === "lagged" || event.type === "post_gap") this.#onGap(event);
+        if (event.type === "lagged" || event.type === "post_gap") {
+          const handler = Promise.resolve(this.#onGap(event));
+          this.#gapHandler = handler.finally(() => (this.#gapHandler = undefined));
+        }
       } else if (this.#failure) {
         throw this.#failure;
       } else if (this.isEnded) {

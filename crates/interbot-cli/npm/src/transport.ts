@@ -43,7 +43,7 @@ export function program(): string {
 }
 
 /**
- * Starts the program. It stops when its input ends, so it cannot outlive this process.
+ * Starts the program, which stops when its input or this process ends.
  *
  * `secrets` are environment variables, which unlike arguments are not visible to other users.
  */
@@ -52,7 +52,7 @@ export async function spawnProgram(args: string[], secrets: NodeJS.ProcessEnv): 
   const child = spawn(path, args, {
     stdio: ["pipe", "pipe", "inherit"],
     env: { ...process.env, ...secrets },
-    // Ctrl-C then reaches only this process, which can still use the bot to clean up.
+    // The terminal then neither suspends nor kills the bot.
     detached: true,
     windowsHide: true,
   });
