@@ -1,6 +1,5 @@
 """Starts the bot, and decides which messages are for it."""
 
-import time
 from concurrent import futures
 
 from supybot import callbacks, conf, ircdb, ircmsgs, schedule, world
@@ -11,8 +10,6 @@ from .session import Session, call_on_main_thread, guarded, is_owner
 
 # The seconds for which Limnoria's main loop waits to learn whether a message is a command.
 DISPATCH_TIMEOUT = 2
-# The seconds for which the previous instance of the plugin may keep its port and directory.
-START_TIMEOUT = 40
 # Limnoria has no event for changes of its users and settings, so they are reported periodically.
 SYNC_INTERVAL = 30
 SYNC_EVENT = "Interbot.synchronise"
@@ -42,22 +39,18 @@ class Interbot(callbacks.Plugin):
         super().die()
 
     def _start(self):
-        deadline = time.monotonic() + START_TIMEOUT
-        while self.bot is None and not self._is_unloaded:
-            try:
-                self.bot = interbot.blocking.open(
-                    conf.supybot.directories.data.dirize("Interbot"),
-                    name=conf.supybot.nick(),
-                    listen=self.registryValue("listen"),
-                    advertise=self.registryValue("advertise") or (),
-                    wait=False,
-                )
-            except interbot.Error as error:
-                self.problem = f"{error}. Correct that, and send `reload Interbot`"
-                if not isinstance(error, interbot.InUseError) or time.monotonic() > deadline:
-                    self.log.error("Interbot cannot start: %s", error)
-                    return
-                time.sleep(1)
+        try:
+            self.bot = interbot.blocking.open(
+                conf.supybot.directories.data.dirize("Interbot"),
+                name=conf.supybot.nick(),
+                listen=self.registryValue("listen"),
+                advertise=self.registryValue("advertise") or (),
+                wait=False,
+            )
+        except interbot.Error as error:
+            self.problem = f"{error}. Correct that, and send `reload Interbot`"
+            self.log.error("Interbot cannot start: %s", error)
+            return
         call_on_main_thread(self._synchronise)
 
     def _synchronise(self):
