@@ -131,8 +131,8 @@ impl Bot {
     /// and its allow list take effect together, in place of any earlier command with that name.
     ///
     /// Each call runs at most once, in a task of its own. If the handler returns an error or
-    /// panics, the caller gets [`ErrorKind::CommandFailed`]. If it still runs when the caller stops
-    /// waiting, its future is dropped.
+    /// panics, the caller gets [`ErrorKind::CommandFailed`]. If it still runs when the call's timeout
+    /// has passed, its future is dropped. A caller that gives up earlier does not tell the callee.
     ///
     /// # Errors
     ///
@@ -209,7 +209,7 @@ impl Bot {
     }
 }
 
-/// Runs the handler of one invocation until the caller stops waiting, and sends its result.
+/// Runs the handler of one invocation until the call's timeout, and sends its result.
 async fn serve(
     bot: Bot,
     invocation: Invocation,
@@ -222,7 +222,7 @@ async fn serve(
     {
         Ok(Ok(outcome)) => outcome.map_err(|error| error.to_string()),
         Ok(Err(panic)) => Err(format!("handler panicked: {}", panic_message(&*panic))),
-        // The caller has stopped waiting, or the bot has stopped.
+        // The call has timed out, or the bot has stopped.
         Err(_) => return,
     };
     let respond = |outcome: Result<Json, String>| {
