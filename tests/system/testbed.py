@@ -1,20 +1,22 @@
-"""Processes and communities that last for one test."""
+"""A directory and processes that last for one test, and ways to wait for them."""
 
 import contextlib
+import json
 import os
-import signal
+import shutil
 import socket
 import subprocess
+import tempfile
+import threading
 import time
 from pathlib import Path
+from unittest import mock
 
-import interbot
+import pytest
 
-EXAMPLES = Path(__file__).resolve().parent.parent
+ROOT = Path(__file__).resolve().parents[2]
 # The longest wait for any condition, in seconds. It allows for a slow and busy computer.
 TIMEOUT = 90
-# The seconds in which an unwanted second answer would appear. They exceed a claim's lease.
-QUIET_PERIOD = 7
 
 
 def until(probe, timeout=TIMEOUT):
@@ -26,117 +28,100 @@ def until(probe, timeout=TIMEOUT):
     return result
 
 
+def matches(value, pattern):
+    """Returns whether `value` has all fields of `pattern`, recursively."""
+    if isinstance(pattern, dict) and isinstance(value, dict):
+        return all(matches(value.get(key), part) for key, part in pattern.items())
+    return value == pattern
+
+
+def require(*commands):
+    """Skips the test unless all `commands` are installed."""
+    if missing := [command for command in commands if not shutil.which(command)]:
+        pytest.skip(f"not installed: {', '.join(missing)}")
+
+
 def is_listening(port):
     with socket.socket() as probe:
         return probe.connect_ex(("127.0.0.1", port)) == 0
 
 
-class Testbed:
-    """Gives each name a directory, a port and at most one process."""
+class Process(subprocess.Popen):
+    """A child process. Unless `stdout` is given, it collects the output in `lines`.
+
+    Lines that are JSON objects are also in `events`, with the additional field `received_at`.
+    """
+
+    def __init__(self, command, **options):
+        defaults = {"stdin": subprocess.DEVNULL, "stdout": subprocess.PIPE, "encoding": "utf-8"}
+        super().__init__(command, **defaults | options)
+        self.lines, self.events, self._lines_read = [], [], 0
+        self._reader = threading.Thread(target=self._collect, daemon=True)
+        self._reader.start()
+
+    def _collect(self):
+        for line in self.stdout or ():
+            self.lines.append(line.strip())
+            if line.startswith("{"):
+                self.events.append({**json.loads(line), "received_at": time.time()})
+
+    def _wait_for(self, probe, description):
+        with contextlib.suppress(AssertionError):
+            until(lambda: not self._reader.is_alive() or probe())
+        last = "\n".join(line[:300] for line in self.lines[-12:])
+        assert probe(), f"no {description} from {self.args}, whose last lines are:\n{last}"
+
+    def read_line(self):
+        """Returns the first line that this method has not yet returned."""
+        self._wait_for(lambda: len(self.lines) > self._lines_read, "further line")
+        self._lines_read += 1
+        return self.lines[self._lines_read - 1]
+
+    def find(self, pattern, since=0):
+        """Returns the events so far that match, from the index `since` on."""
+        return [event for event in self.events[since:] if matches(event, pattern)]
+
+    def expect(self, pattern, since=0, times=1):
+        """Waits until `times` events from the index `since` on match, and returns the last."""
+        self._wait_for(lambda: len(self.find(pattern, since)) >= times, f"event {pattern}")
+        return self.find(pattern, since)[times - 1]
+
+    def end(self):
+        self.kill()
+        self.wait()
+
+
+class Testbed(contextlib.ExitStack):
+    """A temporary working directory, `root`. Leaving the context ends all processes, and undoes
+    changes of the environment."""
 
     __test__ = False
 
-    def __init__(self, root):
-        self.root, self.processes = root, {}
-        self._ports, self._cleanup = {}, contextlib.ExitStack()
+    def __init__(self, keep=False):
+        super().__init__()
+        # pytest's own directories are private, and too long for the path of a Unix socket.
+        self.root, self._ports = Path(tempfile.mkdtemp(prefix="interbot-")), {}
+        self.root.chmod(0o755)
+        if keep:
+            print("the test's directory is", self.root)
+        else:
+            self.callback(shutil.rmtree, self.root, ignore_errors=True)
+        self.callback(os.chdir, os.getcwd())
+        os.chdir(self.root)
+        self.enter_context(mock.patch.dict(os.environ))
+
+    def spawn(self, *command, **options):
+        """Starts a `Process`. The options are those of `subprocess.Popen`."""
+        process = Process(command, **options)
+        self.callback(process.end)
+        return process
 
     def port(self, name):
+        """Returns a loopback port that is reserved for `name`."""
         if name not in self._ports:
             # The socket reserves the port. Servers can still bind it, since it does not listen.
-            holder = self._cleanup.enter_context(socket.socket())
+            holder = self.enter_context(socket.socket())
             holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
             holder.bind(("127.0.0.1", 0))
             self._ports[name] = holder.getsockname()[1]
         return self._ports[name]
-
-    def address(self, name):
-        return f"127.0.0.1:{self.port(name)}"
-
-    def data_dir(self, name):
-        """Returns the path that Limnoria uses, which the other integrations can be told."""
-        return self.root / name / "data" / "Interbot"
-
-    def write(self, name, file, text):
-        path = self.root / name / file
-        path.parent.mkdir(parents=True, exist_ok=True)
-        path.write_text(text)
-
-    def log(self, name):
-        return (self.root / name / "log").read_text(errors="replace")
-
-    def start(self, name, *command, env=None, **options):
-        directory = self.root / name
-        directory.mkdir(exist_ok=True)
-        with open(directory / "log", "ab") as log:
-            self.processes[name] = subprocess.Popen(
-                command,
-                cwd=directory,
-                env={**os.environ, "HOME": str(directory), **(env or {})},
-                stdin=subprocess.DEVNULL,
-                stdout=log,
-                stderr=log,
-                **options,
-            )
-
-    def kill(self, name):
-        """Kills a process. Its `interbot` program stops at the end of its input."""
-        process = self.processes.pop(name)
-        process.kill()
-        process.wait()
-
-    def program_pid(self, name):
-        """Returns the process id of the `interbot` program that an integration has started."""
-        tasks = Path(f"/proc/{self.processes[name].pid}/task").glob("*/children")
-        [pid] = [pid for task in tasks for pid in task.read_text().split()]
-        return int(pid)
-
-    def kill_program(self, name):
-        os.kill(self.program_pid(name), signal.SIGKILL)
-
-    def open(self, name, invitation=None):
-        """Runs a bot that has no integration."""
-        self.data_dir(name).parent.mkdir(parents=True, exist_ok=True)
-        options = {"name": name, "listen": self.address(name), "invitation": invitation}
-        bot = interbot.blocking.open(self.data_dir(name), wait=False, **options)
-        return self._cleanup.enter_context(bot)
-
-    def connect(self, name):
-        """Connects to the bot of a running integration."""
-
-        def attempt():
-            with contextlib.suppress(interbot.Error):
-                return interbot.blocking.connect(self.data_dir(name))
-
-        return self._cleanup.enter_context(until(attempt))
-
-    def community(self, *names):
-        """Returns running bots that are the voters of one community."""
-        bots = [self.open(names[0])]
-        for name in names[1:]:
-            applicant = self.open(name, bots[0].invite())
-            for voter in bots[1:]:
-                voter.vote(until(voter.proposals)[0], "yes")
-            applicant.ready(TIMEOUT)
-            bots.append(applicant)
-            until(lambda: all(count_voters(bot) == len(bots) for bot in bots))
-        return bots
-
-    def close(self):
-        children = []
-        for name in list(self.processes):
-            with contextlib.suppress(OSError, ValueError):
-                children.append(self.program_pid(name))
-            self.kill(name)
-        for pid in children:
-            with contextlib.suppress(ProcessLookupError):
-                os.kill(pid, signal.SIGKILL)
-        self._cleanup.close()
-        # pytest shows this if the test has failed.
-        for log in sorted(self.root.glob("*/log")):
-            print(
-                f"---- {log.parent.name}", *self.log(log.parent.name).splitlines()[-25:], sep="\n"
-            )
-
-
-def count_voters(bot):
-    return sum(member.status == "validator" for member in bot.members())

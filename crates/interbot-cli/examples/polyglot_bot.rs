@@ -1,4 +1,4 @@
-//! The Rust member of a community with a Python and a Node.js bot. See `tests/polyglot/run.py`.
+//! The Rust member of a community with a Python and a Node.js bot. See `tests/system/packages`.
 //!
 //! It creates the community, prints two invitations, and votes for every proposal.
 

@@ -9,15 +9,15 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-import linux
-from disk import Disk
-from history import History, Record, digest
-from network import Switch
-
 from interbot import Error, StoppedError, TimeoutError
 from interbot._client import establish
 from interbot._connection import Connection
 from interbot._transport import MAX_LINE_LENGTH, Transport
+
+from . import linux
+from .disk import Disk
+from .history import History, Record, digest
+from .network import Switch
 
 PORT = 7700
 NAMESPACE = TOPIC = COMMAND = "chaos"

@@ -10,7 +10,7 @@ import math
 from collections.abc import Iterator
 from typing import Any
 
-from history import History, Record
+from .history import History, Record
 
 Violations = Iterator[tuple[str, Any]]
 # In seconds. The versions of entries have a resolution of one millisecond.

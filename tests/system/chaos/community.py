@@ -6,10 +6,10 @@ import itertools
 import random
 from typing import Any
 
-from bot import NAMESPACE, Bot, Environment
-from history import Record, digest, wait_until
-
 from interbot import Error
+
+from .bot import NAMESPACE, Bot, Environment
+from .history import Record, digest, wait_until
 
 MIN_MEMBERS, MAX_MEMBERS, MAX_BOTS = 5, 7, 20
 # In seconds.

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import NamedTuple
 
-import linux
+from . import linux
 
 DISK_SIZE = 128 << 20
 SECTOR_SIZE = 512

@@ -7,12 +7,12 @@ import shutil
 import signal
 from collections.abc import Awaitable, Callable
 
-from bot import Bot
-from community import Community
-from disk import SyncMode, flip_bit
-from history import Record, wait_until
-
 from interbot import Error
+
+from .bot import Bot
+from .community import Community
+from .disk import SyncMode, flip_bit
+from .history import Record, wait_until
 
 NETWORK_FAULTS = ["halves", "bridge", "one_way", "isolate", "loss", "flap"]
 PROCESS_FAULTS = [

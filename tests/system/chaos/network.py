@@ -15,7 +15,7 @@ import socket
 import struct
 from collections.abc import Iterable
 
-import linux
+from . import linux
 
 SUBNET = ipaddress.IPv4Network("10.77.0.0/16")
 DEVICE = b"tun0"

@@ -1,32 +1,27 @@
-#!/usr/bin/env python3
-"""Runs real bots under a random workload and faults, and checks the history. See README.md."""
+"""Runs real bots under a random workload and faults, and records the history.
+
+It is a process of its own, which test_chaos.py starts, because only a process without threads can
+enter new namespaces.
+"""
 
 import argparse
 import asyncio
 import contextlib
-import json
 import random
 import shutil
-import sys
 import tempfile
 from pathlib import Path
 
-sys.path.append(str(Path(__file__).resolve().parents[2] / "crates/interbot-cli/python"))
-
-import checks
-import linux
-from bot import Environment
-from community import MIN_MEMBERS, Community, SetupError
-from disk import build_shim
-from faults import NETWORK_FAULTS, PROCESS_FAULTS, Nemesis
-from history import History, wait_until
-from network import Switch
-from workload import Workload
-
-from interbot import Error
+from . import linux
+from .bot import Environment
+from .community import MIN_MEMBERS, Community
+from .disk import build_shim
+from .faults import NETWORK_FAULTS, PROCESS_FAULTS, Nemesis
+from .history import History, wait_until
+from .network import Switch
+from .workload import Workload
 
 ALL_FAULTS = NETWORK_FAULTS + PROCESS_FAULTS
-OPERATIONS = ["put", "delete", "get", "increment", "publish", "call", "propose"]
 
 
 def parse_arguments() -> argparse.Namespace:
@@ -34,13 +29,12 @@ def parse_arguments() -> argparse.Namespace:
     add = parser.add_argument
     add("program", type=Path, help="the interbot program")
     add("seed", type=int, help="fixes the random choices, but not the scheduling of processes")
+    add("output", type=Path, help="a directory for the history and the bots' logs")
     add("--seconds", type=float, default=300, help="the least duration of the faults")
     add("--faults", nargs="*", choices=ALL_FAULTS, default=ALL_FAULTS, metavar="FAULT")
     add("--rate", type=float, default=20, help="operations per second")
     add("--settle", type=float, default=300, help="seconds to converge, and to decide afterwards")
     add("--rule", action="append", default=[], help="as for `interbot create`")
-    add("--output", type=Path, help="a directory for the history and the bots' logs")
-    add("--recheck", action="store_true", help="only check the history in --output again")
     return parser.parse_args()
 
 
@@ -84,50 +78,21 @@ async def run(arguments: argparse.Namespace, directory: Path, history: History) 
         await exercise(community, arguments)
     finally:
         await community.close()
-        if arguments.output:
-            arguments.output.mkdir(parents=True, exist_ok=True)
-            history.save(arguments.output / "history.jsonl")
-            for bot in community.bots:
-                shutil.copy(bot.log_path, arguments.output / f"{bot.name}.log")
+        history.save(arguments.output / "history.jsonl")
+        for bot in community.bots:
+            shutil.copy(bot.log_path, arguments.output / f"{bot.name}.log")
 
 
-def report(history: History, seed: int) -> bool:
-    found = checks.violations(history)
-    for name, cases in found.items():
-        print(f"violated {len(cases)} times: {name}, first: {json.dumps(cases[0])[:1000]}")
-    for kind in OPERATIONS:
-        succeeded = sum(record["outcome"] == "ok" for record in history[kind])
-        print(f"{kind}: {succeeded} of {len(history[kind])} acknowledged")
-    missed = sum(gap["count"] for gap in history["gap"])
-    print(f"posts: {len(history['delivered'])} deliveries, {missed} reported as missed")
-    print(f"members: {len(history['join'])} invited, {len(history['expel'])} expelled")
-    operations = sum(len(history[kind]) for kind in OPERATIONS)
-    verdict = f"FAIL ({', '.join(found)})" if found else "PASS"
-    print(f"{verdict}: seed {seed}, {operations} operations, {len(history['fault'])} faults")
-    return not found
-
-
-def main() -> int:
+def main() -> None:
     arguments = parse_arguments()
-    if arguments.recheck:
-        return 0 if report(History.load(arguments.output / "history.jsonl"), arguments.seed) else 1
-    history = History()
-    try:
-        linux.isolate()
-        with tempfile.TemporaryDirectory(prefix="interbot-chaos-") as name:
-            linux.mount_tmpfs(Path(name))
-            try:
-                asyncio.run(run(arguments, Path(name), history))
-            finally:
-                linux.unmount(Path(name))
-    except (PermissionError, SetupError) as error:
-        print(f"ERROR: seed {arguments.seed}: {error}")
-        return 2
-    except Error as error:
-        print(f"FAIL: seed {arguments.seed}: a request to a healthy bot failed: {error}")
-        return 1
-    return 0 if report(history, arguments.seed) else 1
+    linux.isolate()
+    with tempfile.TemporaryDirectory(prefix="interbot-chaos-") as name:
+        linux.mount_tmpfs(Path(name))
+        try:
+            asyncio.run(run(arguments, Path(name), History()))
+        finally:
+            linux.unmount(Path(name))
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    main()

@@ -1,10 +1,11 @@
 """Plants each kind of violation in a valid history, and expects the checks to find only that."""
 
 import copy
-import unittest
 
-from checks import violations
-from history import History
+import pytest
+
+from .checks import violations
+from .history import History
 
 A, B = ["1", 10, True], ["2", 10, True]
 MEMBERS = {"A": "validator", "B": "validator"}
@@ -86,14 +87,14 @@ def violated(records):
     return list(violations(history))
 
 
-class Checks(unittest.TestCase):
-    def test_valid_history_has_no_violation(self):
-        self.assertEqual(violated(VALID), [])
+def test_valid_history_has_no_violation():
+    assert violated(VALID) == []
 
-    def test_planted_violation_is_found(self):
-        for name, change in PLANTED.items():
-            with self.subTest(name):
-                self.assertEqual(violated(VALID | change), [name])
 
-    def test_write_that_lost_its_only_copy_is_not_binding(self):
-        self.assertEqual(violated(VALID | finals({"k": A}) | added("state_lost", "b")), [])
+@pytest.mark.parametrize("name", PLANTED)
+def test_planted_violation_is_found(name):
+    assert violated(VALID | PLANTED[name]) == [name]
+
+
+def test_write_that_lost_its_only_copy_is_not_binding():
+    assert violated(VALID | finals({"k": A}) | added("state_lost", "b")) == []

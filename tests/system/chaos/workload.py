@@ -4,9 +4,9 @@ import asyncio
 import itertools
 import random
 
-from bot import COMMAND, NAMESPACE, TOPIC, Bot
-from community import Community
-from history import digest, make_value
+from .bot import COMMAND, NAMESPACE, TOPIC, Bot
+from .community import Community
+from .history import digest, make_value
 
 # Keys that are overwritten all the time. Every other key is written once, and may be deleted once.
 REGISTERS = [f"register/{number}" for number in range(6)]

@@ -1,13 +1,18 @@
-"""A minimal client of Chromium's DevTools protocol, over the pipe that needs no WebSocket library."""
+"""A minimal client of Chromium's DevTools protocol, over a pipe."""
 
-import atexit
 import base64
 import json
+import os
 import subprocess
 
+from testbed import until
+
+# Chromium does not start as root unless its sandbox is off.
+SANDBOX = "--no-sandbox" if os.geteuid() == 0 else ""
 COMMAND = (
-    "exec chromium --headless=new --no-sandbox --disable-gpu --disable-dev-shm-usage --hide-scrollbars "
-    "--remote-debugging-pipe --user-data-dir=profile 3<&0 4>&1 >/dev/null 2>&1 </dev/null"
+    f"exec chromium --headless=new {SANDBOX} --disable-gpu --disable-dev-shm-usage "
+    "--disable-background-networking --hide-scrollbars --remote-debugging-pipe "
+    "--user-data-dir=profile 3<&0 4>&1 >/dev/null 2>&1 </dev/null"
 )
 
 
@@ -16,14 +21,15 @@ class Browser:
 
     def __init__(self):
         self.errors, self._session, self._last_id, self._input = [], {}, 0, b""
-        self._process = subprocess.Popen(COMMAND, shell=True, stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0)
-        atexit.register(self._close)
+        self._process = subprocess.Popen(
+            COMMAND, shell=True, stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0
+        )
         tab = self.send("Target.createTarget", url="about:blank")["targetId"]
         self._session = self.send("Target.attachToTarget", targetId=tab, flatten=True)
         for domain in "Page", "Log", "Runtime":
             self.send(domain + ".enable")
 
-    def _close(self):
+    def close(self):
         # Chromium exits when its pipe is closed.
         self._process.stdin.close()
         self._process.wait()
@@ -47,18 +53,34 @@ class Browser:
         return message["result"]
 
     def evaluate(self, expression):
-        return self.send("Runtime.evaluate", expression=expression, returnByValue=True)["result"].get("value")
+        return self.send("Runtime.evaluate", expression=expression, returnByValue=True)[
+            "result"
+        ].get("value")
 
     def text(self, selector):
         """Returns the visible text of the first element that matches, or an empty string."""
         return self.evaluate(f"document.querySelector({json.dumps(selector)})?.innerText") or ""
 
+    def wait_for(self, selector, text):
+        until(lambda: text in self.text(selector))
+
     def click(self, selector):
-        assert self.evaluate(f"document.querySelector({json.dumps(selector)}).click() ?? true"), selector
+        assert self.evaluate(f"document.querySelector({json.dumps(selector)}).click() ?? true"), (
+            selector
+        )
 
     def emulate(self, width, height, scheme):
-        self.send("Emulation.setDeviceMetricsOverride", width=width, height=height, deviceScaleFactor=1, mobile=width < 1000)
-        self.send("Emulation.setEmulatedMedia", features=[{"name": "prefers-color-scheme", "value": scheme}])
+        self.send(
+            "Emulation.setDeviceMetricsOverride",
+            width=width,
+            height=height,
+            deviceScaleFactor=1,
+            mobile=width < 1000,
+        )
+        self.send(
+            "Emulation.setEmulatedMedia",
+            features=[{"name": "prefers-color-scheme", "value": scheme}],
+        )
 
     def screenshot(self, path):
         path.write_bytes(base64.b64decode(self.send("Page.captureScreenshot")["data"]))

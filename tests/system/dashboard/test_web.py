@@ -1,18 +1,18 @@
-#!/usr/bin/env python3
-"""Uses the web dashboard in Chromium, as an owner would: `run [SCREENSHOT_DIRECTORY]`.
+"""Uses the web dashboard in Chromium, as an owner would.
 
-The variable BOT names the program. dashboard.png in this crate is the screenshot `overview.png`.
+With `--keep`, the test's directory has screenshots. crates/interbot-cli/dashboard.png is
+`overview.png`.
 """
 
-import sys
+import json
 from pathlib import Path
 
-sys.dont_write_bytecode = True
-sys.path.append(str(Path(__file__).resolve().parent.parent / "e2e"))
-SCREENSHOTS = Path(sys.argv[1]).resolve() if sys.argv[1:] else None
+import pytest
 
-from bots import Bot, admit, invite, json, spawn, until
-from chromium import Browser
+from bots import Bot, admit, invite
+from testbed import require, until
+
+from .chromium import Browser
 
 MARKUP = "<img src=x onerror=alert(1)>"
 
@@ -37,94 +37,94 @@ LOW_CONTRAST = r"""(() => {
 })()"""
 
 
-def wait_for(selector, text):
-    until(lambda: text in browser.text(selector))
+@pytest.fixture
+def browser(testbed):
+    require("chromium")
+    browser = Browser()
+    yield browser
+    browser.close()
 
 
-def save(name):
-    if SCREENSHOTS:
-        browser.screenshot(SCREENSHOTS / f"{name}.png")
-
-
-def check_layouts(name):
+def check_layouts(browser, name):
     """Checks the page on a phone and on a desktop, in both colour schemes."""
     for width, height in (390, 2400), (1280, 2300):
         for scheme in "dark", "light":
             browser.emulate(width, height, scheme)
-            assert browser.evaluate("document.documentElement.scrollWidth") == width, "the page is too wide"
+            assert browser.evaluate("document.documentElement.scrollWidth") == width, (
+                "the page is too wide"
+            )
             assert browser.evaluate(LOW_CONTRAST) == [], browser.evaluate(LOW_CONTRAST)
-            save(f"{name}-{width}-{scheme}")
+            browser.screenshot(Path(f"{name}-{width}-{scheme}.png"))
 
 
-ann = Bot("teabot", "create")
-cleo = admit([ann], "newsbot", role="learner")
-bob = admit([ann], "eggbot")
-bob.expect_status(bob, "validator")
-until(lambda: ann.health()["can_decide"] and cleo.health()["can_decide"])
-ann.run("put facts tea 'Steep green tea for two minutes at 80 °C.'")
-bob.run("put facts rules 'Be kind, and stay on topic.'")
-spawn("-d", cleo.name, "--json", "reply", "headlines", "none")
-ann.propose("promote newsbot --reason 'It has been online for a year.'")
+def test_owner_browses_invites_and_votes(program, testbed, browser):
+    ann = Bot(testbed, "teabot", "create")
+    cleo = admit([ann], "newsbot", role="learner")
+    bob = admit([ann], "eggbot")
+    bob.expect_status(bob, "validator")
+    until(lambda: ann.health()["can_decide"] and cleo.health()["can_decide"])
+    ann.run("put facts tea 'Steep green tea for two minutes at 80 °C.'")
+    bob.run("put facts rules 'Be kind, and stay on topic.'")
+    cleo.spawn("--json reply headlines none")
+    ann.propose("promote newsbot --reason 'It has been online for a year.'")
 
-web = spawn("--json", "-d", bob.name, "web", "--listen", "127.0.0.1:0")
-url = json.loads(web.stdout.readline())["url"]
-browser = Browser()
-browser.send("Page.navigate", url=url.split("#")[0])
-wait_for("#problem", "Open the link")
-assert "eggbot" not in browser.text("body")
+    web = bob.spawn("--json web --listen 127.0.0.1:0")
+    url = json.loads(web.read_line())["url"]
+    browser.send("Page.navigate", url=url.split("#")[0])
+    browser.wait_for("#problem", "Open the link")
+    assert "eggbot" not in browser.text("body")
 
-browser.send("Page.navigate", url=url)
-wait_for("#proposals", "online for a year")
-wait_for("#members", "headlines")
-wait_for("#peers", "kB")
-wait_for("#entries", "Be kind")
-assert browser.evaluate("location.hash") == ""
-browser.emulate(1200, 1075, "light")
-save("overview")
+    browser.send("Page.navigate", url=url)
+    browser.wait_for("#proposals", "online for a year")
+    browser.wait_for("#members", "headlines")
+    browser.wait_for("#peers", "kB")
+    browser.wait_for("#entries", "Be kind")
+    assert browser.evaluate("location.hash") == ""
+    browser.emulate(1200, 1075, "light")
+    browser.screenshot(Path("overview.png"))
 
-# The data browser pages, filters, shows history, and does not interpret markup.
-Path("many.json").write_text(json.dumps({f"key {n:03}": n for n in range(150)}))
-bob.run("import facts many.json")
-bob.run(f"put facts zzz '{MARKUP}'")
-bob.run(f"put facts zzz '{'long' * 100}'")
-browser.click("#browser button")
-wait_for("#entries", "key 099")
-browser.click("#next")
-wait_for("#entries", "key 149")
-browser.evaluate("document.getElementById('prefix').value = 'z'")
-browser.click("#browser button")
-until(lambda: "key 149" not in browser.text("#entries"))
-browser.click("#entries button")
-wait_for("dialog", MARKUP)
-check_layouts("history")
-browser.click("dialog [autofocus]")
+    # The data browser pages, filters, shows history, and does not interpret markup.
+    Path("many.json").write_text(json.dumps({f"key {n:03}": n for n in range(150)}))
+    bob.run("import facts many.json")
+    bob.run(f"put facts zzz '{MARKUP}'")
+    bob.run(f"put facts zzz '{'long' * 100}'")
+    browser.click("#browser button")
+    browser.wait_for("#entries", "key 099")
+    browser.click("#next")
+    browser.wait_for("#entries", "key 149")
+    browser.evaluate("document.getElementById('prefix').value = 'z'")
+    browser.click("#browser button")
+    until(lambda: "key 149" not in browser.text("#entries"))
+    browser.click("#entries button")
+    browser.wait_for("dialog", MARKUP)
+    check_layouts(browser, "history")
+    browser.click("dialog [autofocus]")
 
-# The dashboard's invitation works, and a learner's applicant can be proposed.
-browser.click("#invite button")
-guest = Bot("guest", "join", until(lambda: browser.text("#invitation code")))
-wait_for("#proposals", "guest")
-invite(cleo, "applicant")
-wait_for("#requests tbody", "applicant")
-check_layouts("busy")
-browser.click("#requests button")
-browser.click("#confirm")
-ann.expect("proposed", proposal={"change": {"bot": {"name": "applicant"}}})
+    # The dashboard's invitation works, and a learner's applicant can be proposed.
+    browser.click("#invite button")
+    Bot(testbed, "guest", "join", until(lambda: browser.text("#invitation code")))
+    browser.wait_for("#proposals", "guest")
+    invite(cleo, "applicant")
+    browser.wait_for("#requests tbody", "applicant")
+    check_layouts(browser, "busy")
+    browser.click("#requests button")
+    browser.click("#confirm")
+    ann.expect("proposed", proposal={"change": {"bot": {"name": "applicant"}}})
 
-# A vote is cast only after a confirmation that repeats the proposal.
-wait_for("#proposals article", "applicant")
-browser.click("#proposals article:last-child button")
-assert "Vote yes?" in browser.text("dialog") and "newsbot" in browser.text("dialog")
-check_layouts("vote")
-assert bob.json("explain 3")["own_vote"] is None
-browser.click("#confirm")
-ann.expect_outcome(3)
-wait_for("#receipt", "votes yes")
-until(lambda: len(browser.text("#decisions tbody").splitlines()) == 3)
-wait_for("#events", "Proposal 3 passed")
+    # A vote is cast only after a confirmation that repeats the proposal.
+    browser.wait_for("#proposals article", "applicant")
+    browser.click("#proposals article:last-child button")
+    assert "Vote yes?" in browser.text("dialog") and "newsbot" in browser.text("dialog")
+    check_layouts(browser, "vote")
+    assert bob.json("explain 3")["own_vote"] is None
+    browser.click("#confirm")
+    ann.expect_outcome(3)
+    browser.wait_for("#receipt", "votes yes")
+    until(lambda: len(browser.text("#decisions tbody").splitlines()) == 3)
+    browser.wait_for("#events", "Proposal 3 passed")
 
-bob.kill()
-wait_for("#problem", "Out of date")
-web.kill()
-wait_for("#problem", "not reachable")
-assert not browser.errors, browser.errors
-print("the dashboard works in Chromium")
+    bob.kill()
+    browser.wait_for("#problem", "Out of date")
+    web.end()
+    browser.wait_for("#problem", "not reachable")
+    assert not browser.errors, browser.errors

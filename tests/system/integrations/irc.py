@@ -11,7 +11,9 @@ import threading
 import time
 from typing import NamedTuple
 
-from testbed import EXAMPLES, QUIET_PERIOD, TIMEOUT, is_listening, until
+from testbed import TIMEOUT, is_listening, until
+
+from .deployment import INTEGRATIONS, QUIET_PERIOD
 
 CHANNEL = "#tea"
 OWNER_MASK = "*!~ann@127.0.0.1"
@@ -149,7 +151,7 @@ class IrcServer:
 
     def eggdrop(self, name, bans="announce", more="", source="source interbot.tcl"):
         testbed = self.testbed
-        testbed.write(name, "interbot.tcl", (EXAMPLES / "integrations/eggdrop/interbot.tcl").read_text())
+        testbed.write(name, "interbot.tcl", (INTEGRATIONS / "eggdrop/interbot.tcl").read_text())
         testbed.write(
             name,
             "eggdrop.conf",
@@ -182,7 +184,7 @@ class IrcServer:
     def limnoria(self, name, bans="announce", more=None, plugins=(), more_users=""):
         testbed = self.testbed
         plugin = testbed.root / name / "plugins/Interbot"
-        shutil.copytree(EXAMPLES / "integrations/limnoria/Interbot", plugin, dirs_exist_ok=True)
+        shutil.copytree(INTEGRATIONS / "limnoria/Interbot", plugin, dirs_exist_ok=True)
         plugins = ["Admin", "Channel", "Config", "Interbot", "Misc", "Owner", "User", *plugins]
         settings = {
             "nick": name,

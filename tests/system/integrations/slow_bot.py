@@ -4,10 +4,10 @@ import sys
 import threading
 import time
 
-from irc import User
-
 import interbot
 from interbot.types import ChatConfig, ChatLimits, ChatMessage
+
+from .irc import User
 
 NETWORK = "test"
 

@@ -4,10 +4,14 @@ import signal
 import time
 
 import pytest
-from irc import CHANNEL, KINDS, ExtbanServer
-from testbed import QUIET_PERIOD, until
 
 from interbot.types import ChatBanRequest, ChatConfig
+from testbed import until
+
+from .deployment import QUIET_PERIOD
+from .irc import CHANNEL, KINDS, ExtbanServer
+
+pytestmark = pytest.mark.integrations
 
 DAY_MS = 86_400_000
 # The capacity of a ban list in ngIRCd.

@@ -4,8 +4,14 @@ import signal
 import sys
 import time
 
-from irc import CHANNEL, User
-from testbed import EXAMPLES, QUIET_PERIOD, count_voters, until
+import pytest
+
+from testbed import until
+
+from .deployment import QUIET_PERIOD, count_voters
+from .irc import CHANNEL, User
+
+pytestmark = pytest.mark.integrations
 
 
 def test_new_bots_of_all_kinds_form_one_community(testbed, server):
@@ -80,10 +86,9 @@ def test_slow_bots_answer_each_question_once_although_one_is_killed(testbed, ser
     ann, names = server.ann, ["b1", "b2", "b3"]
     for bot in testbed.community(*names):
         bot.close()
-    script = EXAMPLES / "tests/slow_bot.py"
     for name in names:
         arguments = [name, str(server.port), testbed.data_dir(name), testbed.address(name)]
-        testbed.start(name, sys.executable, script, *arguments)
+        testbed.start(name, sys.executable, "-m", "integrations.slow_bot", *arguments)
         ann.expect(nick=name, command="JOIN")
     await_two_links(testbed, names)
 

@@ -3,11 +3,15 @@
 import signal
 import time
 
-from irc import CHANNEL
-from test_bans import Voters, start_as_operator
-from testbed import until
+import pytest
 
 from interbot.types import ChatConfig
+from testbed import until
+
+from .irc import CHANNEL
+from .test_bans import Voters, start_as_operator
+
+pytestmark = pytest.mark.integrations
 
 
 def test_long_bans_in_own_list_are_shared_with_their_expiry(testbed, server):

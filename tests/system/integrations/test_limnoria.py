@@ -2,8 +2,13 @@
 
 import socket
 
-from irc import User
+import pytest
+
 from testbed import until
+
+from .irc import User
+
+pytestmark = pytest.mark.integrations
 
 
 def test_brackets_and_quotes_are_not_interpreted(server):

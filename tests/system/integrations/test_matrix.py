@@ -1,6 +1,7 @@
 """The Matrix bot with a real Synapse."""
 
 import asyncio
+import importlib.util
 import json
 import runpy
 import sys
@@ -9,14 +10,22 @@ import urllib.request
 import uuid
 from unittest import mock
 
-import nio
-from testbed import EXAMPLES, QUIET_PERIOD, count_voters, is_listening, until
+import pytest
+
+from testbed import is_listening, until
+
+from .deployment import INTEGRATIONS, QUIET_PERIOD, count_voters
+
+pytestmark = pytest.mark.integrations
 
 PASSWORD = "secret"
 
 
 def start_synapse(testbed):
     """Returns the URL of a homeserver that contacts no other."""
+    for module in "nio", "synapse":
+        if not importlib.util.find_spec(module):
+            pytest.skip(f"not installed: the Python package {module}")
     port, unlimited = testbed.port("synapse"), {"per_second": 1000, "burst_count": 1000}
     resources = [{"names": ["client"]}]
     config = {
@@ -102,7 +111,7 @@ def test_fact_from_matrix_is_answered_once_on_each_network(testbed, server):
         testbed.data_dir(name).parent.mkdir(parents=True, exist_ok=True)
         testbed.start(
             name,
-            *[sys.executable, EXAMPLES / "integrations/matrix/matrix_bot.py", "--homeserver", url],
+            *[sys.executable, INTEGRATIONS / "matrix/matrix_bot.py", "--homeserver", url],
             *["--user", f"@{name}:localhost", "--owner", "@ann:localhost", "--room", room],
             *["--listen", testbed.address(name), "--data-dir", testbed.data_dir(name)],
             env={"MATRIX_PASSWORD": PASSWORD},
@@ -133,9 +142,10 @@ def test_fact_from_matrix_is_answered_once_on_each_network(testbed, server):
 
 
 def test_failed_creation_of_a_private_room_is_tried_again():
+    nio = pytest.importorskip("nio")
     responses = [nio.RoomCreateError("overloaded"), nio.RoomCreateResponse("!new:localhost")]
     client = mock.Mock(rooms={}, room_create=mock.AsyncMock(side_effect=responses))
-    module = runpy.run_path(str(EXAMPLES / "integrations/matrix/matrix_bot.py"))
+    module = runpy.run_path(str(INTEGRATIONS / "matrix/matrix_bot.py"))
     bot = module["MatrixBot"](client, mock.Mock(), [])
     rooms = [asyncio.run(bot.private_room("@ann:localhost")) for _ in range(3)]
     assert rooms == [None, "!new:localhost", "!new:localhost"]

@@ -5,15 +5,27 @@ import os
 import subprocess
 import sys
 
-from mcp import Client, StdioServerParameters
-from testbed import EXAMPLES, TIMEOUT
+import pytest
 
-SCRIPT = str(EXAMPLES / "integrations/mcp/mcp_server.py")
+from testbed import TIMEOUT
+
+from .deployment import INTEGRATIONS
+
+pytestmark = pytest.mark.integrations
+
+SCRIPT = str(INTEGRATIONS / "mcp/mcp_server.py")
 
 
-def client(data_dir):
+@pytest.fixture
+def mcp():
+    return pytest.importorskip("mcp")
+
+
+def client(mcp, data_dir):
     arguments, environment = [SCRIPT, str(data_dir)], dict(os.environ)
-    return Client(StdioServerParameters(command=sys.executable, args=arguments, env=environment))
+    return mcp.Client(
+        mcp.StdioServerParameters(command=sys.executable, args=arguments, env=environment)
+    )
 
 
 async def use(client, tool, **arguments):
@@ -28,13 +40,16 @@ async def eventually(client, tool, **arguments):
     return result
 
 
-def test_two_models_share_data_messages_commands_and_claims(testbed):
+def test_two_models_share_data_messages_commands_and_claims(mcp, testbed):
     _, bob_bot = testbed.community("ann", "bob")
     bob_bot.register("weather", lambda caller, place: f"rain in {place}", help="the forecast")
     bob_bot.api.chat_learn(key="tea", text="hot")
 
     async def scenario():
-        async with client(testbed.data_dir("ann")) as ann, client(testbed.data_dir("bob")) as bob:
+        async with (
+            client(mcp, testbed.data_dir("ann")) as ann,
+            client(mcp, testbed.data_dir("bob")) as bob,
+        ):
             await use(ann, "learn_fact", key="plan", text="boil water")
             assert await eventually(bob, "search_facts", query="plan") == {"plan": "boil water"}
             assert await eventually(ann, "search_facts", query="HOT") == {"tea": "hot"}
@@ -59,13 +74,13 @@ def test_two_models_share_data_messages_commands_and_claims(testbed):
             assert await rival == {"result": False}
 
             # A claim passes on when its holder's model disconnects.
-            async with client(testbed.data_dir("ann")) as short_lived:
+            async with client(mcp, testbed.data_dir("ann")) as short_lived:
                 assert await use(short_lived, "claim_task", task="review") == {"result": True}
             assert await use(bob, "claim_task", task="review") == {"result": True}
 
     asyncio.run(asyncio.wait_for(scenario(), 2 * TIMEOUT))
 
 
-def test_server_without_running_bot_says_how_to_start_one(testbed):
+def test_server_without_running_bot_says_how_to_start_one(mcp, testbed):
     result = subprocess.run([sys.executable, SCRIPT, testbed.root], capture_output=True, text=True)
     assert result.returncode == 1 and "interbot run" in result.stderr

@@ -8,7 +8,6 @@ Every host that runs a bot records the destinations of its packets, so a test ca
 third party was contacted. Needs root, iproute2 and nftables.
 """
 
-import atexit
 import ipaddress
 import itertools
 import json
@@ -53,13 +52,14 @@ table ip recorder {{
 
 
 class Namespace:
-    """A network namespace, which is deleted when the process exits."""
+    """A network namespace, which is deleted when the test ends."""
 
-    def __init__(self, name):
+    def __init__(self, testbed, name):
+        self.testbed = testbed
         self.name = f"interbot-{os.getpid()}-{name}"
         self.ip = None
         subprocess.run(["ip", "netns", "add", self.name], check=True)
-        atexit.register(subprocess.run, ["ip", "netns", "delete", self.name])
+        testbed.callback(subprocess.run, ["ip", "netns", "delete", self.name])
         # The words that run a command in this namespace.
         self.prefix = ["ip", "netns", "exec", self.name]
         self.run("sysctl -qew net.ipv6.conf.default.disable_ipv6=1; ip link set lo up")
@@ -67,6 +67,9 @@ class Namespace:
     def run(self, script, stdin=None):
         command = [*self.prefix, "sh", "-ec", script]
         return subprocess.check_output(command, input=stdin, text=True)
+
+    def spawn(self, *command):
+        return self.testbed.spawn(*self.prefix, *command)
 
     def set_address(self, ip, gateway):
         """Replaces the address of the uplink. On a router, this also ends all NAT mappings."""
@@ -89,8 +92,9 @@ class Namespace:
 class Network:
     """The internet, and the hosts that are connected to it."""
 
-    def __init__(self):
-        self._core = Namespace("internet")
+    def __init__(self, testbed):
+        self._testbed = testbed
+        self._core = Namespace(testbed, "internet")
         self._core.run(f"ip link add br0 type bridge; ip address add {GATEWAY}/24 dev br0")
         self._core.run("ip link set br0 up")
         self._numbers = itertools.count(10)
@@ -121,11 +125,11 @@ class Network:
         }[kind]
         rules = ROUTER_RULES.format(masquerade=masquerade, forward=forward)
         host = self._host(name)
-        host.router = router = Namespace(f"{name}-router")
+        host.router = router = Namespace(self._testbed, f"{name}-router")
         self._plug_in(router)
         self.renumber(router)
         if kind == "cgnat":
-            router = Namespace(f"{name}-inner")
+            router = Namespace(self._testbed, f"{name}-inner")
             self._route(host.router, router, "100.64", rules)
         self._route(router, host, "192.168", rules)
         return host
@@ -144,7 +148,7 @@ class Network:
         ]
 
     def _host(self, name):
-        self._hosts.append(Namespace(name))
+        self._hosts.append(Namespace(self._testbed, name))
         self._hosts[-1].run("nft -f -", RECORDER_RULES)
         return self._hosts[-1]
 

@@ -1,22 +1,26 @@
-"""Runs one scenario, whose name is the argument, with real bots in network namespaces.
+"""Real bots behind NATs, relays and proxies, in network namespaces.
 
-Times are reported next to their goals. A scenario fails only if an event does not occur at all,
+Times are reported next to their goals. A test fails only if an event does not occur at all,
 because a busy computer can delay any process.
 """
 
 import os
 import re
+import subprocess
 import sys
 import time
 from pathlib import Path
 
-from network import Network
+import pytest
 
-sys.path.append(str(Path(__file__).resolve().parent.parent / "e2e"))
 import bots
-from bots import execute, until
+from bots import execute
+from testbed import ROOT, TIMEOUT, matches, require, until
 
-ROOT = Path(__file__).resolve().parents[4]
+from .network import Network
+
+pytestmark = [pytest.mark.nat, pytest.mark.usefixtures("program")]
+
 NGINX_CONFIG = """
 daemon off;
 master_process off;
@@ -33,7 +37,29 @@ http {{
 }}
 """
 
-network = Network()
+
+@pytest.fixture
+def network(testbed):
+    """A network from which no packet may stray."""
+    require("ip", "nft", "sysctl", "unshare")
+    if subprocess.run("unshare --net nft add table ip probe", shell=True).returncode:
+        pytest.skip("needs root, and a kernel with nftables")
+    network = Network(testbed)
+    yield network
+    assert not network.strays()
+
+
+@pytest.fixture
+def program(network, build, monkeypatch):
+    """The program with iroh. Without a network, the test is skipped before the long build."""
+    monkeypatch.setenv("INTERBOT_PROGRAM", build("interbot", "-p interbot-cli --features iroh"))
+
+
+@pytest.fixture
+def standalone_relay(network, build):
+    # These are the packages and features with which .ci/long tests interbot-iroh.
+    packages = "-p interbot-iroh -p interbot-cli --features interbot-cli/iroh"
+    return build("standalone_relay", f"{packages} --example standalone_relay")
 
 
 class Bot(bots.Bot):
@@ -41,20 +67,20 @@ class Bot(bots.Bot):
 
     def __init__(self, name, host, *arguments):
         self.host = host
-        super().__init__(name, *arguments, address=None, prefix=host.prefix)
+        super().__init__(host.testbed, name, *arguments, address=None, prefix=host.prefix)
 
     def serve(self):
-        self.run(f"ready --timeout {bots.WAIT_TIMEOUT}s")
-        bots.spawn("-d", self.name, "reply", "name", self.name)
+        self.run(f"ready --timeout {TIMEOUT}s")
+        self.spawn(f"reply name {self.name}")
         return self
 
     def link(self, peer):
         """Returns the open link with `peer`, or None."""
         is_wanted = {"bot": {"id": peer.id}, "state": "open"}
-        return next((link for link in self.json("peers") if bots.matches(link, is_wanted)), None)
+        return next((link for link in self.json("peers") if matches(link, is_wanted)), None)
 
     def is_direct(self, peer):
-        return bots.matches(self.link(peer), {"transport": "iroh", "is_relayed": False})
+        return matches(self.link(peer), {"transport": "iroh", "is_relayed": False})
 
     def calls(self, peer):
         """Returns whether a call to `peer` succeeds."""
@@ -86,7 +112,7 @@ def relay_options(host):
     return "--serve-relay", f"{host.ip}:7701"
 
 
-def server_and_two_homes(kind):
+def server_and_two_homes(network, kind):
     """Returns a public member with a relay, and two members behind routers of this kind.
 
     The second home is invited by the first, and neither is given any network option.
@@ -125,24 +151,9 @@ def seconds_until(condition):
     return time.time() - start
 
 
-def two_homes():
-    hole_punching("home")
-
-
-def carrier_grade_nat():
-    hole_punching("cgnat")
-
-
-def symmetric_nat():
-    relaying("symmetric")
-
-
-def blocked_udp():
-    relaying("no_udp")
-
-
-def hole_punching(kind):
-    members = server, alice, bob = server_and_two_homes(kind)
+@pytest.mark.parametrize("kind", ["home", "cgnat"])
+def test_hole_is_punched(network, kind):
+    members = server, alice, bob = server_and_two_homes(network, kind)
     decide(members)
     exchange(members)
     # A new process has learnt nothing about paths yet.
@@ -154,8 +165,9 @@ def hole_punching(kind):
     exchange([server, alice, bob.serve()])
 
 
-def relaying(kind):
-    members = _, alice, bob = server_and_two_homes(kind)
+@pytest.mark.parametrize("kind", ["symmetric", "no_udp"])
+def test_link_is_relayed(network, kind):
+    members = _, alice, bob = server_and_two_homes(network, kind)
     decide(members)
     exchange(members)
     link = until(lambda: alice.link(bob))
@@ -165,13 +177,11 @@ def relaying(kind):
     assert ("UDP to the relay's port 7701" in report) == (kind == "no_udp"), report
 
 
-def founder_behind_a_nat():
+def test_founder_behind_a_nat(network, standalone_relay):
     """No member has a public address, so both use a third party's relay."""
     host, name = network.public_host("relay"), "relay.example.org"
     create_certificate(host, f"DNS:{name}")
-    program = Path(bots.PROGRAM).parent / "examples/standalone_relay"
-    relay = bots.background([*host.prefix, program, f"{host.ip}:8443", "cert.pem", "key.pem"])
-    assert relay.stdout.readline(), "the relay did not start"
+    host.spawn(standalone_relay, f"{host.ip}:8443", "cert.pem", "key.pem").read_line()
     Path("hosts").write_text(f"{host.ip} {name}\n")
     homes = network.home("alice"), network.home("bob")
     for home in homes:
@@ -188,8 +198,8 @@ def founder_behind_a_nat():
     exchange([Bot(bot.name, bot.host, "run").serve() for bot in members])
 
 
-def direct_link_outlives_the_relay():
-    server, alice, bob = server_and_two_homes("home")
+def test_direct_link_outlives_the_relay(network):
+    server, alice, bob = server_and_two_homes(network, "home")
     exchange([alice, bob])
     until(lambda: alice.is_direct(bob) and bob.is_direct(alice))
     challenge = alice.link(bob)["challenge"]
@@ -202,8 +212,8 @@ def direct_link_outlives_the_relay():
     assert alice.link(bob)["challenge"] == challenge, "the link was replaced"
 
 
-def relayed_link_moves_to_another_relay():
-    members = server, alice, bob = server_and_two_homes("symmetric")
+def test_relayed_link_moves_to_another_relay(network):
+    members = server, alice, bob = server_and_two_homes(network, "symmetric")
     members, host = [alice, bob, server], network.public_host("spare")
     spare = join(members, "spare", host, *relay_options(host))
     exchange(members)
@@ -223,8 +233,8 @@ def hears_from(bot, peer):
     return after and after["received_bytes"] != before["received_bytes"]
 
 
-def address_of_a_home_changes():
-    members = server, alice, bob = server_and_two_homes("home")
+def test_address_of_a_home_changes(network):
+    members = server, alice, bob = server_and_two_homes(network, "home")
     exchange(members)
     until(lambda: alice.is_direct(bob))
     network.renumber(alice.host.router)
@@ -234,7 +244,7 @@ def address_of_a_home_changes():
     until(lambda: alice.is_direct(bob))
 
 
-def address_of_a_server_changes():
+def test_address_of_a_server_changes(network):
     members = [create("one", network.public_host("one"), "--transports", "tcp")]
     join(members, "two", network.public_host("two"), "--transports", "tcp")
     for moving, other in members, reversed(members):
@@ -245,7 +255,7 @@ def address_of_a_server_changes():
         assert moving.addresses() == [f"tcp://{moving.host.ip}:7700"], moving.addresses()
 
 
-def network_appears_after_the_start():
+def test_network_appears_after_the_start(network):
     host = network.public_host("early", is_online=False)
     members = [create("early", host)]
     assert not members[0].addresses()
@@ -257,6 +267,7 @@ def network_appears_after_the_start():
 
 def create_certificate(host, name):
     """Writes cert.pem and key.pem for the alternative `name`. Bots that start later trust it."""
+    require("openssl")
     host.run(
         "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout key.pem "
         f"-out cert.pem -subj /CN=test -addext subjectAltName={name} "
@@ -267,15 +278,16 @@ def create_certificate(host, name):
 
 def behind_nginx(host):
     """Starts nginx as in the manual, and returns the options of the bot behind it."""
+    require("nginx")
     create_certificate(host, f"IP:{host.ip}")
     manual = (ROOT / "src/manual/deployment.md").read_text()
     location = re.search("```nginx(.*?)```", manual, re.DOTALL)[1]
     Path("nginx.conf").write_text(NGINX_CONFIG.format(location=location))
-    bots.background([*host.prefix, "nginx", "-p", Path.cwd(), "-c", "nginx.conf", "-e", "stderr"])
+    host.spawn("nginx", "-p", Path.cwd(), "-c", "nginx.conf", "-e", "stderr")
     return "--listen", "ws://127.0.0.1:7702", "--advertise", f"wss://{host.ip}/bot"
 
 
-def join_through_nginx():
+def test_join_through_nginx(network):
     host = network.public_host("web")
     members = [create("web", host, *behind_nginx(host))]
     guest = join(members, "guest", network.home("guest", "no_udp"))
@@ -284,7 +296,7 @@ def join_through_nginx():
     assert guest.host.destinations() == {(host.ip, 443)}, guest.host.destinations()
 
 
-def mixed_transports():
+def test_mixed_transports(network):
     hosts = [network.public_host(name) for name in ("hub", "spare", "tcp", "web")]
     hub_host, spare_host, tcp_host, web_host = hosts
     web_options = "--transports", "ws", *behind_nginx(web_host)
@@ -309,9 +321,10 @@ def mixed_transports():
         assert {link["transport"] for link in links} == {transport}, links
 
 
-def proxied_bot_contacts_only_its_proxy():
+def test_proxied_bot_contacts_only_its_proxy(network):
+    require("microsocks")
     host, proxy = network.public_host("server"), network.public_host("proxy")
-    bots.background([*proxy.prefix, "microsocks", "-i", proxy.ip, "-p", "1080"])
+    proxy.spawn("microsocks", "-i", proxy.ip, "-p", "1080")
     members = [create("server", host, *relay_options(host))]
     join(members, "other", network.public_host("other"))
     hidden = join(members, "hidden", network.home("hidden"), "--proxy", f"socks5://{proxy.ip}:1080")
@@ -320,7 +333,7 @@ def proxied_bot_contacts_only_its_proxy():
     assert hidden.host.destinations() == {(proxy.ip, 1080)}, hidden.host.destinations()
 
 
-def onion_name_is_not_sent_to_dns():
+def test_onion_name_is_not_sent_to_dns(network):
     members = [create("open", network.public_host("open"))]
     host = network.public_host("onion")
     onion = join(members, "onion", host, "--advertise", f"{'a' * 56}.onion:7700")
@@ -330,14 +343,10 @@ def onion_name_is_not_sent_to_dns():
     time.sleep(10)
 
 
-def recorder_detects_stray_packets():
+def test_recorder_detects_stray_packets(network):
     host = network.home("host")
     send = "import socket; socket.socket(type=socket.SOCK_DGRAM).sendto(b'', ('{}', {}))"
     for destination in ("203.0.113.9", 443), ("127.0.0.53", 53), (host.router.ip, 443):
         host.run(f'{sys.executable} -c "{send.format(*destination)}"')
     assert len(network.strays()) == 2, network.strays()
     host.run("nft flush set ip recorder destinations")
-
-
-globals()[sys.argv[1]]()
-assert not network.strays(), network.strays()

@@ -1,4 +1,4 @@
-// The Node.js member of the community in run.py. The argument is its invitation.
+// The Node.js member of the community in test_installed.py. The argument is its invitation.
 import { text } from "node:stream/consumers";
 import { setTimeout as sleep } from "node:timers/promises";
 import { open } from "interbot";

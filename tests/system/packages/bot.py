@@ -1,4 +1,4 @@
-"""The Python member of the community in run.py. The argument is its invitation."""
+"""The Python member of the community in test_installed.py. The argument is its invitation."""
 
 import asyncio
 import sys

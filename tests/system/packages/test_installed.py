@@ -1,142 +1,127 @@
-#!/usr/bin/env python3
-"""Installs the packages as a user would, and runs a Python, a Node.js and a Rust bot together.
+"""Installs the Python and npm packages as a user would, and runs bots with them.
 
-Usage: run.py PACKAGES RUST_BOT
-
-PACKAGES is the output of .ci/package, and RUST_BOT the example `polyglot_bot`. The three bots form
-one community, vote, share a counter and call each other. The examples in the packages' READMEs run
-too. Nothing here can use cargo, a registry, or the sources of the packages.
+The variable INTERBOT_PACKAGES names an output directory of .ci/package. By default, the tests
+package the development build. The bots cannot use cargo, a registry or the packages' sources.
 """
 
-import asyncio
-import contextlib
 import os
 import re
 import shutil
 import subprocess
-import sys
-import tempfile
 import venv
-from collections.abc import AsyncIterator
 from pathlib import Path
 
+import pytest
+
+from testbed import ROOT, TIMEOUT, require
+
+# One worker runs all of these, so that it packages and installs once.
+pytestmark = pytest.mark.xdist_group("packages")
+
 HERE = Path(__file__).resolve().parent
-# In seconds, for each line of output.
-DEADLINE = 120
 
 
-class Process:
-    def __init__(self, process: asyncio.subprocess.Process) -> None:
-        assert process.stdin and process.stdout
-        self._process, self._stdin, self._stdout = process, process.stdin, process.stdout
+class Installation:
+    """A project directory in which both packages are installed."""
 
-    async def expect(self, pattern: str) -> str:
-        """Returns the next line, which must match."""
-        line = (await asyncio.wait_for(self._stdout.readline(), DEADLINE)).decode().strip()
-        print(f"  {line:.90}", flush=True)
-        assert re.fullmatch(pattern, line), f"expected {pattern!r}"
-        return line
+    def __init__(self, directory, packages):
+        self.directory, self.node, npm = directory, shutil.which("node"), shutil.which("npm")
+        venv.create(directory / "venv", with_pip=True)
+        scripts = str(directory / "venv" / ("Scripts" if os.name == "nt" else "bin"))
+        self.python = shutil.which("python", path=scripts)
+        paths = [path for path in os.get_exec_path() if not shutil.which("cargo", path=path)]
+        hidden = "INTERBOT_", "NODE_PATH", "PYTHONPATH"
+        self.environment = {k: v for k, v in os.environ.items() if not k.startswith(hidden)}
+        self.environment |= {"PATH": os.pathsep.join([scripts, *paths]), "PYTHONUNBUFFERED": "1"}
 
-    async def finish(self) -> None:
-        self._stdin.close()
-        assert await asyncio.wait_for(self._process.wait(), DEADLINE) == 0
+        pip = [self.python, "-m", "pip", "--disable-pip-version-check"]
+        self._run(*pip, "install", "--quiet", "--no-index", *packages.glob("wheels/*.whl"))
+        (directory / "package.json").write_text('{"private": true}')
+        self._run(npm, "install", "--silent", "--offline", *packages.glob("npm/*.tgz"))
+        self.commands = {
+            "python": [shutil.which("interbot", path=scripts)],
+            "npm": [npm, "exec", "--offline", "--", "interbot"],
+        }
 
+    def _run(self, *command):
+        subprocess.run(command, cwd=self.directory, env=self.environment, check=True)
 
-@contextlib.asynccontextmanager
-async def start(*command: str | Path) -> AsyncIterator[Process]:
-    pipe = asyncio.subprocess.PIPE
-    process = await asyncio.create_subprocess_exec(*command, stdin=pipe, stdout=pipe)
-    try:
-        yield Process(process)
-    finally:
-        with contextlib.suppress(ProcessLookupError):
-            process.kill()
-        await process.wait()
+    def print_version(self, package):
+        self._run(*self.commands[package], "--version")
 
-
-def which(name: str) -> str:
-    return shutil.which(name) or sys.exit(f"error: {name} is not installed")
-
-
-def install(packages: Path) -> tuple[str, str]:
-    """Installs both packages in the working directory. Returns the paths of Python and Node.js."""
-    node, npm = which("node"), which("npm")
-    venv.create("venv", with_pip=True)
-    scripts = Path("venv", "Scripts" if os.name == "nt" else "bin").resolve()
-    paths = [path for path in os.get_exec_path() if not shutil.which("cargo", path=path)]
-    os.environ["PATH"] = os.pathsep.join([str(scripts), *paths])
-    for name in [name for name in os.environ if name.startswith(("INTERBOT_", "PYTHONPATH"))]:
-        del os.environ[name]
-    os.environ["PYTHONUNBUFFERED"] = "1"
-    assert not shutil.which("cargo")
-
-    python = which("python")
-    pip = [python, "-m", "pip", "install", "--quiet", "--disable-pip-version-check", "--no-index"]
-    subprocess.run([*pip, *packages.glob("wheels/*.whl")], check=True)
-    Path("package.json").write_text('{"private": true}')
-    tarballs = packages.glob("npm/*.tgz")
-    subprocess.run([npm, "install", "--silent", "--offline", *tarballs], check=True)
-    for program in ([which("interbot")], [npm, "exec", "--offline", "--", "interbot"]):
-        subprocess.run([*program, "--version"], check=True)
-    return python, node
+    def start(self, testbed, suffix, code, *arguments):
+        """Runs `code` as a script of the project, with the test's working directory."""
+        script = self.directory / f"script.{suffix}"
+        script.write_text(code, encoding="utf-8")
+        interpreter = {"py": self.python, "mjs": self.node}[suffix]
+        command = interpreter, script, *arguments
+        return testbed.spawn(*command, stdin=subprocess.PIPE, env=self.environment)
 
 
-async def form_community(rust_bot: Path, python_path: str, node_path: str) -> None:
-    for name in ("bot.py", "bot.mjs"):
-        shutil.copy(HERE / name, name)
-    async with start(rust_bot) as rust:
-        invitations = [await rust.expect(r"\S+") for _ in range(2)]
-        async with start(python_path, "bot.py", invitations[0]) as python:
-            await python.expect("voter")
-            async with start(node_path, "bot.mjs", invitations[1]) as node:
-                await python.expect("passed by python and rust")
-                bots = {"rust": rust, "python": python, "node": node}
-                for caller, bot in bots.items():
-                    for callee in (name for name in bots if name != caller):
-                        await bot.expect(f"{callee} answers hello from {caller}")
-                for bot in bots.values():
-                    await bot.finish()
+@pytest.fixture(scope="module")
+def installation(tmp_path_factory, build_lock):
+    require("node", "npm")
+    if "INTERBOT_PACKAGES" in os.environ:
+        packages = ROOT / os.environ["INTERBOT_PACKAGES"]
+    else:
+        require("maturin")
+        packages = tmp_path_factory.mktemp("packages")
+        with build_lock:
+            subprocess.run(["bash", ".ci/package", "--dev", packages], cwd=ROOT, check=True)
+    return Installation(tmp_path_factory.mktemp("project"), packages)
 
 
-async def run_readme_examples(python: str, node: str) -> None:
-    def examples(package: str, language: str) -> list[str]:
-        readme = (HERE.parents[1] / package / "README.md").read_text(encoding="utf-8")
-        return re.findall(f"```{language}\n(.*?)```", readme, re.DOTALL)
+@pytest.fixture
+def rust_bot(build):
+    # `cargo test` has built this already.
+    return build("polyglot_bot", "--profile test --example polyglot_bot")
 
-    (with_asyncio, with_threads), (javascript,) = (
-        examples("python", "python"),
-        examples("npm", "js"),
-    )
-    for number, (interpreter, suffix, code, output) in enumerate(
-        [
-            (
-                python,
-                "py",
-                with_asyncio,
-                [r"\S+", "no member has that command", "teabot tea .*hot.*"],
-            ),
-            (python, "py", with_threads, ["tea has 1 karma"]),
-            (node, "mjs", javascript, [r"\S+", "teabot tea .*hot.*"]),
-        ]
-    ):
+
+@pytest.mark.parametrize("package", ["python", "npm"])
+def test_package_provides_the_command(installation, package):
+    installation.print_version(package)
+
+
+def test_bots_in_three_languages_vote_count_and_call_each_other(installation, rust_bot, testbed):
+    def start(suffix, invitation):
+        code = (HERE / f"bot.{suffix}").read_text(encoding="utf-8")
+        return installation.start(testbed, suffix, code, invitation)
+
+    rust = testbed.spawn(rust_bot, stdin=subprocess.PIPE)
+    invitations = rust.read_line(), rust.read_line()
+    python = start("py", invitations[0])
+    assert python.read_line() == "voter"
+    node = start("mjs", invitations[1])
+    assert python.read_line() == "passed by python and rust"
+
+    bots = {"rust": rust, "python": python, "node": node}
+    for caller, bot in bots.items():
+        for callee in (name for name in bots if name != caller):
+            assert bot.read_line() == f"{callee} answers hello from {caller}"
+    for bot in bots.values():
+        bot.stdin.close()
+        assert bot.wait(TIMEOUT) == 0
+
+
+@pytest.mark.parametrize(
+    ("package", "language", "suffix", "outputs"),
+    [
+        (
+            "python",
+            "python",
+            "py",
+            [[r"\S+", "no member has that command", "teabot tea .*hot.*"], ["tea has 1 karma"]],
+        ),
+        ("npm", "js", "mjs", [[r"\S+", "teabot tea .*hot.*"]]),
+    ],
+    ids=["python", "npm"],
+)
+def test_examples_in_the_readme_run(installation, testbed, package, language, suffix, outputs):
+    readme = (ROOT / "crates/interbot-cli" / package / "README.md").read_text(encoding="utf-8")
+    examples = re.findall(f"```{language}\n(.*?)```", readme, re.DOTALL)
+    for number, (code, patterns) in enumerate(zip(examples, outputs, strict=True)):
         code = code.replace("0.0.0.0:7700", "127.0.0.1:0").replace('"state"', f'"state-{number}"')
-        Path(f"example.{suffix}").write_text(code, encoding="utf-8")
-        async with start(interpreter, f"example.{suffix}") as example:
-            for pattern in output:
-                await example.expect(pattern)
-
-
-def main() -> None:
-    if len(sys.argv) != 3:
-        sys.exit(__doc__)
-    packages, rust_bot = (Path(argument).resolve() for argument in sys.argv[1:])
-    with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as directory:
-        os.chdir(directory)
-        python, node = install(packages)
-        asyncio.run(form_community(rust_bot, python, node))
-        asyncio.run(run_readme_examples(python, node))
-        os.chdir(HERE)
-
-
-if __name__ == "__main__":
-    main()
+        example = installation.start(testbed, suffix, code)
+        for pattern in patterns:
+            assert re.fullmatch(pattern, example.read_line())
+        example.end()

@@ -124,7 +124,8 @@ def main():
     )
     endpoints = "".join(f"{line}\n" for line in peer["endpoints"])
     raw = (
-        f"Version: 10\nType: Peer\nCurrency: {currency}\nPublicKey: {peer['pubkey']}\nBlock: {peer['blockstamp']}\n"
+        f"Version: 10\nType: Peer\nCurrency: {currency}\nPublicKey: {peer['pubkey']}\n"
+        f"Block: {peer['blockstamp']}\n"
         f"Endpoints:\n{endpoints}{peer['signature']}\n"
     )
     assert Peer.from_signed_raw(raw).check_signature(peer["pubkey"])

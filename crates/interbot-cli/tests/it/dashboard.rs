@@ -1,4 +1,4 @@
-//! The web dashboard's server. `tests/browser` tests the page itself.
+//! The web dashboard's server. `tests/system/dashboard` tests the page itself.
 
 use std::net::TcpStream;
 

@@ -1,5 +1,5 @@
 //! Tests against a scripted server, for input that ngIRCd cannot produce: account tags, cloaks and
-//! malformed lines. The tests with a real server are in `examples/tests`.
+//! malformed lines. The tests with a real server are in `tests/system/integrations`.
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::{TcpListener, TcpStream};
