@@ -2,8 +2,7 @@
 //!
 //! A [`CryptoProvider`] supplies X25519, Ed25519 and the two AEAD ciphers. It is passed in the
 //! configuration; there is no global provider. [`RustCrypto`] is a pure-Rust implementation. A
-//! node uses it by default, wrapped in `CachingRustCrypto` if the feature `std` is enabled. The
-//! repository has an example provider based on aws-lc-rs in `benches/peers/src/aws_lc.rs`.
+//! node uses it by default, wrapped in `CachingRustCrypto` if the feature `std` is enabled.
 //!
 //! HPKE has a default implementation that a provider may replace. SHA-256 and HKDF-SHA-256 are not
 //! pluggable.

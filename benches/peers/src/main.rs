@@ -1,63 +1,58 @@
-//! Benchmarks that compare interbot with other libraries. `README.md` describes the method.
+//! Benchmarks that compare interbot with other systems. `README.md` describes the method.
 
-mod aws_lc;
-mod gossip;
-mod host;
-mod link;
-mod memory;
-mod noise;
-#[path = "../../support/pair.rs"]
-mod pair;
-#[path = "../../support/public_key.rs"]
-mod public_key;
-#[path = "../../support/record.rs"]
-mod record;
-mod report;
+mod posts;
 mod restart;
-mod sync;
-mod tls;
+mod store;
 
 use std::process::ExitCode;
 
-use interbot_testkit::timing;
+use rustix::time::{ClockId, clock_gettime};
 
-const USAGE: &str = "usage: cargo run --release -- COMPARISON [--quick | --long | --cpu]
+type Result<T = ()> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>>;
+
+const USAGE: &str = "usage: cargo run --release -- COMPARISON
 
 comparisons:
-  link    handshake and record layer, against the bare primitives, snow and rustls
-  gossip  simulated broadcast among 1,000 to 10,000 nodes, against iroh-gossip, plumtree and foca
-  tree    the Merkle tree, against merkle-search-tree
-  sync    `tree`, plus set reconciliation against negentropy, merkle-search-tree and riblt
-  host    the tokio host over TLS sockets, against a NATS server and against its own components
-  restart time and memory of a restart with a large store; needs Linux and 3 GB of disk space
+  posts    posts, writes and calls among eleven bots, against NATS; needs nats-server
+  store    bulk write and cold sync, against iroh-docs
+  restart  time and memory of a restart with a large store; needs 3 GB of disk space";
 
-options:
-  --quick  tree, sync: use at most 100,000 entries
-  --long   gossip: use 100 seeds for mass failures, and run iroh-gossip with 10,000 nodes
-  --cpu    gossip: measure only the CPU time per broadcast, with the libraries interleaved";
-
-fn main() -> ExitCode {
+fn main() -> Result<ExitCode> {
     let args: Vec<String> = std::env::args().skip(1).collect();
-    let report = match args.iter().map(String::as_str).collect::<Vec<_>>()[..] {
-        ["link"] => link::compare(),
-        ["gossip"] => gossip::compare(false),
-        ["gossip", "--long"] => gossip::compare(true),
-        ["gossip", "--cpu"] => gossip::compare_cpu(),
-        ["host"] => host::compare(),
-        ["restart"] => restart::measure().expect("the measurement failed"),
-        [restart::CHILD_ARGUMENT, dir] => {
-            restart::child(dir).expect("the restart failed");
-            return ExitCode::SUCCESS;
-        }
-        ["tree"] => sync::compare_trees(false),
-        ["tree", "--quick"] => sync::compare_trees(true),
-        ["sync"] => sync::compare(false),
-        ["sync", "--quick"] => sync::compare(true),
+    match args.iter().map(String::as_str).collect::<Vec<_>>()[..] {
+        ["posts"] => posts::compare(),
+        ["store"] => store::compare()?,
+        ["restart"] => restart::measure()?,
+        [restart::CHILD_ARGUMENT, dir] => restart::child(dir)?,
         _ => {
             eprintln!("{USAGE}");
-            return ExitCode::from(2);
+            return Ok(ExitCode::from(2));
         }
-    };
-    report.print();
-    ExitCode::SUCCESS
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Prints an absolute measurement, whose `name` ends with its unit.
+fn print_figure(name: &str, value: f64) {
+    println!("figure {name} {value:.3}");
+}
+
+fn print_ratio(name: &str, value: f64) {
+    println!("ratio {name} {value:.3}");
+}
+
+/// Returns the CPU time of all threads of this process.
+fn cpu_seconds() -> f64 {
+    let time = clock_gettime(ClockId::ProcessCPUTime);
+    time.tv_sec as f64 + time.tv_nsec as f64 / 1e9
+}
+
+/// Returns the number after `field` in the file `/proc/self/{file}`.
+fn process_statistic(file: &str, field: &str) -> Result<f64> {
+    let text = std::fs::read_to_string(format!("/proc/self/{file}"))?;
+    let value = text
+        .lines()
+        .find_map(|line| line.strip_prefix(field)?.split_whitespace().next())
+        .ok_or_else(|| format!("/proc/self/{file} has no {field}"))?;
+    Ok(value.parse()?)
 }

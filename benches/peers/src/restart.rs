@@ -10,9 +10,7 @@ use interbot::Quota;
 use interbot::prelude::*;
 use interbot_host::Builder;
 
-use crate::report::Report;
-
-type Result<T = ()> = std::result::Result<T, Box<dyn std::error::Error>>;
+use crate::{Result, cpu_seconds, print_figure, process_statistic};
 
 /// The argument with which the benchmark runs itself to measure one restart.
 pub(crate) const CHILD_ARGUMENT: &str = "restart-child";
@@ -20,31 +18,40 @@ pub(crate) const CHILD_ARGUMENT: &str = "restart-child";
 const RESTARTS: usize = 5;
 /// Size in bytes of the values that are written with one request.
 const BATCH_BYTES: usize = 1 << 20;
-const NO_TARGET: f64 = f64::INFINITY;
 
-/// A store, and the targets for restarting with it.
+/// The content of a store.
 struct Workload {
     name: &'static str,
     entries: usize,
     value_len: usize,
-    max_seconds: f64,
-    max_megabytes: f64,
+    /// How often each key is written.
+    versions: u8,
 }
 
-const WORKLOADS: [Workload; 2] = [
+const WORKLOADS: [Workload; 4] = [
     Workload {
-        name: "100,000 values of 100 B",
-        entries: 100_000,
+        name: "5000x100",
+        entries: 5_000,
         value_len: 100,
-        max_seconds: 0.55,
-        max_megabytes: 65.0,
+        versions: 1,
     },
     Workload {
-        name: "1 GB in values of 65 kB",
+        name: "5000x100_rewritten",
+        entries: 5_000,
+        value_len: 100,
+        versions: 65,
+    },
+    Workload {
+        name: "100000x100",
+        entries: 100_000,
+        value_len: 100,
+        versions: 1,
+    },
+    Workload {
+        name: "15400x65000",
         entries: 15_400,
         value_len: 65_000,
-        max_seconds: 2.0,
-        max_megabytes: 100.0,
+        versions: 1,
     },
 ];
 
@@ -79,15 +86,15 @@ async fn populate(dir: &Path, workload: &Workload) -> Result<f64> {
     let bot = start(dir).await?;
     let values = bot.map::<String>("bench");
     let indices: Vec<usize> = (0..workload.entries).collect();
-    for batch in indices.chunks(BATCH_BYTES / workload.value_len) {
-        let report = values
-            .put_many(batch.iter().map(|&index| workload.entry(index, 0)))
-            .await?;
-        assert_eq!(report.rejected, []);
+    for version in 0..workload.versions {
+        for batch in indices.chunks(BATCH_BYTES / workload.value_len) {
+            let entries = batch.iter().map(|&index| workload.entry(index, version));
+            assert_eq!(values.put_many(entries).await?.rejected, []);
+        }
     }
     let mut slowest = 0_f64;
     for index in 1..=workload.entries.min(20_000) / 10 {
-        let ((key, value), started) = (workload.entry(index, 1), Instant::now());
+        let ((key, value), started) = (workload.entry(index, workload.versions), Instant::now());
         if index % 2 == 0 {
             values.put(&key, &value).await?;
         } else {
@@ -110,19 +117,10 @@ pub(crate) fn child(dir: &str) -> Result {
             .await?
             .ok_or("the value is missing")?;
         let elapsed = started.elapsed().as_secs_f64();
-        let cpu = rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime);
-        let status = std::fs::read_to_string("/proc/self/status")?;
-        let megabytes = |field: &str| -> Option<f64> {
-            let line = status.lines().find_map(|line| line.strip_prefix(field))?;
-            Some(line.split_whitespace().next()?.parse::<f64>().ok()? * 1024.0 / 1e6)
-        };
-        let (peak, current) = megabytes("VmHWM:")
-            .zip(megabytes("VmRSS:"))
-            .ok_or("unknown memory")?;
-        println!(
-            "{elapsed} {} {peak} {current}",
-            cpu.tv_sec as f64 + cpu.tv_nsec as f64 / 1e9
-        );
+        let cpu = cpu_seconds();
+        let megabytes = |field| process_statistic("status", field).map(|kib| kib * 1024.0 / 1e6);
+        let (peak, current) = (megabytes("VmHWM:")?, megabytes("VmRSS:")?);
+        println!("{elapsed} {cpu} {peak} {current}");
         Ok(bot.stop().await?)
     })
 }
@@ -143,8 +141,7 @@ fn restart(dir: &Path) -> Result<[f64; 4]> {
 }
 
 /// Measures all workloads, with the stores in the temporary directory.
-pub(crate) fn measure() -> Result<Report> {
-    let mut report = Report::default();
+pub(crate) fn measure() -> Result {
     for workload in &WORKLOADS {
         let dir = tempfile::tempdir()?;
         let slowest_write = block_on(populate(dir.path(), workload))?;
@@ -153,24 +150,15 @@ pub(crate) fn measure() -> Result<Report> {
             .collect::<Result<Vec<_>>>()?;
         restarts.sort_by(|a, b| a[0].total_cmp(&b[0]));
         let [elapsed, cpu, peak, current] = restarts[RESTARTS / 2];
-        for (metric, value, limit) in [
-            (
-                "first read after a restart, s",
-                elapsed,
-                workload.max_seconds,
-            ),
-            ("CPU time until then, s", cpu, NO_TARGET),
-            ("memory then, MB", current, workload.max_megabytes),
-            ("peak memory until then, MB", peak, NO_TARGET),
-            ("slowest write, s", slowest_write, 1.0),
+        for (metric, value) in [
+            ("first_read_s", elapsed),
+            ("cpu_s", cpu),
+            ("memory_mb", current),
+            ("peak_memory_mb", peak),
+            ("slowest_write_s", slowest_write),
         ] {
-            report.target(
-                format!("{}: {metric}", workload.name),
-                value,
-                limit,
-                NO_TARGET,
-            );
+            print_figure(&format!("{}_{metric}", workload.name), value);
         }
     }
-    Ok(report)
+    Ok(())
 }

@@ -5,14 +5,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use interbot::Identity;
-use interbot::api::{self, Json, SyncPhase};
+use interbot::api::SyncPhase;
 use interbot::client::Bot;
 use interbot_host::{Builder, write_key};
 use tempfile::TempDir;
 use tokio::net::TcpListener;
 
-use crate::proxy::{self, Traffic};
-use crate::{Result, SYNC_TIMEOUT, Stopwatch, Timing, Workload};
+use super::proxy::{self, Traffic};
+use super::{SYNC_TIMEOUT, Stopwatch, Timing, Workload, disk_writes};
+use crate::Result;
 
 const NAMESPACE: &str = "bench";
 const WRITER: u8 = 1;
@@ -20,15 +21,21 @@ const READER: u8 = 2;
 /// Time for which traffic is still counted after a sync, to include a redundant second session.
 const SETTLE_TIME: Duration = Duration::from_secs(3);
 
+/// The measurements of one bulk write.
+pub(super) struct BulkWrite {
+    pub(super) timing: Timing,
+    pub(super) disk_bytes: f64,
+}
+
 /// The measurements of one cold sync.
-pub(crate) struct ColdSync {
-    pub(crate) timing: Timing,
+pub(super) struct ColdSync {
+    pub(super) timing: Timing,
     /// The bytes that the empty bot sent, divided by those that it received.
-    pub(crate) upload_ratio: f64,
+    pub(super) upload_ratio: f64,
 }
 
 /// A running bot that has written a workload, and is reachable only through a proxy.
-pub(crate) struct InterbotWriter {
+pub(super) struct InterbotWriter {
     bot: Bot,
     workload: Workload,
     address: SocketAddr,
@@ -50,7 +57,7 @@ fn builder(dir: &TempDir, number: u8) -> Result<Builder> {
 
 impl InterbotWriter {
     /// Starts a bot and writes `workload` to it.
-    pub(crate) async fn start(workload: Workload) -> Result<Self> {
+    pub(super) async fn start(workload: Workload) -> Result<(Self, BulkWrite)> {
         let (dir, proxy) = (TempDir::new()?, TcpListener::bind("127.0.0.1:0").await?);
         let address = std::net::TcpListener::bind("127.0.0.1:0")?.local_addr()?;
         let bot = builder(&dir, WRITER)?
@@ -58,44 +65,30 @@ impl InterbotWriter {
             .advertise(proxy.local_addr()?.to_string())
             .start()
             .await?;
-        // The node does not parse values, so they can be the same bytes that iroh-docs gets.
-        let mut entries = workload
-            .iter()
-            .map(|(key, value)| api::BatchEntry {
-                key,
-                value: Json::from_raw(value),
-                expires_at: None,
-            })
-            .peekable();
-        while entries.peek().is_some() {
-            let (namespace, entries) = (NAMESPACE.into(), entries.by_ref().take(1_000).collect());
-            let report = bot
-                .request(api::PutBatch {
-                    namespace,
-                    entries,
-                    ..api::PutBatch::default()
-                })
-                .await?;
-            assert_eq!(report.rejected, []);
-        }
-        Ok(Self {
+        let (stopwatch, earlier_bytes) = (Stopwatch::start(), disk_writes()?);
+        let report = bot
+            .map::<String>(NAMESPACE)
+            .put_many(workload.iter())
+            .await?;
+        assert_eq!(report.rejected, []);
+        let write = BulkWrite {
+            timing: stopwatch.read(),
+            disk_bytes: disk_writes()? - earlier_bytes,
+        };
+        let writer = Self {
             bot,
             workload,
             address,
             proxy,
             dir,
-        })
+        };
+        Ok((writer, write))
     }
 
     /// Starts an empty bot, and measures it until it is synchronised and all values are durable.
-    pub(crate) async fn cold_sync(self, round_trip: Duration) -> Result<ColdSync> {
+    pub(super) async fn cold_sync(self) -> Result<ColdSync> {
         let (traffic, proxy_address) = (Arc::new(Traffic::default()), self.proxy.local_addr()?);
-        let proxy = tokio::spawn(proxy::serve(
-            self.proxy,
-            self.address,
-            round_trip,
-            traffic.clone(),
-        ));
+        let proxy = tokio::spawn(proxy::serve(self.proxy, self.address, traffic.clone()));
 
         let stopwatch = Stopwatch::start();
         let reader = builder(&self.dir, READER)?
@@ -115,15 +108,7 @@ impl InterbotWriter {
         self.bot.stop().await?;
         proxy.abort();
         for (key, value) in self.workload.sample() {
-            let get = api::Get {
-                namespace: NAMESPACE.into(),
-                key,
-                ..api::Get::default()
-            };
-            assert_eq!(
-                reader.request(get).await?.map(|entry| entry.value),
-                Some(Json::from_raw(value))
-            );
+            assert_eq!(reader.map(NAMESPACE).get(&key).await?, Some(value));
         }
         reader.stop().await?;
         Ok(ColdSync {

@@ -17,7 +17,8 @@ use n0_future::StreamExt;
 use tempfile::TempDir;
 use tokio::task::JoinSet;
 
-use crate::{Result, SYNC_TIMEOUT, Stopwatch, Timing, Workload};
+use super::{SYNC_TIMEOUT, Stopwatch, Timing, Workload};
+use crate::Result;
 
 /// Number of concurrent writes while the writer is filled.
 const CONCURRENT_WRITES: usize = 256;
@@ -69,7 +70,7 @@ impl IrohNode {
                 result??;
             }
             let doc = doc.clone();
-            writes.spawn(async move { doc.set_bytes(author, key, value).await });
+            writes.spawn(async move { doc.set_bytes(author, key, value.into_bytes()).await });
         }
         for result in writes.join_all().await {
             result?;
@@ -94,10 +95,13 @@ impl IrohNode {
     }
 }
 
-/// Writes `workload` to one node, then measures an empty node until all values are durable there.
-pub(crate) async fn cold_sync(workload: Workload) -> Result<Timing> {
+/// Measures one node while it writes `workload`, and then an empty node until all values are
+/// durable there.
+pub(super) async fn write_and_sync(workload: Workload) -> Result<(Timing, Timing)> {
     let writer = IrohNode::start().await?;
+    let stopwatch = Stopwatch::start();
     let source = writer.write(workload).await?;
+    let write_timing = stopwatch.read();
     let ticket = source
         .share(ShareMode::Read, AddrInfoOptions::Addresses)
         .await?;
@@ -120,8 +124,8 @@ pub(crate) async fn cold_sync(workload: Workload) -> Result<Timing> {
 
     writer.router.shutdown().await?;
     for (key, value) in workload.sample() {
-        assert_eq!(reader.read(&doc, &key).await?, value, "{key}");
+        assert_eq!(reader.read(&doc, &key).await?, value.into_bytes(), "{key}");
     }
     reader.router.shutdown().await?;
-    Ok(timing)
+    Ok((write_timing, timing))
 }

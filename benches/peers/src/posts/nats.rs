@@ -1,6 +1,5 @@
 //! The NATS baseline: a server process, one publishing client and ten subscribing clients.
 
-use std::io::ErrorKind;
 use std::net::TcpListener;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
@@ -9,9 +8,10 @@ use async_nats::jetstream::stream::{self, StorageType};
 use async_nats::jetstream::{self, kv};
 use async_nats::{Client, ConnectOptions};
 use futures_util::StreamExt;
+use tempfile::TempDir;
 use tokio::sync::mpsc;
 
-use super::{Delivery, RECEIVERS, System, TempDir};
+use super::{Delivery, RECEIVERS, System, temp_dir};
 
 /// A running NATS server and its clients.
 pub(super) struct Nats {
@@ -33,12 +33,12 @@ impl Drop for Server {
 }
 
 impl Nats {
-    /// Starts a NATS server and connects the benchmark's clients to it. Returns `None` if
-    /// `nats-server` is not installed.
-    pub(super) async fn start() -> Option<Self> {
-        // The NATS client uses rustls's default provider, which is ambiguous with two compiled in.
+    /// Starts a NATS server and connects the benchmark's clients to it.
+    pub(super) async fn start() -> Self {
+        // The NATS client uses rustls's default provider, which other dependencies may make
+        // ambiguous.
         let _ = rustls::crypto::ring::default_provider().install_default();
-        let dir = TempDir::new("nats");
+        let dir = temp_dir();
         let file = |name: &str| dir.path().join(name);
         let certified = rcgen::generate_simple_self_signed(["localhost".to_owned()])
             .expect("localhost is a valid DNS name");
@@ -65,11 +65,7 @@ impl Nats {
             .stdout(Stdio::null())
             .stderr(Stdio::null())
             .spawn();
-        let server = match started {
-            Ok(server) => Server(server),
-            Err(error) if error.kind() == ErrorKind::NotFound => return None,
-            Err(error) => panic!("failed to start nats-server: {error}"),
-        };
+        let server = Server(started.expect("failed to start nats-server; is it installed?"));
         let connect = async || {
             for _ in 0..100 {
                 let options = ConnectOptions::new()
@@ -155,13 +151,13 @@ impl Nats {
                 }
             });
         }
-        Some(Self {
+        Self {
             author,
             facts,
             deliveries,
             _server: server,
             _dir: dir,
-        })
+        }
     }
 }
 

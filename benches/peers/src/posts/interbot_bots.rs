@@ -5,30 +5,13 @@ use std::time::{Duration, Instant};
 
 use interbot::prelude::*;
 use interbot_host::Builder;
+use tempfile::TempDir;
 use tokio::sync::mpsc;
 
-use super::{BODY_LEN, Delivery, RECEIVERS, System, TIMEOUT, TempDir};
+use super::{Delivery, RECEIVERS, System, TIMEOUT, temp_dir};
 
 const ECHO: Command<u64, u64> = Command::new("echo");
 const TOPIC: &str = "bench";
-
-/// Measures how many 200-byte key-value entries a bot signs and persists per second in a bulk
-/// import.
-pub(super) async fn put_many() -> f64 {
-    const ENTRIES: u32 = 50_000;
-    let dir = TempDir::new("many");
-    let bot = start(Builder::new(dir.path()).create()).await;
-    let start = Instant::now();
-    let entries = (0..ENTRIES).map(|index| (format!("key{index}"), "v".repeat(BODY_LEN)));
-    let report = bot
-        .map("facts")
-        .put_many(entries)
-        .await
-        .expect("failed to write");
-    let seconds = start.elapsed().as_secs_f64();
-    bot.stop().await.expect("failed to stop a bot");
-    report.written as f64 / seconds
-}
 
 async fn start(builder: Builder) -> Bot {
     let bot = builder.start().await.expect("failed to start a bot");
@@ -52,7 +35,7 @@ impl Interbot {
     /// Creates the benchmark's community, admits the receiving bots, and waits until the publishing
     /// bot's posts reach all of them.
     pub(super) async fn start() -> Self {
-        let dir = TempDir::new("storage");
+        let dir = temp_dir();
         let builder = |name: &str| Builder::new(dir.path().join(name)).listen("127.0.0.1:0");
         let author = start(builder("author").create()).await;
         let (sender, deliveries) = mpsc::unbounded_channel();

@@ -1,0 +1,188 @@
+//! Compares the tokio host with a NATS server and its client library, over loopback sockets with
+//! TLS.
+
+mod interbot_bots;
+mod nats;
+
+use std::time::{Duration, Instant};
+
+use tempfile::TempDir;
+use tokio::sync::mpsc;
+
+use self::interbot_bots::Interbot;
+use self::nats::Nats;
+use crate::{print_figure, print_ratio};
+
+/// The number of interbot bots or NATS clients that receive each post in the benchmark.
+const RECEIVERS: usize = 10;
+/// The size in bytes of each post body and key-value store value in the benchmark.
+const BODY_LEN: usize = 200;
+/// The number of measured benchmark rounds. The computer's speed varies over time, so each round
+/// measures both interbot and NATS, and ratios are computed within a round.
+const ROUNDS: usize = 31;
+/// The minimum duration of a benchmark round, which keeps the publishing bot below its rate limit
+/// of 5,000 posts in ten seconds.
+const MIN_ROUND_DURATION: Duration = Duration::from_millis(1_400);
+/// The number of posts per benchmark round that measure latency. Each is sent after the previous
+/// one has been delivered.
+const POSTS: usize = 60;
+/// The number of posts per benchmark round that are sent back to back to measure throughput.
+const BURST: usize = 500;
+/// The number of writes to the key-value store that are timed in each benchmark round.
+const PUTS: usize = 10;
+/// The number of remote calls that are timed in each benchmark round. It is small because a bot
+/// accepts only two calls per second from one caller.
+const CALLS: usize = 3;
+/// How long the benchmark waits for a post or value to reach a receiver before it panics.
+const TIMEOUT: Duration = Duration::from_secs(30);
+
+/// A messaging system to benchmark (interbot or NATS), with one publisher and [`RECEIVERS`]
+/// receivers.
+trait System {
+    /// Broadcasts `body` to all receivers.
+    async fn post(&self, body: Vec<u8>);
+    /// Writes `value` to the shared key-value store.
+    async fn put(&self, key: &str, value: Vec<u8>);
+    /// Calls an echo service on the first receiver, and returns its response.
+    async fn call(&self, number: u64) -> u64;
+    /// Returns the channel on which the benchmark's receivers report each post or value that
+    /// reaches them.
+    fn deliveries(&mut self) -> &mut mpsc::UnboundedReceiver<Delivery>;
+}
+
+/// A receiver's notification to the benchmark driver that a post or a key-value write has reached
+/// it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Delivery {
+    /// One of the benchmark's receivers has received a broadcast post.
+    Post,
+    /// The benchmark's first receiver has read a value that was just written to the shared
+    /// key-value store.
+    Value,
+}
+
+/// The latencies of one system in one round, in microseconds.
+#[derive(Default)]
+struct Timings {
+    posts: Vec<f64>,
+    /// The elapsed time per post when many are sent back to back.
+    burst: f64,
+    puts: Vec<f64>,
+    calls: Vec<f64>,
+}
+
+struct Round {
+    interbot: Timings,
+    nats: Timings,
+}
+
+fn micros(since: Instant) -> f64 {
+    since.elapsed().as_secs_f64() * 1e6
+}
+
+/// Waits for `count` delivery notifications from the benchmark's receivers. Panics on a timeout, or
+/// if a notification is not of the `expected` kind.
+async fn await_deliveries(system: &mut impl System, expected: Delivery, count: usize) {
+    for _ in 0..count {
+        let delivery = tokio::time::timeout(TIMEOUT, system.deliveries().recv())
+            .await
+            .expect("timed out waiting for a delivery");
+        assert_eq!(delivery, Some(expected), "unexpected kind of delivery");
+    }
+}
+
+/// Runs one benchmark round on `system`, timing posts sent one at a time, posts sent back to back,
+/// key-value writes and remote calls.
+async fn measure(system: &mut impl System, round: usize) -> Timings {
+    let mut times = Timings::default();
+    // Warm up the caches.
+    for _ in 0..POSTS / 4 {
+        system.post(vec![b'w'; BODY_LEN]).await;
+        await_deliveries(system, Delivery::Post, RECEIVERS).await;
+    }
+    for _ in 0..POSTS {
+        let start = Instant::now();
+        system.post(vec![b'p'; BODY_LEN]).await;
+        await_deliveries(system, Delivery::Post, RECEIVERS).await;
+        times.posts.push(micros(start));
+    }
+
+    let start = Instant::now();
+    for _ in 0..BURST {
+        system.post(vec![b'b'; BODY_LEN]).await;
+    }
+    await_deliveries(system, Delivery::Post, BURST * RECEIVERS).await;
+    times.burst = micros(start) / BURST as f64;
+
+    for put in 0..PUTS {
+        let start = Instant::now();
+        system
+            .put(
+                &format!("key{}", put % 10),
+                format!("{round} {put} {:BODY_LEN$}", "").into_bytes(),
+            )
+            .await;
+        await_deliveries(system, Delivery::Value, 1).await;
+        times.puts.push(micros(start));
+    }
+    for call in 0..CALLS as u64 {
+        let start = Instant::now();
+        assert_eq!(system.call(call).await, call);
+        times.calls.push(micros(start));
+    }
+    times
+}
+
+fn median(values: &[f64]) -> f64 {
+    let mut sorted = values.to_vec();
+    sorted.sort_by(f64::total_cmp);
+    sorted[sorted.len() / 2]
+}
+
+/// Creates a directory in memory, because the disk's latency would dominate all results.
+fn temp_dir() -> TempDir {
+    TempDir::new_in("/dev/shm").expect("failed to create a directory in /dev/shm")
+}
+
+async fn run_rounds() -> Vec<Round> {
+    let (mut nats, mut interbot) = (Nats::start().await, Interbot::start().await);
+    let (mut rounds, mut interval) = (Vec::new(), tokio::time::interval(MIN_ROUND_DURATION));
+    for round in 0..=ROUNDS {
+        interval.tick().await;
+        rounds.push(Round {
+            nats: measure(&mut nats, round).await,
+            interbot: measure(&mut interbot, round).await,
+        });
+    }
+    interbot.stop().await;
+    // Discard the warm-up round.
+    rounds.split_off(1)
+}
+
+/// Runs the comparison and prints its results.
+pub(crate) fn compare() {
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(2)
+        .enable_all()
+        .build();
+    let runtime = runtime.expect("failed to start the tokio runtime");
+    // Run in a task, like a real bot. `block_on` runs on a separate thread, which every delivery
+    // would have to wake.
+    let rounds = runtime
+        .block_on(runtime.spawn(run_rounds()))
+        .expect("the benchmark task panicked");
+    report(&rounds, "post", |times| median(&times.posts));
+    report(&rounds, "burst_post", |times| times.burst);
+    report(&rounds, "put_to_get", |times| median(&times.puts));
+    report(&rounds, "call", |times| median(&times.calls));
+}
+
+/// Prints the medians over all rounds of `metric`, and of its ratio within a round.
+fn report(rounds: &[Round], name: &str, metric: fn(&Timings) -> f64) {
+    let interbot: Vec<f64> = rounds.iter().map(|round| metric(&round.interbot)).collect();
+    let nats: Vec<f64> = rounds.iter().map(|round| metric(&round.nats)).collect();
+    let ratios: Vec<f64> = interbot.iter().zip(&nats).map(|(a, b)| a / b).collect();
+    print_figure(&format!("{name}_us"), median(&interbot));
+    print_figure(&format!("{name}_nats_us"), median(&nats));
+    print_ratio(&format!("{name}_vs_nats"), median(&ratios));
+}
