@@ -96,6 +96,7 @@ fn report_allocations() {
         "figure alloc_bytes_per_frame {}",
         per_frame(allocations.bytes_total)
     );
+    assert_eq!(allocations.bytes_total, 0, "sending a record allocates");
 
     // The receiver must see every record in sequence, so use a new link and keep all its frames.
     let mut link = OpenLink::new(Arc::new(RustCrypto), true, 1024);
@@ -117,6 +118,7 @@ fn report_allocations() {
         "figure alloc_bytes_per_frame_open {}",
         per_frame(allocations.bytes_total)
     );
+    assert_eq!(allocations.bytes_total, 0, "opening a record allocates");
 }
 
 fn per_frame(bytes: u64) -> f64 {

@@ -17,36 +17,25 @@ concurrency:
 
 jobs:
   checks:
-    name: All checks
-    runs-on: ubuntu-latest
-    timeout-minutes: 90
-    steps:
-      - uses: actions/checkout@v4
-      - uses: dtolnay/rust-toolchain@stable
-        with:
-          components: clippy, rustfmt
-          targets: thumbv7em-none-eabihf, wasm32-unknown-unknown
-      - uses: actions/cache@v4
-        with:
-          path: ~/.cache/interbot-tools
-          key: tools-${{ hashFiles('.ci/run', '.ci/lib.sh') }}
-      # The script installs Debian packages itself only if it runs as root.
-      - run: |
-          sudo apt-get update
-          sudo apt-get install -y --no-install-recommends eggdrop inspircd libssl-dev ngircd pkg-config
-      - run: bash .ci/run
-
-  nat:
-    name: NATs, relays and proxies
+    name: ${{ matrix.steps }}
     runs-on: ubuntu-latest
     timeout-minutes: 60
+    strategy:
+      fail-fast: false
+      matrix:
+        # Together, these are all steps of .ci/run. Those in one job share a build.
+        steps:
+          - format scripts dependencies
+          - clippy docs
+          - tests privileged smoke
+          - program system
+          - cross corpora
     steps:
       - uses: actions/checkout@v4
-      - uses: dtolnay/rust-toolchain@stable
+      - uses: ./.github/actions/steps
         with:
-          components: clippy
-      # Network namespaces need root.
-      - run: sudo env "PATH=$PATH" "HOME=$HOME" bash .ci/run nat
+          script: run
+          steps: ${{ matrix.steps }} checkout
 
   msrv:
     name: Minimum supported Rust version
@@ -66,7 +55,7 @@ jobs:
       - run: cargo check --locked --all-features -p interbot-cli
 
   platforms:
-    name: Build on ${{ matrix.os }}
+    name: Build, without tests, on ${{ matrix.os }}
     runs-on: ${{ matrix.os }}
     strategy:
       fail-fast: false

@@ -1,6 +1,6 @@
 # Publishes a release when a tag such as v0.1.0 is pushed. A manual run only builds the packages.
 # crates.io, PyPI and npm must list this workflow and the environment `release` as a trusted
-# publisher. `bash .ci/long --only release` runs the Linux steps locally.
+# publisher. `bash .ci/long release image` runs the Linux steps locally.
 name: Release
 
 on:
@@ -56,13 +56,16 @@ jobs:
           sudo apt-get update
           sudo apt-get install -y --no-install-recommends musl-tools
           echo "CC_${TARGET//-/_}=musl-gcc" >>"$GITHUB_ENV"
-      - run: pip install -r crates/interbot-cli/python/requirements-dev.txt
+      - run: pip install -r crates/interbot-cli/python/requirements-dev.txt -r tests/system/requirements.txt
       - name: Build the program with iroh, and package it
         run: bash .ci/package --target "$TARGET" dist
       - name: Run a Python, a Node.js and a Rust bot from the packages
+        env:
+          INTERBOT_PACKAGES: dist
+          POLYGLOT_BOT_PROGRAM: target/${{ matrix.target }}/release/examples/polyglot_bot${{ runner.os == 'Windows' && '.exe' || '' }}
         run: |
           cargo build --locked --release --target "$TARGET" -p interbot-cli --example polyglot_bot
-          python crates/interbot-cli/tests/polyglot/run.py dist "target/$TARGET/release/examples/polyglot_bot"
+          python -m pytest tests/system/packages
       - uses: actions/upload-artifact@v4
         with:
           name: ${{ matrix.target }}

@@ -1,0 +1,40 @@
+name: Run steps
+description: Installs the tools for steps of .ci/run or .ci/long, and runs those steps.
+
+inputs:
+  script:
+    description: run or long
+    required: true
+  steps:
+    description: The names of the steps
+    required: true
+  toolchain:
+    description: The Rust toolchain
+    default: stable
+
+runs:
+  using: composite
+  steps:
+    - uses: dtolnay/rust-toolchain@master
+      with:
+        toolchain: ${{ inputs.toolchain }}
+        components: clippy, rustfmt
+        targets: thumbv7em-none-eabihf, wasm32-unknown-unknown, x86_64-unknown-linux-musl
+    - uses: actions/setup-node@v4
+      with:
+        node-version: 22
+    - uses: mamba-org/setup-micromamba@v2
+    # Debian packages and network namespaces need root. A tool that cannot be installed fails the job.
+    - shell: bash
+      env:
+        SCRIPT: ${{ inputs.script }}
+        STEPS: ${{ inputs.steps }}
+      run: |
+        read -ra steps <<<"$STEPS"
+        sudo git config --system safe.directory "$PWD"
+        sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" bash .ci/install "${steps[@]}"
+        sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" bash ".ci/$SCRIPT" "${steps[@]}" | tee "$RUNNER_TEMP/output"
+    - name: Report skipped steps
+      if: ${{ !cancelled() }}
+      shell: bash
+      run: sed -n '/^=== summary/,$ s/.*SKIPPED.*/::warning::&/p' "$RUNNER_TEMP/output"

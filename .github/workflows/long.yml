@@ -1,0 +1,47 @@
+name: Slow checks
+
+on:
+  schedule:
+    - cron: "43 1 * * *"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+jobs:
+  checks:
+    name: ${{ matrix.steps }}
+    runs-on: ubuntu-latest
+    timeout-minutes: 360
+    strategy:
+      fail-fast: false
+      matrix:
+        # Together, these are all steps of .ci/long.
+        steps:
+          - features
+          - ignored
+          - soak
+          - properties
+          - fuzz
+          - verifpal proverif
+          - nat
+          - integrations
+          - chaos
+          - peers
+          - release image
+    steps:
+      - uses: actions/checkout@v4
+      - uses: ./.github/actions/steps
+        with:
+          script: long
+          steps: ${{ matrix.steps }}
+          toolchain: ${{ matrix.steps == 'fuzz' && 'nightly' || 'stable' }}
+      - uses: actions/upload-artifact@v4
+        if: failure()
+        with:
+          name: ${{ matrix.steps }}
+          path: |
+            target/ci/*.log
+            fuzz/artifacts
+            /tmp/interbot-*/history.jsonl
+            /tmp/interbot-*/*.log
