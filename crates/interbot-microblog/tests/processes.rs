@@ -263,11 +263,9 @@ impl Drop for Networks {
 }
 
 #[test]
-fn peer_processes_exchange_posts_through_kernel_nat() {
-    let Some(networks) = Networks::create() else {
-        println!("SKIP: requires Linux, iproute2, nftables and user namespaces");
-        return;
-    };
+#[ignore = "needs Linux namespaces and nftables; .ci/run runs it"]
+fn privileged_peer_processes_exchange_posts_through_kernel_nat() {
+    let networks = Networks::create().expect("failed to create the network namespaces");
     let directory = temp_directory("routers");
     let address = "198.51.100.1:0";
     let server = ["--serve", address, "--udp", address, "--key", "server.key"];

@@ -213,7 +213,8 @@ fn dialled_address_that_does_not_respond_is_reported() {
 
 #[test]
 #[cfg(target_os = "linux")]
-fn hole_punching_works_through_linux_nats() {
+#[ignore = "needs Linux namespaces and nftables; .ci/run runs it"]
+fn privileged_hole_punching_works_through_linux_nats() {
     for transport in ["udp", "tcp"] {
         let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/nat");
         let run = Command::new("bash")
@@ -223,7 +224,7 @@ fn hole_punching_works_through_linux_nats() {
         let stdout = String::from_utf8_lossy(&run.stdout);
         print!("{stdout}");
         assert!(
-            run.status.success() || run.status.code() == Some(77),
+            run.status.success(),
             "{}",
             String::from_utf8_lossy(&run.stderr)
         );

@@ -294,11 +294,10 @@ fn migration_to_unreachable_community_can_be_replaced() {
 }
 
 #[test]
-fn files_that_root_creates_belong_to_the_service_user() {
+#[ignore = "only root can act as two users; .ci/run runs it"]
+fn privileged_files_that_root_creates_belong_to_the_service_user() {
     const NOBODY: u32 = 65_534;
-    if !geteuid().is_root() {
-        return eprintln!("skipped: only root can act as two users");
-    }
+    assert!(geteuid().is_root(), "this test needs root");
     let mut bot = TestBot::new();
     fs::set_permissions(bot.path(""), PermissionsExt::from_mode(0o755)).unwrap();
     fs::create_dir(bot.path("bot")).unwrap();

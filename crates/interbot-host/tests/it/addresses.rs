@@ -1,7 +1,5 @@
 //! Names with several addresses, addresses that change, and what an observer learns from TLS.
 
-use std::io::Write;
-
 use interbot::prelude::*;
 use interbot_host::{Builder, TlsConfig};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
@@ -81,26 +79,16 @@ async fn running_bot_can_be_told_a_new_address() {
 }
 
 /// Re-runs the current test in new mount and network namespaces, after the shell commands `setup`.
-/// If this user cannot create them, it skips the test and says so.
 fn rerun_isolated(setup: &str) {
     let unshare = ["unshare", "--map-root-user", "--mount", "--net"];
-    let probe = std::process::Command::new("env")
-        .args(unshare)
-        .args(["ip", "link", "set", "lo", "up"])
-        .output();
-    if !probe.is_ok_and(|output| output.status.success()) {
-        let test = std::thread::current().name().unwrap().to_owned();
-        let note = format!("\nSKIP: {test} needs `unshare`, `ip` and user namespaces\n");
-        // The harness would capture `eprintln!`, and discard it because the test passes.
-        return std::io::stderr().write_all(note.as_bytes()).unwrap();
-    }
     let dirs = Dirs::new();
     let setup = format!("cd \"$INTERBOT_TEST_CHILD\"; ip link set lo up; {setup}");
     assert_child_passes(rerun_test(&unshare, &setup, dirs.root()));
 }
 
 #[tokio::test]
-async fn members_whose_name_has_a_dead_first_address_find_each_other() {
+#[ignore = "needs Linux namespaces and iproute2; .ci/run runs it"]
+async fn privileged_members_whose_name_has_a_dead_first_address_find_each_other() {
     if child_argument().is_none() {
         let hosts = r"fd00::1 both.test\n10.77.0.1 both.test\n";
         return rerun_isolated(&format!(
@@ -135,7 +123,8 @@ async fn members_whose_name_has_a_dead_first_address_find_each_other() {
 }
 
 #[tokio::test]
-async fn invitation_has_the_address_that_the_computer_has_now() {
+#[ignore = "needs Linux namespaces and iproute2; .ci/run runs it"]
+async fn privileged_invitation_has_the_address_that_the_computer_has_now() {
     if child_argument().is_none() {
         return rerun_isolated("true");
     }
@@ -162,7 +151,8 @@ async fn invitation_has_the_address_that_the_computer_has_now() {
 }
 
 #[tokio::test]
-async fn ipv6_wildcard_serves_and_advertises_both_families_whatever_the_default() {
+#[ignore = "needs Linux namespaces and iproute2; .ci/run runs it"]
+async fn privileged_ipv6_wildcard_serves_and_advertises_both_families_whatever_the_default() {
     if child_argument().is_none() {
         // As on Windows, IPv6 sockets do not serve IPv4 by default.
         return rerun_isolated(
@@ -190,7 +180,8 @@ async fn ipv6_wildcard_serves_and_advertises_both_families_whatever_the_default(
 }
 
 #[tokio::test]
-async fn no_name_reaches_dns_with_a_proxy_and_no_onion_name_without_one() {
+#[ignore = "needs Linux namespaces and iproute2; .ci/run runs it"]
+async fn privileged_no_name_reaches_dns_with_a_proxy_and_no_onion_name_without_one() {
     if child_argument().is_none() {
         return rerun_isolated(
             "echo nameserver 127.0.0.1 >resolv.conf; mount --bind resolv.conf /etc/resolv.conf",

@@ -200,7 +200,7 @@ pub(crate) fn rerun_test(wrapper: &[&str], setup: &str, argument: &Path) -> std:
         .args([
             "sh",
             "-ec",
-            &format!("{setup}\nexec \"$0\" --exact --nocapture \"$1\""),
+            &format!("{setup}\nexec \"$0\" --exact --include-ignored --nocapture \"$1\""),
         ])
         .arg(std::env::current_exe().unwrap())
         .arg(std::thread::current().name().unwrap())
