@@ -20,7 +20,7 @@ request_types! {
 
 api_types! {
     /// An event of a subscription. Its JSON form names the variant in the member `type`.
-    #[cfg_attr(feature = "serde", serde(tag = "type"))]
+    #[cfg_attr(feature = "serde", serde(tag = "type", remote = "Event"))]
     #[non_exhaustive]
     pub enum Event {
         /// For `watch`: the value of a key has changed.

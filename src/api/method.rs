@@ -65,7 +65,8 @@ pub trait MethodVisitor {
 macro_rules! methods {
     ($($name:literal: $method:ident -> $output:ty $(| $subscription:ident)?;)*) => {
         api_types! {
-            /// Any request of an application. Its JSON form has the members `method` and `params`.
+            /// Any request of an application. Its JSON form has the members `method` and `params`,
+            /// in this order.
             #[cfg_attr(feature = "serde", serde(tag = "method", content = "params"))]
             #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
             #[non_exhaustive]
@@ -76,7 +77,7 @@ macro_rules! methods {
             )*}
 
             /// The result of any successful [`Request`]. Its JSON form has the members `method` and
-            /// `result`.
+            /// `result`, in this order.
             #[cfg_attr(feature = "serde", serde(tag = "method", content = "result"))]
             #[non_exhaustive]
             pub enum Response {$(

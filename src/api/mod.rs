@@ -52,6 +52,8 @@ macro_rules! request_types {
 mod data;
 mod error;
 mod event;
+#[cfg(feature = "serde")]
+mod event_serde;
 mod json;
 mod membership;
 mod messaging;

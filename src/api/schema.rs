@@ -22,7 +22,7 @@ macro_rules! schema {
     };
 }
 
-schema!(Json, { "description": "An application value: any JSON." });
+schema!(Json, { "description": "An application value: any JSON that is nested at most 64 levels deep." });
 schema!(BotId, { "description": "A bot's public key in Bech32m.", "type": "string" });
 schema!(Checkpoint, { "description": "A block of the ledger, as `ibotcp1...`.", "type": "string" });
 schema!(ProposalId, { "description": "A proposal's number, a colon and its hash.", "type": "string" });

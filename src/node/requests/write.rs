@@ -4,9 +4,11 @@ use alloc::collections::BTreeSet;
 use alloc::format;
 use alloc::string::String;
 
+use bytes::Bytes;
+
 use super::read::{check_key, value_namespace};
 use super::{Reply, invalid_argument};
-use crate::api::{self, Error, ErrorKind, MergeKind, Override, Response, WriteMode};
+use crate::api::{self, Error, ErrorKind, Json, MergeKind, Override, Response, WriteMode};
 use crate::node::Node;
 use crate::protocol::data::store::WriteError;
 use crate::protocol::data::{MAX_VALUE_LEN, Namespace, Replica};
@@ -25,6 +27,14 @@ fn check_entry(wall: UnixMillis, entry: &api::BatchEntry) -> Result<(), Error> {
         return Err(WriteError::AlreadyExpired.into());
     }
     Ok(())
+}
+
+/// Returns the bytes to store. Endorsements compare the values of different authors bytewise.
+fn stored_bytes(namespace: Namespace, value: Json) -> Bytes {
+    match namespace.kind() {
+        MergeKind::PerAuthor => value.normalised().into_bytes(),
+        _ => value.into_bytes(),
+    }
 }
 
 impl Node {
@@ -56,7 +66,7 @@ impl Node {
                 now,
                 namespace,
                 &params.key,
-                params.value.into_bytes(),
+                stored_bytes(namespace, params.value),
                 expiry,
             )
         })?;
@@ -100,7 +110,7 @@ impl Node {
                     planned.insert(key.clone());
                     return Ok(());
                 }
-                let value = entry.value.clone().into_bytes();
+                let value = stored_bytes(namespace, entry.value.clone());
                 Ok(self.write_data(now, |replica, now| {
                     replica.put(now, namespace, key, value, entry.expires_at)
                 })?)

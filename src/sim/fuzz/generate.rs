@@ -67,7 +67,7 @@ generators! {
         _ => Self::Value(u.arbitrary()?),
     };
     Json => |u| match u.int_in_range(0..=7)? {
-        0..=4 => json_value(u, MAX_JSON_DEPTH)?.into(),
+        0..=4 => Self::from_raw(format!("{}", json_value(u, MAX_JSON_DEPTH)?)),
         5 | 6 => Self::from_raw(bytes(u)?),
         // Long enough to be a blob, or to exceed a size limit.
         _ => Self::from_raw(format!("{:?}", "x".repeat(u.int_in_range(0..=70_000)?))),

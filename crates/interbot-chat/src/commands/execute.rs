@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use interbot::UnixMillis;
 use interbot::api::{self, Error, ErrorKind, Json};
-use serde_json::Value;
 
 use super::parse::{Command, TypedScope};
 use super::{Reply, ReplyStyle, describe, help};
@@ -177,10 +176,9 @@ pub(crate) async fn execute(
                     ..api::Call::default()
                 })
                 .await?;
-            let text = match reply.result.decode()? {
-                Value::Null => "Done.".into(),
-                Value::String(text) => text,
-                other => other.to_string(),
+            let text = match reply.result.decode::<Option<String>>() {
+                Ok(text) => text.unwrap_or_else(|| "Done.".into()),
+                Err(_) => reply.result.to_string(),
             };
             return Ok(Reply::styled(ReplyStyle::Foreign, text));
         }

@@ -10,7 +10,7 @@ use serde::Serialize;
 use serde_json::json;
 
 use self::reachability::Reachability;
-use crate::error::{Result, invalid};
+use crate::error::Result;
 use crate::output::{Output, Table, Tone, count, token, views};
 use crate::rpc::Client;
 
@@ -91,8 +91,7 @@ async fn check_running(client: &Client) -> Result<Vec<(&'static str, Finding)>> 
     let inbound = peers
         .iter()
         .filter(|peer| !peer.is_outbound && peer.state == LinkState::Open);
-    let reachability = client.call(reachability::METHOD, json!({})).await?;
-    let reachability: Reachability = serde_json::from_value(reachability).map_err(invalid)?;
+    let reachability: Reachability = client.call(reachability::METHOD, json!({})).await?;
     let mut findings = vec![("membership", membership(&status))];
     findings.extend(reachability.findings(inbound.count() as u64));
     findings.extend([

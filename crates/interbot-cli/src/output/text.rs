@@ -6,6 +6,7 @@ use std::time::{Duration, SystemTime};
 use interbot::api::{Json, NamedBot};
 use interbot::{BotId, UnixMillis};
 use serde::Serialize;
+use serde_json::value::RawValue;
 
 /// The last second that RFC 3339 can represent, at the end of the year 9999.
 const MAX_UNIX_SECONDS: u64 = 253_402_300_799;
@@ -37,11 +38,12 @@ pub(crate) fn escape_lines(text: &str) -> String {
     text.split('\n').map(escape).collect::<Vec<_>>().join("\n")
 }
 
-/// Rewrites compact JSON so that it is safe to display, without changing its value.
+/// Rewrites JSON so that it is safe to display, without changing its value. The only control
+/// characters between its tokens must be line feeds.
 pub(crate) fn escape_json(json: &str) -> String {
     let mut escaped = String::with_capacity(json.len());
     for character in json.chars() {
-        if is_unsafe(character) {
+        if character != '\n' && is_unsafe(character) {
             for unit in character.encode_utf16(&mut [0; 2]) {
                 let _ = write!(escaped, "\\u{unit:04x}");
             }
@@ -50,6 +52,31 @@ pub(crate) fn escape_json(json: &str) -> String {
         }
     }
     escaped
+}
+
+/// Spreads compact JSON over indented lines, without converting its numbers.
+pub(crate) fn indent_json(json: &RawValue) -> String {
+    let (mut indented, mut depth) = (String::new(), 0);
+    let (mut is_in_string, mut is_escaped, mut previous) = (false, false, ' ');
+    for character in json.get().chars() {
+        if is_in_string {
+            is_in_string = is_escaped || character != '"';
+            is_escaped = !is_escaped && character == '\\';
+        } else {
+            let (has_opened, closes) = (matches!(previous, '[' | '{'), matches!(character, ']' | '}'));
+            depth = depth + usize::from(has_opened) - usize::from(closes);
+            // An empty array or object stays on its line.
+            if has_opened != closes || previous == ',' {
+                let _ = write!(indented, "\n{:width$}", "", width = 2 * depth);
+            } else if previous == ':' {
+                indented.push(' ');
+            }
+            is_in_string = character == '"';
+        }
+        indented.push(character);
+        previous = character;
+    }
+    indented
 }
 
 /// Returns the first 20 characters of an id. They encode 80 bits, so that an attacker cannot search
@@ -135,6 +162,13 @@ mod tests {
         let json = escape_json(&serde_json::to_string(HOSTILE).unwrap());
         assert!(!json.chars().any(is_unsafe), "{json:?}");
         assert_eq!(serde_json::from_str::<String>(&json).unwrap(), HOSTILE);
+    }
+
+    #[test]
+    fn indented_json_has_the_usual_layout() {
+        let value = serde_json::json!({ "a": [1, {}, [[]]], "b,\":[": { "c": "\\" }, "d": null });
+        let compact = serde_json::value::to_raw_value(&value).unwrap();
+        assert_eq!(indent_json(&compact), format!("{value:#}"));
     }
 
     #[test]

@@ -7,15 +7,16 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use interbot::api::{Error, ErrorKind, Event, Method};
-use serde::Deserialize;
 use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
 use serde_json::{Value, json};
 use tokio::io::AsyncRead;
 use tokio::sync::{mpsc, oneshot};
 
 use super::connection::write_lines;
 use super::framing::{Line, LineReader, salvage_id};
-use super::message::{ErrorObject, Notification};
+use super::message::{self, ErrorObject, Notification, Raw, Versioned, encode};
 use super::requests::lock;
 use super::socket;
 
@@ -37,10 +38,25 @@ pub(crate) struct Client {
 /// The recipients of the bot's messages, by request id.
 #[derive(Default)]
 struct Receivers {
-    responses: HashMap<u64, oneshot::Sender<Result<Value, Error>>>,
+    responses: HashMap<u64, oneshot::Sender<Result<Raw, Error>>>,
     subscriptions: HashMap<u64, Subscriber>,
     /// The reason why the connection is closed, or `None` if it is open.
     closed: Option<Error>,
+}
+
+#[derive(Serialize)]
+struct Outgoing<'a> {
+    id: u64,
+    method: &'a str,
+    params: Raw,
+}
+
+/// The members of a response. A notification has none of them.
+#[derive(Deserialize)]
+struct Incoming {
+    id: Option<Value>,
+    result: Option<Raw>,
+    error: Option<ErrorObject>,
 }
 
 struct Subscriber {
@@ -70,15 +86,20 @@ impl Client {
 
     /// Sends a request, and waits for its result. Dropping the future cancels the request.
     pub(crate) async fn request<M: Method>(&self, params: M) -> Result<M::Output, Error> {
-        decode(self.call(M::NAME, json!(params)).await?)
+        self.call(M::NAME, params).await
     }
 
     /// Like [`request`](Self::request), for a method that is known only at run time.
-    pub(crate) async fn call(&self, method: &str, params: Value) -> Result<Value, Error> {
+    pub(crate) async fn call<T: DeserializeOwned>(
+        &self,
+        method: &str,
+        params: impl Serialize,
+    ) -> Result<T, Error> {
+        let params = encode(params)?;
         let mut open = self.open_request();
         let result = self.send(open.id, method, params).await;
         open.is_finished = true;
-        result
+        serde_json::from_str(result?.get()).map_err(invalid_response)
     }
 
     /// Opens a subscription, and waits until the bot has accepted it.
@@ -91,7 +112,7 @@ impl Client {
         lock(&self.receivers)
             .subscriptions
             .insert(open.id, subscriber);
-        self.send(open.id, M::NAME, json!(params)).await?;
+        self.send(open.id, M::NAME, encode(params)?).await?;
         Ok(Subscription {
             events,
             _open: open,
@@ -107,7 +128,7 @@ impl Client {
         }
     }
 
-    async fn send(&self, id: u64, method: &str, params: Value) -> Result<Value, Error> {
+    async fn send(&self, id: u64, method: &str, params: Raw) -> Result<Raw, Error> {
         let (sender, response) = oneshot::channel();
         {
             let mut receivers = lock(&self.receivers);
@@ -116,9 +137,9 @@ impl Client {
             }
             receivers.responses.insert(id, sender);
         }
-        let request = json!({ "jsonrpc": "2.0", "id": id, "method": method, "params": params });
+        let request = Versioned::new(Outgoing { id, method, params });
         // If the connection is broken, the reader fails the request with the reason.
-        let _ = self.output.send(format!("{request}\n")).await;
+        let _ = self.output.send(message::line(&request)).await;
         response.await.unwrap_or_else(|_| Err(Error::stopped()))
     }
 }
@@ -178,26 +199,25 @@ impl Receivers {
                 return self.respond(&id, Err(error));
             }
         };
-        let mut message: Value = match serde_json::from_slice(&line) {
-            Ok(message @ Value::Object(_)) => message,
-            Ok(_) => return,
-            // A member's value can be nested too deeply for the parser.
+        let Incoming { id, result, error } = match serde_json::from_slice(&line) {
+            Ok(message) => message,
             Err(error) => return self.respond(&salvage_id(&line), Err(invalid_response(error))),
         };
-        if message.get("method").is_none() {
-            let result = match message["error"].take() {
-                Value::Null => Ok(message["result"].take()),
-                error => decode(error).and_then(|error: ErrorObject| Err(error.data)),
+        if let Some(id) = id {
+            let result = match error {
+                None => Ok(result.unwrap_or_else(|| RawValue::NULL.to_owned())),
+                Some(error) => Err(error.data),
             };
-            return self.respond(&message["id"], result);
+            return self.respond(&id, result);
         }
         // A newer bot may send notifications and events that this program does not know.
-        match Notification::deserialize(message) {
+        match serde_json::from_slice(&line) {
             Ok(Notification::Event {
                 subscription,
                 event,
             }) => {
-                if let (Some(id), Ok(event)) = (subscription.as_u64(), decode(event)) {
+                let event = serde_json::from_str(event.get());
+                if let (Some(id), Ok(event)) = (subscription.as_u64(), event) {
                     self.deliver(id, event);
                 }
             }
@@ -206,7 +226,7 @@ impl Receivers {
         }
     }
 
-    fn respond(&mut self, id: &Value, result: Result<Value, Error>) {
+    fn respond(&mut self, id: &Value, result: Result<Raw, Error>) {
         if let Some(response) = id.as_u64().and_then(|id| self.responses.remove(&id)) {
             let _ = response.send(result);
         }
@@ -233,10 +253,6 @@ impl Receivers {
         }
         self.subscriptions.clear();
     }
-}
-
-fn decode<T: DeserializeOwned>(value: Value) -> Result<T, Error> {
-    serde_json::from_value(value).map_err(invalid_response)
 }
 
 fn invalid_response(error: serde_json::Error) -> Error {

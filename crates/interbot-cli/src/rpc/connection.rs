@@ -12,14 +12,16 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use futures_util::{FutureExt, StreamExt};
 use interbot::api::{self, Error, ErrorKind};
-use serde_json::{Value, json};
+use serde::Deserialize;
+use serde_json::Value;
+use serde_json::value::RawValue;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, BufWriter};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use super::framing::{Line, LineReader, salvage_id};
-use super::message::{ErrorObject, Notification, Request, response};
+use super::message::{self, ErrorObject, Notification, Request, Response, encode, response};
 use super::methods::{METHODS, Session};
 use super::requests::OpenRequest;
 
@@ -88,11 +90,13 @@ pub(super) async fn write_lines(
 struct Output(mpsc::Sender<String>);
 
 impl Output {
-    /// Queues a message, or drops it if the client has gone.
-    async fn send(&self, message: impl Into<Value>) {
-        if let Ok(permit) = self.0.reserve().await {
-            permit.send(format!("{}\n", message.into()));
-        }
+    /// Queues a line, or drops it if the client has gone.
+    async fn send(&self, line: String) {
+        let _ = self.0.send(line).await;
+    }
+
+    async fn notify(&self, notification: Notification) {
+        self.send(notification.line()).await;
     }
 }
 
@@ -109,7 +113,7 @@ impl Connection {
         let (bot, output) = (self.session.bot().clone(), self.output.clone());
         let version = env!("CARGO_PKG_VERSION").into();
         output
-            .send(Notification::Started {
+            .notify(Notification::Started {
                 bot: bot.id(),
                 version,
             })
@@ -140,7 +144,7 @@ impl Connection {
             let stopped = Notification::Stopped {
                 error: outcome.err(),
             };
-            let _ = timeout(CLOSE_TIMEOUT, output.send(stopped)).await;
+            let _ = timeout(CLOSE_TIMEOUT, output.notify(stopped)).await;
         }
     }
 
@@ -151,13 +155,13 @@ impl Connection {
             // Accepts no more work while the client is behind with reading.
             drop(self.output.0.reserve().await);
             if let Err(response) = self.handle_line(line) {
-                self.output.send(response).await;
+                self.output.send(message::line(&response)).await;
             }
         }
     }
 
     /// Starts the requests in a line. The error is the response to the line as a whole.
-    fn handle_line(&mut self, line: Line) -> Result<(), Value> {
+    fn handle_line(&mut self, line: Line) -> Result<(), Response> {
         let line = match &line {
             Line::Complete(line) => line.strip_prefix(BYTE_ORDER_MARK).unwrap_or(line),
             Line::TooLong { id } => {
@@ -172,17 +176,17 @@ impl Connection {
         if line.trim_ascii().is_empty() {
             return Ok(());
         }
-        let message = serde_json::from_slice(line).map_err(|error| {
+        let message: &RawValue = serde_json::from_slice(line).map_err(|error| {
             let error = Error::new(ErrorKind::InvalidArgument, format!("invalid JSON: {error}"))
-                .with_hint("write one message per line, in UTF-8 and without lone surrogates");
+                .with_hint("write one message per line, in UTF-8");
             response(
                 &salvage_id(line),
                 Err(ErrorObject::new(ErrorObject::PARSE_ERROR, error)),
             )
         })?;
-        let (messages, is_batch) = match message {
-            Value::Array(messages) => (messages, true),
-            message => (vec![message], false),
+        let (messages, is_batch) = match Vec::<&RawValue>::deserialize(message) {
+            Ok(messages) => (messages, true),
+            Err(_) => (vec![message], false),
         };
         if !(1..=MAX_BATCH_LEN).contains(&messages.len()) {
             let message = format!("a batch must have 1 to {MAX_BATCH_LEN} requests");
@@ -200,7 +204,7 @@ impl Connection {
     }
 
     /// Starts one request. The error is its response, which is `None` for a notification.
-    fn start(&self, message: Value, size: usize) -> Result<StartedRequest, Option<Value>> {
+    fn start(&self, message: &RawValue, size: usize) -> Result<StartedRequest, Option<Response>> {
         let Request { id, method, params } = Request::parse(message).map_err(Some)?;
         let fail = |error: ErrorObject| id.as_ref().map(|id| response(id, Err(error)));
         let method = METHODS.find(&method).map_err(fail)?;
@@ -266,7 +270,7 @@ struct StartedRequest {
 
 impl StartedRequest {
     /// Waits for the response. Also returns the request if it has opened a subscription.
-    async fn response(mut self) -> (Option<Value>, Option<Self>) {
+    async fn response(mut self) -> (Option<Response>, Option<Self>) {
         let cancelled = || {
             Err(Error::new(
                 ErrorKind::Cancelled,
@@ -286,7 +290,7 @@ impl StartedRequest {
         let subscription = self.id.take().unwrap_or_default();
         while let Some(Ok(event)) = self.open.next().await {
             output
-                .send(Notification::Event {
+                .notify(Notification::Event {
                     subscription: subscription.clone(),
                     event,
                 })
@@ -294,10 +298,11 @@ impl StartedRequest {
         }
         // The client may reuse the id as soon as it has seen the last event.
         drop(self);
+        let event = encode(api::Event::Ended).expect("the event has no content");
         output
-            .send(Notification::Event {
+            .notify(Notification::Event {
                 subscription,
-                event: json!(api::Event::Ended),
+                event,
             })
             .await;
     }
@@ -305,7 +310,7 @@ impl StartedRequest {
 
 /// Sends the response to one line, and then the events of the subscriptions that it has opened.
 async fn answer(
-    requests: Vec<Result<StartedRequest, Option<Value>>>,
+    requests: Vec<Result<StartedRequest, Option<Response>>>,
     is_batch: bool,
     output: Output,
 ) {
@@ -316,15 +321,11 @@ async fn answer(
         }
     }));
     let (responses, subscriptions): (Vec<_>, Vec<_>) = outcomes.await.into_iter().unzip();
-    let mut responses: Vec<Value> = responses.into_iter().flatten().collect();
-    if !responses.is_empty() {
-        output
-            .send(if is_batch {
-                responses.into()
-            } else {
-                responses.remove(0)
-            })
-            .await;
+    let responses: Vec<Response> = responses.into_iter().flatten().collect();
+    match &responses[..] {
+        [] => {}
+        [response] if !is_batch => output.send(message::line(response)).await,
+        batch => output.send(message::line(&batch)).await,
     }
     let subscriptions = subscriptions.into_iter().flatten();
     join_all(subscriptions.map(|subscription| subscription.forward_events(&output))).await;

@@ -1,10 +1,48 @@
 //! The objects of the [JSON-RPC 2.0 specification](https://www.jsonrpc.org/specification).
+//!
+//! Parameters, results and events stay [`Raw`] text, because a `Value` would round the numbers in
+//! application values.
+
+use std::collections::BTreeMap;
 
 use interbot::BotId;
 use interbot::api::{Error, ErrorKind};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value, json};
+use serde_json::Value;
+use serde_json::value::RawValue;
+
+/// JSON text.
+pub(super) type Raw = Box<RawValue>;
+
+/// Converts `value` to JSON text.
+pub(super) fn encode(value: impl Serialize) -> Result<Raw, Error> {
+    serde_json::value::to_raw_value(&value)
+        .map_err(|error| Error::new(ErrorKind::InvalidValue, error))
+}
+
+/// Adds the member `jsonrpc` to a message.
+#[derive(Serialize)]
+pub(super) struct Versioned<T> {
+    jsonrpc: &'static str,
+    #[serde(flatten)]
+    message: T,
+}
+
+impl<T> Versioned<T> {
+    pub(super) const fn new(message: T) -> Self {
+        Self {
+            jsonrpc: "2.0",
+            message,
+        }
+    }
+}
+
+/// Returns a message or a batch as a line.
+pub(super) fn line(message: &impl Serialize) -> String {
+    let text = serde_json::to_string(message).expect("messages have only strings as keys");
+    text + "\n"
+}
 
 /// An error object (section 5.1). Its `data` is always an [`Error`].
 #[derive(Debug, Serialize, Deserialize)]
@@ -44,45 +82,41 @@ impl From<Error> for ErrorObject {
 
 /// A well-formed request object (section 4).
 #[derive(Debug)]
-pub(super) struct Request {
+pub(super) struct Request<'a> {
     /// `None` in a notification.
     pub(super) id: Option<Value>,
     pub(super) method: String,
-    /// An object, or an array that is not empty.
-    pub(super) params: Value,
+    /// The text of an object, or of an array that is not empty.
+    pub(super) params: &'a str,
 }
 
-impl Request {
+impl<'a> Request<'a> {
     /// Checks the shape of a request object. The error is the complete response.
-    pub(super) fn parse(message: Value) -> Result<Self, Value> {
+    pub(super) fn parse(message: &'a RawValue) -> Result<Self, Response> {
         let invalid = |id: &Option<Value>, message: &str| {
             let error = ErrorObject::invalid(ErrorObject::INVALID_REQUEST, message);
             Err(response(id.as_ref().unwrap_or(&Value::Null), Err(error)))
         };
-        let Value::Object(mut members) = message else {
+        let Ok(mut members) = BTreeMap::<String, &RawValue>::deserialize(message) else {
             return invalid(&None, "a request must be an object");
         };
-        let id = members.remove("id");
-        if matches!(
-            id,
-            Some(Value::Bool(_) | Value::Array(_) | Value::Object(_))
-        ) {
-            return invalid(&None, "`id` must be a number or a string");
-        }
-        if members
-            .remove("jsonrpc")
-            .is_none_or(|version| version != "2.0")
-        {
+        let id = match members.remove("id").map(Value::deserialize) {
+            None => None,
+            Some(Ok(id @ (Value::Null | Value::Number(_) | Value::String(_)))) => Some(id),
+            Some(_) => return invalid(&None, "`id` must be a number or a string"),
+        };
+        let mut string = |name| String::deserialize(members.remove(name)?).ok();
+        if string("jsonrpc").is_none_or(|version| version != "2.0") {
             return invalid(&id, "`jsonrpc` must be \"2.0\"");
         }
-        let Some(Value::String(method)) = members.remove("method") else {
+        let Some(method) = string("method") else {
             return invalid(&id, "`method` must be a string");
         };
-        let params = match members.remove("params") {
-            None | Some(Value::Null) => Map::new().into(),
-            // Some clients send this for a method without parameters.
-            Some(Value::Array(items)) if items.is_empty() => Map::new().into(),
-            Some(params @ (Value::Object(_) | Value::Array(_))) => params,
+        let params = match members.remove("params").map(RawValue::get) {
+            None | Some("null") => "{}",
+            // Some clients send an empty array for a method without parameters.
+            Some(params) if serde_json::from_str::<[(); 0]>(params).is_ok() => "{}",
+            Some(params) if params.starts_with(['{', '[']) => params,
             Some(_) => return invalid(&id, "`params` must be an object"),
         };
         match members.keys().next() {
@@ -95,14 +129,28 @@ impl Request {
     }
 }
 
-/// Builds a response object (section 5).
-pub(super) fn response(id: &Value, result: Result<Value, ErrorObject>) -> Value {
-    let mut response = json!({ "jsonrpc": "2.0", "id": id });
-    match result {
-        Ok(result) => response["result"] = result,
-        Err(error) => response["error"] = json!(error),
-    }
-    response
+/// A response object (section 5).
+pub(super) type Response = Versioned<ResponseMembers>;
+
+#[derive(Serialize)]
+pub(super) struct ResponseMembers {
+    id: Value,
+    #[serde(flatten)]
+    outcome: Outcome,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "snake_case")]
+enum Outcome {
+    Result(Raw),
+    Error(Box<ErrorObject>),
+}
+
+pub(super) fn response(id: &Value, result: Result<Raw, ErrorObject>) -> Response {
+    Versioned::new(ResponseMembers {
+        id: id.clone(),
+        outcome: result.map_or_else(|error| Outcome::Error(error.into()), Outcome::Result),
+    })
 }
 
 /// A message that the bot sends without being asked.
@@ -121,7 +169,8 @@ pub(super) enum Notification {
         /// The `id` of the request that opened the subscription.
         subscription: Value,
         /// The event. The last one is `{"type": "ended"}`.
-        event: Value,
+        #[schemars(with = "Value")]
+        event: Raw,
     },
     /// The last message on a connection, if the bot has stopped, could not start, or has too many
     /// connections.
@@ -131,10 +180,8 @@ pub(super) enum Notification {
     },
 }
 
-impl From<Notification> for Value {
-    fn from(notification: Notification) -> Self {
-        let mut message = json!(notification);
-        message["jsonrpc"] = "2.0".into();
-        message
+impl Notification {
+    pub(super) fn line(self) -> String {
+        line(&Versioned::new(self))
     }
 }

@@ -13,7 +13,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::message::ErrorObject;
+use super::message::{ErrorObject, Raw, encode};
 use super::openrpc;
 use super::requests::{OpenRequests, lock};
 use crate::doctor::reachability::{self, CheckReachability};
@@ -45,9 +45,9 @@ pub(super) static METHODS: LazyLock<Methods> = LazyLock::new(|| {
 
 /// The result of a request, followed by the events of its subscription if it opens one. Dropping
 /// the stream cancels the request.
-pub(super) type Replies = BoxStream<'static, Result<Value, Error>>;
+pub(super) type Replies = BoxStream<'static, Result<Raw, Error>>;
 
-type Handler = Box<dyn Fn(Session, Value) -> Result<Replies, ErrorObject> + Send + Sync>;
+type Handler = Box<dyn Fn(Session, &str) -> Result<Replies, ErrorObject> + Send + Sync>;
 type SchemaFn = fn(&mut SchemaGenerator) -> Schema;
 
 /// One method: its handler, and the schemas of its types.
@@ -62,7 +62,7 @@ pub(super) struct Method {
 
 impl Method {
     /// Decodes the parameters and starts the request.
-    pub(super) fn start(&self, session: Session, params: Value) -> Result<Replies, ErrorObject> {
+    pub(super) fn start(&self, session: Session, params: &str) -> Result<Replies, ErrorObject> {
         (self.handler)(session, params)
     }
 }
@@ -119,7 +119,7 @@ impl Methods {
     {
         let event = SchemaGenerator::subschema_for::<S::Item>;
         self.insert::<P, ()>(name, Some(event), move |session, params| {
-            let replies = |events: S| stream::iter([Ok(Value::Null)]).chain(events.map(encode));
+            let replies = |events: S| stream::iter([encode(())]).chain(events.map(encode));
             handler(session, params)
                 .map_ok(replies)
                 .try_flatten_stream()
@@ -155,14 +155,24 @@ impl MethodVisitor for Methods {
         let event = SchemaGenerator::subschema_for::<api::Event> as SchemaFn;
         let event = M::IS_SUBSCRIPTION.then_some(event);
         self.insert::<M, M::Output>(M::NAME, event, |session, params| {
-            forward(session.bot(), params.into())
+            forward(session.bot(), params)
         });
     }
 }
 
 /// Passes a request to the bot.
-fn forward(bot: &Bot, request: api::Request) -> Replies {
-    let result = |response: Result<api::Response, Error>| Ok(encode(response?)?["result"].take());
+fn forward<M: api::Method>(bot: &Bot, params: M) -> Replies {
+    let result: fn(_) -> _ = |response| encode(M::output(response));
+    forward_request(bot, params.into(), result)
+}
+
+/// The part of [`forward`] that need not be compiled for each method.
+fn forward_request(
+    bot: &Bot,
+    request: api::Request,
+    encode_result: fn(api::Response) -> Result<Raw, Error>,
+) -> Replies {
+    let result = move |response: Result<api::Response, Error>| encode_result(response?);
     if request.is_subscription() {
         let (response, events) = bot.subscribe(request);
         response
@@ -175,18 +185,18 @@ fn forward(bot: &Bot, request: api::Request) -> Replies {
     }
 }
 
-fn encode(value: impl Serialize) -> Result<Value, Error> {
-    serde_json::to_value(value).map_err(|error| Error::new(ErrorKind::InvalidValue, error))
-}
-
-fn decode<P: DeserializeOwned>(params: Value) -> Result<P, ErrorObject> {
-    let invalid = |message: String| ErrorObject::invalid(ErrorObject::INVALID_PARAMS, message);
-    if params.is_array() {
-        return Err(invalid(
-            "parameters must be given by name, in an object".into(),
-        ));
+fn decode<P: DeserializeOwned>(params: &str) -> Result<P, ErrorObject> {
+    let invalid = |message: &str| ErrorObject::invalid(ErrorObject::INVALID_PARAMS, message);
+    if params.starts_with('[') {
+        return Err(invalid("parameters must be given by name, in an object"));
     }
-    serde_path_to_error::deserialize(params).map_err(|error| invalid(error.to_string()))
+    let mut params = serde_json::Deserializer::from_str(params);
+    serde_path_to_error::deserialize(&mut params).map_err(|error| {
+        // The path identifies the parameter better than a position in the line does.
+        let message = error.to_string();
+        let without_position = message.rsplit_once(" at line ");
+        invalid(without_position.map_or(&message, |(message, _)| message))
+    })
 }
 
 /// Cancels a request of this connection that has not been answered yet, or ends a subscription.

@@ -9,6 +9,7 @@ use futures_util::StreamExt;
 use interbot::api::Error;
 use serde_json::Value;
 
+use super::message::Raw;
 use super::methods::Replies;
 
 /// The open requests of one connection.
@@ -116,7 +117,7 @@ pub(super) struct OpenRequest {
 
 impl OpenRequest {
     /// Waits for the next reply. Returns `None` after the last one, or after cancellation.
-    pub(super) async fn next(&mut self) -> Option<Result<Value, Error>> {
+    pub(super) async fn next(&mut self) -> Option<Result<Raw, Error>> {
         poll_fn(|cx| {
             let slot = &mut *lock(&self.slot);
             slot.waker.clone_from(cx.waker());

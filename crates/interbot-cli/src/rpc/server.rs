@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use interbot::api::{Error, ErrorKind};
 use interbot::client::Bot;
-use serde_json::Value;
 use tokio::io::AsyncWriteExt;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
@@ -76,8 +75,5 @@ pub(crate) fn report_start_failure(error: &Error) {
 }
 
 fn stopped_line(error: Error) -> String {
-    format!(
-        "{}\n",
-        Value::from(Notification::Stopped { error: Some(error) })
-    )
+    Notification::Stopped { error: Some(error) }.line()
 }

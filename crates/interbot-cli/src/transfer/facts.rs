@@ -68,14 +68,13 @@ impl ImportFactsArgs {
         };
         let write = async {
             for batch in facts.chunks(BATCH_LEN) {
-                let result = session
+                let result: ImportReport = session
                     .client
                     .call(
                         "chat.import_facts",
                         json!({ "facts": batch, "options": options }),
                     )
                     .await?;
-                let result: ImportReport = serde_json::from_value(result).map_err(invalid)?;
                 report.written += result.written;
                 report.skipped += result.skipped;
                 add_rejections(&mut report, result.rejected);

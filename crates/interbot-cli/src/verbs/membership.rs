@@ -340,13 +340,13 @@ async fn invite(session: &Session, role: Invited, lifetime: Option<Duration>) ->
 async fn migrate(session: &Session, invitation: Option<String>) -> Result<()> {
     let Session { client, output } = session;
     let Some(invitation) = invitation else {
-        let report = client.call("migration_report", json!({})).await?;
+        let report: Option<String> = client.call("migration_report", json!({})).await?;
         return output.print(&report, || {
-            escape_lines(report.as_str().unwrap_or("No migration has ended yet."))
+            escape_lines(report.as_deref().unwrap_or("No migration has ended yet."))
         });
     };
     let invitation = crate::run::read_invitation(&invitation, *output)?;
-    let result = client
+    let result: serde_json::Value = client
         .call("migrate", json!({ "invitation": invitation }))
         .await?;
     output.print(&result, || {

@@ -20,7 +20,7 @@ pub(crate) use self::messaging::MessagingVerb;
 pub(crate) use self::proof::VerifyArgs;
 pub(crate) use self::status::StatusVerb;
 use crate::config::read_text;
-use crate::error::{Result, invalid};
+use crate::error::Result;
 
 /// An application value on the command line.
 #[derive(Args)]
@@ -50,8 +50,5 @@ fn read_value(argument: &str, parse: bool) -> Result<Json> {
     if !parse {
         return Json::encode(&text);
     }
-    serde_json::from_str(&text).map_err(|error| {
-        invalid(format_args!("the value is not JSON: {error}"))
-            .with_hint("omit --parse to pass it as a string")
-    })
+    Json::parse(&text).map_err(|error| error.with_hint("omit --parse to pass it as a string"))
 }

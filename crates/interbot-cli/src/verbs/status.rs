@@ -5,10 +5,11 @@ use std::time::{Duration, Instant};
 
 use clap::Subcommand;
 use interbot::api::{self, ErrorKind};
-use serde_json::{Value, json};
+use serde_json::json;
+use serde_json::value::RawValue;
 
 use crate::error::{Result, invalid};
-use crate::output::{Output, escape_lines, millis, views};
+use crate::output::{Output, escape_json, indent_json, millis, views};
 use crate::session::{Session, connect};
 
 /// The interval at which a starting or stopping bot is checked.
@@ -105,11 +106,12 @@ impl StatusVerb {
                     .await
             }
             Self::Rpc { method, params } => {
-                let params: Value = serde_json::from_str(&params).map_err(|error| {
-                    invalid(format_args!("the parameters are not JSON: {error}"))
-                })?;
-                let result = session.client.call(&method, params).await?;
-                output.print(&result, || escape_lines(&format!("{result:#}")))
+                let not_json = |error| invalid(format_args!("the parameters are not JSON: {error}"));
+                serde_json::from_str::<&RawValue>(&params).map_err(not_json)?;
+                // A request is one line. In JSON, line breaks occur only between tokens.
+                let params = RawValue::from_string(params.replace('\n', " ")).map_err(not_json)?;
+                let result: Box<RawValue> = session.client.call(&method, params).await?;
+                output.print(&result, || escape_json(&indent_json(&result)))
             }
             Self::Stop => {
                 let stopped = session.request(api::Stop {}).await;

@@ -26,9 +26,9 @@ fn malformed_line_gets_error_with_its_id() {
             text(r#"{"jsonrpc":"2.0","id":"a","method":"#),
             invalid(json!("a"), -32700),
         ),
-        (put(br#""cut here \ud83d""#), invalid(json!(7), -32700)),
+        (put(br#""cut here \ud83d""#), invalid(json!(7), -32602)),
         (put(b"\"caf\xe9\""), invalid(json!(7), -32700)),
-        (put(nested.as_bytes()), invalid(json!(7), -32700)),
+        (put(nested.as_bytes()), invalid(json!(7), -32602)),
         (
             put(&long_string(10_000_000)),
             json!([7, -32600, "too_large"]),
