@@ -43,7 +43,11 @@ request_types! {
 
     /// Writes up to 1,000 values, and responds when all are durable.
     ///
-    /// The batch is not atomic. A rejected entry is reported, and does not affect the others.
+    /// The batch is not atomic. A rejected entry is reported, and does not affect the others. An
+    /// entry that has expired is skipped.
+    ///
+    /// In a namespace of counters, each value is a 64-bit integer, and the bot adds what the total
+    /// that it sees lacks of that. Increments that it has not received yet count in addition.
     #[derive(Default)]
     pub struct PutBatch {
         /// The name of the namespace: 1 to 32 lower-case ASCII letters, digits and `-`.
@@ -71,6 +75,10 @@ request_types! {
         pub value: Json,
         /// The time at which the value expires, or `None` if it does not.
         pub expires_at: Option<UnixMillis>,
+        /// Dates the value back to this time, or to 0 if its age is unknown. It then loses to every
+        /// later write of another member that this bot has not received yet. It still replaces what
+        /// this bot has received, if the batch's mode permits. Counters ignore the date.
+        pub written_at: Option<UnixMillis>,
     }
 
     /// Deletes a key, and responds when the deletion is durable. The result is `false` if the key
@@ -323,7 +331,7 @@ api_types! {
     pub struct BatchReport {
         /// The number of entries that were written.
         pub written: u64,
-        /// The keys that were skipped because of the batch's mode.
+        /// The keys that were skipped because of the batch's mode, or because they had expired.
         pub skipped: Vec<String>,
         /// The entries that could not be written.
         pub rejected: Vec<RejectedEntry>,

@@ -1,13 +1,57 @@
-//! Reads the factoids of other bots. [`Facts::import`](crate::Facts::import) stores them.
+//! Reads factoids, karma and bans from files.
+//!
+//! [`entry`] converts a row of an export or a list. [`infobot`] reads the factoids of other bots,
+//! which [`Facts::import`](crate::Facts::import) stores.
 //!
 //! ```
 //! let factpack = interbot_chat::import::infobot(b"tea => <reply>Boil the water first.\n");
 //! assert_eq!(factpack.facts[0].key, "tea");
 //! ```
 
+use interbot::UnixMillis;
+use interbot::api::{Error, Json, MergeKind};
 use serde::{Deserialize, Serialize};
 
-use crate::facts::Fact;
+use crate::facts::{Fact, Key};
+use crate::{bans, facts, karma};
+
+/// Returns the kind of the namespace in which this crate keeps factoids, karma or bans, or `None`
+/// for any other `namespace`.
+#[must_use]
+pub fn kind(namespace: &str) -> Option<MergeKind> {
+    match namespace {
+        facts::NAMESPACE => Some(MergeKind::LastWriterWins),
+        karma::NAMESPACE => Some(MergeKind::Counter),
+        bans::NAMESPACE => Some(MergeKind::PerAuthor),
+        _ => None,
+    }
+}
+
+/// Returns the key and value under which this crate finds a row that is imported at the time `now`.
+///
+/// | namespace | row |
+/// | --- | --- |
+/// | `chat-facts` | an exported factoid |
+/// | `chat-karma` | a name in any case, and its score |
+/// | `chat-bans` | an exported ban, or a mask and its reason; the importing bot endorses it |
+/// | any other | anything, which is returned unchanged |
+///
+/// # Errors
+///
+/// Returns an error if this crate would ignore the row, or if it bans nearly all users.
+pub fn entry(
+    namespace: &str,
+    key: &str,
+    value: &Json,
+    now: UnixMillis,
+) -> Result<(String, Json), Error> {
+    match namespace {
+        facts::NAMESPACE => facts::exported_entry(value),
+        karma::NAMESPACE => Ok((key.parse::<Key>()?.folded().into(), value.clone())),
+        bans::NAMESPACE => bans::imported_entry(key, value, now),
+        _ => Ok((key.into(), value.clone())),
+    }
+}
 
 /// The factoids of a file.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -5,6 +5,8 @@ use interbot::client::{Bot, Counter};
 
 use crate::facts::Key;
 
+pub(crate) const NAMESPACE: &str = "chat-karma";
+
 /// The community's karma scores. Concurrent changes on different bots all count.
 #[derive(Clone, Debug)]
 pub struct Karma(Counter);
@@ -13,7 +15,7 @@ impl Karma {
     /// Returns a handle to the scores in the namespace `chat-karma`.
     #[must_use]
     pub fn new(bot: &Bot) -> Self {
-        Self(bot.counter("chat-karma"))
+        Self(bot.counter(NAMESPACE))
     }
 
     /// Returns the score of `key`, which is 0 if it was never changed.

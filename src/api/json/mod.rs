@@ -90,7 +90,8 @@ impl Json {
 
     /// Sorts the members of objects, and spells strings in one way, so that equal values have equal
     /// bytes. Numbers stay as they were written, and so does an invalid value.
-    pub(crate) fn normalised(self) -> Self {
+    #[must_use]
+    pub fn normalised(self) -> Self {
         text::normalise(&self.0).map_or(self, Self::from_raw)
     }
 }

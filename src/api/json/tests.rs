@@ -27,7 +27,10 @@ fn text_survives_serialisation_unchanged() {
 
 #[test]
 fn values_in_events_survive_serialisation_unchanged() {
-    let bot = format!(r#"{{"id":"{}","name":""}}"#, Identity::from_seed([1; 32]).id());
+    let bot = format!(
+        r#"{{"id":"{}","name":""}}"#,
+        Identity::from_seed([1; 32]).id()
+    );
     let entry = format!(r#"{{"key":"k","value":{AWKWARD},"author":{bot},"written_at":1}}"#);
     let events = [
         format!(
@@ -69,7 +72,10 @@ fn floats_that_json_lacks_are_refused() {
 fn nesting_is_limited_on_writing() {
     let deepest = Json::parse(&nested(Json::MAX_DEPTH)).unwrap();
     let error = Json::encode(&[deepest]).unwrap_err();
-    assert_eq!(error.message, "the value is nested more than 64 levels deep");
+    assert_eq!(
+        error.message,
+        "the value is nested more than 64 levels deep"
+    );
     assert!(Json::parse(&format!("{:?}", nested(1_000))).is_ok());
     assert!(Json::parse(&format!("[{}]", ["[]"; 1_000].join(","))).is_ok());
 }

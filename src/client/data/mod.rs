@@ -106,6 +106,7 @@ impl<T: Serialize> Values<T> {
                         key,
                         value,
                         expires_at: None,
+                        written_at: None,
                     }),
                     Err(error) => report.rejected.push(api::RejectedEntry { key, error }),
                 }

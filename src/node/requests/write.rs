@@ -10,23 +10,42 @@ use super::read::{check_key, value_namespace};
 use super::{Reply, invalid_argument};
 use crate::api::{self, Error, ErrorKind, Json, MergeKind, Override, Response, WriteMode};
 use crate::node::Node;
-use crate::protocol::data::store::WriteError;
+use crate::protocol::data::store::{EntryStore, WriteError};
 use crate::protocol::data::{MAX_VALUE_LEN, Namespace, Replica};
 use crate::time::{Instant, Now, UnixMillis};
 
 /// Maximum number of entries in a batch. The node does nothing else while it signs them.
 const MAX_BATCH_ENTRIES: usize = 1_000;
 
-/// Checks what can be checked of `entry` without writing it.
-fn check_entry(wall: UnixMillis, entry: &api::BatchEntry) -> Result<(), Error> {
-    check_key(&entry.key)?;
-    if entry.value.as_bytes().len() > MAX_VALUE_LEN {
-        return Err(WriteError::ValueTooLarge.into());
+/// What a batch writes under one key.
+enum BatchWrite {
+    Value(Bytes),
+    Increment(i64),
+}
+
+impl BatchWrite {
+    /// Checks what can be checked of `entry` without writing it.
+    fn new(
+        store: &EntryStore,
+        namespace: Namespace,
+        entry: &api::BatchEntry,
+    ) -> Result<Self, Error> {
+        check_key(&entry.key)?;
+        if namespace.kind() != MergeKind::Counter {
+            let value = stored_bytes(namespace, entry.value.clone());
+            if value.len() > MAX_VALUE_LEN {
+                return Err(WriteError::ValueTooLarge.into());
+            }
+            return Ok(Self::Value(value));
+        }
+        if entry.expires_at.is_some() {
+            return Err(invalid_argument("a counter cannot expire"));
+        }
+        let total: i64 = serde_json::from_slice(entry.value.as_bytes())
+            .map_err(|_| invalid_argument("the total of a counter must be a 64-bit integer"))?;
+        let amount = total.checked_sub(store.counter(namespace, &entry.key));
+        Ok(Self::Increment(amount.ok_or(WriteError::CounterOverflow)?))
     }
-    if entry.expires_at.is_some_and(|expiry| expiry <= wall) {
-        return Err(WriteError::AlreadyExpired.into());
-    }
-    Ok(())
 }
 
 /// Returns the bytes to store. Endorsements compare the values of different authors bytewise.
@@ -78,7 +97,7 @@ impl Node {
         now: Instant,
         params: api::PutBatch,
     ) -> Result<Reply, Error> {
-        let namespace = value_namespace(params.kind, &params.namespace)?;
+        let namespace = Namespace::new(params.kind, &params.namespace)?;
         if params.entries.len() > MAX_BATCH_ENTRIES {
             let message = format!("a batch has at most {MAX_BATCH_ENTRIES} entries");
             return Err(Error::new(ErrorKind::TooLarge, message));
@@ -92,7 +111,11 @@ impl Node {
         for entry in params.entries {
             let (store, key) = (self.store()?, &entry.key);
             let exists = || {
-                planned.contains(key) || store.get(wall, namespace, author.as_ref(), key).is_some()
+                planned.contains(key)
+                    || match params.kind {
+                        MergeKind::Counter => store.has_counter(namespace, key),
+                        _ => store.get(wall, namespace, author.as_ref(), key).is_some(),
+                    }
             };
             let is_skipped = match params.mode {
                 WriteMode::Overwrite => false,
@@ -101,18 +124,21 @@ impl Node {
                     exists() || !store.history(namespace, author.as_ref(), key).is_empty()
                 }
             };
-            if is_skipped {
+            if is_skipped || entry.expires_at.is_some_and(|expiry| expiry <= wall) {
                 report.skipped.push(entry.key);
                 continue;
             }
-            let result = check_entry(wall, &entry).and_then(|()| {
+            let result = BatchWrite::new(store, namespace, &entry).and_then(|write| {
                 if params.dry_run {
                     planned.insert(key.clone());
                     return Ok(());
                 }
-                let value = stored_bytes(namespace, entry.value.clone());
-                Ok(self.write_data(now, |replica, now| {
-                    replica.put(now, namespace, key, value, entry.expires_at)
+                let (expiry, written_at) = (entry.expires_at, entry.written_at);
+                Ok(self.write_data(now, |replica, now| match write {
+                    BatchWrite::Value(value) => {
+                        replica.put_dated(now, namespace, key, value, expiry, written_at)
+                    }
+                    BatchWrite::Increment(amount) => replica.increment(now, namespace, key, amount),
                 })?)
             });
             match result {

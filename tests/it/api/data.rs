@@ -10,6 +10,7 @@ fn batch(entries: impl IntoIterator<Item = (String, Json)>) -> api::PutBatch {
         key,
         value,
         expires_at: None,
+        written_at: None,
     });
     api::PutBatch {
         namespace: "facts".into(),

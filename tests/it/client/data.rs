@@ -208,6 +208,36 @@ fn per_author_get_all_returns_only_that_key() {
 }
 
 #[test]
+fn backdated_write_loses_to_an_unseen_write_and_wins_over_a_seen_one() {
+    Sim::run(8, async |sim| {
+        let [ann, bob] = sim.community(["ann", "bob"]).await;
+        let (at_ann, at_bob) = (ann.map::<u8>("n"), bob.map::<u8>("n"));
+        at_ann.put("seen", &1).await.expect("written");
+        sim.settle().await;
+        sim.partition([&ann], [&bob]);
+        at_ann.put("unseen", &1).await.expect("written");
+        sim.sleep(seconds(60)).await;
+        let entries = ["seen", "unseen"].map(|key| api::BatchEntry {
+            key: key.into(),
+            value: api::Json::from_raw("2"),
+            expires_at: None,
+            written_at: Some(UnixMillis(0)),
+        });
+        let batch = api::PutBatch {
+            namespace: "n".into(),
+            entries: entries.into(),
+            ..Default::default()
+        };
+        assert_eq!(bob.request(batch).await.expect("written").written, 2);
+        sim.heal_and_settle().await;
+        for map in [at_ann, at_bob] {
+            assert_eq!(map.get("seen").await, Ok(Some(2)));
+            assert_eq!(map.get("unseen").await, Ok(Some(1)));
+        }
+    });
+}
+
+#[test]
 fn endorsements_match_regardless_of_field_order() {
     Sim::run(8, async |sim| {
         let [ann, bob] = sim.community(["ann", "bob"]).await;

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use futures_util::TryStreamExt;
 use futures_util::future::try_join_all;
-use interbot::api::{self, Entry, Error, ErrorKind, NamedBot};
+use interbot::api::{self, Entry, Error, ErrorKind, Json, NamedBot};
 use interbot::client::{Bot, PerAuthor, ScanStream};
 use interbot::{BotId, UnixMillis};
 use serde::{Deserialize, Serialize};
@@ -103,6 +103,38 @@ pub(super) fn ban_id(mask: &Mask, scope: &Scope) -> String {
         .map(|name| CaseMapping::Ascii.fold(name.as_deref().unwrap_or_default()));
     blake3::hash(format!("{} {network} {channel}", mask.canonical()).as_bytes()).to_hex()[..32]
         .into()
+}
+
+/// Returns the key and value with which this bot endorses a ban from a file. The row is an exported
+/// record, or a mask and its reason.
+pub(crate) fn imported_entry(
+    key: &str,
+    value: &Json,
+    now: UnixMillis,
+) -> Result<(String, Json), Error> {
+    let record = match value.decode::<String>() {
+        Ok(reason) => Record {
+            mask: key.parse()?,
+            scope: Scope::default(),
+            reason,
+            by: String::new(),
+            created_at: now,
+            mirror_of: None,
+        },
+        // As a mirror, the record would be withdrawn when this bot next shares its own ban list.
+        Err(_) => Record {
+            mirror_of: None,
+            ..value
+                .decode()
+                .map_err(|error| error.context("the value is neither a reason nor a ban"))?
+        },
+    };
+    if record.mask.after_truncation().is_too_broad() {
+        let (mask, objection) = (record.mask, Objection::TooBroad);
+        return Err(invalid(format!("cannot ban {mask}: {objection}")));
+    }
+    let record = record.sanitised()?;
+    Ok((ban_id(&record.mask, &record.scope), Json::encode(&record)?))
 }
 
 fn bounded(expires_at: Option<UnixMillis>, now: UnixMillis) -> Option<UnixMillis> {

@@ -243,11 +243,12 @@ async fn history(chat: &Chat, message: &Message, key: &Key) -> Result<String, Er
         } else {
             format!("{} via ", version.user)
         };
-        let age = text::duration(Duration::from_millis(
-            now.0.saturating_sub(version.written_at.0),
-        ));
+        let age = match version.written_at.0 {
+            0 => "imported".into(),
+            at => text::duration(Duration::from_millis(now.0.saturating_sub(at))) + " ago",
+        };
         format!(
-            "Version #{number}: {content} ({user}{}, {age} ago)",
+            "Version #{number}: {content} ({user}{}, {age})",
             version.bot
         )
     });

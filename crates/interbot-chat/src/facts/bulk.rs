@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Fact, FactVersion, Facts, Key, MAX_NICK_LEN, NAMESPACE, fold};
 use crate::import::Rejection;
-use crate::{text, well_typed};
+use crate::{invalid, text, well_typed};
 
 /// The maximum number of entries in an `api::PutBatch`.
 const BATCH_LEN: usize = 1_000;
@@ -41,9 +41,19 @@ json_types! {
     }
 }
 
+/// Returns the key and value under which an exported factoid is stored.
+pub(crate) fn exported_entry(value: &Json) -> Result<(String, Json), Error> {
+    let fact: Fact = value.decode().map_err(|_| {
+        invalid("the value is not an exported factoid; `interbot import-facts` reads plain texts")
+    })?;
+    let (key, fact) = fact.sanitised()?;
+    Ok((key.folded().into(), Json::encode(&fact)?))
+}
+
 impl Facts {
     /// Stores many factoids. By default it skips keys that exist or were forgotten, so importing a
-    /// file again keeps the edits that were made since.
+    /// file again keeps the edits that were made since. That includes the edits of other bots which
+    /// this one has not received yet, because the factoids are dated back to their `changed_at`.
     ///
     /// # Errors
     ///
@@ -72,6 +82,8 @@ impl Facts {
                     key: key.folded().into(),
                     value: Json::encode(&fact)?,
                     expires_at: None,
+                    written_at: (!options.overwrite)
+                        .then(|| fact.changed_at.unwrap_or(UnixMillis(0))),
                 }),
             }
         }

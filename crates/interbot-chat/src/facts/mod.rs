@@ -11,13 +11,14 @@ use interbot::api::{Error, ErrorKind, NamedBot};
 use interbot::client::{Bot, Map};
 use serde::{Deserialize, Serialize};
 
+pub(crate) use bulk::exported_entry;
 pub use bulk::{ImportOptions, ImportReport};
 pub(crate) use key::fold;
 pub use key::{InvalidKey, Key};
 
 use crate::{invalid, text, well_typed};
 
-const NAMESPACE: &str = "chat-facts";
+pub(crate) const NAMESPACE: &str = "chat-facts";
 pub(crate) const ALIAS_TAG: &str = "<alias>";
 const MAX_TEXT_LEN: usize = 4_000;
 pub(crate) const MAX_NICK_LEN: usize = 64;

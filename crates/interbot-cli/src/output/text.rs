@@ -13,7 +13,7 @@ const MAX_UNIX_SECONDS: u64 = 253_402_300_799;
 
 /// Returns `true` if `character` can control a terminal, break a line, reorder text or hide in it.
 /// Joiners are permitted, because emoji and several scripts need them.
-fn is_unsafe(character: char) -> bool {
+pub(crate) fn is_unsafe(character: char) -> bool {
     character.is_control()
         || matches!(character,
             '\u{ad}' | '\u{61c}' | '\u{200b}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}'
@@ -63,7 +63,10 @@ pub(crate) fn indent_json(json: &RawValue) -> String {
             is_in_string = is_escaped || character != '"';
             is_escaped = !is_escaped && character == '\\';
         } else {
-            let (has_opened, closes) = (matches!(previous, '[' | '{'), matches!(character, ']' | '}'));
+            let (has_opened, closes) = (
+                matches!(previous, '[' | '{'),
+                matches!(character, ']' | '}'),
+            );
             depth = depth + usize::from(has_opened) - usize::from(closes);
             // An empty array or object stays on its line.
             if has_opened != closes || previous == ',' {

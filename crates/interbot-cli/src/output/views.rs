@@ -307,7 +307,8 @@ pub(crate) fn history(revisions: &[Revision]) -> Table {
 }
 
 fn optional_time(at: Option<UnixMillis>) -> Cell {
-    Tone::Muted.cell(at.map_or("-".into(), time))
+    // An imported value of unknown age is dated 0.
+    Tone::Muted.cell(at.filter(|at| at.0 > 0).map_or("-".into(), time))
 }
 
 fn or_dash(text: &str) -> Cell {

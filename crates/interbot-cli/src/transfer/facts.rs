@@ -7,12 +7,14 @@ use clap::{Args, ValueEnum};
 use indicatif::ProgressBar;
 use interbot_chat::import::{self, Rejection};
 use interbot_chat::{Fact, ImportOptions, ImportReport, Key};
-use serde_json::{Value, json};
+use serde_json::json;
 
+use super::catch_up::{CatchUpArgs, Requirement};
 use super::format::{Format, Row};
-use super::import::Report;
 use super::limnoria;
+use super::report::Report;
 use crate::error::{Context, Result, invalid};
+use crate::output::count;
 use crate::session::Session;
 
 /// Maximum number of factoids in one request.
@@ -20,6 +22,7 @@ const BATCH_LEN: usize = 100;
 /// A larger factoid is rejected before it is sent, so that a request stays below the server's
 /// limit.
 const MAX_FACT_LEN: usize = 10_000;
+const SQLITE_2_HEADER: &[u8] = b"** This file contains an SQLite 2";
 
 #[derive(Args)]
 pub(crate) struct ImportFactsArgs {
@@ -34,6 +37,8 @@ pub(crate) struct ImportFactsArgs {
     /// Report what would happen, and write nothing
     #[arg(long)]
     dry_run: bool,
+    #[command(flatten)]
+    catch_up: CatchUpArgs,
 }
 
 #[derive(Clone, Copy, ValueEnum)]
@@ -42,7 +47,7 @@ enum FactFormat {
     Limnoria,
     /// A factpack, with one `KEY => TEXT` per line
     Infobot,
-    /// One object of keys and texts, or an export of the namespace chat-facts
+    /// One object of keys and texts, or as for `interbot import`
     Json,
     /// As for `interbot import`
     Jsonl,
@@ -61,6 +66,16 @@ impl ImportFactsArgs {
                 .with_hint("nothing was written")
         })?;
         let facts = screen(facts, &mut report);
+        let multiline = facts.iter().filter(|fact| fact.text.trim().contains('\n'));
+        if let multiline @ 1.. = multiline.count() as u64 {
+            report.note(format!(
+                "{} line breaks, which become spaces.",
+                count(multiline, "factoid has", "factoids have")
+            ));
+        }
+        self.catch_up
+            .wait(session, Requirement::Synchronised)
+            .await?;
         let progress = ProgressBar::new(facts.len() as u64);
         let options = ImportOptions {
             overwrite: self.overwrite,
@@ -91,6 +106,17 @@ impl ImportFactsArgs {
         let pack = match (self.format, Format::of_file(&self.file)) {
             (Some(FactFormat::Limnoria), _) => return limnoria::read(file).map_err(invalid),
             (None, _) if limnoria::is_sqlite(file) => return limnoria::read(file).map_err(invalid),
+            (None, _) if file.starts_with(SQLITE_2_HEADER) => {
+                return Err(invalid(
+                    "this is an SQLite 2 database; convert it with \
+                     `sqlite OLD.db .dump | sqlite3 NEW.db`",
+                ));
+            }
+            (None, None) if file.contains(&0) => {
+                return Err(invalid(
+                    "this is neither UTF-8 text nor an SQLite 3 database",
+                ));
+            }
             (Some(FactFormat::Infobot), _) | (None, None) => import::infobot(file),
             (Some(FactFormat::Json), _) => return from_rows(Format::Json, file, report),
             (Some(FactFormat::Jsonl), _) => return from_rows(Format::Jsonl, file, report),
@@ -122,7 +148,7 @@ fn from_rows(format: Format, file: &[u8], report: &mut Report) -> Result<Vec<Fac
         match (value.decode::<Fact>(), value.decode()) {
             // An export also has the factoids that were forgotten recently.
             (Ok(fact), _) => facts.extend(Some(fact).filter(|fact| !fact.text.is_empty())),
-            (_, Ok(Value::String(text))) => facts.push(Fact::new(key, text, "")),
+            (_, Ok::<String, _>(text)) => facts.push(Fact::new(key, text, "")),
             _ => report.reject(key, invalid("the value is neither a text nor a factoid")),
         }
     }

@@ -1,23 +1,32 @@
 //! The file formats of `import` and `export`.
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::path::Path;
 
 use clap::ValueEnum;
-use interbot::api::{Entry, Json};
+use interbot::api::Json;
 use interbot::{BotId, UnixMillis};
-use serde::{Deserialize, Serialize};
+use serde::de::{DeserializeOwned, MapAccess, SeqAccess, Visitor};
+use serde::{Deserialize, Deserializer, Serialize};
 
+use super::csv;
 use crate::error::{Result, invalid};
+use crate::output::escape_json;
+use crate::verbs::Kind;
 
 pub(crate) const FORMATS_HELP: &str = r#"Formats:
-  json   one object with any values: {"tea": "hot", "pi": 3.14}
-  jsonl  one object per line: {"key": "tea", "value": "hot"}
+  jsonl  one row per line: {"key": "tea", "value": "hot"}
   csv    a header with the columns `key` and `value`. A value is a string, unless the column
-         `type` says `json`.
+         `type` says `json`. The column `key_type` does the same for the key.
+  json   an array of rows, or one object with any values: {"tea": "hot", "pi": 3.14}
+         An export is an object, without dates, if it is of a map in which no value expires.
 
-jsonl and csv also keep `expires_at`, in Unix milliseconds. Exports add `author` and `written_at`,
-which imports ignore: the importing bot becomes the author."#;
+A row can also have these fields, which an export fills in:
+  kind        map, per-author or counter
+  expires_at  in Unix milliseconds
+  written_at  in Unix milliseconds; a later write of another member wins over the imported value
+  author      the id of the bot that wrote the value; see --author"#;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(super) enum Format {
@@ -32,32 +41,22 @@ pub(super) struct Row {
     pub(super) key: String,
     pub(super) value: Json,
     #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) kind: Option<Kind>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) expires_at: Option<UnixMillis>,
-    #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
-    author: Option<BotId>,
-    #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
-    written_at: Option<UnixMillis>,
+    #[serde(default, deserialize_with = "unless_foreign")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) written_at: Option<UnixMillis>,
+    #[serde(default, deserialize_with = "unless_foreign")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) author: Option<BotId>,
 }
 
-/// A [`Row`] in CSV, where every field is text.
-#[derive(Deserialize, Serialize)]
-struct CsvRow {
-    key: String,
-    value: String,
-    #[serde(rename = "type")]
-    value_type: Option<ValueType>,
-    expires_at: Option<u64>,
-    #[serde(skip_deserializing)]
-    author: Option<BotId>,
-    #[serde(skip_deserializing)]
-    written_at: Option<u64>,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq, Deserialize, Serialize)]
-#[serde(rename_all = "snake_case")]
-enum ValueType {
-    String,
-    Json,
+/// Ignores a field whose name another program has used for something else.
+fn unless_foreign<'de, D: Deserializer<'de>, T: DeserializeOwned>(
+    from: D,
+) -> std::result::Result<Option<T>, D::Error> {
+    Ok(Json::deserialize(from)?.decode().ok())
 }
 
 impl Row {
@@ -65,30 +64,35 @@ impl Row {
         Self {
             key,
             value,
+            kind: None,
             expires_at: None,
-            author: None,
             written_at: None,
+            author: None,
         }
     }
 }
 
-impl From<Entry> for Row {
-    fn from(entry: Entry) -> Self {
-        let Entry {
-            key,
-            value,
-            expires_at,
-            written_at,
-            author,
-            ..
-        } = entry;
-        Self {
-            key,
-            value,
-            expires_at,
-            author: Some(author.id),
-            written_at,
-        }
+/// Reads an array of rows, or the members of an object. A map would hide repeated keys.
+struct RowsVisitor;
+
+impl<'de> Visitor<'de> for RowsVisitor {
+    type Value = Vec<Row>;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("an object, or an array of rows")
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> std::result::Result<Vec<Row>, A::Error> {
+        std::iter::from_fn(|| items.next_element().transpose()).collect()
+    }
+
+    fn visit_map<A: MapAccess<'de>>(
+        self,
+        mut members: A,
+    ) -> std::result::Result<Vec<Row>, A::Error> {
+        std::iter::from_fn(|| members.next_entry().transpose())
+            .map(|member| member.map(|(key, value)| Row::new(key, value)))
+            .collect()
     }
 }
 
@@ -101,129 +105,162 @@ impl Format {
         }
     }
 
-    /// Parses a whole file. An error names the line of the first mistake.
+    /// Parses a whole file. An error names the line or the key of the first mistake.
     pub(super) fn read(self, text: &str) -> Result<Vec<Row>> {
+        let mut json = serde_json::Deserializer::from_str(text);
         match self {
             Self::Json => {
-                let object: BTreeMap<String, Json> = serde_json::from_str(text).map_err(invalid)?;
-                Ok(object
-                    .into_iter()
-                    .map(|(key, value)| Row::new(key, value))
-                    .collect())
+                let rows = json.deserialize_any(RowsVisitor).map_err(invalid)?;
+                json.end().map_err(invalid)?;
+                Ok(rows)
             }
-            Self::Jsonl => {
-                let rows = serde_json::Deserializer::from_str(text).into_iter();
-                rows.map(|row| row.map_err(invalid)).collect()
-            }
-            Self::Csv => {
-                let mut reader = csv::Reader::from_reader(text.as_bytes());
-                reader
-                    .deserialize()
-                    .map(|row| from_csv(row.map_err(invalid)?))
-                    .collect()
-            }
+            Self::Jsonl => json.into_iter().map(|row| row.map_err(invalid)).collect(),
+            Self::Csv => csv::read(text),
         }
     }
 
-    pub(super) fn write(self, rows: &[Row]) -> Result<Vec<u8>> {
-        let mut bytes = Vec::new();
-        match self {
-            Self::Json => {
+    /// Returns the text of a file, in which the only control characters are line feeds.
+    pub(super) fn write(self, rows: &[Row]) -> Result<String> {
+        let is_plain = |row: &Row| row.kind == Some(Kind::Map) && row.expires_at.is_none();
+        let lines = match self {
+            Self::Json if rows.iter().all(is_plain) => {
                 let object: BTreeMap<_, _> =
                     rows.iter().map(|row| (&row.key, &row.value)).collect();
-                if object.len() < rows.len() {
-                    return Err(invalid("several members have a value for the same key")
-                        .with_hint("use --format jsonl or --format csv"));
-                }
-                serde_json::to_writer_pretty(&mut bytes, &object).map_err(invalid)?;
-                bytes.push(b'\n');
+                vec![serde_json::to_string_pretty(&object)]
             }
-            Self::Jsonl => {
-                for row in rows {
-                    serde_json::to_writer(&mut bytes, row).map_err(invalid)?;
-                    bytes.push(b'\n');
-                }
-            }
-            Self::Csv => {
-                let mut writer = csv::Writer::from_writer(Vec::new());
-                for row in rows {
-                    writer.serialize(to_csv(row)).map_err(invalid)?;
-                }
-                bytes = writer.into_inner().map_err(invalid)?;
-            }
-        }
-        Ok(bytes)
-    }
-}
-
-fn from_csv(row: CsvRow) -> Result<Row> {
-    let value = match row.value_type {
-        Some(ValueType::Json) => serde_json::from_str(&row.value).map_err(|error| {
-            invalid(format_args!(
-                "the value of `{}` is not JSON: {error}",
-                row.key
-            ))
-        })?,
-        Some(ValueType::String) | None => Json::encode(&row.value)?,
-    };
-    Ok(Row {
-        expires_at: row.expires_at.map(UnixMillis),
-        ..Row::new(row.key, value)
-    })
-}
-
-fn to_csv(row: &Row) -> CsvRow {
-    let (value, value_type) = match row.value.decode() {
-        Ok(string) => (string, ValueType::String),
-        Err(_) => (row.value.to_string(), ValueType::Json),
-    };
-    CsvRow {
-        key: row.key.clone(),
-        value,
-        value_type: Some(value_type),
-        expires_at: row.expires_at.map(|at| at.0),
-        author: row.author,
-        written_at: row.written_at.map(|at| at.0),
+            Self::Json => vec![serde_json::to_string_pretty(rows)],
+            Self::Jsonl => rows.iter().map(serde_json::to_string).collect(),
+            Self::Csv => return csv::write(rows),
+        };
+        lines
+            .into_iter()
+            .map(|line| Ok(escape_json(&line.map_err(invalid)?) + "\n"))
+            .collect()
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use interbot::Identity;
 
     use super::*;
+    use crate::output::is_unsafe;
 
-    #[test]
-    fn every_format_preserves_values_and_their_types() {
-        let values = [
-            json!("42"),
-            json!(42),
-            json!(null),
-            json!(""),
-            json!("a,\"b\"\r\n茶"),
-            json!({ "a": [1.5] }),
-        ];
-        let mut rows: Vec<Row> = values
-            .into_iter()
-            .zip(0..)
-            .map(|(value, n)| Row::new(format!("0{n}"), value.into()))
-            .collect();
-        assert_eq!(round_trip(Format::Json, &rows), rows);
-        rows[0].expires_at = Some(UnixMillis(1_900_000_000_000));
-        assert_eq!(round_trip(Format::Jsonl, &rows), rows);
-        assert_eq!(round_trip(Format::Csv, &rows), rows);
-    }
+    const FORMATS: [Format; 3] = [Format::Json, Format::Jsonl, Format::Csv];
 
     fn round_trip(format: Format, rows: &[Row]) -> Vec<Row> {
-        format
-            .read(str::from_utf8(&format.write(rows).unwrap()).unwrap())
-            .unwrap()
+        format.read(&format.write(rows).unwrap()).unwrap()
+    }
+
+    fn rows_of_texts(texts: &[&str]) -> Vec<Row> {
+        let values = |text| [Json::encode(text), Json::encode(&[text])];
+        let rows = texts
+            .iter()
+            .flat_map(|text| values(text).map(|value| Row::new((*text).into(), value.unwrap())));
+        rows.collect()
+    }
+
+    /// Compares values regardless of how their strings are escaped.
+    fn normalised(mut rows: Vec<Row>) -> Vec<Row> {
+        for row in &mut rows {
+            row.value = row.value.clone().normalised();
+        }
+        rows
+    }
+
+    #[test]
+    fn every_format_preserves_values_and_their_fields() {
+        let values = [
+            r#""42""#,
+            "-42",
+            "null",
+            r#""""#,
+            r#""a,\"b\"\r\n茶""#,
+            r#"{"z":[1794954350.8709195,1e999],"a":176272017118134884668447416916580492392}"#,
+        ];
+        let plain: Vec<Row> = (values.into_iter().zip(0..))
+            .map(|(value, n)| Row::new(format!("0{n}"), Json::parse(value).unwrap()))
+            .collect();
+        let with = |change: fn(&mut Row)| {
+            let mut rows = plain.clone();
+            rows.iter_mut().for_each(|row| row.kind = Some(Kind::Map));
+            change(&mut rows[1]);
+            rows
+        };
+        assert_eq!(round_trip(Format::Json, &with(|_| {})), plain);
+        let exports = [
+            with(|row| row.kind = Some(Kind::Counter)),
+            with(|row| row.expires_at = Some(UnixMillis(1_900_000_000_000))),
+            with(|row| {
+                row.kind = Some(Kind::PerAuthor);
+                row.written_at = Some(UnixMillis(1_800_000_000_000));
+                row.author = Some(Identity::from_seed([1; 32]).id());
+            }),
+        ];
+        for format in FORMATS {
+            for rows in &exports {
+                assert_eq!(&round_trip(format, rows), rows, "{format:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn export_has_no_control_characters() {
+        let rows = rows_of_texts(&[
+            "\u{1b}]52;c;aGk=\u{7}",
+            "\u{9b}2J",
+            "a\rb\u{7f}",
+            "\u{202e}",
+        ]);
+        for format in FORMATS {
+            let text = format.write(&rows).unwrap();
+            assert!(!text.replace('\n', "").contains(is_unsafe), "{text:?}");
+            assert_eq!(normalised(round_trip(format, &rows)), rows);
+        }
+    }
+
+    #[test]
+    fn csv_has_no_formulas_in_keys_or_values() {
+        let rows = rows_of_texts(&[
+            "=1", "+1", "-1+1", "@A1", " =1", "\t=1", "＝1", "a;=1", "'=1",
+        ]);
+        let text = Format::Csv.write(&rows).unwrap();
+        for delimiter in [b',', b';'] {
+            let mut reader = ::csv::ReaderBuilder::new()
+                .delimiter(delimiter)
+                .flexible(true)
+                .from_reader(text.as_bytes());
+            for record in reader.records() {
+                for cell in &record.unwrap() {
+                    assert!(
+                        !cell.trim().starts_with(['=', '+', '-', '@', '＝']),
+                        "{cell}"
+                    );
+                }
+            }
+        }
+        assert_eq!(normalised(round_trip(Format::Csv, &rows)), rows);
+    }
+
+    #[test]
+    fn fields_of_other_programs_are_ignored() {
+        for (format, text) in [
+            (Format::Csv, "key,value,author,written_at\na,b,ann,today"),
+            (
+                Format::Jsonl,
+                r#"{"key":"a","value":"b","author":{},"written_at":"today"}"#,
+            ),
+        ] {
+            let expected = Row::new("a".into(), Json::from_raw(r#""b""#));
+            assert_eq!(format.read(text).unwrap(), [expected]);
+        }
     }
 
     #[test]
     fn malformed_file_error_names_the_line() {
         for (format, text) in [
             (Format::Json, "{\n\"a\": \"\\ud83d\"}"),
+            (Format::Json, "{}\n{}"),
             (
                 Format::Jsonl,
                 "{\"key\": \"a\", \"value\": 1}\n{\"key\": \"b\"}",

@@ -1,27 +1,26 @@
 //! Writing the rows of a file to the running bot.
 
-use std::collections::BTreeSet;
-use std::fmt::Write;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use clap::Args;
 use indicatif::ProgressBar;
-use interbot::api::{self, BatchEntry, Error, ErrorKind, WriteMode};
+use interbot::api::{self, BatchEntry, Error, ErrorKind, Json, WriteMode};
 use interbot::data::MAX_VALUE_LEN;
-use serde::Serialize;
+use interbot::{BotId, UnixMillis};
 
+use super::catch_up::{CatchUpArgs, Requirement};
 use super::format::{Format, Row};
+use super::report::Report;
 use crate::config::read_text;
 use crate::error::{Result, invalid};
-use crate::output::{count, escape, value_text};
+use crate::output::{count, now};
 use crate::session::Session;
-use crate::verbs::{Kind, scan_counters};
+use crate::verbs::Kind;
 
 /// Maximum number of entries in one request. Even with the largest values, the request stays below
 /// the server's limit of 8 MiB.
 const BATCH_LEN: usize = 100;
-/// Maximum number of rejected entries that the report for people lists.
-const MAX_LISTED: usize = 20;
 
 #[derive(Args)]
 pub(crate) struct ImportArgs {
@@ -32,9 +31,12 @@ pub(crate) struct ImportArgs {
     /// The file's format [default: by its extension, or else jsonl]
     #[arg(long, value_enum)]
     format: Option<Format>,
-    /// How writes merge in the namespace
-    #[arg(long, value_enum, default_value_t = Kind::Map)]
-    kind: Kind,
+    /// How writes merge in the namespace [default: as the file says, or else map]
+    #[arg(long, value_enum)]
+    kind: Option<Kind>,
+    /// Write the per-author rows of the bot with this id as this bot's own. Can be repeated
+    #[arg(long, value_name = "ID")]
+    author: Vec<BotId>,
     /// Also write the keys that have been deleted
     #[arg(long)]
     restore_deleted: bool,
@@ -44,257 +46,229 @@ pub(crate) struct ImportArgs {
     /// Report what would happen, and write nothing
     #[arg(long)]
     dry_run: bool,
-}
-
-/// The outcome of an import.
-#[derive(Default, Serialize)]
-pub(super) struct Report {
-    pub(super) written: u64,
-    pub(super) skipped: u64,
-    rejected: Vec<Rejection>,
-    dry_run: bool,
-    /// The options with which skipped keys would be written.
-    #[serde(skip)]
-    overrides: &'static str,
-}
-
-#[derive(Serialize)]
-struct Rejection {
-    key: String,
-    error: Error,
+    #[command(flatten)]
+    catch_up: CatchUpArgs,
 }
 
 impl ImportArgs {
     /// Imports the file, which is parsed completely before anything is written.
     pub(crate) async fn execute(self, session: &Session) -> Result<()> {
-        self.check_namespace()?;
-        let format = self
-            .format
-            .or(Format::of_file(&self.file))
-            .unwrap_or(Format::Jsonl);
-        let mut rows = format.read(&read_text(&self.file)?).map_err(|error| {
-            error
-                .context(self.file.display())
-                .with_hint("nothing was written; `interbot help import` describes the formats")
-        })?;
-        if self.namespace.strip_prefix(interbot_chat::NAMESPACE_PREFIX) == Some("karma") {
-            for row in &mut rows {
-                if let Ok(key) = row.key.parse::<interbot_chat::Key>() {
-                    row.key = key.folded().into();
-                }
-            }
+        let format = self.format.or(Format::of_file(&self.file));
+        let text = read_text(&self.file)?;
+        let rows = format
+            .unwrap_or(Format::Jsonl)
+            .read(&text)
+            .map_err(|error| {
+                error
+                    .context(self.file.display())
+                    .with_hint("nothing was written; `interbot help import` describes the formats")
+            })?;
+        let is_kind_guessed =
+            self.default_kind().is_none() && rows.iter().any(|row| row.kind.is_none());
+        let mut groups = self.group_by_kind(rows)?;
+
+        let requirement = if groups.contains_key(&Kind::Counter) {
+            Requirement::AllMembers
+        } else {
+            Requirement::Synchronised
+        };
+        self.catch_up.wait(session, requirement).await?;
+        if is_kind_guessed {
+            self.check_map_is_meant(session).await?;
         }
         let mut report = Report::new(self.dry_run, "--overwrite and --restore-deleted");
-        let rows = report.screen(rows);
+        if let Some(rows) = groups.get_mut(&Kind::PerAuthor) {
+            self.select_authors(session, rows, &mut report).await?;
+        }
+
         // The bar is drawn only on a terminal.
-        let progress = ProgressBar::new(rows.len() as u64);
-        let result = match self.kind {
-            Kind::Counter => {
-                self.write_counters(session, rows, &mut report, &progress)
-                    .await
+        let progress = ProgressBar::new(groups.values().map(|rows| rows.len() as u64).sum());
+        let write = async {
+            for (kind, rows) in groups {
+                let entries = self.screen(kind, rows, &mut report);
+                for batch in entries.chunks(BATCH_LEN) {
+                    self.write(session, kind, batch, &mut report).await?;
+                    progress.inc(batch.len() as u64);
+                }
             }
-            _ => {
-                self.write_values(session, &rows, &mut report, &progress)
-                    .await
-            }
+            Ok(())
         };
+        let result = write.await;
         progress.finish_and_clear();
         report.finish(session, result)
     }
 
-    /// Refuses the chat layer's namespaces, in which it would ignore arbitrary entries.
-    fn check_namespace(&self) -> Result<()> {
-        let hint = match self.namespace.strip_prefix(interbot_chat::NAMESPACE_PREFIX) {
-            Some("facts") => "use `interbot import-facts`",
-            Some("bans") => {
-                "use the chat command `ban add`, or the JSON-RPC method `chat.share_bans`"
-            }
-            Some("karma") if self.kind != Kind::Counter => "add `--kind counter`",
-            _ => return Ok(()),
-        };
-        Err(invalid(format_args!(
-            "the chat commands would ignore such entries in `{}`",
-            self.namespace
-        ))
-        .with_hint(hint))
+    /// Returns the kind of the rows that do not record one, if the command implies it.
+    fn default_kind(&self) -> Option<Kind> {
+        self.kind.or_else(|| self.chat_kind())
     }
 
-    async fn write_values(
-        &self,
-        session: &Session,
-        rows: &[Row],
-        report: &mut Report,
-        progress: &ProgressBar,
-    ) -> Result<()> {
-        let mode = match (self.overwrite, self.restore_deleted) {
-            (true, _) => WriteMode::Overwrite,
-            (false, true) => WriteMode::SkipExisting,
-            (false, false) => WriteMode::SkipExistingAndDeleted,
-        };
-        for batch in rows.chunks(BATCH_LEN) {
-            let entries = batch.iter().cloned();
-            let request = api::PutBatch {
-                namespace: self.namespace.clone(),
-                kind: self.kind.into(),
-                entries: entries
-                    .map(
-                        |Row {
-                             key,
-                             value,
-                             expires_at,
-                             ..
-                         }| BatchEntry {
-                            key,
-                            value,
-                            expires_at,
-                        },
-                    )
-                    .collect(),
-                mode,
-                dry_run: self.dry_run,
-            };
-            let result = session.request(request).await?;
-            report.written += result.written;
-            report.skipped += result.skipped.len() as u64;
-            for entry in result.rejected {
-                report.reject(entry.key, entry.error);
-            }
-            progress.inc(batch.len() as u64);
-        }
-        Ok(())
+    fn chat_kind(&self) -> Option<Kind> {
+        interbot_chat::import::kind(&self.namespace).and_then(Kind::of)
     }
 
-    /// Adds to each counter what it lacks of the row's total.
-    async fn write_counters(
-        &self,
-        session: &Session,
-        rows: Vec<Row>,
-        report: &mut Report,
-        progress: &ProgressBar,
-    ) -> Result<()> {
-        let existing = scan_counters(session, &self.namespace, "").await?;
-        for Row { key, value, .. } in progress.wrap_iter(rows.into_iter()) {
-            let current = existing
-                .binary_search_by(|entry| entry.key.cmp(&key))
-                .ok()
-                .map(|index| existing[index].total);
-            if current.is_some() && !self.overwrite {
-                report.skipped += 1;
-                continue;
-            }
-            let total = value_text(&value).parse::<i64>().ok();
-            let Some(amount) = total.and_then(|total| total.checked_sub(current.unwrap_or(0)))
-            else {
-                report.reject(
-                    key,
-                    invalid("the total of a counter must be a 64-bit integer"),
-                );
-                continue;
-            };
-            let (namespace, requested) = (self.namespace.clone(), key.clone());
-            let result = if self.dry_run {
-                session
-                    .request(api::GetCounter {
-                        namespace,
-                        key: requested,
-                    })
-                    .await
-            } else {
-                session
-                    .request(api::Increment {
-                        namespace,
-                        key: requested,
-                        amount,
-                    })
-                    .await
-            };
-            match result {
-                Ok(_) => report.written += 1,
-                Err(error) if error.kind == ErrorKind::Stopped => return Err(error),
-                Err(error) => report.reject(key, error),
-            }
-        }
-        Ok(())
-    }
-}
-
-impl Report {
-    pub(super) fn new(dry_run: bool, overrides: &'static str) -> Self {
-        Self {
-            dry_run,
-            overrides,
-            ..Self::default()
-        }
-    }
-
-    /// Prints the report. Fails if the import has failed with `result`, or has rejected an entry.
-    pub(super) fn finish(&self, session: &Session, result: Result<()>) -> Result<()> {
-        session.output.print(self, || self.describe())?;
-        result?;
-        match self.rejected.len() as u64 {
-            0 => Ok(()),
-            rejected => Err(invalid(format_args!(
-                "{} not imported",
-                count(rejected, "entry was", "entries were")
-            ))
-            .with_hint("fix the causes and import the file again; existing keys are skipped")),
-        }
-    }
-
-    pub(super) fn reject(&mut self, key: String, error: Error) {
-        self.rejected.push(Rejection { key, error });
-    }
-
-    /// Rejects repeated keys, and rows that are too large to send to the bot. Returns the others.
-    fn screen(&mut self, rows: Vec<Row>) -> Vec<Row> {
-        let (mut keys, mut accepted) = (BTreeSet::new(), Vec::new());
+    fn group_by_kind(&self, rows: Vec<Row>) -> Result<BTreeMap<Kind, Vec<Row>>> {
+        let mut groups = BTreeMap::<_, Vec<_>>::new();
         for row in rows {
-            let len = row.value.as_bytes().len().max(row.key.len());
-            if len > MAX_VALUE_LEN {
-                let message = format!("{len} bytes exceed the limit of {MAX_VALUE_LEN}");
-                self.reject(row.key, Error::new(ErrorKind::TooLarge, message));
-            } else if keys.insert(row.key.clone()) {
-                accepted.push(row);
-            } else {
-                self.reject(row.key, invalid("the key occurs earlier in the file"));
-            }
+            let kind = row.kind.or(self.default_kind()).unwrap_or(Kind::Map);
+            groups.entry(kind).or_default().push(row);
         }
-        accepted
+        if let Some(chosen) = self.kind
+            && let Some(other) = groups.keys().find(|kind| **kind != chosen)
+        {
+            let message = format!("the file has rows of the kind {other}, and not {chosen}");
+            return Err(invalid(message).with_hint("nothing was written; omit --kind"));
+        }
+        if let Some(expected) = self.chat_kind()
+            && !groups.is_empty()
+            && !groups.contains_key(&expected)
+        {
+            let namespace = &self.namespace;
+            let message =
+                format!("the chat commands read only the kind {expected} of `{namespace}`");
+            return Err(invalid(message).with_hint("nothing was written"));
+        }
+        Ok(groups)
     }
 
-    fn describe(&self) -> String {
-        let Self {
-            written,
-            skipped,
-            rejected,
-            dry_run,
-            overrides,
-        } = self;
-        let prefix = if *dry_run { "Dry run: " } else { "" };
-        let mut text = format!(
-            "{prefix}{written} written, {skipped} skipped, {} rejected",
-            rejected.len()
-        );
-        if *skipped > 0 {
-            let _ = write!(
-                text,
-                "\nSkipped keys exist or were deleted; see {overrides}."
-            );
+    /// Refuses to create a map that would hide the existing namespace from `get` and `list`.
+    async fn check_map_is_meant(&self, session: &Session) -> Result<()> {
+        match Kind::existing(session, &self.namespace).await?.first() {
+            None | Some(Kind::Map) => Ok(()),
+            Some(kind) => Err(invalid(format_args!(
+                "`{}` is of the kind {kind}, and the file does not give its kind",
+                self.namespace
+            ))
+            .with_hint(format!(
+                "nothing was written; add `--kind {kind}` or `--kind map`"
+            ))),
         }
-        for Rejection { key, error } in rejected.iter().take(MAX_LISTED) {
-            let _ = write!(
-                text,
-                "\n{}",
-                escape(&format!("rejected `{key:.128}`: {error}"))
-            );
+    }
+
+    /// Keeps the per-author rows that this bot is to write as its own, one for each key.
+    ///
+    /// Copying another member's row would count its endorsement twice, so that needs `--author`.
+    async fn select_authors(
+        &self,
+        session: &Session,
+        rows: &mut Vec<Row>,
+        report: &mut Report,
+    ) -> Result<()> {
+        let own = session.request(api::GetStatus {}).await?.bot.id;
+        let members = session.request(api::ListMembers {}).await?;
+        let authors: BTreeSet<BotId> = rows.iter().filter_map(|row| row.author).collect();
+        if let Some(missing) = self.author.iter().find(|id| !authors.contains(id)) {
+            return Err(invalid(format_args!("the file has no row of {missing}"))
+                .with_hint("nothing was written"));
         }
-        if rejected.len() > MAX_LISTED {
-            let _ = write!(
-                text,
-                "\nand {} more, which --json lists",
-                rejected.len() - MAX_LISTED
-            );
+        let is_from_elsewhere =
+            !authors.is_empty() && members.iter().all(|member| !authors.contains(&member.id));
+        let list = |authors: &BTreeSet<BotId>| {
+            let ids: Vec<_> = authors.iter().map(BotId::to_string).collect();
+            ids.join(", ")
+        };
+        let mut chosen = self.author.clone();
+        if chosen.is_empty() && is_from_elsewhere {
+            if authors.len() > 1 {
+                let message = format!("the file has values of several bots: {}", list(&authors));
+                return Err(invalid(message).with_hint(
+                    "nothing was written; choose with --author whose become this bot's",
+                ));
+            }
+            chosen.extend(&authors);
         }
-        text
+        chosen.insert(0, own);
+
+        let rank = |row: &Row| {
+            chosen
+                .iter()
+                .position(|id| *id == row.author.unwrap_or(own))
+        };
+        let others: BTreeSet<BotId> = &authors - &chosen.iter().copied().collect();
+        let total = rows.len();
+        rows.retain(|row| rank(row).is_some());
+        if !others.is_empty() {
+            report.note(format!(
+                "Skipped {} of other bots; see --author. Their ids: {}",
+                count((total - rows.len()) as u64, "row", "rows"),
+                list(&others)
+            ));
+        }
+        // Of several authors' values for a key, this bot's own is kept, or else the first chosen.
+        rows.sort_by_key(rank);
+        let mut winners = BTreeMap::new();
+        rows.retain(|row| *winners.entry(row.key.clone()).or_insert(rank(row)) == rank(row));
+        report.skipped += (total - rows.len()) as u64;
+        Ok(())
+    }
+
+    /// Converts the rows, and rejects repeated keys and the rows that cannot be sent.
+    fn screen(&self, kind: Kind, rows: Vec<Row>, report: &mut Report) -> Vec<BatchEntry> {
+        let (mut keys, mut entries) = (BTreeSet::new(), Vec::new());
+        for row in rows {
+            match self.entry(kind, &row) {
+                Ok(entry) if keys.insert(entry.key.clone()) => entries.push(entry),
+                Ok(_) => report.reject(row.key, invalid("the key occurs earlier in the file")),
+                Err(error) => report.reject(row.key, error),
+            }
+        }
+        entries
+    }
+
+    fn entry(&self, kind: Kind, row: &Row) -> Result<BatchEntry> {
+        let (key, mut value) = if self.chat_kind() == Some(kind) {
+            interbot_chat::import::entry(&self.namespace, &row.key, &row.value, now())?
+        } else {
+            (row.key.clone(), row.value.clone())
+        };
+        // In CSV without a `type` column, a total is a string.
+        if kind == Kind::Counter
+            && let Ok(text) = value.decode::<String>()
+            && let Ok(total) = text.trim().parse::<i64>()
+        {
+            value = Json::encode(&total)?;
+        }
+        // The escapes of an export can make a value longer than it was.
+        if value.as_bytes().len() > MAX_VALUE_LEN {
+            value = value.normalised();
+        }
+        let len = value.as_bytes().len().max(key.len());
+        if len > MAX_VALUE_LEN {
+            let message = format!("{len} bytes exceed the limit of {MAX_VALUE_LEN}");
+            return Err(Error::new(ErrorKind::TooLarge, message));
+        }
+        Ok(BatchEntry {
+            key,
+            value,
+            expires_at: row.expires_at,
+            written_at: (!self.overwrite).then(|| row.written_at.unwrap_or(UnixMillis(0))),
+        })
+    }
+
+    async fn write(
+        &self,
+        session: &Session,
+        kind: Kind,
+        batch: &[BatchEntry],
+        report: &mut Report,
+    ) -> Result<()> {
+        let request = api::PutBatch {
+            namespace: self.namespace.clone(),
+            kind: kind.into(),
+            entries: batch.to_vec(),
+            mode: match (self.overwrite, self.restore_deleted) {
+                (true, _) => WriteMode::Overwrite,
+                (false, true) => WriteMode::SkipExisting,
+                (false, false) => WriteMode::SkipExistingAndDeleted,
+            },
+            dry_run: self.dry_run,
+        };
+        let result = session.request(request).await?;
+        report.written += result.written;
+        report.skipped += result.skipped.len() as u64;
+        for entry in result.rejected {
+            report.reject(entry.key, entry.error);
+        }
+        Ok(())
     }
 }

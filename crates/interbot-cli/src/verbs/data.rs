@@ -1,11 +1,13 @@
 //! Subcommands for the replicated key-value store.
 
+use std::fmt;
 use std::io::IsTerminal;
 use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
 use interbot::BotId;
 use interbot::api::{self, CounterEntry, Entry, Error, ErrorKind, MergeKind, Method, Page};
+use serde::{Deserialize, Serialize};
 
 use super::ValueArg;
 use crate::error::{Result, invalid};
@@ -102,7 +104,8 @@ pub(crate) struct WriteArgs {
 }
 
 /// A [`MergeKind`], named after the client's handle for it.
-#[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize, Serialize, ValueEnum)]
+#[serde(rename_all = "kebab-case")]
 pub(crate) enum Kind {
     /// The last writer wins
     Map,
@@ -122,7 +125,30 @@ impl From<Kind> for MergeKind {
     }
 }
 
+impl fmt::Display for Kind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Map => "map",
+            Self::PerAuthor => "per-author",
+            Self::Counter => "counter",
+        })
+    }
+}
+
 impl Kind {
+    /// Returns the kind that stands for `kind`.
+    pub(crate) fn of(kind: MergeKind) -> Option<Self> {
+        let mut all = Self::value_variants().iter().copied();
+        all.find(|candidate| kind == (*candidate).into())
+    }
+
+    /// Returns the kinds of the namespaces with this name that have values, starting with a map.
+    pub(crate) async fn existing(session: &Session, namespace: &str) -> Result<Vec<Self>> {
+        let all = session.request(api::ListNamespaces {}).await?;
+        let matching = all.iter().filter(|info| info.namespace == namespace);
+        Ok(matching.filter_map(|info| Self::of(info.kind)).collect())
+    }
+
     /// Returns the `chosen` kind, or else that of an existing namespace with this name, preferring
     /// a map. Only reads use this: any member can create a namespace, and must not redirect writes.
     pub(crate) async fn resolve(
@@ -133,9 +159,8 @@ impl Kind {
         if let Some(kind) = chosen {
             return Ok(kind.into());
         }
-        let existing = session.request(api::ListNamespaces {}).await?;
-        let matching = existing.iter().filter(|info| info.namespace == namespace);
-        Ok(matching.map(|info| info.kind).min().unwrap_or_default())
+        let existing = Self::existing(session, namespace).await?;
+        Ok(existing.first().copied().unwrap_or(Self::Map).into())
     }
 }
 

@@ -106,7 +106,8 @@ impl StatusVerb {
                     .await
             }
             Self::Rpc { method, params } => {
-                let not_json = |error| invalid(format_args!("the parameters are not JSON: {error}"));
+                let not_json =
+                    |error| invalid(format_args!("the parameters are not JSON: {error}"));
                 serde_json::from_str::<&RawValue>(&params).map_err(not_json)?;
                 // A request is one line. In JSON, line breaks occur only between tokens.
                 let params = RawValue::from_string(params.replace('\n', " ")).map_err(not_json)?;

@@ -106,23 +106,165 @@ fn counters_are_imported_once() {
     let bot = TestBot::create("ann");
     bot.run("increment karma c 1");
     bot.write("karma.csv", "key,value\nrust,50\nc,7\n");
-    assert_eq!(
-        counts(&bot.json("import karma karma.csv --kind counter --dry-run")),
-        json!([1, 1, 0])
-    );
-    assert_eq!(
-        counts(&bot.json("import karma karma.csv --kind counter")),
-        json!([1, 1, 0])
-    );
-    assert_eq!(
-        bot.json("export karma --format json"),
-        json!({ "c": 1, "rust": 50 })
-    );
+    bot.fails("import karma karma.csv", 2, "--kind counter");
+    for line in ["--dry-run", ""] {
+        let report = bot.json(&format!("import karma karma.csv --kind counter {line}"));
+        assert_eq!(counts(&report), json!([1, 1, 0]));
+    }
+    let totals = || ["c", "rust"].map(|key| bot.json(&format!("get karma {key}")));
+    assert_eq!(totals(), [1, 50]);
     bot.run("import karma karma.csv --kind counter --overwrite");
-    assert_eq!(
-        bot.json("export karma --format json"),
-        json!({ "c": 7, "rust": 50 })
+    assert_eq!(totals(), [7, 50]);
+}
+
+#[test]
+fn export_restores_every_kind_with_its_dates() {
+    let (old, new) = (TestBot::create("old"), TestBot::create("new"));
+    old.run("put mixed tea hot --ttl 1d");
+    old.run("put mixed tea green --kind per-author");
+    old.run("increment mixed tea -5");
+    let rows = |bot: &TestBot, namespace: &str| {
+        let mut rows = bot.json(&format!("export {namespace} --format json"));
+        for row in rows.as_array_mut().unwrap() {
+            row["author"].take();
+        }
+        rows
+    };
+    assert_eq!(rows(&old, "mixed").as_array().unwrap().len(), 3);
+    for format in ["json", "jsonl", "csv"] {
+        let file = format!("mixed.{format}");
+        new.write(&file, old.run(&format!("export mixed --format {format}")));
+        let import = format!("import {format} {file}");
+        new.fails(&format!("{import} --kind map"), 2, "omit --kind");
+        assert_eq!(counts(&new.json(&import)), json!([3, 0, 0]));
+        assert_eq!(counts(&new.json(&import)), json!([0, 3, 0]));
+        assert_eq!(rows(&new, format), rows(&old, "mixed"));
+    }
+}
+
+#[test]
+fn numbers_pass_through_every_subcommand_unchanged() {
+    let value = r#"{"z":176272017118134884668447416916580492392,"a":[1794954350.8709195,1e999]}"#;
+    let bot = TestBot::create("ann");
+    let mut watch = bot.subscribe("watch first -n 1");
+    bot.run(&format!("put first k {value} --parse"));
+    assert_eq!(watch.wait(), Some(0));
+    bot.run("export first out.csv");
+    bot.run("import second out.csv");
+    bot.run(&format!(
+        r#"rpc put {{"namespace":"third","key":"k","value":{value}}}"#
+    ));
+    let get = r#"--json rpc get {"namespace":"third","key":"k"}"#;
+    let lines = [
+        "get second k",
+        "--json list second",
+        "--json history second k",
+        "export second",
+        get,
+    ];
+    for output in lines
+        .map(|line| bot.run(line))
+        .into_iter()
+        .chain([watch.stdout()])
+    {
+        assert!(output.contains(value), "{output}");
+    }
+}
+
+#[test]
+fn deepest_value_can_be_listed_and_exported_and_a_deeper_one_is_refused() {
+    let nested = |depth| ["[".repeat(depth), "]".repeat(depth)].concat();
+    let bot = TestBot::create("ann");
+    bot.fails(
+        &format!("put facts k {} --parse", nested(65)),
+        2,
+        "64 levels",
     );
+    bot.run(&format!("put facts k {} --parse", nested(64)));
+    for line in ["list facts", "history facts k", "export facts"] {
+        assert!(bot.json(line).to_string().contains(&nested(64)), "{line}");
+    }
+}
+
+#[test]
+fn expired_rows_are_skipped() {
+    let bot = TestBot::create("ann");
+    bot.write("mutes.csv", "key,value,expires_at\nbob,x,1000\neve,x,\n");
+    assert_eq!(
+        counts(&bot.json("import mutes mutes.csv")),
+        json!([1, 1, 0])
+    );
+    assert_eq!(
+        bot.json("export mutes --format json"),
+        json!({ "eve": "x" })
+    );
+}
+
+#[test]
+fn bot_that_has_not_caught_up_refuses_to_import_and_overwrites_nothing_if_forced() {
+    let mut ann = TestBot::create("ann");
+    let address = ann.address();
+    let mut bob = ann.admit("bob", "learner");
+    bob.stop();
+    ann.run("put facts rules new");
+    ann.run("put chat-facts faq --parse '{\"key\":\"faq\",\"text\":\"new\"}'");
+    ann.stop();
+    bob.start("run");
+    bob.write("pack.json", r#"{"rules": "old", "faq": "old"}"#);
+    for import in ["import facts pack.json", "import-facts pack.json"] {
+        bob.fails(&format!("{import} --timeout 1s"), 6, "has not caught up");
+        let report = bob.json(&format!("{import} --no-wait"));
+        assert_eq!(counts(&report), json!([2, 0, 0]));
+    }
+
+    ann.start(&format!("run --listen {address}"));
+    wait_until(|| ann.json("status")["data"]["root"] == bob.json("status")["data"]["root"]);
+    for bot in [&ann, &bob] {
+        let facts = bot.json("export facts --format json");
+        assert_eq!(facts, json!({ "rules": "new", "faq": "old" }));
+        assert_eq!(bot.json("get chat-facts faq")["value"]["text"], "new");
+    }
+}
+
+#[test]
+fn counters_are_not_imported_while_any_member_is_absent() {
+    let ann = TestBot::create("ann");
+    let (_bob, mut cleo) = (ann.admit("bob", "learner"), ann.admit("cleo", "learner"));
+    cleo.stop();
+    ann.write("scores.json", r#"{"rust": 5}"#);
+    let import = "import karma scores.json --kind counter --timeout 0s";
+    wait_until(|| ann.try_run(&format!("{import} --dry-run")).is_none());
+    ann.run("import facts scores.json");
+    ann.fails(import, 6, "cannot reach cleo");
+    assert_eq!(ann.json("get karma rust --kind counter"), 0);
+}
+
+#[test]
+fn per_author_rows_of_other_bots_are_copied_only_on_request() {
+    let ann = TestBot::create("ann");
+    let bob = ann.admit("bob", "learner");
+    ann.run("put votes tea yes --kind per-author");
+    bob.run("put votes tea no --kind per-author");
+    bob.run("put votes milk no --kind per-author");
+    wait_until(|| ann.run("export votes").lines().count() == 3);
+    ann.run("export votes votes.jsonl");
+    assert_eq!(
+        counts(&ann.json("import copy votes.jsonl")),
+        json!([1, 2, 0])
+    );
+    assert_eq!(ann.run("get copy tea"), "yes\n");
+
+    let new = TestBot::create("new");
+    new.write("votes.jsonl", ann.run("export votes"));
+    new.fails("import votes votes.jsonl", 2, "--author");
+    let [ann, bob] = [&ann, &bob].map(|bot| bot.json("status")["bot"]["id"].take());
+    let report = new.json(&format!(
+        "import votes votes.jsonl --author {} --author {}",
+        bob.as_str().unwrap(),
+        ann.as_str().unwrap()
+    ));
+    assert_eq!(counts(&report), json!([2, 1, 0]));
+    assert_eq!(new.run("get votes tea"), "no\n");
 }
 
 #[test]
@@ -145,14 +287,30 @@ fn imported_factoids_match_in_any_case() {
 }
 
 #[test]
-fn import_that_the_chat_commands_would_ignore_is_refused() {
+fn rows_that_the_chat_commands_would_ignore_are_rejected() {
     let bot = TestBot::create("ann");
-    bot.write("rows.json", r#"{"*!*@flood.example": "flooding"}"#);
-    bot.fails(
-        "import chat-bans rows.json --kind per-author",
-        2,
-        "`ban add`",
-    );
-    bot.fails("import chat-facts rows.json", 2, "`interbot import-facts`");
+    bot.write("rows.json", r#"{"*!*@*": "everybody"}"#);
+    bot.fails("import chat-bans rows.json --kind map", 2, "per-author");
+    for (namespace, reason) in [("chat-bans", "cannot ban"), ("chat-facts", "import-facts")] {
+        let report = bot.fails(&format!("import {namespace} rows.json"), 2, "not imported");
+        assert!(report.contains(reason), "{report}");
+    }
     assert_eq!(bot.json("list"), json!([]));
+}
+
+#[test]
+fn import_of_factoids_names_an_unreadable_format_and_reports_line_breaks() {
+    let bot = TestBot::create("ann");
+    bot.write(
+        "old.db",
+        b"** This file contains an SQLite 2.1 database **\0",
+    );
+    bot.fails("import-facts old.db", 2, "SQLite 2");
+    bot.write("binary", b"tea => hot\0");
+    bot.fails("import-facts binary", 2, "neither UTF-8 text");
+    bot.write("facts.json", r#"{"tea": "hot\nwater"}"#);
+    assert!(
+        bot.run("import-facts facts.json")
+            .contains("1 factoid has line breaks")
+    );
 }

@@ -250,6 +250,7 @@ impl Copier<'_> {
                         key: entry.key,
                         value: entry.value,
                         expires_at: entry.expires_at,
+                        written_at: None,
                     });
                 } else if self.namespace != InheritedValue::NAMESPACE {
                     copies.push(InheritedValue::copy_of(

@@ -50,6 +50,7 @@ impl InheritedValue {
         Ok(BatchEntry {
             key: format!("{namespace}/{prefix}/{}", &hash[..24]),
             expires_at: entry.expires_at,
+            written_at: None,
             value: Json::encode(&Self {
                 key: entry.key,
                 value: entry.value,

@@ -382,11 +382,24 @@ impl Replica {
         value: Bytes,
         expiry: Option<UnixMillis>,
     ) -> Result<(), WriteError> {
+        self.put_dated(now, namespace, key, value, expiry, None)
+    }
+
+    /// Like [`put`](Self::put), but dates the value back to `written_at` if that is given (E-8).
+    pub(crate) fn put_dated(
+        &mut self,
+        now: Now,
+        namespace: Namespace,
+        key: &str,
+        value: Bytes,
+        expiry: Option<UnixMillis>,
+        written_at: Option<UnixMillis>,
+    ) -> Result<(), WriteError> {
         self.update_time(now);
         let stored_value = Value::from_bytes(&value).ok_or(WriteError::ValueTooLarge)?;
-        let signed = self
-            .store
-            .write(now.wall, namespace, key, stored_value, expiry)?;
+        let signed =
+            self.store
+                .write_dated(now.wall, namespace, key, stored_value, expiry, written_at)?;
         if let Some(blob) = signed.blob() {
             self.store_blob(blob, &value);
             self.blobs.add_pending(self.now.instant, blob);

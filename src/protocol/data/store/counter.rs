@@ -55,6 +55,12 @@ impl EntryStore {
             .map(move |key| (key, self.counter(namespace, key)))
     }
 
+    /// Returns `true` if a member has added to the counter `key`, even if its total is 0.
+    pub(crate) fn has_counter(&self, namespace: Namespace, key: &str) -> bool {
+        let path = key_path(namespace, key, None);
+        self.index.visible_under(&path).next().is_some()
+    }
+
     fn exact_total(&self, namespace: Namespace, key: &str) -> i128 {
         let counted = self.index.visible_under(&key_path(namespace, key, None));
         counted.map(total_of).sum()

@@ -21,8 +21,8 @@ pub(super) struct LocalWrite<'a> {
     /// The value to write, or `None` for a tombstone.
     pub(super) value: Option<Value>,
     pub(super) expiry: Option<UnixMillis>,
-    /// The version of the original write if the entry is a renewal (E-8), or `None` for a new
-    /// write.
+    /// The version of the original write if the entry is a renewal or an import (E-8), or `None`
+    /// for a new write.
     pub(super) since: Option<EntryVersion>,
 }
 
@@ -47,13 +47,7 @@ impl<'a> LocalWrite<'a> {
 }
 
 impl EntryStore {
-    /// Writes a value under `key` as a new signed entry. Queues the action that persists the entry,
-    /// and then the one that pushes it to the neighbours ([`StoreAction::Announce`]).
-    ///
-    /// # Errors
-    ///
-    /// Returns [`WriteError`], and changes nothing, if an argument is invalid, the quota is
-    /// exhausted, or this bot cannot write at present.
+    #[cfg(test)]
     pub(crate) fn write(
         &mut self,
         now: UnixMillis,
@@ -61,6 +55,28 @@ impl EntryStore {
         key: &str,
         value: Value,
         expiry: Option<UnixMillis>,
+    ) -> Result<SignedEntry, WriteError> {
+        self.write_dated(now, namespace, key, value, expiry, None)
+    }
+
+    /// Writes a value under `key` as a new signed entry. Queues the action that persists the entry,
+    /// and then the one that pushes it to the neighbours ([`StoreAction::Announce`]).
+    ///
+    /// If `written_at` is given, the value is dated back to it, as far as it still wins over the
+    /// entries in the tree (E-8).
+    ///
+    /// # Errors
+    ///
+    /// Returns [`WriteError`], and changes nothing, if an argument is invalid, the quota is
+    /// exhausted, or this bot cannot write at present.
+    pub(crate) fn write_dated(
+        &mut self,
+        now: UnixMillis,
+        namespace: Namespace,
+        key: &str,
+        value: Value,
+        expiry: Option<UnixMillis>,
+        written_at: Option<UnixMillis>,
     ) -> Result<SignedEntry, WriteError> {
         if namespace.kind() == MergeKind::Counter {
             return Err(WriteError::WrongMergeKind);
@@ -70,6 +86,12 @@ impl EntryStore {
         if expiry.is_some_and(|expiry| expiry <= now) {
             return Err(WriteError::AlreadyExpired);
         }
+        let since = written_at.map(|written_at| {
+            let author = (namespace.kind() == MergeKind::PerAuthor).then_some(&self.local_id);
+            let latest = self.latest_write(&key_path(namespace, key, author));
+            let after_latest = EntryVersion(latest.map_or(0, |latest| latest.since().0) + 1);
+            EntryVersion::at(written_at.min(now)).max(after_latest)
+        });
         self.commit(
             now,
             &LocalWrite {
@@ -77,7 +99,7 @@ impl EntryStore {
                 key,
                 value: Some(value),
                 expiry,
-                since: None,
+                since,
             },
         )
     }
@@ -87,7 +109,7 @@ impl EntryStore {
     /// # Errors
     ///
     /// Returns [`WriteError::NotFound`] if the key has no value, and other variants as for
-    /// [`write`](Self::write). Nothing is changed.
+    /// [`write_dated`](Self::write_dated). Nothing is changed.
     pub(crate) fn delete(
         &mut self,
         now: UnixMillis,

@@ -175,6 +175,32 @@ fn join_in_chat_moves_the_facts_and_bans_and_reports_to_the_owner() {
 }
 
 #[test]
+fn exported_facts_karma_and_bans_work_in_another_community() {
+    let (old, new) = (TestBot::create("old"), TestBot::create("new"));
+    let mut session = Session::open(&old);
+    for command in ["learn Tea = hot", "Rust++", "ban add troll permanent spam"] {
+        session.ask(command);
+    }
+    for namespace in ["chat-facts", "chat-karma", "chat-bans"] {
+        new.write(
+            "rows.csv",
+            old.run(&format!("export {namespace} --format csv")),
+        );
+        new.run(&format!("import {namespace} rows.csv"));
+    }
+    new.write("list.json", r#"{"*!*@flood.example": "flooding"}"#);
+    new.run("import chat-bans list.json");
+
+    let mut session = Session::open(&new);
+    assert_eq!(session.ask("what tea"), "Tea = hot");
+    assert_eq!(session.call("chat.karma", json!({ "key": "RUST" })), 1);
+    let bans = session.call("chat.bans", json!({ "network": "test" }));
+    let summary = |ban: &Value| json!([ban["active"], ban["endorsements"][0]["reason"]]);
+    let bans: Value = bans.as_array().unwrap().iter().map(summary).collect();
+    assert_eq!(bans, json!([[true, "spam"], [true, "flooding"]]));
+}
+
+#[test]
 fn imported_facts_are_found_in_any_case_and_later_edits_are_kept() {
     let bot = TestBot::create("teabot");
     let database = format!("import-facts '{ROOT}/crates/interbot-cli/tests/data/Factoids.db'");

@@ -1,0 +1,88 @@
+//! Waiting until the bot knows which keys exist.
+
+use std::time::{Duration, Instant};
+
+use clap::Args;
+use interbot::api::{self, Error, ErrorKind, Presence, SyncPhase};
+
+use crate::error::Result;
+use crate::session::Session;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+#[derive(Args)]
+pub(super) struct CatchUpArgs {
+    /// How long to wait for the bot to catch up with the other members
+    #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = humantime::parse_duration)]
+    timeout: Duration,
+    /// Import even if the bot has not caught up. A counter that another member has is then doubled
+    #[arg(long, conflicts_with = "timeout")]
+    no_wait: bool,
+}
+
+/// What the bot must know.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Requirement {
+    /// The data of the members that it can reach. Imported values are dated back, so that those of
+    /// the others win later.
+    Synchronised,
+    /// The data of all members, because imported counters add to theirs.
+    AllMembers,
+}
+
+impl CatchUpArgs {
+    /// Waits until the bot meets `requirement`. Fails with [`ErrorKind::Unavailable`] on a timeout.
+    pub(super) async fn wait(&self, session: &Session, requirement: Requirement) -> Result<()> {
+        let (start, mut is_announced) = (Instant::now(), false);
+        while let Some(obstacle) = obstacle(session, requirement).await? {
+            if self.no_wait {
+                session.output.warning(&obstacle);
+                break;
+            }
+            if start.elapsed() >= self.timeout {
+                let hint = match requirement {
+                    Requirement::Synchronised => {
+                        "nothing was written; try again when another member is online, or add --no-wait"
+                    }
+                    Requirement::AllMembers => {
+                        "nothing was written; try again when all members are online, or add --no-wait if none has these counters"
+                    }
+                };
+                return Err(Error::new(ErrorKind::Unavailable, obstacle).with_hint(hint));
+            }
+            if !std::mem::replace(&mut is_announced, true) {
+                let message = crate::output::escape(&format!("Waiting, because {obstacle}."));
+                session.output.note(&message);
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+        Ok(())
+    }
+}
+
+/// Returns the reason why the bot may lack data, or `None` if it meets `requirement`.
+pub(super) async fn obstacle(
+    session: &Session,
+    requirement: Requirement,
+) -> Result<Option<String>> {
+    let status = session.request(api::GetStatus {}).await?;
+    let cause = match status.data.phase {
+        _ if !status.is_member => "it is not a member".into(),
+        SyncPhase::Synchronised if requirement == Requirement::Synchronised => return Ok(None),
+        SyncPhase::Synchronised => {
+            let members = session.request(api::ListMembers {}).await?;
+            let absent = members
+                .iter()
+                .filter(|member| member.id != status.bot.id && member.presence != Presence::Online)
+                .map(|member| format!("{} ({})", member.name, member.id.short()));
+            let absent: Vec<_> = absent.collect();
+            if absent.is_empty() {
+                return Ok(None);
+            }
+            format!("it cannot reach {}", absent.join(", "))
+        }
+        SyncPhase::NoPeers => "it cannot reach another member".into(),
+        _ => String::from("it is still synchronising"),
+    };
+    Ok(Some(format!("this bot has not caught up: {cause}")))
+}

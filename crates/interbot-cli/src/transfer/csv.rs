@@ -1,0 +1,115 @@
+//! Rows in CSV, without cells that a spreadsheet would evaluate or a terminal would obey.
+//!
+//! A key or a string that is not safe as a cell is written as a JSON string, which starts with a
+//! quotation mark. The usual remedy, a leading apostrophe, could not be told from the data.
+
+use interbot::api::Json;
+use interbot::{BotId, UnixMillis};
+use serde::{Deserialize, Serialize};
+
+use super::format::Row;
+use crate::error::{Result, invalid};
+use crate::output::{escape_json, is_unsafe};
+use crate::verbs::Kind;
+
+/// The characters with which a formula can start, in ASCII and in full width.
+const FORMULA_STARTS: [char; 8] = ['=', '+', '-', '@', '＝', '＋', '－', '＠'];
+
+#[derive(Deserialize, Serialize)]
+struct CsvRow {
+    key: String,
+    value: String,
+    #[serde(rename = "type")]
+    value_type: Option<CellType>,
+    key_type: Option<CellType>,
+    kind: Option<Kind>,
+    expires_at: Option<u64>,
+    // Other programs use these names for other things.
+    #[serde(default, deserialize_with = "csv::invalid_option")]
+    written_at: Option<u64>,
+    #[serde(default, deserialize_with = "csv::invalid_option")]
+    author: Option<BotId>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(rename_all = "snake_case")]
+enum CellType {
+    String,
+    Json,
+}
+
+pub(super) fn read(text: &str) -> Result<Vec<Row>> {
+    let mut reader = csv::Reader::from_reader(text.as_bytes());
+    reader
+        .deserialize()
+        .map(|row| {
+            let row: CsvRow = row.map_err(invalid)?;
+            let context = format!("the row `{:.128}`", row.key);
+            read_row(row).map_err(|error| invalid(error.context(context)))
+        })
+        .collect()
+}
+
+fn read_row(row: CsvRow) -> Result<Row> {
+    Ok(Row {
+        key: read_cell(&row.key, row.key_type)?.decode()?,
+        value: read_cell(&row.value, row.value_type)?,
+        kind: row.kind,
+        expires_at: row.expires_at.map(UnixMillis),
+        written_at: row.written_at.map(UnixMillis),
+        author: row.author,
+    })
+}
+
+fn read_cell(cell: &str, cell_type: Option<CellType>) -> Result<Json> {
+    match cell_type {
+        Some(CellType::Json) => Json::parse(cell),
+        Some(CellType::String) | None => Json::encode(cell),
+    }
+}
+
+pub(super) fn write(rows: &[Row]) -> Result<String> {
+    let mut writer = csv::Writer::from_writer(Vec::new());
+    for row in rows {
+        let (key, key_type) = write_cell(&Json::encode(&row.key)?);
+        let (value, value_type) = write_cell(&row.value);
+        let row = CsvRow {
+            key,
+            value,
+            value_type: Some(value_type),
+            key_type: Some(key_type),
+            kind: row.kind,
+            expires_at: row.expires_at.map(|at| at.0),
+            written_at: row.written_at.map(|at| at.0),
+            author: row.author,
+        };
+        writer.serialize(row).map_err(invalid)?;
+    }
+    String::from_utf8(writer.into_inner().map_err(invalid)?).map_err(invalid)
+}
+
+fn write_cell(value: &Json) -> (String, CellType) {
+    match value.decode::<String>() {
+        Ok(text) if !text.contains(is_unsafe) && !has_formula(&text) => (text, CellType::String),
+        _ => {
+            // A negative number is no formula, and no other value starts like one.
+            let json = escape_json(&value.to_string());
+            let is_split_safely = json
+                .split_once(';')
+                .is_none_or(|(_, rest)| !has_formula(rest));
+            if is_split_safely {
+                (json, CellType::Json)
+            } else {
+                (json.replace(';', "\\u003b"), CellType::Json)
+            }
+        }
+    }
+}
+
+/// In many locales, a spreadsheet starts a new cell at each semicolon.
+fn has_formula(text: &str) -> bool {
+    text.split(';').any(|cell| {
+        cell.trim_start_matches(|character: char| character.is_whitespace() || character == '"')
+            .starts_with(FORMULA_STARTS)
+    })
+}

@@ -1,0 +1,104 @@
+//! The outcome of an import.
+
+use std::fmt::Write;
+
+use interbot::api::Error;
+use serde::Serialize;
+
+use crate::error::{Result, invalid};
+use crate::output::{count, escape};
+use crate::session::Session;
+
+/// Maximum number of rejected entries that the report for people lists.
+const MAX_LISTED: usize = 20;
+
+#[derive(Default, Serialize)]
+pub(super) struct Report {
+    pub(super) written: u64,
+    pub(super) skipped: u64,
+    rejected: Vec<Rejection>,
+    notes: Vec<String>,
+    dry_run: bool,
+    /// The options with which skipped keys would be written.
+    #[serde(skip)]
+    overrides: &'static str,
+}
+
+#[derive(Serialize)]
+struct Rejection {
+    key: String,
+    error: Error,
+}
+
+impl Report {
+    pub(super) fn new(dry_run: bool, overrides: &'static str) -> Self {
+        Self {
+            dry_run,
+            overrides,
+            ..Self::default()
+        }
+    }
+
+    /// Prints the report. Fails if the import has failed with `result`, or has rejected an entry.
+    pub(super) fn finish(&self, session: &Session, result: Result<()>) -> Result<()> {
+        session.output.print(self, || self.describe())?;
+        result?;
+        match self.rejected.len() as u64 {
+            0 => Ok(()),
+            rejected => Err(invalid(format_args!(
+                "{} not imported",
+                count(rejected, "entry was", "entries were")
+            ))
+            .with_hint("fix the causes and import the file again; existing keys are skipped")),
+        }
+    }
+
+    pub(super) fn reject(&mut self, key: String, error: Error) {
+        self.rejected.push(Rejection { key, error });
+    }
+
+    /// Adds a sentence for the owner.
+    pub(super) fn note(&mut self, message: String) {
+        self.notes.push(message);
+    }
+
+    fn describe(&self) -> String {
+        let Self {
+            written,
+            skipped,
+            rejected,
+            notes,
+            dry_run,
+            overrides,
+        } = self;
+        let prefix = if *dry_run { "Dry run: " } else { "" };
+        let mut text = format!(
+            "{prefix}{written} written, {skipped} skipped, {} rejected",
+            rejected.len()
+        );
+        if *skipped > 0 {
+            let _ = write!(
+                text,
+                "\nKeys that exist or were deleted are skipped (see {overrides}), and so are expired rows."
+            );
+        }
+        for note in notes {
+            let _ = write!(text, "\n{}", escape(note));
+        }
+        for Rejection { key, error } in rejected.iter().take(MAX_LISTED) {
+            let _ = write!(
+                text,
+                "\n{}",
+                escape(&format!("rejected `{key:.128}`: {error}"))
+            );
+        }
+        if rejected.len() > MAX_LISTED {
+            let _ = write!(
+                text,
+                "\nand {} more, which --json lists",
+                rejected.len() - MAX_LISTED
+            );
+        }
+        text
+    }
+}
