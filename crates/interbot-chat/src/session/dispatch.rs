@@ -8,6 +8,7 @@ use interbot::api::{Error, ErrorKind};
 
 use super::Chat;
 use super::claim::{Claim, Task, TaskKey};
+use super::fingerprint::{Fingerprint, redecode};
 use super::outbox::{Item, Priority};
 use super::visitors::{Cost, VisitorId};
 use crate::commands::{self, Command, Invocation, Reply, ReplyStyle, describe};
@@ -25,6 +26,9 @@ const MAX_BACKLOG: usize = 64;
 const MAX_MESSAGE_LEN: usize = 8_192;
 /// A bot that would refuse a command waits this long for one that would not.
 const REFUSAL_DELAY: Duration = Duration::from_secs(2);
+/// A bot that could not decode a message waits this long for one that could, even if that one first
+/// waits for [`REFUSAL_DELAY`].
+const UNDECODED_DELAY: Duration = Duration::from_secs(3);
 /// For this long, changing one's own factoid does not count as a removal.
 const OWN_TEXT_PERIOD_MS: u64 = 86_400_000;
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
@@ -73,12 +77,9 @@ impl Chat {
     ///
     /// Returns an error if the bot has stopped or has too many claims.
     pub async fn claim(&self, message: Message) -> Result<Option<Responder>, Error> {
-        let claim = match self.message_task(
-            self.now().await?,
-            &message,
-            &format!("custom {}", text::plain(&message.text)),
-        ) {
-            Some(task) => match task.claim().await? {
+        let content = format!("custom {}", text::plain(&redecode(&message.text)));
+        let claim = match self.message_task(self.now().await?, &message, &content) {
+            Some(task) => match task.claim(self).await? {
                 None => return Ok(None),
                 claim => claim,
             },
@@ -96,8 +97,9 @@ impl Chat {
         // Each bot executes its own owner's commands. Where messages have ids, as on Matrix, two
         // bots can have the same name.
         let is_shared = !invocation.is_for_this_bot || message.id.is_some();
+        let content = shared_text(&message, &invocation, &self.state().config);
         let task = (invocation.role < Role::Owner && is_shared)
-            .then(|| self.message_task(now, &message, &invocation.text))
+            .then(|| self.message_task(now, &message, &content))
             .flatten();
         let visitor = VisitorId::of(&message);
         let is_flooding = || {
@@ -144,7 +146,7 @@ impl Chat {
         }
         let mut claim = None;
         if let Some(task) = task {
-            claim = task.claim().await?;
+            claim = task.claim(self).await?;
             if claim.is_none() {
                 return Ok(());
             }
@@ -175,16 +177,18 @@ impl Chat {
     }
 
     /// Returns `None` for a private message, which no other bot sees.
-    fn message_task(&self, now: Duration, message: &Message, content: &str) -> Option<Task> {
+    fn message_task(&self, now: Duration, message: &Message, content: &str) -> Option<MessageTask> {
         let channel = message.channel.as_ref()?;
-        Some(match &message.id {
-            Some(id) => self.task(now, channel, TaskKey::Id(id)),
-            None => self.task(
-                now,
-                channel,
-                TaskKey::Content(&fingerprint(&message.nick, content)),
-            ),
-        })
+        if let Some(id) = &message.id {
+            let task = self.task(now, channel, TaskKey::Id(id));
+            return Some(MessageTask::Decoded { task, lossy: None });
+        }
+        let Fingerprint { exact, lossy } = Fingerprint::new(&message.nick, content);
+        let task = |content: String| self.task(now, channel, TaskKey::Content(&content));
+        match (exact.map(task), lossy.map(task)) {
+            (Some(task), lossy) => Some(MessageTask::Decoded { task, lossy }),
+            (None, lossy) => lossy.map(MessageTask::Undecoded),
+        }
     }
 
     async fn costs(&self, command: &Command, message: &Message) -> &'static [Cost] {
@@ -210,18 +214,43 @@ impl Chat {
     }
 }
 
-/// Returns the form of a message that all bots agree on. They differ in how they decode text that
-/// is not UTF-8, so each run of other characters than ASCII counts as one.
-fn fingerprint(nick: &str, text: &str) -> String {
-    let text = format!("{nick} {text}");
-    let words: Vec<&str> = text.split_ascii_whitespace().collect();
-    let mut chars: Vec<char> = words
-        .join(" ")
-        .chars()
-        .map(|c| if c.is_ascii() { c } else { '\0' })
-        .collect();
-    chars.dedup_by(|a, b| *a == '\0' && *b == '\0');
-    chars.into_iter().collect()
+/// The tasks under which the bots claim one message.
+enum MessageTask {
+    /// `lossy` is the task of the bots that could not decode the message, if there can be any.
+    Decoded {
+        task: Task,
+        lossy: Option<Task>,
+    },
+    Undecoded(Task),
+}
+
+impl MessageTask {
+    async fn claim(self, chat: &Chat) -> Result<Option<Claim>, Error> {
+        match self {
+            Self::Decoded { task, lossy } => {
+                if let Some(lossy) = lossy {
+                    chat.spawn(async move {
+                        if let Some(claim) = lossy.claim().await? {
+                            claim.complete();
+                        }
+                        Ok(())
+                    });
+                }
+                task.claim().await
+            }
+            Self::Undecoded(task) => {
+                chat.bot().sleep(UNDECODED_DELAY).await?;
+                task.claim().await
+            }
+        }
+    }
+}
+
+/// Returns the command in a message as the other bots read it, whichever way they decode UTF-8.
+fn shared_text(message: &Message, invocation: &Invocation, config: &Config) -> String {
+    let mut redecoded = message.clone();
+    redecoded.text = redecode(&message.text);
+    recognise(&redecoded, config).map_or_else(|| invocation.text.clone(), |found| found.text)
 }
 
 /// Finds the command in a message, or returns `None` if it has none that this bot handles.
@@ -373,23 +402,6 @@ mod tests {
         assert_eq!(
             found(Message::in_channel("#tea", "tea[bot]", "!what tea")),
             None
-        );
-    }
-
-    #[test]
-    fn fingerprint_ignores_spacing_and_decoding() {
-        assert_eq!(
-            fingerprint("ann", "what  café 🍵"),
-            fingerprint("ann", "what caf\u{fffd} \u{fffd}\u{fffd}")
-        );
-        // In Latin-1, the second byte of "à" in UTF-8 is a no-break space.
-        assert_eq!(
-            fingerprint("ann", "what voilà"),
-            fingerprint("ann", "what voil\u{c3}\u{a0}")
-        );
-        assert_ne!(
-            fingerprint("ann", "what tea"),
-            fingerprint("bob", "what tea")
         );
     }
 }

@@ -6,6 +6,7 @@
 mod bans;
 mod claim;
 mod dispatch;
+mod fingerprint;
 mod notices;
 mod outbox;
 mod visitors;

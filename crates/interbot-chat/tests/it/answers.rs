@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::rc::Rc;
 
 use interbot::sim::Sim;
-use interbot_chat::{Chat, Facts, Message, Role};
+use interbot_chat::{Chat, Facts, Karma, Message, Role};
 
 use crate::support::{CHANNEL, ChatBot, broadcast, community, config, say, seconds};
 
@@ -262,5 +262,73 @@ fn visitor_who_asks_for_long_answers_delays_no_other_user_or_notice() {
         sim.sleep(seconds(8)).await;
         assert!(bot.texts().contains(&"tea = hot".to_owned()));
         assert_eq!(bot.notices(), ["vote"]);
+    });
+}
+
+/// Returns a message from a user without limits.
+fn from_operator(text: &str) -> Message {
+    Message::in_channel(CHANNEL, "ann", text).with_role(Role::Trusted)
+}
+
+#[test]
+fn karma_votes_in_any_script_count_once_after_a_bot_has_missed_one() {
+    for words in [["чай", "кот"], ["茶", "猫"], ["bär", "bör"], ["a🍵", "a☕"]] {
+        Sim::run(1, async |sim| {
+            let bots = community(&sim, ["teabot", "mugbot"]).await;
+            let [one, other] = words.map(|word| from_operator(&format!("{word}++")));
+            broadcast(&sim, &bots[..1], one.clone(), seconds(3)).await;
+            for _ in 0..10 {
+                broadcast(&sim, &bots, other.clone(), seconds(3)).await;
+                broadcast(&sim, &bots, one.clone(), seconds(3)).await;
+            }
+            sim.settle().await;
+            for (word, score) in words.into_iter().zip([11, 10]) {
+                let karma = Karma::new(&bots[0].bot);
+                assert_eq!(karma.get(&word.parse().unwrap()).await.unwrap(), score);
+            }
+        });
+    }
+}
+
+#[test]
+fn different_questions_to_different_bots_are_both_answered() {
+    for questions in [["你好吗", "什么是茶"], ["où", "oé"], ["🍵", "☕"]] {
+        Sim::run(1, async |sim| {
+            let bots = community(&sim, ["teabot", "mugbot"]).await;
+            for (bot, question) in bots.iter().zip(questions) {
+                let responder = bot.chat.claim(from_operator(question)).await.unwrap();
+                responder.expect(question).reply("fine");
+                sim.sleep(seconds(2)).await;
+            }
+        });
+    }
+}
+
+#[test]
+fn message_that_the_bots_decode_differently_gets_one_answer() {
+    Sim::run(1, async |sim| {
+        let bots = community(&sim, ["teabot", "mugbot"]).await;
+        let as_latin1: String = "!karma чай".bytes().map(char::from).collect();
+        for (texts, expected) in [
+            (["!karma k\u{fffd}se", "!karma käse"], "käse"),
+            (["!karma süd", "!karma s\u{fffd}d"], "süd"),
+            (
+                ["!karma b\u{fffd}r", "!karma b\u{fffd}r"],
+                "not valid UTF-8",
+            ),
+            (["!karma чай", &as_latin1], "чай"),
+        ] {
+            let known = bots.each_ref().map(|bot| bot.texts().len());
+            for (bot, text) in bots.iter().zip(texts) {
+                assert!(bot.chat.handle_message(from_operator(text)));
+                sim.sleep(seconds(1)).await;
+            }
+            sim.sleep(seconds(15)).await;
+            let answers = [0, 1].map(|index| bots[index].texts().split_off(known[index]));
+            assert!(
+                matches!(&answers.concat()[..], [answer] if answer.contains(expected)),
+                "{texts:?}: {answers:?}"
+            );
+        }
     });
 }
