@@ -181,6 +181,15 @@ pub enum ClusterEvent {
         /// The content of the text message that the friend sent.
         text: Bytes,
     },
+    /// A friend did not acknowledge a text before its link or session ended, or for a minute. The
+    /// text is not sent again. It has probably not arrived, but the acknowledgement may be all that
+    /// was lost.
+    TextUnconfirmed {
+        /// The recipient.
+        friend: BotId,
+        /// The text that was passed to [`send_text`](super::Cluster::send_text).
+        text: Bytes,
+    },
     /// A bot on the friend list did not answer a connection request within a minute, or the
     /// messaging session with it ended.
     ///
@@ -224,6 +233,13 @@ pub enum ClusterError {
     /// The text exceeds [`MAX_TEXT_LEN`](super::MAX_TEXT_LEN) bytes. Split it.
     #[error("text exceeds the limit of {} bytes", super::MAX_TEXT_LEN)]
     TextTooLong,
+    /// The text has no bytes.
+    #[error("text is empty")]
+    EmptyText,
+    /// The friend has yet to acknowledge [`MAX_UNCONFIRMED_TEXTS`](super::MAX_UNCONFIRMED_TEXTS)
+    /// texts. Retry later.
+    #[error("too many texts are waiting for the friend's acknowledgement")]
+    TooManyTexts,
 }
 
 /// Maximum number of public keys on a bot's friend list (the bots that it exchanges text messages

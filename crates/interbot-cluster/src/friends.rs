@@ -4,6 +4,9 @@
 //! The caller sends its address and a one-time password through the controllers, signed and then
 //! encrypted to the callee. The callee dials that address and presents the password. If the dial
 //! fails, the callee calls back. If that fails too, the controllers route the encrypted texts.
+//!
+//! Calls that cross can open one link in each direction. Both stay, because the friend may already
+//! have sent texts on either.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -13,7 +16,6 @@ use core::time::Duration;
 use bytes::Bytes;
 use interbot::internal::protocol::link::CloseCode;
 use interbot::internal::storage;
-use interbot::internal::util::replay_window::ReplayWindow;
 use interbot::internal::wire::{DecodeError, FixedReader};
 use interbot::macros::debug;
 use interbot::{BotId, LinkId, Now};
@@ -22,6 +24,7 @@ use super::directory::{address_bytes, read_address, sanitize_name};
 use super::events::{ClusterError, ClusterEvent, MAX_FRIENDS};
 use super::links::LinkPurpose;
 use super::message::{ClusterMessage, MAX_TEXT_LEN, SEALED_INFO};
+use super::texts::{RESEND_INTERVAL, Segment, TextStream, Verdict};
 use super::{Cluster, FRIEND_KEY_PREFIX, Timer};
 
 /// How long a bot waits for a friend to connect after sending it a call (a connection request).
@@ -41,17 +44,14 @@ const RESTART_NUMBER_GAP: u64 = 1 << 16;
 /// presents in the handshake when it connects.
 type Password = [u8; 16];
 
-/// How the texts of a session with a friend are transported.
-#[derive(Debug, PartialEq)]
-enum SessionState {
-    /// The messaging session with a friend has no link yet, and waits until one of the two bots
-    /// succeeds in dialling the other.
-    Waiting,
-    /// The session's text messages travel over this direct link to the friend.
+type SessionId = [u8; 16];
+
+/// The way that a text takes to a friend.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(super) enum Path {
     Direct(LinkId),
-    /// The session's text messages are routed through the cluster controllers. `sent` is the last
-    /// outgoing sequence number, and `accepted` is the replay window for incoming ones.
-    Routed { sent: u32, accepted: ReplayWindow },
+    /// Through the controllers.
+    Routed,
 }
 
 /// A pending or established text messaging session with a bot on the friend list.
@@ -67,14 +67,38 @@ pub(super) struct FriendSession {
     /// current connection request. If not, the password may come from an old, delayed request and
     /// be stale.
     is_callback_received: bool,
-    state: SessionState,
+    /// The open paths, oldest first: none while the friends are dialling, and then either the
+    /// routed one, or at most one link that each of them has dialled.
+    paths: Vec<(Path, TextStream)>,
 }
 
 impl FriendSession {
     /// Returns `true` if the session currently accepts an inbound connection from the friend with
     /// its one-time password.
     pub(super) fn accepts_connection(&self) -> bool {
-        self.state == SessionState::Waiting && self.failures < MAX_PASSWORD_FAILURES
+        !self.is_connected() && self.failures < MAX_PASSWORD_FAILURES
+    }
+
+    /// Returns the id in routed texts. It depends on both passwords, so that neither friend accepts
+    /// a text or an acknowledgement from before the other one started counting anew.
+    fn id(&self) -> Option<SessionId> {
+        let peer_password = self.peer_password?;
+        Some(core::array::from_fn(|index| {
+            self.password[index] ^ peer_password[index]
+        }))
+    }
+
+    fn is_connected(&self) -> bool {
+        !self.paths.is_empty()
+    }
+
+    fn is_direct(&self) -> bool {
+        matches!(self.paths[..], [(Path::Direct(_), _), ..])
+    }
+
+    fn stream(&mut self, path: Path) -> Option<&mut TextStream> {
+        let (_, stream) = self.paths.iter_mut().find(|(open, _)| *open == path)?;
+        Some(stream)
     }
 }
 
@@ -103,12 +127,10 @@ pub(super) enum FriendMessage {
         accepted: u64,
         reply_to: Option<Password>,
     },
-    /// A text message that the cluster controllers relay between two friends. It carries the
-    /// recipient's session password, and an anti-replay sequence number that starts at 1.
+    /// A text or an acknowledgement in the routed session with this [id](FriendSession::id).
     Text {
-        password: Password,
-        number: u32,
-        text: Bytes,
+        session: SessionId,
+        segment: Segment,
     },
 }
 
@@ -140,11 +162,14 @@ impl FriendMessage {
                 ]
                 .concat()
             }
-            Self::Text {
-                password,
-                number,
-                text,
-            } => [&[KIND_TEXT], &password[..], &number.to_be_bytes(), text].concat(),
+            Self::Text { session, segment } => [
+                &[KIND_TEXT],
+                &session[..],
+                &segment.acknowledged.to_be_bytes(),
+                &segment.number.to_be_bytes(),
+                &segment.text,
+            ]
+            .concat(),
         }
     }
 
@@ -152,13 +177,14 @@ impl FriendMessage {
         let mut r = FixedReader::new(bytes);
         let kind = r.u8()?;
         if kind == KIND_TEXT {
-            let (password, number, text) = (*r.array()?, r.u32()?, r.rest());
-            let text = Bytes::copy_from_slice(&text[..text.len().min(MAX_TEXT_LEN)]);
-            return Ok(Self::Text {
-                password,
+            let (session, acknowledged, number) = (*r.array()?, r.u32()?, r.u32()?);
+            // The limit on a SEALED bounds the text.
+            let segment = Segment {
+                acknowledged,
                 number,
-                text,
-            });
+                text: Bytes::copy_from_slice(r.rest()),
+            };
+            return Ok(Self::Text { session, segment });
         }
         let (address, password, number, accepted) =
             (read_address(&mut r)?, *r.array()?, r.u64()?, r.u64()?);
@@ -212,7 +238,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// Removes `key` from the friend list, and ends any session with it.
+    /// Removes `key` from the friend list, and ends any session with it. Texts that it has not
+    /// acknowledged are reported as [`ClusterEvent::TextUnconfirmed`].
     pub fn remove_friend(&mut self, now: Now, key: &BotId) {
         self.advance_clock(now);
         if self.friends.remove(key).is_some() {
@@ -222,8 +249,8 @@ impl Cluster {
         }
     }
 
-    /// Asks a friend anywhere in the network to open a text session. Does nothing if a direct link
-    /// is already open.
+    /// Asks a friend anywhere in the network to open a text session. Does nothing if one is open,
+    /// and repeats the request if one is pending.
     ///
     /// The result is reported as [`ClusterEvent::FriendConnected`] or
     /// [`ClusterEvent::FriendUnreachable`].
@@ -235,10 +262,19 @@ impl Cluster {
     /// - [`ClusterError::RateLimited`] if this bot sends too much via its controller.
     pub fn call(&mut self, now: Now, friend: BotId) -> Result<(), ClusterError> {
         self.advance_clock(now);
-        if !self.is_direct(&friend) {
-            let password = self.new_password();
-            self.send_call(friend, password, None)?;
-            self.start_session(friend, password, None);
+        match self.sessions.get(&friend) {
+            Some(session) if session.is_connected() => {}
+            // The friend may already be dialling with this password.
+            Some(session) if session.accepts_connection() => {
+                self.send_call(friend, session.password, None)?;
+                self.set_session_timer(friend, CALL_TIMEOUT);
+            }
+            _ => {
+                let password = self.new_password();
+                self.send_call(friend, password, None)?;
+                self.end_session(&friend);
+                self.start_session(friend, password, None);
+            }
         }
         self.drive();
         Ok(())
@@ -246,40 +282,41 @@ impl Cluster {
 
     /// Sends `text` to a [connected](ClusterEvent::FriendConnected) friend.
     ///
+    /// The friend's bot receives the text at most once. Unless it acknowledges the text, this bot
+    /// emits [`ClusterEvent::TextUnconfirmed`]. Texts are kept in memory only, so check
+    /// [`unconfirmed_texts`](Self::unconfirmed_texts) before stopping.
+    ///
     /// # Errors
     ///
-    /// - [`ClusterError::TextTooLong`] if `text` exceeds [`MAX_TEXT_LEN`] bytes.
+    /// After an error, the text has not been sent.
+    ///
+    /// - [`ClusterError::EmptyText`] or [`ClusterError::TextTooLong`] unless `text` has 1 to
+    ///   [`MAX_TEXT_LEN`] bytes.
     /// - [`ClusterError::NotConnected`] if there is no session with `friend`.
+    /// - [`ClusterError::TooManyTexts`] if `friend` is behind with its acknowledgements.
     /// - [`ClusterError::NoController`] or [`ClusterError::RateLimited`] if the session is routed
     ///   and the controller cannot be used now.
     pub fn send_text(&mut self, now: Now, friend: &BotId, text: &[u8]) -> Result<(), ClusterError> {
         self.advance_clock(now);
+        if text.is_empty() {
+            return Err(ClusterError::EmptyText);
+        }
         if text.len() > MAX_TEXT_LEN {
             return Err(ClusterError::TextTooLong);
         }
-        let text = Bytes::copy_from_slice(text);
-        let session = self
-            .sessions
-            .get_mut(friend)
-            .ok_or(ClusterError::NotConnected)?;
-        match (&mut session.state, session.peer_password) {
-            (&mut SessionState::Direct(link), _) => self.send(link, &ClusterMessage::Text(text)),
-            (SessionState::Routed { sent, .. }, Some(password)) => {
-                *sent += 1;
-                let number = *sent;
-                self.send_sealed(
-                    friend,
-                    &FriendMessage::Text {
-                        password,
-                        number,
-                        text,
-                    },
-                )?;
-            }
-            _ => return Err(ClusterError::NotConnected),
-        }
+        self.send_next_text(*friend, Bytes::copy_from_slice(text))?;
         self.drive();
         Ok(())
+    }
+
+    /// Returns the texts that have been sent, and neither acknowledged nor reported as
+    /// [`ClusterEvent::TextUnconfirmed`] yet, each with its recipient.
+    pub fn unconfirmed_texts(&self) -> impl Iterator<Item = (&BotId, &Bytes)> {
+        self.sessions.iter().flat_map(|(friend, session)| {
+            let streams = session.paths.iter().map(|(_, stream)| stream);
+            let texts = streams.flat_map(TextStream::unconfirmed);
+            texts.map(move |text| (friend, text))
+        })
     }
 
     /// Returns the keys on the friend list.
@@ -355,13 +392,15 @@ impl Cluster {
             failures: 0,
             peer_password,
             is_callback_received: false,
-            state: SessionState::Waiting,
+            paths: Vec::new(),
         };
         self.sessions.insert(friend, session);
-        self.timers.set(
-            Timer::Session(friend),
-            Some(self.now.instant + CALL_TIMEOUT),
-        );
+        self.set_session_timer(friend, CALL_TIMEOUT);
+    }
+
+    fn set_session_timer(&mut self, friend: BotId, timeout: Duration) {
+        self.timers
+            .set(Timer::Session(friend), Some(self.now.instant + timeout));
     }
 
     /// Sends a friend a connection request that asks it to dial this bot: either an initial request
@@ -464,11 +503,9 @@ impl Cluster {
             }) if self.accept_call_number(&from, number, accepted) => {
                 self.handle_call(from, address, password, reply_to);
             }
-            Ok(FriendMessage::Text {
-                password,
-                number,
-                text,
-            }) => self.handle_routed_text(from, password, number, text),
+            Ok(FriendMessage::Text { session, segment }) => {
+                self.handle_routed_text(from, session, segment)
+            }
             Ok(FriendMessage::Call { number, .. }) => {
                 debug!(%from, number, "dropping replayed call")
             }
@@ -505,26 +542,31 @@ impl Cluster {
         peer_password: Password,
         reply_to: Option<Password>,
     ) {
-        let is_direct = self.is_direct(&from);
-        let waiting = self
-            .sessions
-            .get_mut(&from)
-            .filter(|session| session.state == SessionState::Waiting);
-        match (waiting, reply_to) {
-            (Some(session), reply_to)
-                if reply_to.is_none_or(|reply_to| reply_to == session.password) =>
-            {
+        let session = self.sessions.get_mut(&from);
+        let is_answered =
+            |session: &FriendSession| !session.is_connected() && reply_to == Some(session.password);
+        if reply_to.is_some() && !session.as_deref().is_some_and(is_answered) {
+            debug!(%from, "dropping callback to an earlier call");
+            return;
+        }
+        match session {
+            Some(session) if session.peer_password == Some(peer_password) => {
+                session.is_callback_received |= reply_to.is_some();
+                // The friend may have accepted the pending dial already, so it must not be replaced.
+                if session.is_connected() || self.pending_dial(&from).is_some() {
+                    return;
+                }
+            }
+            // G-21: this call may have been delayed, so keep an open link until the friend accepts
+            // the new one.
+            Some(session) if !session.is_connected() || session.is_direct() => {
                 session.peer_password = Some(peer_password);
                 session.is_callback_received = reply_to.is_some();
+                if let Some(link) = self.pending_dial(&from) {
+                    self.close(link, CloseCode::Replaced);
+                }
             }
-            (_, Some(_)) => {
-                debug!(%from, "dropping callback to an earlier call");
-                return;
-            }
-            // G-21: this call may have been delayed, so keep the open link until the friend accepts
-            // the new one.
-            (_, None) if is_direct => {}
-            (_, None) => {
+            _ => {
                 self.end_session(&from);
                 let password = self.new_password();
                 self.start_session(from, password, Some(peer_password));
@@ -533,127 +575,218 @@ impl Cluster {
         self.dial(from, address, LinkPurpose::Friend, &peer_password);
     }
 
-    fn is_direct(&self, friend: &BotId) -> bool {
-        self.sessions
-            .get(friend)
-            .is_some_and(|session| matches!(session.state, SessionState::Direct(_)))
+    fn pending_dial(&self, friend: &BotId) -> Option<LinkId> {
+        let (link, _) = self.links.iter().find(|(_, link)| {
+            link.peer == *friend && link.purpose == LinkPurpose::Friend && !link.is_open
+        })?;
+        Some(*link)
     }
 
-    /// Handles a newly opened, authenticated link to a bot on the friend list, replacing any
-    /// earlier link to that bot.
+    /// Handles a newly opened link to a friend. It replaces the routed path, and an earlier link
+    /// that the same side dialled.
     pub(super) fn handle_friend_link_up(&mut self, link: LinkId, friend: BotId) {
         let Some(session) = self.sessions.get_mut(&friend) else {
             return self.close(link, CloseCode::GoingAway);
         };
-        if let SessionState::Direct(old) =
-            core::mem::replace(&mut session.state, SessionState::Direct(link))
-        {
-            self.close(old, CloseCode::Replaced);
+        let was_direct = session.is_direct();
+        let is_dialled = |link| self.links.get(&link).map(|link| link.is_dialled);
+        let mut paths = session.paths.iter().map(|(path, _)| *path);
+        let replaced = paths.find(|path| match path {
+            Path::Direct(old) => is_dialled(*old) == is_dialled(link),
+            Path::Routed => true,
+        });
+        session
+            .paths
+            .push((Path::Direct(link), TextStream::default()));
+        if let Some(path) = replaced {
+            self.close_path(friend, path, CloseCode::Replaced);
         }
         self.timers.set(Timer::Session(friend), None);
-        self.notify(ClusterEvent::FriendConnected {
-            friend,
-            is_direct: true,
-        });
+        if !was_direct {
+            self.notify(ClusterEvent::FriendConnected {
+                friend,
+                is_direct: true,
+            });
+        }
     }
 
-    /// Handles a closed link or a failed dial to a friend.
-    ///
-    /// After a failed dial, this bot asks the friend to dial it instead. If dials have failed in
-    /// both directions, messages are relayed by the cluster controllers (G-22).
-    pub(super) fn handle_friend_link_down(&mut self, friend: BotId) {
-        let has_other_link = self.links.values().any(|link_state| {
-            link_state.peer == friend && link_state.purpose == LinkPurpose::Friend
-        });
-        if has_other_link {
-            return;
-        }
-        if self.is_direct(&friend) {
-            return self.lose_session(friend);
-        }
-        let Some(session) = self.sessions.get_mut(&friend) else {
+    /// Handles the end of an open link to a friend.
+    pub(super) fn handle_friend_link_down(&mut self, link: LinkId, friend: BotId) {
+        self.close_path(friend, Path::Direct(link), CloseCode::GoingAway);
+        let session = self.sessions.get(&friend);
+        let Some(session) = session.filter(|session| !session.is_connected()) else {
             return;
         };
-        let (Some(peer_password), password, SessionState::Waiting) =
-            (session.peer_password, session.password, &session.state)
-        else {
+        let peer_password = session.peer_password;
+        if self.pending_dial(&friend).is_some() {
+            // The friend has called again. This bot's password may have been used.
+            let password = self.new_password();
+            self.start_session(friend, password, peer_password);
+            self.notify(ClusterEvent::FriendUnreachable(friend));
+        } else {
+            self.lose_session(friend);
+        }
+    }
+
+    /// Asks the friend to dial this bot instead or, if its dial has failed too, starts routing
+    /// texts through the controllers (G-22).
+    pub(super) fn handle_friend_dial_failed(&mut self, friend: BotId) {
+        let session = self.sessions.get(&friend);
+        let Some(session) = session.filter(|session| !session.is_connected()) else {
             return;
         };
         // G-22: only a callback proves that the friend is online and its password is current.
         let sent = if session.is_callback_received {
-            session.state = SessionState::Routed {
-                sent: 1,
-                accepted: ReplayWindow::default(),
-            };
-            self.timers.set(
-                Timer::Session(friend),
-                Some(self.now.instant + ROUTED_IDLE_TIMEOUT),
-            );
-            self.notify(ClusterEvent::FriendConnected {
-                friend,
-                is_direct: false,
-            });
-            self.send_sealed(
-                &friend,
-                &FriendMessage::Text {
-                    password: peer_password,
-                    number: 1,
-                    text: Bytes::new(),
-                },
-            )
+            self.open_routed_path(friend);
+            self.send_next_text(friend, Bytes::new())
         } else {
-            self.send_call(friend, password, Some(peer_password))
+            self.send_call(friend, session.password, session.peer_password)
         };
         if sent.is_err() {
             self.lose_session(friend);
         }
     }
 
-    /// Handles a text message that a friend sent via the cluster controllers. The friend's first
-    /// such message is empty, and signals that it has fallen back to relaying because no direct
-    /// link could be opened.
-    fn handle_routed_text(&mut self, from: BotId, password: Password, number: u32, text: Bytes) {
-        let Some(session) = self
-            .sessions
-            .get_mut(&from)
-            .filter(|session| session.password == password)
-        else {
-            debug!(%from, "dropping routed text with a wrong password");
+    fn open_routed_path(&mut self, friend: BotId) {
+        let Some(session) = self.sessions.get_mut(&friend) else {
             return;
         };
-        if session.state == SessionState::Waiting {
-            session.state = SessionState::Routed {
-                sent: 0,
-                accepted: ReplayWindow::default(),
-            };
-            self.notify(ClusterEvent::FriendConnected {
-                friend: from,
-                is_direct: false,
-            });
+        session.paths.push((Path::Routed, TextStream::default()));
+        self.set_session_timer(friend, ROUTED_IDLE_TIMEOUT);
+        self.notify(ClusterEvent::FriendConnected {
+            friend,
+            is_direct: false,
+        });
+    }
+
+    /// Sends `text` on the newest path, because an older link may lead to a friend that has
+    /// restarted since.
+    fn send_next_text(&mut self, friend: BotId, text: Bytes) -> Result<(), ClusterError> {
+        let session = self.sessions.get(&friend);
+        let newest = session.and_then(|session| session.paths.last());
+        let (path, stream) = newest.ok_or(ClusterError::NotConnected)?;
+        let (path, segment) = (*path, stream.next_segment(text.clone()));
+        self.send_segment(friend, path, segment.ok_or(ClusterError::TooManyTexts)?)?;
+        let now = self.now.instant;
+        if let Some(stream) = self.stream(&friend, path) {
+            stream.push(now, text);
         }
-        let Some(FriendSession {
-            state: SessionState::Routed { accepted, .. },
-            ..
-        }) = self.sessions.get_mut(&from)
-        else {
-            debug!(%from, "dropping routed text because the session is direct");
-            return;
-        };
-        if accepted.insert(number.into()) {
-            self.timers.set(
-                Timer::Session(from),
-                Some(self.now.instant + ROUTED_IDLE_TIMEOUT),
-            );
-            self.handle_text(from, text);
-        } else {
-            debug!(%from, number, "dropping replayed routed text");
+        if path == Path::Routed {
+            self.set_session_timer(friend, ROUTED_IDLE_TIMEOUT);
+        }
+        if self.timers.get(Timer::Texts(friend)).is_none() {
+            self.timers
+                .set(Timer::Texts(friend), Some(now + RESEND_INTERVAL));
+        }
+        Ok(())
+    }
+
+    fn send_segment(
+        &mut self,
+        friend: BotId,
+        path: Path,
+        segment: Segment,
+    ) -> Result<(), ClusterError> {
+        match path {
+            Path::Direct(link) => {
+                self.send(link, &ClusterMessage::Text(segment));
+                Ok(())
+            }
+            Path::Routed => {
+                let session = self.sessions.get(&friend).and_then(FriendSession::id);
+                let session = session.ok_or(ClusterError::NotConnected)?;
+                self.send_sealed(&friend, &FriendMessage::Text { session, segment })
+            }
         }
     }
 
-    /// Delivers a friend's text to the application, unless it is empty.
-    pub(super) fn handle_text(&mut self, friend: BotId, text: Bytes) {
-        if !text.is_empty() {
-            self.notify(ClusterEvent::Text { friend, text });
+    fn stream(&mut self, friend: &BotId, path: Path) -> Option<&mut TextStream> {
+        self.sessions.get_mut(friend)?.stream(path)
+    }
+
+    /// Handles a text that a friend sent via the controllers. The first one tells this bot that the
+    /// dials have failed in both directions.
+    fn handle_routed_text(&mut self, from: BotId, id: SessionId, segment: Segment) {
+        let session = self.sessions.get(&from);
+        let Some(session) = session.filter(|session| session.id() == Some(id)) else {
+            debug!(%from, "dropping routed text of another session");
+            return;
+        };
+        if !session.is_connected() {
+            self.open_routed_path(from);
+        }
+        self.handle_segment(from, Path::Routed, segment);
+    }
+
+    /// Delivers a friend's text if it is the next one on `path`, and acknowledges it.
+    pub(super) fn handle_segment(&mut self, friend: BotId, path: Path, segment: Segment) {
+        let now = self.now.instant;
+        let Some(stream) = self.stream(&friend, path) else {
+            debug!(%friend, ?path, "dropping text on a path that is not open");
+            return;
+        };
+        let verdict = stream.receive(now, &segment);
+        let acknowledgement = stream.acknowledgement();
+        if verdict == Verdict::Deliver {
+            if path == Path::Routed {
+                self.set_session_timer(friend, ROUTED_IDLE_TIMEOUT);
+            }
+            if !segment.text.is_empty() {
+                let text = segment.text;
+                self.notify(ClusterEvent::Text { friend, text });
+            }
+        }
+        if verdict != Verdict::Ignore {
+            // If this fails, the friend repeats the text.
+            let _ = self.send_segment(friend, path, acknowledgement);
+        }
+    }
+
+    /// Repeats overdue routed texts, and gives up the paths on which the friend has stopped
+    /// acknowledging.
+    pub(super) fn handle_texts_timer(&mut self, friend: BotId) {
+        let Some(session) = self.sessions.get(&friend) else {
+            return;
+        };
+        let now = self.now.instant;
+        let (mut overdue, mut timed_out) = (Vec::new(), Vec::new());
+        for (path, stream) in &session.paths {
+            if stream.has_timed_out(now) {
+                timed_out.push(*path);
+            } else if stream.is_waiting() {
+                self.timers
+                    .set(Timer::Texts(friend), Some(now + RESEND_INTERVAL));
+                if *path == Path::Routed {
+                    overdue.extend(stream.overdue(now));
+                }
+            }
+        }
+        for segment in overdue {
+            // If this fails, the next interval brings another attempt.
+            let _ = self.send_segment(friend, Path::Routed, segment);
+        }
+        for path in timed_out {
+            match path {
+                Path::Direct(link) => self.time_out_link(link),
+                Path::Routed => self.lose_session(friend),
+            }
+        }
+    }
+
+    /// Closes one path of a session, and reports the texts that were not acknowledged on it.
+    fn close_path(&mut self, friend: BotId, path: Path, code: CloseCode) {
+        let Some(session) = self.sessions.get_mut(&friend) else {
+            return;
+        };
+        let Some(index) = session.paths.iter().position(|(open, _)| *open == path) else {
+            return;
+        };
+        let (_, stream) = session.paths.remove(index);
+        for text in stream.unconfirmed().cloned() {
+            self.notify(ClusterEvent::TextUnconfirmed { friend, text });
+        }
+        if let Path::Direct(link) = path {
+            self.close(link, code);
         }
     }
 
@@ -663,15 +796,18 @@ impl Cluster {
         self.notify(ClusterEvent::FriendUnreachable(friend));
     }
 
-    /// Removes the session with a friend and closes its link, without emitting an event.
+    /// Removes the session with a friend, closes its links and reports its unacknowledged texts.
     fn end_session(&mut self, friend: &BotId) {
-        self.timers.set(Timer::Session(*friend), None);
-        if let Some(FriendSession {
-            state: SessionState::Direct(link),
-            ..
-        }) = self.sessions.remove(friend)
+        while let Some(session) = self.sessions.get(friend)
+            && let Some((path, _)) = session.paths.first()
         {
+            self.close_path(*friend, *path, CloseCode::GoingAway);
+        }
+        if let Some(link) = self.pending_dial(friend) {
             self.close(link, CloseCode::GoingAway);
         }
+        self.sessions.remove(friend);
+        self.timers.set(Timer::Session(*friend), None);
+        self.timers.set(Timer::Texts(*friend), None);
     }
 }

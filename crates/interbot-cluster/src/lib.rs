@@ -11,7 +11,7 @@
 //! relay. It runs beside a [`Node`](interbot::Node), on links of its own. To give the members of a
 //! cluster posts, shared data and commands, run a `Node` with the same member list.
 //!
-//! The [specification](crate::spec) defines rules G-1 to G-30, and explains when a single community
+//! The [specification](crate::spec) defines rules G-1 to G-31, and explains when a single community
 //! is the better choice. With the feature `tokio`, `Host` runs a bot with TLS and storage.
 //!
 //! # Examples
@@ -63,6 +63,7 @@ mod message;
 mod relay;
 #[cfg(test)]
 mod tests;
+mod texts;
 #[cfg(test)]
 mod vectors;
 
@@ -97,6 +98,7 @@ pub use events::{ClusterAction, ClusterConfig, ClusterError, ClusterEvent, Incom
 pub use host::{Host, HostEvent};
 pub use key_lookup::MIN_BALLOTS;
 pub use message::MAX_TEXT_LEN;
+pub use texts::MAX_UNCONFIRMED_TEXTS;
 
 /// The storage key for the election term, this bot's vote and the cluster's signed member list.
 const MEMBERSHIP_KEY: &[u8] = b"cluster/membership";
@@ -127,6 +129,8 @@ enum Timer {
     /// The timeout of a connection request to this friend, or the idle timeout of a relayed
     /// messaging session with it.
     Session(BotId),
+    /// The next check of the texts that this friend has not acknowledged (G-31).
+    Texts(BotId),
     /// The deadline for delivering this bot's vote to the given bot, which requested a public key
     /// lookup.
     Poll(BotId),
@@ -523,7 +527,9 @@ impl Cluster {
             (LinkPurpose::EntryPoint | LinkPurpose::Member, M::Directory(directory)) => {
                 self.handle_directory(link, *directory)?
             }
-            (LinkPurpose::Friend, M::Text(text)) => self.handle_text(peer, text),
+            (LinkPurpose::Friend, M::Text(segment)) => {
+                self.handle_segment(peer, friends::Path::Direct(link), segment)
+            }
             (
                 LinkPurpose::Voter,
                 M::Ballot {
@@ -624,6 +630,7 @@ impl Cluster {
             Timer::Applicant(key) => self.reject_applicant(key),
             Timer::PendingJoin(key) => self.finish_join(key, true),
             Timer::Session(friend) => self.lose_session(friend),
+            Timer::Texts(friend) => self.handle_texts_timer(friend),
             Timer::Poll(requester) => {
                 self.polls.remove(&requester);
             }

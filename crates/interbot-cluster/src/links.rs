@@ -296,12 +296,13 @@ impl Cluster {
         purpose: LinkPurpose,
         is_dialled: bool,
     ) -> Result<(), CloseCode> {
-        // G-21: an open link to a friend stays until its replacement is open.
-        let is_duplicate = |link_state: &ClusterLink| {
-            link_state.peer == peer
-                && link_state.purpose == purpose
-                && !(purpose == LinkPurpose::Friend && link_state.is_open)
-        };
+        // G-21: a friend starts sending as soon as it has accepted a link, so neither of two
+        // crossing dials may be cancelled.
+        if purpose == LinkPurpose::Friend {
+            return Ok(());
+        }
+        let is_duplicate =
+            |link_state: &ClusterLink| link_state.peer == peer && link_state.purpose == purpose;
         let Some((old, link_state)) = self
             .links
             .iter()
@@ -432,7 +433,10 @@ impl Cluster {
                 self.pending_joins.remove(&link_state.peer);
             }
             LinkPurpose::EntryPoint => return self.dial_next_entry_point(),
-            LinkPurpose::Friend => return self.handle_friend_link_down(link_state.peer),
+            LinkPurpose::Friend if link_state.is_open => {
+                return self.handle_friend_link_down(link, link_state.peer);
+            }
+            LinkPurpose::Friend => return self.handle_friend_dial_failed(link_state.peer),
             // Forget an unreachable controller. CONTROLLERS messages will supply others.
             LinkPurpose::Controller if !link_state.is_open => {
                 self.known_controllers.remove(&link_state.peer);

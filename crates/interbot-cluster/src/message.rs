@@ -20,6 +20,7 @@ use super::directory::{
     read_address, sanitize_name,
 };
 use super::election::Term;
+use super::texts::Segment;
 
 /// Maximum length of a text between friends, in bytes.
 pub const MAX_TEXT_LEN: usize = 4096;
@@ -29,7 +30,7 @@ pub(super) const MAX_ENTRY_POINTS: usize = 3;
 pub(super) const MAX_LISTED_CONTROLLERS: usize = 8;
 /// Maximum length in bytes of an end-to-end encrypted message between friends. It is the sum of the
 /// longest text, the header fields, the signature and the encryption overhead.
-const MAX_SEALED_LEN: usize = HPKE_OVERHEAD + 32 + 1 + 16 + 4 + MAX_TEXT_LEN + 64;
+const MAX_SEALED_LEN: usize = HPKE_OVERHEAD + 32 + 1 + 16 + 4 + 4 + MAX_TEXT_LEN + 64;
 /// The HPKE `info` of an end-to-end encrypted message between friends.
 pub(super) const SEALED_INFO: &[u8] = b"interbot cluster sealed box 1";
 
@@ -190,9 +191,8 @@ pub(super) enum ClusterMessage {
         members: u8,
         key: BotId,
     },
-    /// A text message, sent on a direct link between two bots that are on each other's friend
-    /// lists.
-    Text(Bytes),
+    /// A text or an acknowledgement on a direct link between friends.
+    Text(Segment),
     /// Between members: proof that the controller signed two different member lists with the same
     /// version.
     Equivocation(Box<[SignedDirectory; 2]>),
@@ -208,7 +208,7 @@ fn read_term(r: &mut CborReader<'_>) -> Result<Term, CborError> {
     Ok(Term(u64::from_be_bytes(*r.byte_array()?)))
 }
 
-fn read_round(r: &mut CborReader<'_>) -> Result<u32, CborError> {
+fn read_u32(r: &mut CborReader<'_>) -> Result<u32, CborError> {
     u32::try_from(r.uint()?).map_err(|_| CborError::OutOfRange)
 }
 
@@ -305,12 +305,12 @@ impl ClusterMessage {
             (4, DIRECTORY) => Self::Directory(Box::new(read_directory(r, true)?)),
             (3, RENEW) => Self::Renew {
                 version: read_version(r)?,
-                round: read_round(r)?,
+                round: read_u32(r)?,
             },
             (4, ACK) => Self::Ack {
                 version: read_version(r)?,
                 digest: *r.byte_array()?,
-                round: read_round(r)?,
+                round: read_u32(r)?,
             },
             (3, REQUEST_VOTE) => Self::RequestVote {
                 term: read_term(r)?,
@@ -341,7 +341,11 @@ impl ClusterMessage {
                     key,
                 }
             }
-            (2, TEXT) => Self::Text(bytes.slice_ref(read_bounded(r, 0..=MAX_TEXT_LEN)?)),
+            (4, TEXT) => Self::Text(Segment {
+                acknowledged: read_u32(r)?,
+                number: read_u32(r)?,
+                text: bytes.slice_ref(read_bounded(r, 0..=MAX_TEXT_LEN)?),
+            }),
             (5, EQUIVOCATION) => Self::Equivocation(Box::new([
                 read_directory(r, false)?,
                 read_directory(r, false)?,
@@ -456,7 +460,12 @@ impl ClusterMessage {
                 .bytes(&cluster.0)
                 .uint((*members).into())
                 .bytes(key.as_bytes()),
-            Self::Text(text) => w.array(2).uint(TEXT).bytes(text),
+            Self::Text(segment) => w
+                .array(4)
+                .uint(TEXT)
+                .uint(segment.acknowledged.into())
+                .uint(segment.number.into())
+                .bytes(&segment.text),
             Self::Equivocation(directories) => {
                 let [first, second] = &**directories;
                 w.array(5)

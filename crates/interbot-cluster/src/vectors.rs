@@ -17,6 +17,7 @@ use super::directory::{
 use super::election::Term;
 use super::friends::FriendMessage;
 use super::message::{Applicant, ClusterMessage, KeyLookup, SEALED_INFO};
+use super::texts::Segment;
 
 /// Returns the bot id of the test key whose 32-byte seed repeats the byte `number`.
 fn key(number: u8) -> BotId {
@@ -77,6 +78,28 @@ fn lookup() -> KeyLookup {
     lookup
 }
 
+fn segment(number: u32, text: &'static [u8]) -> Segment {
+    Segment {
+        acknowledged: 2,
+        number,
+        text: Bytes::from_static(text),
+    }
+}
+
+/// Returns a SEALED from key 4 to key 1, whose ephemeral key is derived from `seed`.
+fn sealed(message: &FriendMessage, seed: u8) -> ClusterMessage {
+    let text = [&key(4).as_bytes()[..], &message.to_bytes()].concat();
+    let signature = sign(4, "sealed", &[key(1).as_bytes(), &text[..]].concat());
+    let text = [&text[..], &signature].concat();
+    let sealed = RustCrypto
+        .hpke_seal(key(1).as_bytes(), SEALED_INFO, &text, &[seed; 32])
+        .expect("the key is valid");
+    ClusterMessage::Sealed {
+        to: key(1),
+        sealed: sealed.into(),
+    }
+}
+
 fn messages() -> Vec<(&'static str, ClusterMessage)> {
     use ClusterMessage as M;
     let (version, poll_signature) = (directory().version, sign(2, "poll", &lookup().poll_bytes()));
@@ -99,12 +122,10 @@ fn messages() -> Vec<(&'static str, ClusterMessage)> {
         accepted: 7,
         reply_to: None,
     };
-    let text = [&key(4).as_bytes()[..], &call.to_bytes()].concat();
-    let signature = sign(4, "sealed", &[key(1).as_bytes(), &text[..]].concat());
-    let text = [&text[..], &signature].concat();
-    let sealed = RustCrypto
-        .hpke_seal(key(1).as_bytes(), SEALED_INFO, &text, &[7; 32])
-        .expect("the key is valid");
+    let routed = FriendMessage::Text {
+        session: [5; 16],
+        segment: segment(3, b"hello"),
+    };
     [
         (
             "JOIN",
@@ -196,13 +217,8 @@ fn messages() -> Vec<(&'static str, ClusterMessage)> {
             "CONTROLLERS",
             M::Controllers([member(5, "192.0.2.5:7700", "")].into()),
         ),
-        (
-            "SEALED with a call",
-            M::Sealed {
-                to: key(1),
-                sealed: sealed.into(),
-            },
-        ),
+        ("SEALED with a call", sealed(&call, 7)),
+        ("SEALED with a routed text", sealed(&routed, 8)),
         ("LOOKUP", M::Lookup(lookup())),
         ("POLL", M::Poll(lookup(), poll_signature)),
         (
@@ -213,7 +229,8 @@ fn messages() -> Vec<(&'static str, ClusterMessage)> {
                 key: key(1),
             },
         ),
-        ("TEXT", M::Text(Bytes::from_static(b"hello"))),
+        ("TEXT", M::Text(segment(3, b"hello"))),
+        ("TEXT: bare acknowledgement", M::Text(segment(0, b""))),
         (
             "EQUIVOCATION",
             M::Equivocation(
@@ -305,7 +322,7 @@ fn refused() -> Vec<(&'static str, Bytes)> {
         ),
         (
             "TEXT of 4,097 bytes",
-            ClusterMessage::Text(Bytes::from_static(&[0; 4_097])).encode(),
+            ClusterMessage::Text(segment(3, &[0; 4_097])).encode(),
         ),
     ]
     .into()
@@ -346,7 +363,7 @@ fn messages_match_vectors() {
 
 proptest::proptest! {
     #[test]
-    fn mutated_message_is_rejected_or_round_trips(which in 0_usize..22, offset: usize, byte: u8) {
+    fn mutated_message_is_rejected_or_round_trips(which in 0_usize..24, offset: usize, byte: u8) {
         let (_, message) = &messages()[which];
         let mut bytes = message.encode().to_vec();
         let offset = offset % bytes.len();

@@ -174,17 +174,19 @@ fn nine_nodes_survive_the_death_of_their_controller_and_a_restart() {
         unreachable!()
     };
 
-    // One after the other, because calls that cross can leave a session half open (see the README).
-    let added = ann.ask(&format!("/add {}", text(&handles[8])), "friend_added");
-    ben.wait("friend_request");
+    ann.type_line(&format!("/add {}", text(&handles[8])));
     let confirmed = ben.ask(&format!("/add {}", text(&handles[7])), "key_confirmed");
     assert_eq!(
         (&confirmed["id"], &confirmed["members"]),
         (&ann.started["id"], &json!(9))
     );
     let code = ben.wait("friend_added")["safety_code"].clone();
-    assert_eq!(added["safety_code"], code);
-    ann.deliver("node9", ben, "hello");
+    assert_eq!(ann.wait("friend_added")["safety_code"], code);
+    // Both write at once, and neither repeats its text.
+    ann.type_line("/msg node9 hello");
+    ben.type_line("/msg node8 hello yourself");
+    assert_eq!(ben.wait("message")["text"], "hello");
+    assert_eq!(ann.wait("message")["text"], "hello yourself");
 
     assert_eq!(
         controller(&ann.ask("/members", "members")),
@@ -254,6 +256,16 @@ fn friends_in_different_clusters_connect_after_a_friend_request() {
     ] {
         ann.ask(line, "error");
     }
+    // A node that quits first waits for its message, and one that cannot deliver it says so.
+    ben.type_line("/msg ann goodbye\n/quit");
+    assert_eq!(ann.wait("message")["text"], "goodbye");
+    ann.wait("disconnected");
+    let error = ann.ask("/msg ben too late\n/quit", "error");
+    assert!(text(&error["message"]).ends_with(": too late"), "{error}");
+    ann.restart();
+    ben.restart();
+    ann.deliver("ben", &ben, "back again");
+
     ann.ask("/remove ben", "friend_removed");
     ben.wait("disconnected");
     ann.restart();

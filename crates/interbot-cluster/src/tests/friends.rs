@@ -25,7 +25,7 @@ const TEXT: u8 = 96;
 
 /// Builds a simulated network of three clusters with four bots each. Returns it with the indices of
 /// two non-controller bots in different clusters.
-fn new_network() -> (ClusterNetwork, usize, usize) {
+pub(super) fn new_network() -> (ClusterNetwork, usize, usize) {
     let mut net = ClusterNetwork::new(30 * SECOND);
     net.max_members = 4;
     let members = net.add_members(12);
@@ -33,27 +33,27 @@ fn new_network() -> (ClusterNetwork, usize, usize) {
     (net, members[3], members[7])
 }
 
-fn befriend(net: &mut ClusterNetwork, one: usize, other: usize) {
+pub(super) fn befriend(net: &mut ClusterNetwork, one: usize, other: usize) {
     for (bot, friend) in [(one, net.id(other)), (other, net.id(one))] {
         net.with(bot, |cluster, now| cluster.add_friend(now, friend))
             .expect("the friend list is not full");
     }
 }
 
-fn call(net: &mut ClusterNetwork, from: usize, to: usize) {
+pub(super) fn call(net: &mut ClusterNetwork, from: usize, to: usize) {
     let friend = net.id(to);
     net.with(from, |cluster, now| cluster.call(now, friend))
         .expect("the callee is a friend");
 }
 
-fn send_text(net: &mut ClusterNetwork, from: usize, to: usize, text: &[u8]) {
+pub(super) fn send_text(net: &mut ClusterNetwork, from: usize, to: usize, text: &[u8]) {
     let friend = net.id(to);
     net.with(from, |cluster, now| cluster.send_text(now, &friend, text))
         .expect("the friends are connected");
 }
 
 /// Returns the texts that a bot has received, with their senders.
-fn received_texts(net: &ClusterNetwork, bot: usize) -> Vec<(BotId, Bytes)> {
+pub(super) fn received_texts(net: &ClusterNetwork, bot: usize) -> Vec<(BotId, Bytes)> {
     let text = |event: &ClusterEvent| match event {
         ClusterEvent::Text { friend, text } => Some((*friend, text.clone())),
         _ => None,
@@ -61,7 +61,12 @@ fn received_texts(net: &ClusterNetwork, bot: usize) -> Vec<(BotId, Bytes)> {
     net.bots[bot].events.iter().filter_map(text).collect()
 }
 
-fn is_connected(net: &ClusterNetwork, bot: usize, friend: usize, is_direct: bool) -> bool {
+pub(super) fn is_connected(
+    net: &ClusterNetwork,
+    bot: usize,
+    friend: usize,
+    is_direct: bool,
+) -> bool {
     net.bots[bot]
         .events
         .contains(&ClusterEvent::FriendConnected {
@@ -228,7 +233,8 @@ fn friends_exchange_texts_over_direct_link() {
         [(net.id(ann), Bytes::from_static(b"hello"))]
     );
     assert_eq!(received_texts(&net, ann).len(), 1);
-    assert!(net.traffic[&TEXT].0 == 2 && !net.traffic.contains_key(&SEALED));
+    // Two texts and their acknowledgements.
+    assert!(net.traffic[&TEXT].0 == 4 && !net.traffic.contains_key(&SEALED));
     let friend = net.id(bob);
     let long = net.with(ann, |cluster, now| {
         cluster.send_text(now, &friend, &[0; MAX_TEXT_LEN + 1])
@@ -261,6 +267,9 @@ fn one_time_password_is_valid_for_one_friend_and_one_connection_request() {
         net.connect_as(ann, net.id(5), ip, &old),
         Err(CloseCode::UnknownMember)
     );
+    call(&mut net, ann, bob);
+    assert_eq!(password(&net, ann, bob), old, "the request is repeated");
+    net.with(ann, |cluster, _| cluster.lose_session(key));
     call(&mut net, ann, bob);
     let new = password(&net, ann, bob);
     assert_ne!(old, new);
@@ -427,7 +436,8 @@ fn delayed_connection_request_neither_opens_nor_ends_session() {
             net.partition(&[ann], &[bob]);
         }
         let late = intercept_call(&mut net, ann, bob);
-        // Deliver the delayed call after a newer call in each direction.
+        // Deliver the delayed call after a newer call in each direction. The second finds the
+        // session open.
         for (from, to) in [(ann, bob), (bob, ann)] {
             call(&mut net, from, to);
             net.run_for(5 * SECOND);
@@ -447,7 +457,7 @@ fn delayed_connection_request_neither_opens_nor_ends_session() {
         );
         assert_eq!(
             net.bots[bob].events.iter().filter(is_connect_event).count(),
-            1 + usize::from(is_routed)
+            1
         );
     }
 }
@@ -646,7 +656,7 @@ fn connection_flood_during_key_lookup_does_not_block_voters() {
 }
 
 #[test]
-fn simultaneous_connection_requests_result_in_one_link() {
+fn simultaneous_connection_requests_keep_one_link_in_each_direction() {
     let (mut net, ann, bob) = new_network();
     befriend(&mut net, ann, bob);
     call(&mut net, ann, bob);
@@ -663,7 +673,7 @@ fn simultaneous_connection_requests_result_in_one_link() {
         (1, 1)
     );
     let links = net.cluster(ann).links_of(LinkPurpose::Friend);
-    assert_eq!(links.len(), 1);
+    assert_eq!(links.len(), 2);
 }
 
 #[test]

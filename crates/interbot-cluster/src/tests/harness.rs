@@ -111,6 +111,8 @@ pub(super) struct ClusterNetwork {
     /// Whether the test harness asserts after every input that no cluster has two leader lease
     /// holders. The check is slow with thousands of bots.
     pub(super) is_checked: bool,
+    /// The maximum random delay that is added to each dial, and to the latency of each new link.
+    pub(super) jitter: Duration,
 }
 
 /// Returns the type number of an encoded message, which is the first element of its CBOR array.
@@ -130,6 +132,7 @@ impl ClusterNetwork {
             max_members: 8,
             traffic: BTreeMap::new(),
             is_checked: true,
+            jitter: Duration::ZERO,
         };
         net.add();
         net
@@ -310,6 +313,13 @@ impl ClusterNetwork {
         ));
     }
 
+    fn draw_jitter(&mut self) -> Duration {
+        if self.jitter.is_zero() {
+            return Duration::ZERO;
+        }
+        self.jitter.mul_f64(self.env.rng.f64())
+    }
+
     /// Starts a handshake with the bot that listens on `address`, if it can be reached.
     fn dial(&mut self, from: usize, address: SocketAddr, handshake: Handshake) {
         let IpAddr::V4(ip) = address.ip() else {
@@ -321,14 +331,15 @@ impl ClusterNetwork {
             Some(bot) if bot.listens_on(address) => Some(initial_owner),
             _ => self.bots.iter().position(|bot| bot.listens_on(address)),
         };
+        let jitter = self.draw_jitter();
         match listener {
             Some(to) if !self.env.is_partitioned(from, to) => {
                 self.env
-                    .send_datagram(from, to, 3 * LATENCY, Frame::Handshake(handshake));
+                    .send_datagram(from, to, 3 * LATENCY + jitter, Frame::Handshake(handshake));
             }
             _ => self.env.schedule(
                 from,
-                DIAL_TIMEOUT,
+                DIAL_TIMEOUT + jitter,
                 DialResult::Failed(handshake.link_id, None),
             ),
         }
@@ -357,11 +368,12 @@ impl ClusterNetwork {
             round_trip: 2 * LATENCY,
         };
         let now = self.clock(bot);
+        let latency = LATENCY + self.draw_jitter();
         let result = match self.cluster_mut(bot).handle_incoming(now, &incoming) {
             Ok(accepted_id) => {
                 let config = LinkConfig {
-                    crash_detection: LATENCY,
-                    ..LinkConfig::new(LATENCY)
+                    crash_detection: latency,
+                    ..LinkConfig::new(latency)
                 };
                 let link = self.env.open(from, bot, config);
                 self.bots[bot].add_link(accepted_id, link);
@@ -370,7 +382,7 @@ impl ClusterNetwork {
             }
             Err(code) => DialResult::Failed(link_id, Some(code)),
         };
-        self.env.schedule(from, LATENCY, result);
+        self.env.schedule(from, latency, result);
     }
 
     /// Delivers a message, and closes the link if the message violates the protocol.

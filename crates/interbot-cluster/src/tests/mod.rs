@@ -8,6 +8,7 @@ mod hostile;
 mod joining;
 mod model;
 mod scale;
+mod texts;
 
 use core::time::Duration;
 

@@ -6,7 +6,6 @@ use interbot::BotId;
 use interbot::api::{Error, ErrorKind};
 use interbot_cluster::{ClusterError, MAX_TEXT_LEN};
 use serde_json::json;
-use tokio::time::{Instant, timeout_at};
 
 use crate::node::{Node, cluster_name};
 use crate::{invalid, parse_name};
@@ -22,9 +21,9 @@ const HELP: &str = "\
 
 /// Maximum number of messages that wait for a connection to one friend.
 const MAX_UNSENT: usize = 16;
-/// How often, and at which interval, a command is tried while there is no link to the controller.
-const CONTROLLER_RETRIES: u32 = 25;
-const CONTROLLER_RETRY_INTERVAL: Duration = Duration::from_millis(200);
+/// How often, and at which interval, a command is repeated that cannot be executed yet.
+const RETRIES: u32 = 25;
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Why a command failed.
 pub(crate) enum Failure {
@@ -45,6 +44,9 @@ impl From<ClusterError> for Failure {
         Self::Refused(match error {
             ClusterError::NoController => Error::new(ErrorKind::Unavailable, error)
                 .with_hint("try again when this node has joined, or a new controller is elected"),
+            ClusterError::TooManyTexts => {
+                Error::new(ErrorKind::Unavailable, error).with_hint("try again in a minute")
+            }
             ClusterError::RateLimited | ClusterError::LookupInProgress => {
                 Error::new(ErrorKind::Busy, error).with_hint("try again in a few seconds")
             }
@@ -63,20 +65,18 @@ fn split_word(text: &str) -> (&str, &str) {
 }
 
 impl Node {
-    /// Executes a line. If that needs the controller, waits briefly for a link to it, because a new
-    /// member has none yet.
+    /// Executes a line. Waits briefly if that needs a link to the controller, which a new member
+    /// lacks, or a friend's acknowledgements.
     pub(crate) async fn handle_line(&mut self, line: &str) -> Result<(), Error> {
-        for _ in 0..CONTROLLER_RETRIES {
+        for _ in 0..RETRIES {
             match self.execute(line.trim()) {
                 Err(Failure::Refused(error)) if error.kind == ErrorKind::Unavailable => {}
                 result => return self.report(result),
             }
-            let retry_at = Instant::now() + CONTROLLER_RETRY_INTERVAL;
-            while let Ok(event) = timeout_at(retry_at, self.host.next_event()).await {
-                self.handle_host_event(event?)?;
-            }
+            self.handle_events_for(RETRY_INTERVAL).await?;
         }
-        self.report(Err(ClusterError::NoController.into()))
+        let result = self.execute(line.trim());
+        self.report(result)
     }
 
     /// Prints a refusal, and passes a fatal error on.
@@ -190,10 +190,10 @@ impl Node {
 
     fn remove_friend(&mut self, id: BotId) -> Result<(), Failure> {
         let handle = self.friend_handle(&id);
+        self.abandon_unsent(id, "the friend was removed before it answered")?;
         self.host
             .update(|cluster, now| cluster.remove_friend(now, &id))?;
         self.connected.remove(&id);
-        self.unsent.remove(&id);
         let fields = json!({"id": id.to_string(), "handle": handle});
         Ok(self
             .output
@@ -225,17 +225,16 @@ impl Node {
         if text.len() > MAX_TEXT_LEN {
             return Err(ClusterError::TextTooLong.into());
         }
-        match self
-            .host
-            .update(|cluster, now| cluster.send_text(now, &friend, text.as_bytes()))?
-        {
-            Err(ClusterError::NotConnected) => {}
-            result => return Ok(result?),
-        }
         match self.unsent.get(&friend).map(Vec::len) {
-            None => self
+            None => match self
                 .host
-                .update(|cluster, now| cluster.call(now, friend))??,
+                .update(|cluster, now| cluster.send_text(now, &friend, text.as_bytes()))?
+            {
+                Err(ClusterError::NotConnected) => self
+                    .host
+                    .update(|cluster, now| cluster.call(now, friend))??,
+                result => return Ok(result?),
+            },
             Some(MAX_UNSENT..) => {
                 return Err(refused(
                     "too many messages are waiting",

@@ -9,9 +9,15 @@ use interbot_cluster::{Cluster, ClusterEvent, Directory, Host, HostEvent, MIN_BA
 use interbot_host::random_seed;
 use serde_json::json;
 use tokio::sync::mpsc;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep_until, timeout_at};
 
+use crate::commands::Failure;
 use crate::output::{Output, printable};
+
+/// How long a node that quits waits for its messages to be acknowledged.
+const QUIT_TIMEOUT: Duration = Duration::from_secs(5);
+/// How often it checks for that, because an acknowledgement causes no event.
+const QUIT_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 pub(crate) struct Node {
     pub(crate) host: Host,
@@ -59,6 +65,34 @@ impl Node {
                     self.host.update(Cluster::join)?;
                 }
             }
+        }
+        self.finish_messages().await
+    }
+
+    /// Waits briefly for the messages that are on their way, and reports those that remain.
+    async fn finish_messages(&mut self) -> Result<(), Error> {
+        let deadline = Instant::now() + QUIT_TIMEOUT;
+        loop {
+            self.handle_events_for(QUIT_CHECK_INTERVAL).await?;
+            let is_finished =
+                self.unsent.is_empty() && self.host.cluster().unconfirmed_texts().next().is_none();
+            if is_finished || Instant::now() >= deadline {
+                break;
+            }
+        }
+        for (friend, text) in self.host.cluster().unconfirmed_texts() {
+            self.report_unconfirmed(friend, text)?;
+        }
+        while let Some((&friend, _)) = self.unsent.first_key_value() {
+            self.abandon_unsent(friend, "this node quit before the friend answered")?;
+        }
+        Ok(())
+    }
+
+    pub(crate) async fn handle_events_for(&mut self, duration: Duration) -> Result<(), Error> {
+        let deadline = Instant::now() + duration;
+        while let Ok(event) = timeout_at(deadline, self.host.next_event()).await {
+            self.handle_host_event(event?)?;
         }
         Ok(())
     }
@@ -119,6 +153,9 @@ impl Node {
                 self.handle_connected(friend, is_direct)
             }
             ClusterEvent::FriendUnreachable(friend) => self.handle_unreachable(friend),
+            ClusterEvent::TextUnconfirmed { friend, text } => {
+                self.report_unconfirmed(&friend, &text)
+            }
             ClusterEvent::Text { friend, text } => {
                 let (name, text) = (self.friend_handle(&friend), String::from_utf8_lossy(&text));
                 self.output.emit(
@@ -240,8 +277,12 @@ impl Node {
             )?;
         }
         for text in self.unsent.remove(&friend).unwrap_or_default() {
-            let result = self.send(friend, &text);
-            self.report(result)?;
+            match self.send(friend, &text) {
+                Err(Failure::Refused(error)) => {
+                    self.report_undelivered(&friend, &text, &error.message)?
+                }
+                result => self.report(result)?,
+            }
         }
         Ok(())
     }
@@ -253,15 +294,26 @@ impl Node {
             self.output
                 .emit("disconnected", fields, &format!("disconnected from {name}"))?;
         }
+        self.abandon_unsent(friend, "that node is offline, or has not added this one")
+    }
+
+    /// Reports and drops the messages that wait for a connection to `friend`.
+    pub(crate) fn abandon_unsent(&mut self, friend: BotId, cause: &str) -> Result<(), Error> {
         for text in self.unsent.remove(&friend).unwrap_or_default() {
-            let error = Error::new(
-                ErrorKind::Timeout,
-                format!("not delivered to {name}: {text}"),
-            );
-            self.output
-                .error(&error.with_hint("that node is offline, or has not added this one"))?;
+            self.report_undelivered(&friend, &text, cause)?;
         }
         Ok(())
+    }
+
+    fn report_undelivered(&self, friend: &BotId, text: &str, cause: &str) -> Result<(), Error> {
+        let message = format!("not delivered to {}: {text}", self.friend_handle(friend));
+        self.output
+            .error(&Error::new(ErrorKind::Timeout, message).with_hint(cause))
+    }
+
+    fn report_unconfirmed(&self, friend: &BotId, text: &[u8]) -> Result<(), Error> {
+        let cause = "that node did not acknowledge it; it may have arrived all the same";
+        self.report_undelivered(friend, &String::from_utf8_lossy(text), cause)
     }
 
     /// Returns a friend's name and id prefix, in the form of a handle.
