@@ -186,7 +186,8 @@ def test_duniter_nodes_sync_and_gossip_through_interbot(duniter, program, testbe
     # interbot dials Duniter and downloads its 120 blocks.
     left, right = Duniter(testbed, "cat"), Duniter(testbed, "tac")
     newest = left.do("generate", count=120)["blockstamp"]
-    interbot = Interbot(testbed, "toc", "--dial", left.url)
+    members = ["--member", left.key, "--member", right.key]
+    interbot = Interbot(testbed, "toc", "--dial", left.url, *members)
     interbot.wait("connected", pubkey=left.key, role="client")
     interbot.wait("document", type="BLOCK", issuer=left.key, blockstamp=newest)
 
@@ -215,7 +216,7 @@ def test_duniter_nodes_sync_and_gossip_through_interbot(duniter, program, testbe
     assert (synced["currency"], synced["count"]) == (CURRENCY, 120)
 
     # Blocks and HEADs are relayed in both directions and to a second interbot node.
-    third = Interbot(testbed, "dunitrust", "--dial", interbot.url)
+    third = Interbot(testbed, "dunitrust", "--dial", interbot.url, *members)
     third.wait("document", type="BLOCK", blockstamp=newest)
     for author, reader in [(left, right), (right, left)]:
         stamp = author.do("block")["blockstamp"]
@@ -250,7 +251,8 @@ def test_duniter_nodes_sync_and_gossip_through_interbot(duniter, program, testbe
 
 
 def test_duniterpy_accepts_the_handshake_and_the_responses(duniterpy, program, testbed):
-    interbot = Interbot(testbed, "toc")
+    # The client serves a block that `cat` has issued.
+    interbot = Interbot(testbed, "toc", "--member", KEYS["cat"]["public"])
     client = [sys.executable, HERE / "duniterpy_client.py"]
     arguments = [interbot.url, CURRENCY, VECTORS / "transcript.json"]
     subprocess.run([*client, *arguments], timeout=4 * TIMEOUT, check=True)

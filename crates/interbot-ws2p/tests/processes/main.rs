@@ -1,6 +1,7 @@
 //! End-to-end tests with real node processes.
 
 mod options;
+mod strangers;
 
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
@@ -22,6 +23,8 @@ const EVENT_TIMEOUT: Duration = Duration::from_secs(120);
 /// The length of the test blockchain: two complete download chunks of 250 blocks, and a partial
 /// one.
 const BLOCKS: u64 = 520;
+/// The seed byte of the key that has issued the test blockchain.
+const ISSUER: u8 = 9;
 
 /// A running node, which is killed on drop.
 struct NodeProcess {
@@ -108,50 +111,75 @@ impl Drop for NodeProcess {
     }
 }
 
-/// Writes a test blockchain to a file. Returns the path, and the number and hash of the last block
-/// as text.
-fn chain(dir: &Path) -> (PathBuf, String) {
-    let (seed, mut previous, mut lines) = ([9; 32], String::new(), String::new());
-    let (signer, issuer) = (
-        RustCrypto.signer(&seed),
-        PubKey::from_identity(&Identity::from_seed(seed)).to_string(),
-    );
+fn public_key(seed: u8) -> String {
+    PubKey::from_identity(&Identity::from_seed([seed; 32])).to_string()
+}
+
+/// Returns the child of `parent`, or a genesis block, signed by the key with this seed byte.
+fn block(seed: u8, parent: Option<&Value>) -> Value {
     let hex = |text: &str| {
         Sha256::digest(text)
             .iter()
             .map(|byte| format!("{byte:02X}"))
             .collect::<String>()
     };
-    for number in 0..BLOCKS {
-        let before = if number == 0 {
-            String::new()
-        } else {
-            format!("PreviousHash: {previous}\nPreviousIssuer: {issuer}\n")
-        };
-        let inner = hex(&format!(
-            "Version: 10\nType: Block\nCurrency: g1\nNumber: {number}\nPoWMin: 1\nTime: 1\n\
-             MedianTime: 1\nUnitBase: 0\nIssuer: {issuer}\nIssuersFrame: 1\nIssuersFrameVar: 0\n\
-             DifferentIssuersCount: 1\n{before}MembersCount: 1\nIdentities:\nJoiners:\nActives:\n\
-             Leavers:\nRevoked:\nExcluded:\nCertifications:\nTransactions:\n"
-        ));
-        let text = format!("InnerHash: {inner}\nNonce: 1\n");
-        let signature = STANDARD.encode(signer.sign(text.as_bytes()));
-        let hash = hex(&format!("{text}{signature}\n"));
-        let block = json!({
-            "number": number, "hash": hash, "issuer": issuer, "inner_hash": inner, "nonce": 1,
-            "signature": signature, "previousHash": previous,
-            "previousIssuer": if number == 0 { "" } else { &issuer }, "version": 10,
-            "currency": "g1", "powMin": 1, "time": 1, "medianTime": 1, "dividend": null,
-            "unitbase": 0, "issuersFrame": 1, "issuersFrameVar": 0, "issuersCount": 1,
-            "parameters": "", "membersCount": 1, "identities": [], "joiners": [], "actives": [],
-            "leavers": [], "revoked": [], "excluded": [], "certifications": [], "transactions": [],
-        });
-        lines += &format!("{block}\n");
-        previous = hash;
+    let issuer = public_key(seed);
+    let number = parent.map_or(0, |parent| {
+        parent["number"].as_u64().expect("it is a number") + 1
+    });
+    let [previous, previous_issuer] = ["hash", "issuer"].map(|field| {
+        parent
+            .and_then(|parent| parent[field].as_str())
+            .unwrap_or_default()
+    });
+    let before = if number == 0 {
+        String::new()
+    } else {
+        format!("PreviousHash: {previous}\nPreviousIssuer: {previous_issuer}\n")
+    };
+    let inner = hex(&format!(
+        "Version: 10\nType: Block\nCurrency: g1\nNumber: {number}\nPoWMin: 1\nTime: 1\n\
+         MedianTime: 1\nUnitBase: 0\nIssuer: {issuer}\nIssuersFrame: 1\nIssuersFrameVar: 0\n\
+         DifferentIssuersCount: 1\n{before}MembersCount: 1\nIdentities:\nJoiners:\nActives:\n\
+         Leavers:\nRevoked:\nExcluded:\nCertifications:\nTransactions:\n"
+    ));
+    let text = format!("InnerHash: {inner}\nNonce: 1\n");
+    let signature = STANDARD.encode(RustCrypto.signer(&[seed; 32]).sign(text.as_bytes()));
+    let hash = hex(&format!("{text}{signature}\n"));
+    json!({
+        "number": number, "hash": hash, "issuer": issuer, "inner_hash": inner, "nonce": 1,
+        "signature": signature, "previousHash": previous,
+        "previousIssuer": previous_issuer, "version": 10,
+        "currency": "g1", "powMin": 1, "time": 1, "medianTime": 1, "dividend": null,
+        "unitbase": 0, "issuersFrame": 1, "issuersFrameVar": 0, "issuersCount": 1,
+        "parameters": "", "membersCount": 1, "identities": [], "joiners": [], "actives": [],
+        "leavers": [], "revoked": [], "excluded": [], "certifications": [], "transactions": [],
+    })
+}
+
+fn blockstamp(block: &Value) -> String {
+    let hash = block["hash"].as_str().expect("the hash is a string");
+    format!("{}-{hash}", block["number"])
+}
+
+fn test_blocks() -> Vec<Value> {
+    let mut blocks = Vec::new();
+    for _ in 0..BLOCKS {
+        blocks.push(block(ISSUER, blocks.last()));
     }
-    let path = dir.join("blocks");
-    std::fs::write(&path, lines).expect("failed to write the chain");
-    (path, format!("{}-{previous}", BLOCKS - 1))
+    blocks
+}
+
+fn write_blocks(path: &Path, blocks: &[Value]) {
+    let lines: Vec<_> = blocks.iter().map(Value::to_string).collect();
+    std::fs::write(path, lines.join("\n")).expect("failed to write the chain");
+}
+
+/// Writes the test blockchain to a file. Returns the path, and the last blockstamp.
+fn chain(dir: &Path) -> (PathBuf, String) {
+    let (path, blocks) = (dir.join("blocks"), test_blocks());
+    write_blocks(&path, &blocks);
+    (path, blockstamp(&blocks[blocks.len() - 1]))
 }
 
 #[test]

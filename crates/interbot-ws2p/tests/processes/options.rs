@@ -8,7 +8,7 @@ use super::*;
 const ONION: &str = "ws://abcdefghijklmnop.onion:20900";
 
 /// Returns the version 1 line of each HEAD that a node serves over HTTP.
-fn heads(node: &NodeProcess) -> Vec<String> {
+pub(super) fn heads(node: &NodeProcess) -> Vec<String> {
     let mut stream = TcpStream::connect(&node.address).expect("the node listens");
     stream
         .write_all(b"GET /network/ws2p/heads HTTP/1.0\r\n\r\n")
@@ -32,7 +32,7 @@ fn heads(node: &NodeProcess) -> Vec<String> {
 }
 
 /// Starts a node that has the test chain.
-fn start_with_chain(dir: &Path, name: &str, arguments: &[&str]) -> NodeProcess {
+pub(super) fn start_with_chain(dir: &Path, name: &str, arguments: &[&str]) -> NodeProcess {
     let blocks = dir.join("blocks");
     if !blocks.exists() {
         chain(dir);

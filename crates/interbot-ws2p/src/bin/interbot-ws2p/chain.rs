@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use interbot_ws2p::{BlockSource, Blockstamp, Document, PubKey};
+use interbot_ws2p::{BlockSource, Blockstamp, Document};
 
 use crate::pool::Pool;
 
@@ -41,11 +41,6 @@ pub(crate) enum ExtendOutcome {
 impl Chain {
     pub(crate) fn newest(&self) -> Option<Blockstamp> {
         self.blocks.last_key_value().map(|(_, block)| block.stamp())
-    }
-
-    /// Returns the issuer of each stored block. Only members of the currency can issue blocks.
-    pub(crate) fn issuers(&self) -> impl Iterator<Item = PubKey> {
-        self.blocks.values().map(Document::issuer)
     }
 
     pub(crate) fn contains(&self, stamp: &Blockstamp) -> bool {

@@ -11,6 +11,7 @@ use interbot_ws2p::{
 };
 
 use crate::chain::{Chain, ExtendOutcome, MAX_STORED_BLOCKS};
+use crate::trust::Trust;
 
 /// Number of blockchain blocks to download per request, as in Duniter.
 const BLOCKS_PER_REQUEST: u64 = 50;
@@ -40,9 +41,9 @@ struct SyncSource {
 }
 
 /// Downloads blocks from peers, and relays new blocks and documents.
-#[derive(Default)]
 pub(crate) struct Follower {
     pub(crate) chain: Chain,
+    pub(crate) trust: Trust,
     /// The blockchain tip of each peer that is ahead of this node.
     peer_tips: BTreeMap<LinkId, Blockstamp>,
     requests: BTreeMap<QueryId, Purpose>,
@@ -56,6 +57,18 @@ pub(crate) struct Follower {
 }
 
 impl Follower {
+    pub(crate) fn new(trust: Trust) -> Self {
+        Self {
+            chain: Chain::default(),
+            trust,
+            peer_tips: BTreeMap::new(),
+            requests: BTreeMap::new(),
+            sources: BTreeMap::new(),
+            orphans: BTreeMap::new(),
+            has_caught_up: false,
+        }
+    }
+
     /// Initialises the local blockchain with `blocks`.
     pub(crate) fn load_blocks(&mut self, now: Instant, node: &mut Ws2p, blocks: Vec<Document>) {
         if let ExtendOutcome::Extended(blocks) = self.chain.extend(blocks) {
@@ -109,6 +122,7 @@ impl Follower {
                 if let Some(source) = self.sources.remove(&link) {
                     node.dial_v2(now, &source.url);
                 }
+                self.trust.remove_link(link);
                 self.peer_tips.remove(&link);
                 self.relay_orphans(now, node, &mut report);
             }
@@ -118,7 +132,12 @@ impl Follower {
                 self.handle_peer_block(now, node, link, stamp)
             }
             Ws2pEvent::Document { link, document } if document.kind() == DocumentKind::Block => {
-                self.handle_block(now, node, link, document, &mut report);
+                if self.trust.accepts(link, &document) {
+                    self.handle_block(now, node, link, document, &mut report);
+                } else {
+                    // This also lets a trusted peer push the same block afterwards.
+                    node.reject_document(now, link, &document);
+                }
             }
             Ws2pEvent::Document { document, .. } => {
                 let is_new = self.chain.pool.insert(&document);
@@ -141,7 +160,7 @@ impl Follower {
                         self.handle_peer_block(now, node, link, stamp)
                     }
                     (Some(Purpose::SyncChunk), Response::Documents(blocks)) => {
-                        if let ExtendOutcome::Extended(blocks) = self.chain.extend(blocks) {
+                        if let ExtendOutcome::Extended(blocks) = self.extend(link, blocks) {
                             for block in blocks {
                                 report(&block);
                                 node.add_block(now, block.stamp());
@@ -151,7 +170,9 @@ impl Follower {
                     }
                     // The peer did not deliver a chunk that it announced. Other peers may have it.
                     (Some(Purpose::SyncChunk), _) => node.close(now, link),
-                    (Some(Purpose::ForkBlock), Response::Block(Some(block))) => {
+                    (Some(Purpose::ForkBlock), Response::Block(Some(block)))
+                        if self.trust.accepts(link, &block) =>
+                    {
                         self.handle_block(now, node, link, block, &mut report)
                     }
                     (Some(Purpose::Chunk { from_fork_point }), response) => {
@@ -279,6 +300,16 @@ impl Follower {
         self.request(now, node, link, query, Purpose::Chunk { from_fork_point });
     }
 
+    /// Adds the blocks that were downloaded on `link`, up to the first new one that is not trusted.
+    fn extend(&mut self, link: LinkId, blocks: Vec<Document>) -> ExtendOutcome {
+        let trusted = blocks
+            .into_iter()
+            .skip_while(|block| self.chain.contains(&block.stamp()))
+            .take_while(|block| self.trust.accepts(link, block))
+            .collect();
+        self.chain.extend(trusted)
+    }
+
     /// Adds downloaded blocks to the local blockchain, and then requests the following blocks, or
     /// earlier ones if the peer is on a fork.
     fn handle_chunk(
@@ -290,7 +321,7 @@ impl Follower {
         from_fork_point: bool,
         report: &mut impl FnMut(&Document),
     ) {
-        let outcome = self.chain.extend(blocks);
+        let outcome = self.extend(link, blocks);
         let is_missing_parent = outcome == ExtendOutcome::MissingParent;
         if let ExtendOutcome::Extended(blocks) = outcome {
             let should_relay = self.has_caught_up && (blocks.len() as u64) < BLOCKS_PER_REQUEST;

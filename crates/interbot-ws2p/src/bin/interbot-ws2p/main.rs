@@ -12,8 +12,9 @@ mod options;
 mod pool;
 mod report;
 mod sockets;
+mod trust;
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::HashMap;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,7 +23,7 @@ use clap::Parser;
 use interbot::LinkId;
 use interbot::api::{Error, ErrorKind};
 use interbot::crypto::RustCrypto;
-use interbot_ws2p::{Blockstamp, PubKey, Ws2p, Ws2pAction, Ws2pEvent};
+use interbot_ws2p::{Document, PubKey, Ws2p, Ws2pAction, Ws2pEvent};
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 use tokio_tungstenite::tungstenite::Message;
@@ -32,6 +33,7 @@ use crate::follower::Follower;
 use crate::options::Options;
 use crate::report::Reporter;
 use crate::sockets::{Clock, Input, Writer};
+use crate::trust::Trust;
 
 /// Capacity of the input queue. When it is full, the socket tasks wait.
 const INPUT_QUEUE_CAPACITY: usize = 256;
@@ -64,7 +66,8 @@ async fn run(options: Options) -> Result<(), Error> {
                 .with_hint("see --tor-proxy and --tor-policy")
             })?;
     }
-    let (members, blocks) = (options.members()?, options.blocks()?);
+    let (mut members, blocks) = (options.members()?, options.blocks()?);
+    members.extend(blocks.iter().map(Document::issuer));
     let mut seeds = [[0; 32]; 2];
     getrandom::fill(seeds.as_flattened_mut()).map_err(|error| Error::new(ErrorKind::Io, error))?;
     let identity = options.identity(seeds[0])?;
@@ -101,19 +104,17 @@ async fn run(options: Options) -> Result<(), Error> {
             clock.now(),
         ),
         reporter,
-        follower: Follower::default(),
+        follower: Follower::new(Trust::new(members.clone())),
         writers: HashMap::new(),
         configured: configured().map(|url| (url.clone(), None)).collect(),
         dialled: HashMap::new(),
-        members,
-        members_as_of: None,
         dialler,
         inputs,
         clock,
     };
     host.follower
         .load_blocks(clock.now(), &mut host.node, blocks);
-    host.update_members();
+    host.node.set_members(clock.now(), members);
     for url in &options.dial {
         host.node.dial(clock.now(), url);
     }
@@ -145,10 +146,6 @@ struct Host {
     /// printed for it, if any.
     configured: HashMap<String, Option<String>>,
     dialled: HashMap<LinkId, String>,
-    /// The members' keys given on the command line.
-    members: BTreeSet<PubKey>,
-    /// The chain tip at the time when the state machine was last given the members.
-    members_as_of: Option<Blockstamp>,
     dialler: Dialler,
     inputs: mpsc::Sender<Input>,
     clock: Clock,
@@ -202,6 +199,7 @@ impl Host {
                 Ws2pAction::Dial { link, url } => {
                     if self.configured.contains_key(&url) {
                         self.dialled.insert(link, url.clone());
+                        self.follower.trust.add_link(link);
                     }
                     self.writers.insert(
                         link,
@@ -264,17 +262,6 @@ impl Host {
         }
     }
 
-    /// Gives the state machine the configured members and the issuers of the stored blocks (WS-19).
-    fn update_members(&mut self) {
-        let members = self
-            .members
-            .iter()
-            .copied()
-            .chain(self.follower.chain.issuers());
-        self.node.set_members(self.clock.now(), members.collect());
-        self.members_as_of = self.follower.chain.newest();
-    }
-
     fn handle_event(&mut self, event: Ws2pEvent) {
         match &event {
             Ws2pEvent::Connected {
@@ -305,8 +292,5 @@ impl Host {
             .handle_event(now, &mut self.node, event, |document| {
                 reporter.document(document)
             });
-        if self.members_as_of != self.follower.chain.newest() {
-            self.update_members();
-        }
     }
 }

@@ -35,7 +35,7 @@ pub(crate) struct Options {
     /// wss://example.org/ws2p. May be repeated.
     #[arg(long, value_name = "URL", requires = "listen", value_parser = parse_advertised)]
     pub(crate) advertise: Vec<Address>,
-    /// Maintain a version 1 link to this node. May be repeated.
+    /// Maintain a version 1 link to this node, and trust its blocks. May be repeated.
     #[arg(long, value_name = "URL", value_parser = parse_dialled)]
     pub(crate) dial: Vec<String>,
     /// Load the initial chain from this file, with one JSON block per line.
@@ -45,8 +45,8 @@ pub(crate) struct Options {
     #[arg(long)]
     pub(crate) json: bool,
 
-    /// Treat this key as a member's, in addition to the issuers of the stored blocks. Members have
-    /// priority for links, and their HEADs are relayed. May be repeated.
+    /// Treat this key as a member's, in addition to the issuers in --blocks. Members have
+    /// priority for links, and their blocks and HEADs are relayed. May be repeated.
     #[arg(long, value_name = "KEY", help_heading = "Peers")]
     member: Vec<PubKey>,
     /// Read further members' keys from this file, one per line.
@@ -74,7 +74,7 @@ pub(crate) struct Options {
     /// Also accept version 2 links, at the path /v2.
     #[arg(long, help_heading = "Version 2 (experimental)")]
     v2: bool,
-    /// Download this node's chain, then maintain a version 2 link. Implies --v2.
+    /// Trust and download this node's chain, then maintain a version 2 link. Implies --v2.
     #[arg(long, value_name = "URL", value_parser = parse_dialled)]
     #[arg(help_heading = "Version 2 (experimental)")]
     pub(crate) dial_v2: Vec<String>,

@@ -1,0 +1,174 @@
+//! A stranger cannot get its own blocks adopted or relayed, or make its keys members (WS-37).
+
+use std::net::TcpStream;
+use std::sync::Arc;
+
+use interbot::{Instant, LinkId};
+use interbot_ws2p::{Query, Ws2p, Ws2pAction, Ws2pConfig, Ws2pEvent, Ws2pId};
+use tokio_tungstenite::tungstenite::{self, Message, WebSocket};
+
+use super::options::{heads, start_with_chain};
+use super::*;
+
+/// A peer that pushes arbitrary frames, and responds to no request.
+struct Stranger {
+    node: Ws2p,
+    link: LinkId,
+    socket: WebSocket<TcpStream>,
+}
+
+impl Stranger {
+    fn connect(target: &NodeProcess) -> Self {
+        let stream = TcpStream::connect(&target.address).unwrap();
+        stream.set_read_timeout(Some(EVENT_TIMEOUT)).unwrap();
+        let (socket, _) = tungstenite::client(target.v1(), stream).unwrap();
+        let (identity, config) = (
+            Identity::from_seed([1; 32]),
+            Ws2pConfig::new("g1", Ws2pId(1)),
+        );
+        let mut node = Ws2p::new(
+            Arc::new(RustCrypto),
+            &identity,
+            config,
+            [2; 32],
+            Instant::ZERO,
+        );
+        node.dial(Instant::ZERO, &target.v1());
+        let Some(Ws2pAction::Dial { link, .. }) = node.poll() else {
+            panic!("the node does not dial");
+        };
+        node.handle_dialled(Instant::ZERO, link);
+        let mut stranger = Self { node, link, socket };
+        stranger.run_until(|event| matches!(event, Ws2pEvent::Connected { .. }));
+        stranger
+    }
+
+    fn run_until(&mut self, is_done: impl Fn(&Ws2pEvent) -> bool) {
+        let mut has_happened = false;
+        loop {
+            while let Some(action) = self.node.poll() {
+                match action {
+                    Ws2pAction::Send { text, .. } => {
+                        self.socket.send(Message::text(&*text)).unwrap()
+                    }
+                    Ws2pAction::Notify(event) => has_happened |= is_done(&event),
+                    _ => {}
+                }
+            }
+            if has_happened {
+                return;
+            }
+            if let Message::Text(text) = self.socket.read().unwrap() {
+                self.node.handle_text(Instant::ZERO, self.link, &text);
+            }
+        }
+    }
+
+    /// Pushes a frame, and waits until the peer has handled it.
+    fn push(&mut self, body: Value) {
+        let frame = json!({ "body": body }).to_string();
+        self.socket.send(Message::text(frame)).unwrap();
+        self.node
+            .send_request(Instant::ZERO, self.link, Query::Current);
+        self.run_until(|event| matches!(event, Ws2pEvent::Response { .. }));
+    }
+
+    fn push_block(&mut self, block: &Value) {
+        self.push(json!({ "name": "BLOCK", "block": block }));
+    }
+
+    fn push_head(&mut self, seed: u8, block: &Value) {
+        let line = format!("WS2P:HEAD:{}:{}", public_key(seed), blockstamp(block));
+        let signature = STANDARD.encode(RustCrypto.signer(&[seed; 32]).sign(line.as_bytes()));
+        self.push(json!({ "name": "HEAD", "heads": [{ "message": line, "sig": signature }] }));
+    }
+}
+
+/// Returns the blockstamps of the blocks that `node` has reported so far.
+fn reported_blocks(node: &NodeProcess) -> Vec<&str> {
+    let blocks = node.events.iter().filter(|event| event["type"] == "BLOCK");
+    blocks
+        .map(|event| event["blockstamp"].as_str().unwrap())
+        .collect()
+}
+
+#[test]
+fn pushed_blocks_of_strangers_are_not_relayed_and_make_no_members() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut hub = start_with_chain(dir.path(), "hub", &["--member", &public_key(10)]);
+    // The observer would accept whatever the hub relays.
+    let mut observer = start_with_chain(dir.path(), "observer", &["--dial", &hub.v1()]);
+    hub.wait("connected", &json!({ "pubkey": observer.key }));
+    let blocks = test_blocks();
+    let [.., parent, tip] = &blocks[..] else {
+        unreachable!()
+    };
+
+    let mut stranger = Stranger::connect(&hub);
+    let mut last = tip.clone();
+    for seed in 100..120 {
+        last = block(seed, Some(&last));
+        stranger.push_block(&last);
+        stranger.push_head(seed, tip);
+    }
+    // A fork, an orphan, and a member's signature on other content.
+    stranger.push_block(&block(120, Some(parent)));
+    stranger.push_block(&block(121, Some(&block(121, Some(parent)))));
+    let mut altered = block(ISSUER, Some(tip));
+    altered["time"] = json!(2);
+    stranger.push_block(&altered);
+
+    // The blocks and HEADs of members pass, whoever brings them.
+    let first = block(ISSUER, Some(tip));
+    let second = block(10, Some(&first));
+    stranger.push_block(&first);
+    stranger.push_block(&second);
+    stranger.push_head(10, &second);
+    for node in [&mut hub, &mut observer] {
+        node.wait("document", &json!({ "blockstamp": blockstamp(&second) }));
+        assert_eq!(reported_blocks(node), [&first, &second].map(blockstamp));
+    }
+    let table = heads(&hub).join("\n");
+    assert!(table.contains(&public_key(10)), "{table}");
+    assert!(
+        (100..120).all(|seed| !table.contains(&public_key(seed))),
+        "{table}"
+    );
+}
+
+#[test]
+fn chain_of_a_stranger_is_downloaded_only_by_a_node_that_was_told_to_dial_it() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut blocks = test_blocks();
+    blocks.push(block(ISSUER, blocks.last()));
+    let genuine = blockstamp(blocks.last().unwrap());
+    for seed in 100..120 {
+        blocks.push(block(seed, blocks.last()));
+    }
+    let (forged, path) = (blocks.last().unwrap(), dir.path().join("forged"));
+    write_blocks(&path, &blocks);
+
+    let mut hub = start_with_chain(dir.path(), "hub", &[]);
+    let arguments = ["--blocks", path.to_str().unwrap(), "--dial", &hub.v1()];
+    let mut stranger = NodeProcess::start(dir.path(), "stranger", &arguments);
+    // The hub announces its tip when it has stopped downloading.
+    stranger.wait("request", &json!({ "name": "BLOCKS_CHUNK" }));
+    let own = json!({ "pubkey": hub.key, "blockstamp": genuine });
+    stranger.wait("head", &own);
+    hub.wait("document", &json!({ "blockstamp": genuine }));
+    assert!(
+        heads(&hub)
+            .iter()
+            .all(|line| !line.contains(&blockstamp(forged)))
+    );
+
+    // Even then, the issuers do not become members.
+    let mut follower = start_with_chain(dir.path(), "follower", &["--dial", &stranger.v1()]);
+    follower.wait("document", &json!({ "blockstamp": blockstamp(forged) }));
+    Stranger::connect(&follower).push_head(119, forged);
+    assert!(
+        heads(&follower)
+            .iter()
+            .all(|line| !line.contains(&public_key(119)))
+    );
+}
