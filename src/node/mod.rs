@@ -295,7 +295,7 @@ impl Node {
         let Machines {
             broadcast, heads, ..
         } = &mut self.machines;
-        broadcast.persist_shutdown(clocks, heads);
+        broadcast.persist_shutdown(clocks, heads.is_previous_run_confirmed());
     }
 
     /// Sets the wall clock, which timestamps shared data and limits invitations.

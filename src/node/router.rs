@@ -15,13 +15,14 @@ use crate::identity::BotId;
 use crate::ids::LinkId;
 use crate::macros::{debug, trace};
 use crate::protocol::broadcast::{
-    BroadcastAction, Envelope, PlumtreeAction, PlumtreeMessage, Post, PostDelivery, PostVerdict,
+    AuthorStatus, BroadcastAction, Envelope, PlumtreeAction, PlumtreeMessage, Post, PostDelivery,
+    PostVerdict,
 };
 use crate::protocol::claims::{ClaimAction, ClaimMessage};
 use crate::protocol::commands::{CommandAction, CommandMessage};
 use crate::protocol::data::replica::DataMessageError;
 use crate::protocol::data::{DataAction, DataEvent, DataMessage};
-use crate::protocol::heads::{HeadAction, HeadEvent, HeadMessage};
+use crate::protocol::heads::{HeadAction, HeadEvent, HeadMessage, HeadVersion, Heads};
 use crate::protocol::link::{CloseCode, PeerError};
 use crate::protocol::membership::{MembershipAction, MembershipMessage, MembershipViolation};
 use crate::protocol::overlay::{DisconnectReason, OverlayAction, OverlayMessage};
@@ -73,15 +74,29 @@ impl Node {
         } = &mut self.machines;
         match kind {
             MessageKind::Post => {
-                match broadcast.handle_post(now, link, decoded(Post::decode(bytes))?, heads) {
+                let post = decoded(Post::decode(bytes))?;
+                let status = author_status(heads, &post.id().author);
+                match broadcast.handle_post(
+                    now,
+                    link,
+                    post,
+                    status,
+                    heads.is_previous_run_confirmed(),
+                ) {
                     // P-6: only an invalid signature closes the link.
                     PostVerdict::Forged => Err(PeerError::BadSignature),
                     PostVerdict::New | PostVerdict::Duplicate | PostVerdict::NonMember => Ok(0),
                 }
             }
-            MessageKind::Envelope => broadcast
-                .handle_envelope(now.instant, link, &decoded(Envelope::decode(bytes))?, heads)
-                .map(|()| 0),
+            MessageKind::Envelope => {
+                let envelope = decoded(Envelope::decode(bytes))?;
+                let status = author_status(heads, &envelope.author());
+                let via = next_hop(heads, envelope.recipient());
+                broadcast
+                    .handle_envelope(now.instant, link, &envelope, status, via)
+                    .map_err(|_| PeerError::BadSignature)?;
+                Ok(0)
+            }
             MessageKind::Plumtree => {
                 broadcast.handle_message(
                     now.instant,
@@ -358,7 +373,8 @@ impl Node {
         let Machines {
             broadcast, heads, ..
         } = &mut self.machines;
-        broadcast.send_envelope(now, to, &body, heads);
+        let HeadVersion { incarnation, seq } = heads.version();
+        broadcast.send_envelope(now, to, &body, (incarnation, seq), next_hop(heads, to));
     }
 
     /// Executes an action of the Plumtree broadcast protocol: sends a message, or reports a link's
@@ -407,10 +423,11 @@ impl Node {
                 }
             }
             HeadAction::PostsReported { author } => {
-                let Machines {
-                    broadcast, heads, ..
-                } = &mut self.machines;
-                broadcast.handle_posts_reported(now, &author, heads);
+                if let Some(status) = author_status(&self.machines.heads, &author) {
+                    self.machines
+                        .broadcast
+                        .handle_posts_reported(now, author, status);
+                }
             }
             HeadAction::Persist { write, key, value } => {
                 self.persist_tracked(MachineId::Heads, write, key, value)
@@ -482,6 +499,24 @@ impl Node {
             }
         }
     }
+}
+
+/// Extracts what the broadcast state machine needs from the newest HEAD of `author`.
+fn author_status(heads: &Heads, author: &BotId) -> Option<AuthorStatus> {
+    let entry = heads.get(author)?;
+    let HeadVersion { incarnation, seq } = entry.head.version();
+    Some(AuthorStatus {
+        incarnation,
+        head_seq: seq,
+        last_post: entry.head.state().last_post,
+        signed_at: entry.head.time(),
+        age: entry.age,
+    })
+}
+
+/// Returns the neighbour on the reverse path of the recipient's newest HEAD (S-8.2).
+fn next_hop(heads: &Heads, recipient: Option<BotId>) -> Option<BotId> {
+    heads.get(&recipient?)?.via
 }
 
 /// Maps a decoding error to the protocol violation that closes the link (P-1).

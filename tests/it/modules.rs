@@ -49,10 +49,7 @@ fn module_graph() -> BTreeMap<String, BTreeSet<String>> {
         let relative = path.strip_prefix(&src).expect("the file is in src");
         let relative = relative.with_extension("");
         let names: Vec<&str> = relative.iter().filter_map(|name| name.to_str()).collect();
-        let is_test = names
-            .iter()
-            .any(|name| matches!(*name, "tests" | "vectors"));
-        if is_test || names == ["lib"] {
+        if is_test_file(&relative) || names == ["lib"] {
             continue;
         }
         let module = match names[..] {
@@ -71,10 +68,15 @@ fn module_graph() -> BTreeMap<String, BTreeSet<String>> {
     graph
 }
 
-/// Returns the top-level modules and submodules of `protocol` that a source file refers to through
-/// `crate::` paths, ignoring comments and the file's test module.
-fn used_modules(text: &str) -> Vec<String> {
-    let lines: Vec<&str> = text.lines().collect();
+/// Returns `true` if the file at `relative`, a path below `src`, holds only tests.
+fn is_test_file(relative: &Path) -> bool {
+    let path = relative.with_extension("");
+    path.iter().any(|name| name == "tests" || name == "vectors")
+}
+
+/// Returns the lines of a source file without its comments and its test module.
+fn production_lines(text: &str) -> Vec<&str> {
+    let mut lines: Vec<&str> = text.lines().collect();
     let starts_tests = |pair: &[&str]| {
         pair[0] == "#[cfg(test)]" && pair[1].contains("mod ") && pair[1].ends_with('{')
     };
@@ -82,11 +84,16 @@ fn used_modules(text: &str) -> Vec<String> {
         .windows(2)
         .position(starts_tests)
         .unwrap_or(lines.len());
+    lines.truncate(end);
+    lines.retain(|line| !line.trim_start().starts_with("//"));
+    lines
+}
+
+/// Returns the top-level modules and submodules of `protocol` that the production code of a source
+/// file refers to through `crate::` paths.
+fn used_modules(text: &str) -> Vec<String> {
     let mut modules = Vec::new();
-    for line in &lines[..end] {
-        if line.trim_start().starts_with("//") {
-            continue;
-        }
+    for line in production_lines(text) {
         for path in line.split("crate::").skip(1) {
             let name = match path.strip_prefix("protocol::") {
                 Some(rest) if rest.starts_with(char::is_lowercase) => leading_identifier(rest),
@@ -215,30 +222,66 @@ fn declared_types(text: &str) -> Vec<String> {
         .collect()
 }
 
-/// Checks that each source file in `node/machines` accesses only its own state machine.
+/// Returns the modules among `modules` that the production code in `text` names in a path or
+/// renames in an import, however it reaches them.
+fn named_modules<'a>(text: &str, modules: &[&'a str]) -> Vec<&'a str> {
+    let code = production_lines(text).join(" ");
+    let is_named = |module: &&str| {
+        code.match_indices(*module).any(|(start, _)| {
+            let (before, after) = (&code[..start], &code[start + module.len()..]);
+            let is_import = before.trim_end().ends_with([':', '{', ',']);
+            !before.ends_with(|c: char| c.is_alphanumeric() || c == '_')
+                && (after.starts_with("::") || is_import && after.starts_with(" as "))
+        })
+    };
+    modules.iter().copied().filter(is_named).collect()
+}
+
+#[test]
+fn named_modules_finds_every_form_of_import() {
+    for (text, is_found) in [
+        ("use crate::protocol::heads::Heads;", true),
+        ("use crate::protocol::{OpenLink, heads::Heads};", true),
+        ("use super::super::heads::Heads;", true),
+        ("use super::heads;\nfn read(_: &heads::Heads) {}", true),
+        ("use super::{\n    heads as gossip,\n};", true),
+        ("/// See [`crate::protocol::heads::Heads`].", false),
+        ("let heads = relayed_heads::count();", false),
+    ] {
+        assert_eq!(
+            named_modules(text, &["heads"]) == ["heads"],
+            is_found,
+            "{text}"
+        );
+    }
+}
+
+/// Checks that no state machine uses the types of another, so that only the router connects them.
 #[test]
 fn state_machines_interact_only_through_router() {
-    let mut accesses = 0;
-    for path in source_files(&Path::new(crate::ROOT).join("src/node/machines")) {
-        let machine = path
-            .file_stem()
-            .and_then(|name| name.to_str())
-            .expect("the file name is UTF-8");
-        if machine == "mod" {
-            continue;
-        }
-        let text: String = read(&path).split_whitespace().collect();
-        assert!(
-            !text.contains("Machines"),
-            "{machine} uses the whole set of state machines"
-        );
-        for rest in text.split("self.machines").skip(1) {
-            assert!(
-                rest.starts_with(&format!(".{machine}")),
-                "{machine} accesses another state machine: {rest:.40}"
-            );
-            accesses += 1;
+    let protocol = Path::new(crate::ROOT).join("src/protocol");
+    let directories: Vec<String> = fs::read_dir(&protocol)
+        .expect("the directory is readable")
+        .map(|entry| entry.expect("the directory entry is readable"))
+        .filter(|entry| entry.path().is_dir())
+        .map(|entry| entry.file_name().into_string().expect("the name is UTF-8"))
+        .collect();
+    let modules: Vec<&str> = directories.iter().map(String::as_str).collect();
+    assert!(modules.contains(&"broadcast") && modules.contains(&"heads"));
+    let mut violations = Vec::new();
+    // The link table is no state machine. It holds the node's links.
+    for machine in modules.iter().filter(|module| **module != "link_table") {
+        for path in source_files(&protocol.join(machine)) {
+            let relative = path.strip_prefix(&protocol).expect("the file is below");
+            if is_test_file(relative) {
+                continue;
+            }
+            let mut others = named_modules(&read(&path), &modules);
+            others.retain(|other| other != machine);
+            if !others.is_empty() {
+                violations.push(format!("{} uses {others:?}", relative.display()));
+            }
         }
     }
-    assert!(accesses > 20, "only {accesses} accesses were found");
+    assert!(violations.is_empty(), "{violations:#?}");
 }

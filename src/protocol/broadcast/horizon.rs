@@ -8,9 +8,9 @@
 use alloc::collections::{BTreeMap, BTreeSet};
 use core::time::Duration;
 
+use super::AuthorStatus;
 use super::message::{Post, PostId};
 use crate::identity::BotId;
-use crate::protocol::heads::{HeadEntry, Heads};
 use crate::time::{Instant, Now, UnixMillis};
 
 /// Maximum time between a graceful shutdown and a start that keeps the horizon. This limits which
@@ -66,7 +66,13 @@ impl Horizon {
 
     /// Returns `true` if the verified `post` was signed after the horizon, so that no earlier run
     /// can have delivered it without this bot's knowledge.
-    pub(super) fn admit(&mut self, now: Now, post: &Post, heads: &Heads) -> bool {
+    pub(super) fn admit(
+        &mut self,
+        now: Now,
+        post: &Post,
+        status: Option<AuthorStatus>,
+        is_previous_run_confirmed: bool,
+    ) -> bool {
         let id = post.id();
         if self
             .first_after
@@ -75,20 +81,20 @@ impl Horizon {
         {
             return true;
         }
-        let (head, max_age) = (heads.get(&id.author), self.age(now.instant, heads));
+        let max_age = self.age(now.instant, is_previous_run_confirmed);
         // A HEAD from before the horizon that reports the post dates it without any clock. If a
         // HEAD is dated before a post that it reports, the author's clock was set back in between,
         // and the post could be of any age.
-        let is_reported = head.as_ref().is_some_and(|entry| {
-            let lead_ms = i128::from(post.time().0) - i128::from(entry.head.time().0);
+        let is_reported = status.is_some_and(|status| {
+            let lead_ms = i128::from(post.time().0) - i128::from(status.signed_at.0);
             let is_undated = lead_ms > ROUNDING_MS && max_age <= MAX_LIVE_HEAD_AGE;
-            id <= reported_post(entry) && (entry.age > max_age || is_undated)
+            id <= status.reported_post(id.author) && (status.age > max_age || is_undated)
         });
-        let offset_ms = head.map_or(0, |mut entry| {
+        let offset_ms = status.map_or(0, |mut status| {
             if max_age > MAX_LIVE_HEAD_AGE {
-                entry.age = entry.age.min(MAX_LIVE_HEAD_AGE);
+                status.age = status.age.min(MAX_LIVE_HEAD_AGE);
             }
-            clock_offset_ms(now.wall, &entry)
+            clock_offset_ms(now.wall, &status)
         });
         let local_age_ms = i128::from(now.wall.0) - i128::from(post.time().0);
         // An offset that dates the post in the future is wrong, for example because the HEAD has
@@ -107,8 +113,8 @@ impl Horizon {
     }
 
     /// Returns the state to store at a graceful shutdown.
-    pub(super) fn shutdown(&self, now: Now, heads: &Heads) -> Shutdown {
-        let age_ms = self.age(now.instant, heads).as_millis();
+    pub(super) fn shutdown(&self, now: Now, is_previous_run_confirmed: bool) -> Shutdown {
+        let age_ms = self.age(now.instant, is_previous_run_confirmed).as_millis();
         Shutdown {
             at: now.wall,
             horizon_age_ms: u64::try_from(age_ms).unwrap_or(u64::MAX),
@@ -121,9 +127,9 @@ impl Horizon {
     }
 
     /// Returns how long ago the horizon was.
-    fn age(&self, now: Instant, heads: &Heads) -> Duration {
+    fn age(&self, now: Instant, is_previous_run_confirmed: bool) -> Duration {
         let uptime = now.since(self.started_at);
-        if heads.is_previous_run_confirmed() {
+        if is_previous_run_confirmed {
             uptime.saturating_add(self.inherited)
         } else {
             uptime
@@ -131,22 +137,12 @@ impl Horizon {
     }
 }
 
-/// Returns an id at or above those of all posts that the author of a HEAD had published when it
-/// signed the HEAD, and below those of its later posts.
-pub(super) fn reported_post(entry: &HeadEntry) -> PostId {
-    PostId {
-        author: entry.head.author(),
-        incarnation: entry.head.version().incarnation,
-        seq: entry.head.state().last_post,
-    }
-}
-
 /// Estimates by how many milliseconds the clock of a HEAD's author is ahead of the local clock
 /// `wall`.
 ///
 /// The estimate errs upwards, which makes posts seem older, but is 0 for synchronised clocks.
-fn clock_offset_ms(wall: UnixMillis, entry: &HeadEntry) -> i128 {
-    let remote_ms = i128::from(entry.head.time().0) + entry.age.as_millis().cast_signed();
+fn clock_offset_ms(wall: UnixMillis, status: &AuthorStatus) -> i128 {
+    let remote_ms = i128::from(status.signed_at.0) + status.age.as_millis().cast_signed();
     match remote_ms - i128::from(wall.0) {
         ahead @ 1.. => ahead + ROUNDING_MS,
         behind => (behind + TRANSIT_MS).min(0),

@@ -52,10 +52,8 @@ use crate::crypto::CryptoProvider;
 use crate::identity::{BotId, CommunityId, Identity};
 use crate::ids::LinkId;
 use crate::macros::{debug, redacted_debug, trace};
-use crate::protocol::heads::{HeadVersion, Heads};
-use crate::protocol::link::PeerError;
 use crate::protocol::{OpenLink, StateMachine};
-use crate::time::{Instant, Now};
+use crate::time::{Instant, Now, UnixMillis};
 use crate::util::token_bucket::Rate;
 
 /// Replay limit for envelopes (signed command messages): one is dropped if its author has published
@@ -154,6 +152,46 @@ pub struct AuthorLimits {
     /// Rate limit for envelopes that are addressed to all members (S-7.6).
     pub broadcast_envelopes: Rate,
 }
+
+/// What the newest HEAD of an author says about its posts and envelopes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct AuthorStatus {
+    /// The incarnation in the HEAD.
+    pub incarnation: u64,
+    /// The sequence number of the HEAD.
+    pub head_seq: u32,
+    /// The sequence number of the author's latest post, or 0 if it has published none.
+    pub last_post: u64,
+    /// When the HEAD was signed, by the author's clock.
+    pub signed_at: UnixMillis,
+    /// The estimated time since the HEAD was signed.
+    pub age: Duration,
+}
+
+impl AuthorStatus {
+    /// Returns an id at or above those of all posts that `author` had published when it signed the
+    /// HEAD, and below those of its later posts.
+    const fn reported_post(&self, author: BotId) -> PostId {
+        PostId {
+            author,
+            incarnation: self.incarnation,
+            seq: self.last_post,
+        }
+    }
+
+    /// Returns `true` if the author has signed so many HEADs since an envelope that it is dropped
+    /// (S-7.2).
+    fn outdates(&self, envelope: EnvelopeSeq) -> bool {
+        let last_valid = envelope.head_seq.saturating_add(MAX_HEAD_LAG);
+        (envelope.incarnation, last_valid) < (self.incarnation, self.head_seq)
+    }
+}
+
+/// A peer sent an envelope with an invalid signature. An honest peer never does, so the caller must
+/// close the link.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("envelope has an invalid signature")]
+pub struct ForgedEnvelope;
 
 /// Broadcast state of an open link to a member.
 struct MemberLink {
@@ -281,13 +319,17 @@ impl Broadcast {
 
     /// Validates a post received on `link` (P-6). A new post is forwarded and queued for delivery.
     ///
+    /// `status` is that of the post's author, if a HEAD of it is known. `is_previous_run_confirmed`
+    /// says whether neighbours have confirmed that this bot's stored state is its latest (H-13.3).
+    ///
     /// The caller must close the link if the result is [`PostVerdict::Forged`].
     pub fn handle_post(
         &mut self,
         clocks: Now,
         link: LinkId,
         post: Post,
-        heads: &Heads,
+        status: Option<AuthorStatus>,
+        is_previous_run_confirmed: bool,
     ) -> PostVerdict {
         let now = clocks.instant;
         let message_id = MessageId::from_signature(post.signature());
@@ -306,7 +348,10 @@ impl Broadcast {
                     self.plumtree.ignore(now, message_id);
                 } else {
                     self.disseminate(now, Some(link), message_id, post.message());
-                    if self.horizon.admit(clocks, &post, heads) {
+                    if self
+                        .horizon
+                        .admit(clocks, &post, status, is_previous_run_confirmed)
+                    {
                         self.sequencer.reorder.insert(now, link, post);
                     } else {
                         // P-20: an earlier run may have delivered the post.
@@ -351,17 +396,20 @@ impl Broadcast {
 
     /// Validates an envelope received on `link` (S-7), then delivers it, forwards it, or both.
     ///
+    /// `status` is that of the envelope's author, if a HEAD of it is known. `via` is the neighbour
+    /// that delivered the newest HEAD of the recipient.
+    ///
     /// # Errors
     ///
-    /// Returns [`PeerError::BadSignature`] if the signature is invalid. The caller must close the
-    /// link.
+    /// Returns [`ForgedEnvelope`] if the signature is invalid. The caller must close the link.
     pub fn handle_envelope(
         &mut self,
         now: Instant,
         link: LinkId,
         envelope: &Envelope,
-        heads: &Heads,
-    ) -> Result<(), PeerError> {
+        status: Option<AuthorStatus>,
+        via: Option<BotId>,
+    ) -> Result<(), ForgedEnvelope> {
         let from = envelope.author();
         let to = envelope.recipient();
         let message_id = envelope.message_id();
@@ -374,7 +422,9 @@ impl Broadcast {
             return Ok(());
         }
         // S-7.1, S-7.2: the author must be a member, and the envelope must not be stale.
-        if !is_current(heads, from, envelope.seq()) {
+        if !self.sequencer.members().contains(&from)
+            || status.is_some_and(|status| status.outdates(envelope.seq()))
+        {
             debug!(?link, %from, "dropping stale or non-member envelope");
             self.plumtree.handle_premature(now, link);
             return Ok(());
@@ -391,7 +441,7 @@ impl Broadcast {
         }
         if !self.envelopes.verify(envelope) {
             debug!(?link, %from, "rejecting envelope with invalid signature");
-            return Err(PeerError::BadSignature);
+            return Err(ForgedEnvelope);
         }
         if to.is_some_and(|to| to != self.local_id && !self.sequencer.members().contains(&to)) {
             // S-7.5: there is no route to a non-member, so forwarding would flood the envelope.
@@ -419,18 +469,16 @@ impl Broadcast {
             });
         }
         if to != Some(self.local_id) {
-            self.route_envelope(now, Some(link), envelope, 0, heads);
+            self.route_envelope(now, Some(link), envelope, 0, via);
         }
         Ok(())
     }
 
     /// Handles a new HEAD of `author`. The posts that it reports become a gap unless they arrive in
     /// time (P-19).
-    pub fn handle_posts_reported(&mut self, now: Instant, author: &BotId, heads: &Heads) {
-        if let Some(entry) = heads.get(author) {
-            let id = horizon::reported_post(&entry);
-            self.sequencer.reorder.await_reported(now, id, entry.age);
-        }
+    pub fn handle_posts_reported(&mut self, now: Instant, author: BotId, status: AuthorStatus) {
+        let id = status.reported_post(author);
+        self.sequencer.reorder.await_reported(now, id, status.age);
     }
 
     /// Handles a Plumtree control message (GRAFT, PRUNE or IHAVE) received on `link`.
@@ -486,9 +534,11 @@ impl Broadcast {
 
     /// Marks a graceful shutdown in storage, which lets the next run deliver the posts that it
     /// missed (P-20). Call this after all links are closed.
-    pub fn persist_shutdown(&mut self, now: Now, heads: &Heads) {
+    ///
+    /// `is_previous_run_confirmed` is as in [`handle_post`](Self::handle_post).
+    pub fn persist_shutdown(&mut self, now: Now, is_previous_run_confirmed: bool) {
         self.persist_cursors();
-        let shutdown = self.horizon.shutdown(now, heads);
+        let shutdown = self.horizon.shutdown(now, is_previous_run_confirmed);
         self.persist(persist::shutdown_item(&self.local_id, shutdown));
         self.is_shutdown_stored = true;
     }
@@ -577,11 +627,20 @@ impl Broadcast {
 
     /// Signs and sends an envelope to `to`, or to all members if `to` is `None`. Delivery is best
     /// effort.
-    pub fn send_envelope(&mut self, now: Instant, to: Option<BotId>, body: &[u8], heads: &Heads) {
-        let HeadVersion { incarnation, seq } = heads.version();
-        let (envelope, retries) = self.envelopes.sign((incarnation, seq), to, body);
+    ///
+    /// `head_version` is the incarnation and the sequence number of this bot's latest HEAD. `via`
+    /// is the neighbour that delivered the newest HEAD of `to`.
+    pub fn send_envelope(
+        &mut self,
+        now: Instant,
+        to: Option<BotId>,
+        body: &[u8],
+        head_version: (u64, u32),
+        via: Option<BotId>,
+    ) {
+        let (envelope, retries) = self.envelopes.sign(head_version, to, body);
         self.author_rates.charge(now, self.local_id, body.len());
-        self.route_envelope(now, None, &envelope, retries, heads);
+        self.route_envelope(now, None, &envelope, retries, via);
     }
 
     /// Returns `true` if `link` is open and is an eager Plumtree link, which carries full broadcast
@@ -683,7 +742,7 @@ impl Broadcast {
         from: Option<LinkId>,
         envelope: &Envelope,
         retries: usize,
-        heads: &Heads,
+        via: Option<BotId>,
     ) {
         let bytes = envelope.message();
         if envelope.is_broadcast() {
@@ -691,7 +750,7 @@ impl Broadcast {
             return self.disseminate(now, from, envelope.message_id(), bytes);
         }
         let targets = match envelope.recipient() {
-            Some(to) => self.links_towards(to, from, retries, heads),
+            Some(to) => self.links_towards(to, from, retries, via),
             // C-2.2: flooding takes the fastest path, and does not wait for the repair of the tree.
             None => {
                 let is_target = |(link, other): (&LinkId, &MemberLink)| {
@@ -717,7 +776,7 @@ impl Broadcast {
         to: BotId,
         from: Option<LinkId>,
         retries: usize,
-        heads: &Heads,
+        via: Option<BotId>,
     ) -> Vec<LinkId> {
         let links = || self.links.iter().filter(|(link, _)| Some(**link) != from);
         let link_to = |peer: BotId| {
@@ -728,7 +787,6 @@ impl Broadcast {
         // S-8.2: prefer the direct link, then the reverse path of the recipient's HEAD, then all
         // eager links.
         let direct = link_to(to);
-        let via = heads.get(&to).and_then(|entry| entry.via);
         let mut targets: Vec<LinkId> = match direct.or_else(|| link_to(via?)) {
             Some(link) => [link].into(),
             None => links()
@@ -785,18 +843,6 @@ impl AuthorRates {
             now < self.window_end && self.usage.get(author).is_some_and(|usage| *usage >= limit);
         is_full.then_some(self.window_end)
     }
-}
-
-/// Checks that an envelope (signed command message) is recent: its author `from` is a member and
-/// has published at most [`MAX_HEAD_LAG`] status reports since signing it (S-7.2).
-fn is_current(heads: &Heads, from: BotId, envelope_seq: EnvelopeSeq) -> bool {
-    let latest = heads
-        .get(&from)
-        .map_or_else(HeadVersion::default, |entry| entry.head.version());
-    let is_new = envelope_seq.incarnation > latest.incarnation;
-    let is_recent = envelope_seq.incarnation == latest.incarnation
-        && envelope_seq.head_seq.saturating_add(MAX_HEAD_LAG) >= latest.seq;
-    heads.members().binary_search(&from).is_ok() && (is_new || is_recent)
 }
 
 impl StateMachine for Broadcast {

@@ -156,22 +156,14 @@ fn published_post_is_delivered_to_peer() {
     ann.publish(clocks(1), "", b"hello", 1);
     let [sent, _] = drain(&mut ann, at(1));
     assert_eq!(sent.len(), 1);
-    let community = CommunityId::from_name("test");
-    let heads = Heads::new(
-        Arc::new(RustCrypto),
-        &identities[1],
-        community,
-        [0; 32],
-        clocks(0),
-        None,
-    );
     for bytes in &sent {
         assert_eq!(
             bob.handle_post(
                 clocks(1),
                 LinkId(1),
                 Post::decode(bytes).expect("valid post"),
-                &heads
+                None,
+                false
             ),
             PostVerdict::New
         );
@@ -658,7 +650,6 @@ fn different_post_with_a_cached_message_id_is_not_cited_as_a_duplicate() {
     let identities = [1, 2, 3].map(|seed| Identity::from_seed([seed; 32]));
     let (crypto, community) = (Arc::new(RustCrypto), CommunityId::from_name("test"));
     let local = &identities[0];
-    let heads = Heads::new(crypto.clone(), local, community, [0; 32], clocks(0), None);
     let mut broadcast = Broadcast::new(clocks(0), crypto, local, community, 1, LIMITS);
     broadcast.set_members(Arc::new(identities.iter().map(Identity::id).collect()));
     let (author, neighbour) = (LinkId(1), LinkId(2));
@@ -667,7 +658,7 @@ fn different_post_with_a_cached_message_id_is_not_cited_as_a_duplicate() {
         broadcast.handle_message(at(0), link, PlumtreeMessage::IHave { ids: [][..].into() });
     }
     let post = sequencer(2, &[]).sign(TIME, "", b"first");
-    broadcast.handle_post(clocks(1), author, post.clone(), &heads);
+    broadcast.handle_post(clocks(1), author, post.clone(), None, false);
     drain(&mut broadcast, at(1));
 
     let mut twin = post.message().to_vec();
@@ -676,7 +667,7 @@ fn different_post_with_a_cached_message_id_is_not_cited_as_a_duplicate() {
     let twin = Post::decode(&twin.into()).unwrap();
     let id = MessageId::from_signature(post.signature());
     for (received, expected) in [(twin, None), (post, Some(id))] {
-        broadcast.handle_post(clocks(1), neighbour, received, &heads);
+        broadcast.handle_post(clocks(1), neighbour, received, None, false);
         let cited = core::iter::from_fn(|| broadcast.poll()).find_map(|action| match action {
             BroadcastAction::Plumtree(PlumtreeAction::Send {
                 message: PlumtreeMessage::Prune { duplicate, .. },
