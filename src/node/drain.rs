@@ -74,9 +74,6 @@ pub(super) struct PendingWork {
     /// `true` if the set of members with a recent HEAD may have changed, and the membership state
     /// machine has not been updated yet.
     pub(super) presence_changed: bool,
-    /// `true` if the synchronisation state of the replicated store has changed and the change has
-    /// not been propagated yet.
-    pub(super) sync_state_changed: bool,
     /// `true` if the node postponed work because it reached its iteration limit or its output queue
     /// was too full.
     pub(super) is_deferred: bool,
@@ -325,14 +322,11 @@ impl Node {
     /// Propagates one pending state change between state machines. Returns `false` if there was
     /// none.
     fn propagate_next(&mut self, now: Instant) -> bool {
-        if core::mem::take(&mut self.work.presence_changed) {
+        let is_changed = core::mem::take(&mut self.work.presence_changed);
+        if is_changed {
             self.propagate_presence(now);
-        } else if core::mem::take(&mut self.work.sync_state_changed) {
-            self.propagate_data_root(now);
-        } else {
-            return false;
         }
-        true
+        is_changed
     }
 
     /// Adds an encoded message to a link's send queue. Does nothing if the link is gone.

@@ -13,7 +13,6 @@ use super::Node;
 use super::machines::Machines;
 use crate::identity::BotId;
 use crate::protocol::commands::CommandName;
-use crate::protocol::data::replica::SyncState;
 use crate::protocol::data::{DataPolicy, Quota};
 use crate::protocol::heads::{BotInfo, CommandInfo, Epoch, Freshness, HeadEntry};
 use crate::protocol::link::{CloseCode, CloseReason, PeerError, PeerParams};
@@ -184,22 +183,6 @@ impl Node {
     /// maintained by the status (HEAD) gossip (H-2).
     pub(super) fn incarnation(&self) -> u64 {
         self.machines.heads.version().incarnation
-    }
-
-    /// Passes a prefix of the replicated store's Merkle root, and the store's synchronisation
-    /// state, to the gossip protocol for inclusion in this bot's next status report (HEAD).
-    pub(super) fn propagate_data_root(&mut self, now: Instant) {
-        let clocks = self.clocks(now);
-        let (root, is_synchronised) = match &mut self.machines.data {
-            Some(data) => {
-                let status = data.status();
-                let root = core::array::from_fn(|index| status.root.0[index]);
-                (root, matches!(status.state, SyncState::Synchronised { .. }))
-            }
-            // P-17: a bot without shared data announces a root of zeros.
-            None => ([0; 16], false),
-        };
-        self.machines.heads.set_data(clocks, root, is_synchronised);
     }
 
     /// Updates how many more inbound links this bot can accept, as announced in its gossiped status

@@ -21,7 +21,7 @@ use crate::protocol::broadcast::{
 use crate::protocol::claims::{ClaimAction, ClaimMessage};
 use crate::protocol::commands::{CommandAction, CommandMessage};
 use crate::protocol::data::replica::DataMessageError;
-use crate::protocol::data::{DataAction, DataEvent, DataMessage};
+use crate::protocol::data::{DataAction, DataMessage};
 use crate::protocol::heads::{HeadAction, HeadEvent, HeadMessage, HeadVersion, Heads};
 use crate::protocol::link::{CloseCode, PeerError};
 use crate::protocol::membership::{MembershipAction, MembershipMessage, MembershipViolation};
@@ -206,11 +206,7 @@ impl Node {
             {
                 self.propagate_presence(now.instant);
             }
-            MachineId::Heads => {
-                // The next HEAD must carry the current data root.
-                self.propagate_data_root(now.instant);
-                self.work.presence_changed = true;
-            }
+            MachineId::Heads => self.work.presence_changed = true,
             _ => {}
         }
         if let Some(machine) = self.machines.get(id) {
@@ -493,10 +489,7 @@ impl Node {
                 self.persist_tracked(MachineId::Data, write, key, value)
             }
             DataAction::LoadBlob { key } => self.outbox.push(Action::Load { key }),
-            DataAction::Notify(event) => {
-                self.work.sync_state_changed |= matches!(event, DataEvent::State(_));
-                self.outbox.notify(Event::Data(Box::new(event)));
-            }
+            DataAction::Notify(event) => self.outbox.notify(Event::Data(Box::new(event))),
         }
     }
 }

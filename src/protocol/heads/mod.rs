@@ -233,20 +233,6 @@ impl Heads {
         self.run_due_tasks();
     }
 
-    /// Sets two fields of this bot's status report: the Merkle root of its replicated data, and
-    /// whether other members have confirmed that the data is complete.
-    ///
-    /// The values are published with the next HEAD. They trigger a HEAD only if the bot is now
-    /// synchronised and its last HEAD reported otherwise. Every write changes all members' roots,
-    /// so they would otherwise all publish at once (H-3).
-    pub fn set_data(&mut self, now: Now, root: [u8; 16], is_synchronised: bool) {
-        self.advance_time(now);
-        self.local.state.data_root = root;
-        self.local.state.is_synchronised = is_synchronised;
-        self.local.is_changed |= is_synchronised && !self.local.published.is_synchronised;
-        self.run_due_tasks();
-    }
-
     /// Sets the number of further links that this bot advertises it will accept. A new status
     /// report is published only if the number changes to or from zero (H-3.1).
     pub fn set_free_slots(&mut self, now: Now, free: u8) {

@@ -11,7 +11,7 @@ use crate::time::UnixMillis;
 use crate::wire::{DecodeError, FixedReader};
 
 /// Length of an encoded HEAD in bytes, including its signature.
-pub const HEAD_LEN: usize = 166;
+pub const HEAD_LEN: usize = 150;
 /// Length in bytes of the author's id, with which an encoded status report (HEAD) starts.
 ///
 /// A prefix would not do: an attacker can generate two keys that share one, and a valid HEAD of one
@@ -19,8 +19,6 @@ pub const HEAD_LEN: usize = 166;
 pub(super) const AUTHOR_LEN: usize = 32;
 /// Length in bytes of an encoded HEAD without its signature.
 const BODY_LEN: usize = HEAD_LEN - 64;
-/// The bit of a HEAD's capability byte that encodes [`HeadState::is_synchronised`].
-const SYNCHRONISED_FLAG: u8 = 0x80;
 /// Domain separation string of HEAD signatures.
 const DOMAIN: &[u8] = b"interbot head 1\0";
 
@@ -70,15 +68,11 @@ pub struct HeadState {
     /// The ledger height and hash prefix that identify the member list which the reporting member
     /// uses.
     pub epoch: Epoch,
-    /// Prefix of the Merkle root of the member's shared data, or zeros if it shares none.
-    pub data_root: [u8; 16],
     /// Hash of the member's published metadata (software, addresses and commands), or zeros if it
     /// publishes none.
     pub info_hash: BotInfoHash,
-    /// The low seven capability bits that the member announces in the handshake.
+    /// The low eight capability bits that the member announces in the handshake.
     pub capabilities: u8,
-    /// `true` if other members have confirmed that the member has all shared data.
-    pub is_synchronised: bool,
     /// Number of additional connections that the reporting member is willing to accept.
     pub free_slots: u8,
     /// Sequence number of the member's latest post, or 0 if it has published none. Other members
@@ -110,15 +104,10 @@ impl Head {
         body.extend_from_slice(&version.seq.to_be_bytes());
         body.extend_from_slice(&state.epoch.height.to_be_bytes());
         body.extend_from_slice(&state.epoch.id);
-        body.extend_from_slice(&state.data_root);
         body.extend_from_slice(&state.info_hash.0);
         let time_secs = u32::try_from(time.0 / 1000).unwrap_or(u32::MAX);
         body.extend_from_slice(&time_secs.to_be_bytes());
-        let mut flags = state.capabilities & !SYNCHRONISED_FLAG;
-        if state.is_synchronised {
-            flags |= SYNCHRONISED_FLAG;
-        }
-        body.extend_from_slice(&[flags, state.free_slots]);
+        body.extend_from_slice(&[state.capabilities, state.free_slots]);
         body.extend_from_slice(&state.last_post.to_be_bytes());
         let signature = signer.sign(&signed_bytes(community, &body));
         body.extend_from_slice(&signature);
@@ -187,17 +176,13 @@ impl Head {
             height: r.u32()?,
             id: *r.array()?,
         };
-        let (data_root, info_hash) = (*r.array()?, BotInfoHash(*r.array()?));
+        let info_hash = BotInfoHash(*r.array()?);
         let time = UnixMillis(u64::from(r.u32()?) * 1000);
-        let (flags, free_slots) = (r.u8()?, r.u8()?);
-        let capabilities = flags & !SYNCHRONISED_FLAG;
-        let is_synchronised = flags & SYNCHRONISED_FLAG != 0;
+        let (capabilities, free_slots) = (r.u8()?, r.u8()?);
         let state = HeadState {
             epoch,
-            data_root,
             info_hash,
             capabilities,
-            is_synchronised,
             free_slots,
             last_post: r.u64()?,
         };

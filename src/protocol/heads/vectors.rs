@@ -58,10 +58,8 @@ fn states() -> [(&'static str, HeadState); 3] {
             height: 70_000,
             id: [9; 8],
         },
-        data_root: [0xda; 16],
         info_hash: info,
         capabilities: 2,
-        is_synchronised: true,
         free_slots: 255,
         last_post: 300,
     };
@@ -100,11 +98,9 @@ fn heads() -> Vec<Value> {
             "seq": version.seq,
             "height": state.epoch.height,
             "epoch": hex(&state.epoch.id),
-            "data_root": hex(&state.data_root),
             "info_hash": hex(&state.info_hash.0),
             "time": TIME + 60,
             "capabilities": state.capabilities,
-            "synchronised": state.is_synchronised,
             "free_slots": state.free_slots,
             "last_post": state.last_post,
             "head": hex(head.as_bytes()),
@@ -237,26 +233,26 @@ fn rejected() -> Vec<Value> {
         (
             "HEADS with a truncated HEAD",
             array(4, 51, &|w| {
-                w.uint(0).uint(0).bytes(&zeros(165));
+                w.uint(0).uint(0).bytes(&zeros(HEAD_LEN - 1));
             }),
         ),
         (
             "HEADS with 256 hops",
             array(4, 51, &|w| {
-                w.uint(256).uint(0).bytes(&zeros(166));
+                w.uint(256).uint(0).bytes(&zeros(HEAD_LEN));
             }),
         ),
         (
             "HEADS with an age of 2^32",
             array(4, 51, &|w| {
-                w.uint(0).uint(1 << 32).bytes(&zeros(166));
+                w.uint(0).uint(1 << 32).bytes(&zeros(HEAD_LEN));
             }),
         ),
         (
             "HEADS with 65 entries",
             array(196, 51, &|w| {
                 for _ in 0..65 {
-                    w.uint(0).uint(0).bytes(&zeros(166));
+                    w.uint(0).uint(0).bytes(&zeros(HEAD_LEN));
                 }
             }),
         ),
