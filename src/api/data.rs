@@ -220,23 +220,6 @@ request_types! {
         pub prefix: String,
     }
 
-    /// Changes what this bot alone reads under a key. Overrides are durable, and not replicated.
-    #[derive(Default)]
-    pub struct SetOverride {
-        /// The name of the namespace: 1 to 32 lower-case ASCII letters, digits and `-`.
-        pub namespace: String,
-        /// How writes merge in the namespace. Defaults to last writer wins.
-        #[cfg_attr(feature = "serde", serde(default))]
-        pub kind: MergeKind,
-        /// The key: 1 to 128 bytes without control characters.
-        pub key: String,
-        /// The member whose value to override in a per-author namespace. If `None`, the endorsed
-        /// value is overridden.
-        pub author: Option<BotId>,
-        /// What reads are to return.
-        pub with: Override,
-    }
-
     /// Lists the namespaces that have at least one value, ordered by kind and name.
     #[derive(Default)]
     pub struct ListNamespaces {}
@@ -256,18 +239,6 @@ api_types! {
         SkipExistingAndDeleted,
     }
 
-    /// The effect of a [`SetOverride`].
-    #[derive(Default)]
-    pub enum Override {
-        /// Reads return the replicated value again.
-        #[default]
-        None,
-        /// Reads return no value.
-        Hidden,
-        /// Reads return this value.
-        Value(Json),
-    }
-
     /// The current value of a key.
     #[non_exhaustive]
     pub struct Entry<T = Json> {
@@ -277,8 +248,8 @@ api_types! {
         pub value: T,
         /// The member that wrote the value.
         pub author: NamedBot,
-        /// When the value was written, by its author's clock. `None` for a local override.
-        pub written_at: Option<UnixMillis>,
+        /// When the value was written, by its author's clock.
+        pub written_at: UnixMillis,
         /// When the value expires, or `None` if it does not.
         pub expires_at: Option<UnixMillis>,
     }
@@ -310,7 +281,7 @@ api_types! {
         pub key: String,
         /// The value.
         pub value: T,
-        /// The voters that wrote the value. Empty for a local override.
+        /// The voters that wrote the value.
         pub endorsers: Vec<NamedBot>,
     }
 

@@ -172,7 +172,6 @@ methods! {
     "get_endorsed": GetEndorsed -> Option<EndorsedEntry>;
     "scan_endorsed": ScanEndorsed -> Page<EndorsedEntry>;
     "watch_endorsed": WatchEndorsed -> () | subscription;
-    "set_override": SetOverride -> ();
     "namespaces": ListNamespaces -> Vec<NamespaceInfo>;
 
     "publish": Publish -> ();

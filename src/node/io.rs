@@ -148,14 +148,6 @@ pub enum Input {
     /// namespace, key and amount.
     #[doc(hidden)]
     Increment(Namespace, String, i64),
-    /// A call of `Node::set_override`, which overrides a replicated value on this bot only. The
-    /// arguments are namespace, author, key and value.
-    #[doc(hidden)]
-    SetOverride(Namespace, Option<BotId>, String, Option<Bytes>),
-    /// A call of `Node::clear_override`, which removes a local override of a replicated value.
-    /// The arguments are namespace, author and key.
-    #[doc(hidden)]
-    ClearOverride(Namespace, Option<BotId>, String),
     /// A call of `Node::synchronise`, which checks whether the replica is missing any shared
     /// data.
     #[doc(hidden)]
@@ -289,12 +281,6 @@ impl Node {
             Input::Delete(namespace, key) => self.delete(now, namespace, &key)?,
             Input::Increment(namespace, key, amount) => {
                 self.increment(now, namespace, &key, amount)?
-            }
-            Input::SetOverride(namespace, author, key, value) => {
-                self.set_override(now, namespace, author, &key, value)?;
-            }
-            Input::ClearOverride(namespace, author, key) => {
-                self.clear_override(now, namespace, author, &key)
             }
             Input::Synchronise => self.synchronise(now),
             Input::LoadBlob(value) => self.load_blob(now, value),

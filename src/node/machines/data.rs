@@ -4,7 +4,6 @@ use alloc::boxed::Box;
 
 use bytes::Bytes;
 
-use crate::identity::BotId;
 use crate::node::start::StartContext;
 use crate::node::{Config, Input, Node};
 use crate::protocol::data::replica::DataStatus;
@@ -181,50 +180,6 @@ impl Node {
         let now = self.begin_input(now, |_| Input::Loaded(key.clone(), value.clone()));
         self.with_replica(now, |replica, now| {
             replica.handle_blob_loaded(now, key, value)
-        });
-        self.settle(now);
-    }
-
-    /// Overrides the replicated value of `key` on this bot only, until [`Node::clear_override`] is
-    /// called.
-    ///
-    /// A `value` of `None` hides the key. `author` selects whose value is overridden in a
-    /// per-author namespace.
-    ///
-    /// # Errors
-    ///
-    /// Returns an error if the namespace holds counters, or if the key or value is invalid.
-    #[doc(hidden)]
-    pub fn set_override(
-        &mut self,
-        now: Instant,
-        namespace: Namespace,
-        author: Option<BotId>,
-        key: &str,
-        value: Option<Bytes>,
-    ) -> Result<(), WriteError> {
-        let now = self.begin_input(now, |_| {
-            Input::SetOverride(namespace, author, key.into(), value.clone())
-        });
-        let result = self.with_replica(now, |replica, now| {
-            replica.set_override(now, namespace, author.as_ref(), key, value)
-        });
-        self.finish_input(now, result.unwrap_or(Err(WriteError::Disabled)))
-    }
-
-    /// Removes the override that [`Node::set_override`] set, so that the replicated value applies
-    /// again.
-    #[doc(hidden)]
-    pub fn clear_override(
-        &mut self,
-        now: Instant,
-        namespace: Namespace,
-        author: Option<BotId>,
-        key: &str,
-    ) {
-        let now = self.begin_input(now, |_| Input::ClearOverride(namespace, author, key.into()));
-        self.with_replica(now, |replica, now| {
-            replica.clear_override(now, namespace, author.as_ref(), key)
         });
         self.settle(now);
     }

@@ -51,7 +51,6 @@ impl Node {
             Request::GetEndorsed(params) => self.on_get_endorsed(now, id, &params),
             Request::ScanEndorsed(params) => self.on_scan_endorsed(now, id, &params),
             Request::WatchEndorsed(params) => self.on_watch_endorsed(now, id, params),
-            Request::SetOverride(params) => self.on_set_override(now, params),
             Request::ListNamespaces(_) => self.on_list_namespaces(),
 
             Request::Publish(params) => self.on_publish(now, &params),

@@ -114,16 +114,15 @@ impl Node {
     ) -> Option<api::Entry> {
         let store = self.data()?;
         let ResolvedValue { value, source } = store.get(wall, namespace, author.as_ref(), key)?;
-        let (writer, written_at) = match source {
-            ValueSource::Member(writer, version) => (writer, Some(version.time())),
-            _ => (author.unwrap_or(self.id()), None),
+        let ValueSource::Member(writer, version) = source else {
+            return None;
         };
         Some(api::Entry {
             key: key.into(),
             value: missing.add(value),
             author: self.named(writer),
-            written_at,
-            expires_at: written_at.and_then(|_| store.expiry(namespace, author.as_ref(), key)),
+            written_at: version.time(),
+            expires_at: store.expiry(namespace, author.as_ref(), key),
         })
     }
 
@@ -136,10 +135,8 @@ impl Node {
         resolved: ResolvedValue,
         missing: &mut MissingBlobs,
     ) -> api::EndorsedEntry {
-        let store = self
+        let endorsers = self
             .data()
-            .filter(|_| resolved.source != ValueSource::LocalOverride);
-        let endorsers = store
             .into_iter()
             .flat_map(|store| store.endorsements(wall, namespace, key))
             .filter(|signed| signed.value().as_ref() == Some(&resolved.value))
@@ -219,7 +216,7 @@ impl Node {
                 key: params.key.clone(),
                 value: missing.add(value),
                 author: author.clone(),
-                written_at: Some(written_at),
+                written_at,
                 expires_at: signed.expiry(),
             });
             api::Revision {

@@ -13,11 +13,11 @@ use super::Reply;
 use super::blobs::MissingBlobs;
 use super::read::{check_prefix, endorsed_namespace};
 use super::subscriptions::Subscription;
-use crate::api::{self, ChangeCause, Error, Json, RequestId, Response};
+use crate::api::{self, Error, Json, RequestId, Response};
 use crate::node::Node;
 use crate::protocol::data::store::{CounterChange, ValueChange};
 use crate::protocol::data::{Namespace, ValueHash};
-use crate::time::{Instant, UnixMillis};
+use crate::time::Instant;
 
 /// Maximum number of one watch's events that wait for blobs. Further events are dropped.
 const MAX_QUEUED_EVENTS: usize = 16_384;
@@ -132,8 +132,7 @@ impl Node {
                 self.report_endorsement(now, id, &change.key);
             } else {
                 let mut missing = MissingBlobs::default();
-                let event =
-                    self.describe_value_change(self.wall_clock.at(now), change, &mut missing);
+                let event = self.describe_value_change(change, &mut missing);
                 self.queue_watch_event(now, id, api::Event::Changed(event), missing);
             }
         }
@@ -141,24 +140,17 @@ impl Node {
 
     fn describe_value_change(
         &self,
-        wall: UnixMillis,
         change: &ValueChange,
         missing: &mut MissingBlobs,
     ) -> api::ValueChange {
         let author = self.named(change.author);
-        let entry = if change.cause == ChangeCause::Override {
-            // The change does not say whether the value is the override or the replicated one.
-            let author = self.value_author(change.namespace, Some(change.author));
-            self.read_entry(wall, change.namespace, author, &change.key, missing)
-        } else {
-            change.value.clone().map(|value| api::Entry {
-                key: change.key.clone(),
-                value: missing.add(value),
-                author: author.clone(),
-                written_at: Some(change.written_at),
-                expires_at: change.expires_at,
-            })
-        };
+        let entry = change.value.clone().map(|value| api::Entry {
+            key: change.key.clone(),
+            value: missing.add(value),
+            author: author.clone(),
+            written_at: change.written_at,
+            expires_at: change.expires_at,
+        });
         api::ValueChange {
             key: change.key.clone(),
             entry,

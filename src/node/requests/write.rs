@@ -8,7 +8,7 @@ use bytes::Bytes;
 
 use super::read::{check_key, value_namespace};
 use super::{Reply, invalid_argument};
-use crate::api::{self, Error, ErrorKind, Json, MergeKind, Override, Response, WriteMode};
+use crate::api::{self, Error, ErrorKind, Json, MergeKind, Response, WriteMode};
 use crate::node::Node;
 use crate::protocol::data::store::{EntryStore, WriteError};
 use crate::protocol::data::{MAX_VALUE_LEN, Namespace, Replica};
@@ -177,29 +177,5 @@ impl Node {
         })?;
         let total = self.store()?.counter(namespace, &params.key);
         Ok(Reply::Durable(Response::Increment(total)))
-    }
-
-    pub(super) fn on_set_override(
-        &mut self,
-        now: Instant,
-        params: api::SetOverride,
-    ) -> Result<Reply, Error> {
-        let namespace = value_namespace(params.kind, &params.namespace)?;
-        check_key(&params.key)?;
-        let author = params
-            .author
-            .filter(|_| params.kind == MergeKind::PerAuthor);
-        let (author, key) = (author.as_ref(), &params.key);
-        self.write_data(now, |replica, now| match params.with {
-            Override::None => {
-                replica.clear_override(now, namespace, author, key);
-                Ok(())
-            }
-            Override::Hidden => replica.set_override(now, namespace, author, key, None),
-            Override::Value(value) => {
-                replica.set_override(now, namespace, author, key, Some(value.into_bytes()))
-            }
-        })?;
-        Ok(Reply::Durable(Response::SetOverride(())))
     }
 }

@@ -280,7 +280,7 @@ fn entry(
     let provenance = replica
         .store()
         .provenance(now.wall, namespace, Some(&author), &id.key())?;
-    provenance.replicated?;
+    provenance.effective?;
     provenance.entries.into_iter().next()
 }
 

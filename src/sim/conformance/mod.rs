@@ -198,7 +198,7 @@ pub fn check_host(host: &mut impl HostUnderTest) -> Result<(), HostDefect> {
     Ok(())
 }
 
-/// Writes large values on `writer`, reads them on both bots, and deletes some.
+/// Writes large values on `writer`, and reads them on both bots.
 async fn replicate(writer: &Bot, reader: &Bot) -> Result<(), Error> {
     let (local, remote) = (writer.map::<String>("check"), reader.map::<String>("check"));
     let keys: Vec<String> = (0..VALUES).map(|number| format!("{number:04}")).collect();
@@ -212,17 +212,6 @@ async fn replicate(writer: &Bot, reader: &Bot) -> Result<(), Error> {
         while remote.get(key).await?.is_none() {
             reader.sleep(5 * TICK).await?;
         }
-    }
-    // Clearing an override deletes a storage item.
-    for with in [crate::api::Override::Hidden, crate::api::Override::None] {
-        let (namespace, key) = ("check".into(), "override".into());
-        let request = crate::api::SetOverride {
-            namespace,
-            key,
-            with,
-            ..Default::default()
-        };
-        reader.request(request).await?;
     }
     Ok(())
 }

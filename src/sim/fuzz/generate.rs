@@ -12,7 +12,7 @@ use serde_json::Value;
 
 use crate::api::{
     Allow, Checkpoint, Choice, FaultModel, InvitedRole, Json, MemberRole, MergeKind, NamedBot,
-    Override, RequestId, Rules, Warning, WarningKind, WriteMode,
+    RequestId, Rules, Warning, WarningKind, WriteMode,
 };
 use crate::identity::BotId;
 use crate::node::{Input, LinkId, PersistId};
@@ -60,11 +60,6 @@ generators! {
         0 => Self::Members,
         1 => Self::Voters,
         _ => Self::Only(u.arbitrary()?),
-    };
-    Override => |u| match u.int_in_range(0..=2)? {
-        0 => Self::None,
-        1 => Self::Hidden,
-        _ => Self::Value(u.arbitrary()?),
     };
     Json => |u| match u.int_in_range(0..=7)? {
         0..=4 => Self::from_raw(format!("{}", json_value(u, MAX_JSON_DEPTH)?)),

@@ -1,6 +1,6 @@
 //! Reads and writes of the shared data.
 
-use interbot::api::{self, ErrorKind, Event, Json, MergeKind, Override, WarningKind, WriteMode};
+use interbot::api::{self, ErrorKind, Event, Json, MergeKind, WarningKind, WriteMode};
 use interbot::{Start, StorageItem};
 
 use super::harness::*;
@@ -108,7 +108,7 @@ fn entry_has_author_time_and_expiry_on_every_member() {
     assert_eq!((entry.value, entry.author), (blob('t'), named(ANN)));
     assert_eq!(
         (entry.written_at, entry.expires_at.map(|at| at.0)),
-        (Some(wall), Some(wall.0 + 5_000))
+        (wall, Some(wall.0 + 5_000))
     );
     hosts.run(5 * SECOND);
     assert_eq!(hosts.value(BOB, "tea"), None);
@@ -276,31 +276,6 @@ fn concurrent_increments_add_up() {
         (page.items[0].total, page.items.len(), page.next),
         (100, 1, None)
     );
-}
-
-#[test]
-fn override_affects_only_this_bot() {
-    let mut hosts = Hosts::fixed(2);
-    hosts.ok(ANN, put("tea", json("hot")));
-    for (with, value) in [
-        (Override::Value(blob('o')), Some(blob('o'))),
-        (Override::Hidden, None),
-        (Override::None, Some(json("hot"))),
-    ] {
-        hosts.ok(
-            BOB,
-            api::SetOverride {
-                namespace: "facts".into(),
-                key: "tea".into(),
-                with,
-                ..Default::default()
-            },
-        );
-        assert_eq!(
-            [ANN, BOB].map(|bot| hosts.value(bot, "tea")),
-            [Some(json("hot")), value]
-        );
-    }
 }
 
 #[test]

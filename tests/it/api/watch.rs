@@ -94,18 +94,8 @@ fn watch_behind_stuck_storage_reports_dropped_events() {
     let subscription = hosts.subscribe(ANN, watch(""));
     hosts.hosts[ANN].is_storage_paused = true;
     hosts.send(ANN, put("first", blob('x')));
-    // Overrides cause events without the cost of signatures.
     for index in 0..16_390 {
-        let with = api::Override::Value(json(&index.to_string()));
-        hosts.send(
-            ANN,
-            api::SetOverride {
-                namespace: "facts".into(),
-                key: "tea".into(),
-                with,
-                ..Default::default()
-            },
-        );
+        hosts.send(ANN, put("tea", json(&index.to_string())));
     }
     hosts.run(SECOND);
     hosts.hosts[ANN].is_storage_paused = false;

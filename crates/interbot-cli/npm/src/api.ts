@@ -178,11 +178,6 @@ export class Api {
     return this.#client.subscribe("watch_endorsed", params);
   }
 
-  /** Changes what this bot alone reads under a key. Overrides are durable, and not replicated. */
-  setOverride(params: types.SetOverrideParams, options?: RequestOptions): Promise<null> {
-    return this.#client.request("set_override", params, options);
-  }
-
   /** Lists the namespaces that have at least one value, ordered by kind and name. */
   namespaces(options?: RequestOptions): Promise<Array<types.NamespaceInfo>> {
     return this.#client.request("namespaces", {}, options);

@@ -257,7 +257,6 @@ export type ChangeCause =
   | "remote_write"
   | "expiry"
   | "policy"
-  | "override"
   | "repair";
 
 /** The current value of a key. */
@@ -268,10 +267,10 @@ export interface Entry {
   value: unknown;
   /** The member that wrote the value. */
   author: NamedBot;
+  /** When the value was written, by its author's clock. */
+  written_at: UnixMillis;
   /** When the value expires, or `null` if it does not. */
   expires_at: UnixMillis | null;
-  /** When the value was written, by its author's clock. `null` for a local override. */
-  written_at: UnixMillis | null;
 }
 
 /** A change of the value of a key. */
@@ -319,7 +318,7 @@ export interface EndorsedEntry {
   key: string;
   /** The value. */
   value: unknown;
-  /** The voters that wrote the value. Empty for a local override. */
+  /** The voters that wrote the value. */
   endorsers: Array<NamedBot>;
 }
 
@@ -906,17 +905,6 @@ export interface EndorsedEntryPage {
    */
   next: string | null;
 }
-
-/** Reads return this value. */
-export interface OverrideValue {
-  value: unknown;
-}
-
-/** The effect of a `SetOverride`. */
-export type Override =
-  | "none"
-  | "hidden"
-  | OverrideValue;
 
 /** A namespace that has values. */
 export interface NamespaceInfo {
@@ -1746,23 +1734,6 @@ export interface WatchEndorsedParams {
   threshold: number;
   /** The prefix of the keys. Defaults to the empty prefix, which matches all keys. */
   prefix?: string;
-}
-
-/** The parameters of `set_override`. */
-export interface SetOverrideParams {
-  /** The name of the namespace: 1 to 32 lower-case ASCII letters, digits and `-`. */
-  namespace: string;
-  /** The key: 1 to 128 bytes without control characters. */
-  key: string;
-  /** What reads are to return. */
-  with: Override;
-  /**
-   * The member whose value to override in a per-author namespace. If `null`, the endorsed value
-   * is overridden.
-   */
-  author?: BotId | null;
-  /** How writes merge in the namespace. Defaults to last writer wins. */
-  kind?: MergeKind;
 }
 
 /** The parameters of `publish`. */

@@ -549,35 +549,6 @@ class Api:
         )
         return reply
 
-    async def set_override(
-        self,
-        *,
-        namespace: str,
-        key: str,
-        with_: types.Override,
-        author: types.BotId | None = None,
-        kind: types.MergeKind | None = None,
-    ) -> None:
-        """Changes what this bot alone reads under a key. Overrides are durable, and not
-        replicated.
-
-        Args:
-            namespace: The name of the namespace: 1 to 32 lower-case ASCII letters, digits and
-                `-`.
-            key: The key: 1 to 128 bytes without control characters.
-            with_: What reads are to return.
-            author: The member whose value to override in a per-author namespace. If `None`,
-                the endorsed value is overridden.
-            kind: How writes merge in the namespace. Defaults to last writer wins.
-        """
-        reply: None = await self._client.request(
-            "set_override",
-            {"namespace": namespace, "key": key, "with": with_},
-            {"author": author, "kind": kind},
-            None,
-        )
-        return reply
-
     async def namespaces(
         self,
     ) -> list[types.NamespaceInfo]:
@@ -1712,7 +1683,6 @@ class BlockingApi(Wrapper):
     get_endorsed = blocking(Api.get_endorsed)
     scan_endorsed = blocking(Api.scan_endorsed)
     watch_endorsed = blocking_subscription(Api.watch_endorsed)
-    set_override = blocking(Api.set_override)
     namespaces = blocking(Api.namespaces)
     publish = blocking(Api.publish)
     subscribe = blocking_subscription(Api.subscribe)

@@ -247,7 +247,7 @@ It is used for timestamps in messages and traces. Timers use `Instant`.
 """
 
 
-ChangeCause: TypeAlias = Literal["local_write", "remote_write", "expiry", "policy", "override", "repair"]
+ChangeCause: TypeAlias = Literal["local_write", "remote_write", "expiry", "policy", "repair"]
 """What changed the value of a key or the total of a counter."""
 
 
@@ -261,10 +261,10 @@ class Entry:
     """The value."""
     author: NamedBot
     """The member that wrote the value."""
+    written_at: UnixMillis
+    """When the value was written, by its author's clock."""
     expires_at: UnixMillis | None = None
     """When the value expires, or `None` if it does not."""
-    written_at: UnixMillis | None = None
-    """When the value was written, by its author's clock. `None` for a local override."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -322,7 +322,7 @@ class EndorsedEntry:
     value: Any
     """The value."""
     endorsers: list[NamedBot]
-    """The voters that wrote the value. Empty for a local override."""
+    """The voters that wrote the value."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -918,17 +918,6 @@ class EndorsedEntryPage:
     """The cursor with which the scan continues, or `None` if this is the last page. It stays
     valid if the data changes.
     """
-
-
-@dataclass(frozen=True, kw_only=True)
-class OverrideValue:
-    """Reads return this value."""
-
-    value: Any
-
-
-Override: TypeAlias = Literal["none", "hidden"] | OverrideValue
-"""The effect of a `SetOverride`."""
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -266,7 +266,7 @@ pub(crate) fn entries(entries: &[Entry]) -> Table {
         vec![
             entry.key.as_str().into(),
             Tone::Muted.cell(label(&entry.author)),
-            optional_time(entry.written_at),
+            optional_time(Some(entry.written_at)),
             value_text(&entry.value).into(),
         ]
     };

@@ -92,7 +92,7 @@ impl ExportArgs {
             value: entry.value,
             kind: Some(kind),
             expires_at: entry.expires_at,
-            written_at: entry.written_at,
+            written_at: Some(entry.written_at),
             author: Some(entry.author.id),
         });
         Ok(rows.collect())

@@ -243,9 +243,7 @@ impl Copier<'_> {
                 if !origins.contains(&Origin::Author(author)) {
                     continue;
                 }
-                if entry.written_at.is_none() {
-                    self.copy_override(entry).await?;
-                } else if self.kind != MergeKind::PerAuthor || author == self.target.id() {
+                if self.kind != MergeKind::PerAuthor || author == self.target.id() {
                     batch.push(BatchEntry {
                         key: entry.key,
                         value: entry.value,
@@ -287,20 +285,6 @@ impl Copier<'_> {
             };
             self.report.dropped.push(DroppedValue { value, error });
         }
-        Ok(())
-    }
-
-    /// A local override stays local.
-    async fn copy_override(&mut self, entry: Entry) -> Result<(), Error> {
-        let request = api::SetOverride {
-            namespace: self.namespace.into(),
-            kind: self.kind,
-            key: entry.key,
-            author: (self.kind == MergeKind::PerAuthor).then_some(entry.author.id),
-            with: api::Override::Value(entry.value),
-        };
-        self.target.request(request).await?;
-        self.report.taken += 1;
         Ok(())
     }
 

@@ -146,7 +146,6 @@ impl Migration {
     /// | The total of a counter | It is added. |
     /// | This bot's own value in a per-author namespace | It is written. |
     /// | Another member's value in a per-author namespace | This bot keeps it as an [`InheritedValue`]. `interbot-chat` uses these to keep shared bans in effect on this bot. |
-    /// | A local override | A replaced value stays replaced. A hidden key must be hidden again. |
     ///
     /// All values count against this bot's quota. If they exceed it, those of the member that has
     /// written the most are dropped, and reported.

@@ -444,48 +444,6 @@ impl Replica {
         Ok(())
     }
 
-    /// Overrides the value of `key` on this bot only. A `value` of `None` hides the key.
-    ///
-    /// # Errors
-    ///
-    /// Returns [`WriteError`], and changes nothing, if the namespace holds counters, the key is
-    /// invalid or the value is too large.
-    pub fn set_override(
-        &mut self,
-        now: Now,
-        namespace: Namespace,
-        author: Option<&BotId>,
-        key: &str,
-        value: Option<Bytes>,
-    ) -> Result<(), WriteError> {
-        self.update_time(now);
-        let stored_value = value
-            .as_ref()
-            .map(|value| Value::from_bytes(value).ok_or(WriteError::ValueTooLarge))
-            .transpose()?;
-        let blob = stored_value.as_ref().and_then(Value::blob);
-        self.store
-            .set_override(namespace, author, key, stored_value)?;
-        if let (Some(blob), Some(value)) = (blob, value) {
-            self.store_blob(blob, &value);
-        }
-        self.drive();
-        Ok(())
-    }
-
-    /// Removes the local override of `key`, if there is one.
-    pub fn clear_override(
-        &mut self,
-        now: Now,
-        namespace: Namespace,
-        author: Option<&BotId>,
-        key: &str,
-    ) {
-        self.update_time(now);
-        self.store.clear_override(namespace, author, key);
-        self.drive();
-    }
-
     /// Starts comparing Merkle roots with all members and fetching any differences, unless that is
     /// already in progress.
     pub fn sync(&mut self, now: Now) {

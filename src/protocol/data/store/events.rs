@@ -213,8 +213,6 @@ pub enum ChangeCause {
     Expiry,
     /// A change of the membership or the quota voided entries, or made them valid again.
     Policy,
-    /// A local override was set or cleared.
-    Override,
     /// This bot repaired its replica, after its clock was corrected or its storage lost a value.
     Repair,
 }
@@ -228,19 +226,15 @@ pub enum ValueSource {
     Member(BotId, EntryVersion),
     /// The value that was read is endorsed by this many current voters.
     Voters(u32),
-    /// The value is a local override. It is not replicated, and hides all replicated writes to the
-    /// same key.
-    LocalOverride,
 }
 
-/// The effective value of a key, after merging the members' writes and applying any local override.
+/// The effective value of a key, after merging the members' writes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ResolvedValue {
     /// The key's effective value: either the bytes themselves, or a reference to a separately
     /// stored blob.
     pub value: Value,
-    /// Whether the value comes from one member, from several agreeing voters, or from a local
-    /// override.
+    /// Whether the value comes from one member or from several agreeing voters.
     pub source: ValueSource,
 }
 
@@ -254,7 +248,7 @@ pub struct ScanItem<'a> {
     pub author: Option<BotId>,
     /// The bytes of the value, or a reference to a separately stored blob.
     pub value: Value,
-    /// The write or the local override that supplies the value.
+    /// The write that supplies the value.
     pub source: ValueSource,
 }
 
@@ -291,11 +285,8 @@ impl ScanCursor {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Provenance {
-    /// The value that a read of the key returns on this bot, taking any local override into
-    /// account.
+    /// The value that a read of the key returns.
     pub effective: Option<ResolvedValue>,
-    /// The value that results from the replicated entries alone, ignoring local overrides.
-    pub replicated: Option<ResolvedValue>,
     /// The signed entries for the key, most recent write first. Each can be verified independently.
     pub entries: Vec<SignedEntry>,
     /// Entries for the key that are dated in the future, and so have no effect yet.

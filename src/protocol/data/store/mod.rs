@@ -43,10 +43,9 @@ use self::deferred::{DeferredEntries, DeferredEntry, deferred_id};
 use self::gc::{GcSchedule, Marker};
 use self::history::History;
 use self::index::{EntryIndex, QuotaUsage, StoredEntry};
-use self::read::Override;
 use self::undo_log::UndoLog;
 use super::clock::{VERSION_LIMIT, is_future};
-use super::entry::{SignedEntry, TreeKeyHasher, Value};
+use super::entry::{SignedEntry, TreeKeyHasher};
 use super::ids::{EntryVersion, TreeKey, ValueHash};
 use super::tree::{Insertion, Root, Tree, TreeEntry};
 use super::{DataPolicy, Namespace, Quota};
@@ -103,8 +102,6 @@ pub struct EntryStore {
     /// an earlier write may have a greater one.
     last_issued: EntryVersion,
     deferred: DeferredEntries,
-    /// The local overrides, by the [path](index) of their key and author.
-    overrides: BTreeMap<Vec<u8>, Override>,
     /// The keys that the current operation has modified, by [path](index).
     pending_changes: BTreeMap<Vec<u8>, PendingChange>,
     gc: GcSchedule,
@@ -134,7 +131,6 @@ impl EntryStore {
             newest: [EntryVersion::default(); 2],
             last_issued: EntryVersion::default(),
             deferred: DeferredEntries::default(),
-            overrides: BTreeMap::new(),
             pending_changes: BTreeMap::new(),
             gc: GcSchedule::default(),
             blob_refs: BlobRefs::default(),
@@ -163,9 +159,9 @@ impl EntryStore {
         }
     }
 
-    /// Forgets the entries and overrides that refer to a blob for which `is_lost` returns `true`,
-    /// so that no read returns a value that storage has lost. Earlier values of their keys
-    /// return from the history.
+    /// Forgets the entries that refer to a blob for which `is_lost` returns `true`, so that no read
+    /// returns a value that storage has lost. Earlier values of their keys return from the
+    /// history.
     ///
     /// Returns the entries that were removed from the Merkle tree.
     pub(super) fn discard_blobs(
@@ -180,16 +176,6 @@ impl EntryStore {
             .filter(|(_, deferred)| has_lost_blob(&deferred.signed));
         for id in deferred.map(|(id, _)| *id).collect::<Vec<_>>() {
             self.remove_deferred(&id);
-        }
-        let overrides = self.overrides.values().filter(|local| {
-            local
-                .value
-                .as_ref()
-                .and_then(Value::blob)
-                .is_some_and(|blob| is_lost(&blob.hash))
-        });
-        for local in overrides.cloned().collect::<Vec<_>>() {
-            self.clear_override(local.namespace, local.author.as_ref(), &local.key);
         }
         let retired = self
             .history

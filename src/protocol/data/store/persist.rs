@@ -1,7 +1,7 @@
 //! Persistence of the entry store.
 //!
-//! Each entry, deferred entry, entry of the history and override is one storage item, so writes are
-//! small and independent of each other.
+//! Each entry, deferred entry and entry of the history is one storage item, so writes are small
+//! and independent of each other.
 
 use alloc::string::String;
 use alloc::sync::Arc;
@@ -11,13 +11,12 @@ use bytes::Bytes;
 
 use super::deferred::{DeferredEntry, DeferredId, deferred_id};
 use super::history::RetiredEntry;
-use super::index::{StoredEntry, key_path};
-use super::read::Override;
+use super::index::StoredEntry;
 use super::{EntryStore, Removal, StoreAction};
-use crate::crypto::{CryptoProvider, sha256};
-use crate::identity::{BotId, CommunityId, Identity};
+use crate::crypto::CryptoProvider;
+use crate::identity::{CommunityId, Identity};
 use crate::protocol::data::tree::{Tree, TreeEntry};
-use crate::protocol::data::{EntryHash, Namespace, SignedEntry, TreeKey, Value, ValueHash};
+use crate::protocol::data::{EntryHash, SignedEntry, TreeKey, ValueHash};
 use crate::storage;
 use crate::time::UnixMillis;
 use crate::wire::{DecodeError, FixedReader};
@@ -25,7 +24,6 @@ use crate::wire::{DecodeError, FixedReader};
 const ENTRY_PREFIX: &str = "data/entry/";
 const DEFERRED_PREFIX: &str = "data/deferred/";
 const HISTORY_PREFIX: &str = "data/history/";
-const OVERRIDE_PREFIX: &str = "data/override/";
 
 /// The result of restoring a storage item: the hash of the blob that it refers to, if any.
 type Restored = Result<Option<ValueHash>, DecodeError>;
@@ -60,8 +58,8 @@ impl EntryStore {
     /// `items` may be in any order, and items of other state machines are ignored.
     ///
     /// Also returns the keys of items that are corrupted or belong to another bot; the caller
-    /// should delete them. Other members can restore their content, except for local overrides, the
-    /// history, and own entries that were never sent.
+    /// should delete them. Other members can restore their content, except for the history and
+    /// own entries that were never sent.
     #[must_use]
     pub fn restore(
         crypto: Arc<dyn CryptoProvider>,
@@ -74,14 +72,9 @@ impl EntryStore {
         store.set_clock(now);
         let (mut entries, mut corrupted) = (RestoredEntries::default(), Vec::new());
         for (key, value) in items {
-            let prefix = [
-                ENTRY_PREFIX,
-                DEFERRED_PREFIX,
-                HISTORY_PREFIX,
-                OVERRIDE_PREFIX,
-            ]
-            .into_iter()
-            .find(|prefix| key.starts_with(prefix.as_bytes()));
+            let prefix = [ENTRY_PREFIX, DEFERRED_PREFIX, HISTORY_PREFIX]
+                .into_iter()
+                .find(|prefix| key.starts_with(prefix.as_bytes()));
             let Some(prefix) = prefix.filter(|_| !value.is_empty()) else {
                 continue;
             };
@@ -89,8 +82,7 @@ impl EntryStore {
             let result = body.and_then(|body| match prefix {
                 ENTRY_PREFIX => store.restore_entry(FixedReader::new(&body), &mut entries),
                 DEFERRED_PREFIX => store.restore_deferred(FixedReader::new(&body)),
-                HISTORY_PREFIX => store.restore_retired(FixedReader::new(&body)),
-                _ => store.restore_override(FixedReader::new(&body)),
+                _ => store.restore_retired(FixedReader::new(&body)),
             });
             match result {
                 Ok(blob) => store.blob_refs.set(&key, blob),
@@ -190,36 +182,6 @@ impl EntryStore {
         }
     }
 
-    fn restore_override(&mut self, mut r: FixedReader<'_>) -> Restored {
-        let (kind, name_len) = (r.u8()?, r.u8()?);
-        let namespace = Namespace::decode(kind, r.bytes(name_len.into())?).ok_or(DecodeError)?;
-        let key_len = r.u8()?;
-        let key = core::str::from_utf8(r.bytes(key_len.into())?).map_err(|_| DecodeError)?;
-        let author = if r.bool()? {
-            Some(BotId::from_bytes_unchecked(*r.array()?))
-        } else {
-            None
-        };
-        let value = match r.u8()? {
-            0 => None,
-            1 => Some(Value::Inline(Bytes::copy_from_slice(r.rest()))),
-            _ => Some(Value::Blob {
-                length: r.u32()?,
-                hash: ValueHash(*r.array()?),
-            }),
-        };
-        let blob = value.as_ref().and_then(Value::blob).map(|blob| blob.hash);
-        let local = Override {
-            namespace,
-            key: key.into(),
-            author,
-            value,
-        };
-        self.overrides
-            .insert(key_path(namespace, key, author.as_ref()), local);
-        Ok(blob)
-    }
-
     /// Writes a storage item, which keeps the blob `blob` from being deleted.
     fn persist(&mut self, key: Bytes, body: &[u8], blob: Option<ValueHash>) {
         self.blob_refs.set(&key, blob);
@@ -272,46 +234,5 @@ impl EntryStore {
 
     pub(super) fn unpersist_deferred(&mut self, (_, _, hash): &DeferredId) {
         self.unpersist(storage_key(DEFERRED_PREFIX, &hash.0));
-    }
-
-    /// Persists the override of the key at `path`, or deletes it from storage if `local` is `None`.
-    pub(super) fn persist_override(&mut self, path: &[u8], local: Option<&Override>) {
-        let item_key = storage_key(OVERRIDE_PREFIX, &sha256(&[path]));
-        let Some(Override {
-            namespace,
-            key,
-            author,
-            value,
-        }) = local
-        else {
-            self.unpersist(item_key);
-            return;
-        };
-        let key_len = u8::try_from(key.len()).expect("key length was validated");
-        let mut body = [
-            &namespace.header(),
-            namespace.name_bytes(),
-            &[key_len],
-            key.as_bytes(),
-        ]
-        .concat();
-        body.push(author.is_some().into());
-        if let Some(author) = author {
-            body.extend(author.as_bytes());
-        }
-        match value {
-            None => body.push(0),
-            Some(Value::Inline(bytes)) => {
-                body.push(1);
-                body.extend_from_slice(bytes);
-            }
-            Some(Value::Blob { length, hash }) => {
-                body.push(2);
-                body.extend(length.to_be_bytes());
-                body.extend(hash.0);
-            }
-        }
-        let blob = value.as_ref().and_then(Value::blob);
-        self.persist(item_key, &body, blob.map(|blob| blob.hash));
     }
 }

@@ -1,44 +1,19 @@
-//! Reads: resolves the entries for a key to its value, scans keys, and manages local overrides.
+//! Reads: resolves the entries for a key to its value, and scans keys.
 
-use alloc::string::String;
 use alloc::vec::Vec;
 use core::cmp::Reverse;
-use core::ops::Bound;
 
 use super::index::{key_path, path_end, prefix_path};
-use super::write::check_value;
-use super::{
-    ChangeCause, EntryStore, Provenance, ResolvedValue, ScanCursor, ScanItem, StoreEvent,
-    ValueChange, ValueSource, WriteError,
-};
+use super::{EntryStore, Provenance, ResolvedValue, ScanCursor, ScanItem, ValueSource};
 use crate::identity::BotId;
-use crate::protocol::data::{MergeKind, Namespace, SignedEntry, Value, is_valid_key};
+use crate::protocol::data::{MergeKind, Namespace, SignedEntry, Value};
 use crate::time::UnixMillis;
-
-/// A value that replaces the replicated one on this bot only.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Override {
-    pub(super) namespace: Namespace,
-    pub(super) key: String,
-    pub(super) author: Option<BotId>,
-    /// The value to read, or `None` to hide the key.
-    pub(super) value: Option<Value>,
-}
 
 /// The items that a scan distinguishes.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum ScanBy {
     Key,
     KeyAndAuthor,
-}
-
-impl Override {
-    fn resolve(&self) -> Option<ResolvedValue> {
-        Some(ResolvedValue {
-            value: self.value.clone()?,
-            source: ValueSource::LocalOverride,
-        })
-    }
 }
 
 impl EntryStore {
@@ -55,13 +30,18 @@ impl EntryStore {
         author: Option<&BotId>,
         key: &str,
     ) -> Option<ResolvedValue> {
-        match self.overrides.get(&key_path(namespace, key, author)) {
-            Some(local) => local.resolve(),
-            None => self.replicated(now, namespace, author, key),
+        if let (MergeKind::Counter, _) | (MergeKind::PerAuthor, None) = (namespace.kind(), author) {
+            return None;
         }
+        let winner = self.latest_write(&key_path(namespace, key, author));
+        let winner = winner.filter(|signed| !signed.is_deleted_at(now))?;
+        Some(ResolvedValue {
+            value: winner.value()?,
+            source: ValueSource::Member(winner.author(), winner.since()),
+        })
     }
 
-    /// Returns when the replicated value of `key` expires, or `None` if it does not. `author` is
+    /// Returns when the value of `key` expires, or `None` if it does not. `author` is
     /// interpreted as in [`get`](Self::get).
     pub(crate) fn expiry(
         &self,
@@ -73,7 +53,7 @@ impl EntryStore {
             .expiry()
     }
 
-    /// Iterates over the applications' namespaces that have a replicated value, at a logarithmic
+    /// Iterates over the applications' namespaces that have a value, at a logarithmic
     /// cost for each.
     pub(crate) fn namespaces(&self) -> impl Iterator<Item = Namespace> {
         let (mut start, end) = (Vec::new(), path_end(&[]));
@@ -145,7 +125,7 @@ impl EntryStore {
     /// namespace, or `None` if there is none.
     ///
     /// If several values qualify, the one with the most voters wins, and then the one with the
-    /// smallest hash. A local override without an author replaces the result.
+    /// smallest hash.
     #[must_use]
     pub fn endorsed(
         &self,
@@ -154,9 +134,6 @@ impl EntryStore {
         key: &str,
         threshold: u32,
     ) -> Option<ResolvedValue> {
-        if let Some(local) = self.overrides.get(&key_path(namespace, key, None)) {
-            return local.resolve();
-        }
         let endorsements = self.endorsements(now, namespace, key);
         let mut values: Vec<Value> = endorsements.filter_map(SignedEntry::value).collect();
         values.sort_unstable();
@@ -204,7 +181,7 @@ impl EntryStore {
     }
 
     /// Iterates in order over the keys after `after` that start with `prefix`, and that have a
-    /// visible entry or an override.
+    /// visible entry.
     pub(super) fn scan_keys(
         &self,
         namespace: Namespace,
@@ -216,8 +193,7 @@ impl EntryStore {
     }
 
     /// Iterates in order over the distinct keys, or pairs of key and author, among the visible
-    /// entries and the overrides. Starts after `after`, and covers the keys that start with
-    /// `prefix`.
+    /// entries. Starts after `after`, and covers the keys that start with `prefix`.
     fn scan_paths(
         &self,
         namespace: Namespace,
@@ -234,14 +210,8 @@ impl EntryStore {
             if start > end {
                 return None;
             }
-            let entry = self.index.visible_between(&start, &end).next();
-            let entry = entry.map(|signed| (signed.key(), Some(signed.author())));
-            let bounds = (Bound::Included(&start[..]), Bound::Included(&end[..]));
-            let overrides = self.overrides.range::<[u8], _>(bounds);
-            let mut overrides = overrides.map(|(_, local)| (&local.key[..], local.author));
-            let local = overrides.find(|(_, author)| author.is_some() || !is_by_author);
-            let (key, author) = entry.into_iter().chain(local).min()?;
-            let author = author.filter(|_| is_by_author);
+            let signed = self.index.visible_between(&start, &end).next()?;
+            let (key, author) = (signed.key(), is_by_author.then(|| signed.author()));
             start = path_end(&key_path(namespace, key, author.as_ref()));
             Some((key, author))
         })
@@ -279,7 +249,7 @@ impl EntryStore {
     /// Returns each member's current entry for `key`, and the value that results from them.
     /// `author` is interpreted as in [`get`](Self::get).
     ///
-    /// Returns `None` if the key has no entry, no deferred entry and no override.
+    /// Returns `None` if the key has neither an entry nor a deferred entry.
     #[must_use]
     pub fn provenance(
         &self,
@@ -301,14 +271,11 @@ impl EntryStore {
                 && author.is_none_or(|author| *author == signed.author())
         };
         let deferred: Vec<SignedEntry> = self.deferred().filter(is_match).cloned().collect();
-        (self.overrides.contains_key(&path) || !entries.is_empty() || !deferred.is_empty()).then(
-            || Provenance {
-                effective: self.get(now, namespace, author, key),
-                replicated: self.replicated(now, namespace, author, key),
-                entries,
-                deferred,
-            },
-        )
+        (!entries.is_empty() || !deferred.is_empty()).then(|| Provenance {
+            effective: self.get(now, namespace, author, key),
+            entries,
+            deferred,
+        })
     }
 
     /// Iterates over the future-dated entries that are held back until their timestamp is reached
@@ -317,104 +284,11 @@ impl EntryStore {
         self.deferred.iter().map(|(_, deferred)| &deferred.signed)
     }
 
-    /// Returns the value of `key` as [`get`](Self::get) does, but ignores local overrides.
-    pub(super) fn replicated(
-        &self,
-        now: UnixMillis,
-        namespace: Namespace,
-        author: Option<&BotId>,
-        key: &str,
-    ) -> Option<ResolvedValue> {
-        if let (MergeKind::Counter, _) | (MergeKind::PerAuthor, None) = (namespace.kind(), author) {
-            return None;
-        }
-        let winner = self.latest_write(&key_path(namespace, key, author));
-        let winner = winner.filter(|signed| !signed.is_deleted_at(now))?;
-        Some(ResolvedValue {
-            value: winner.value()?,
-            source: ValueSource::Member(winner.author(), winner.since()),
-        })
-    }
-
     /// Returns the last write among the entries whose paths start with `path`.
     pub(super) fn latest_write(&self, path: &[u8]) -> Option<&SignedEntry> {
         self.index
             .under(path)
             .map(|stored| &stored.signed)
             .max_by_key(|signed| signed.lww_order())
-    }
-
-    // ---- Overrides ----
-
-    /// Overrides the value of `key` on this bot only, until the override is cleared. A `value` of
-    /// `None` hides the key.
-    ///
-    /// # Errors
-    ///
-    /// Returns [`WriteError`], and changes nothing, if the namespace holds counters, the key is
-    /// invalid or the value is too large.
-    pub(crate) fn set_override(
-        &mut self,
-        namespace: Namespace,
-        author: Option<&BotId>,
-        key: &str,
-        value: Option<Value>,
-    ) -> Result<(), WriteError> {
-        if namespace.kind() == MergeKind::Counter {
-            return Err(WriteError::WrongMergeKind);
-        }
-        if !is_valid_key(key) {
-            return Err(WriteError::InvalidKey);
-        }
-        if let Some(value) = &value {
-            check_value(value)?;
-        }
-        let local = Override {
-            namespace,
-            key: key.into(),
-            author: author.copied(),
-            value,
-        };
-        self.replace_override(namespace, author, key, Some(local));
-        Ok(())
-    }
-
-    /// Removes the local override of `key`, if there is one.
-    pub(crate) fn clear_override(
-        &mut self,
-        namespace: Namespace,
-        author: Option<&BotId>,
-        key: &str,
-    ) {
-        self.replace_override(namespace, author, key, None);
-    }
-
-    fn replace_override(
-        &mut self,
-        namespace: Namespace,
-        author: Option<&BotId>,
-        key: &str,
-        local: Option<Override>,
-    ) {
-        let (path, now) = (key_path(namespace, key, author), self.index.clock());
-        if self.overrides.get(&path) == local.as_ref() {
-            return;
-        }
-        self.persist_override(&path, local.as_ref());
-        match local {
-            Some(local) => self.overrides.insert(path, local),
-            None => self.overrides.remove(&path),
-        };
-        self.notify(StoreEvent::Changed(ValueChange {
-            namespace,
-            key: key.into(),
-            value: self
-                .get(now, namespace, author, key)
-                .map(|resolved| resolved.value),
-            author: author.copied().unwrap_or(self.local_id),
-            written_at: now,
-            expires_at: None,
-            cause: ChangeCause::Override,
-        }));
     }
 }

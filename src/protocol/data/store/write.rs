@@ -121,7 +121,7 @@ impl EntryStore {
         }
         self.check_writable(now, namespace, key)?;
         let author = (namespace.kind() == MergeKind::PerAuthor).then_some(&self.local_id);
-        if self.replicated(now, namespace, author, key).is_none() {
+        if self.get(now, namespace, author, key).is_none() {
             return Err(WriteError::NotFound);
         }
         self.commit(
@@ -401,7 +401,7 @@ impl EntryStore {
 
 /// Checks the size of a value to be written: at most 1,024 bytes if it is embedded in its entry,
 /// and 1,025 to 65,024 bytes if it is a separate blob.
-pub(super) fn check_value(value: &Value) -> Result<(), WriteError> {
+fn check_value(value: &Value) -> Result<(), WriteError> {
     let is_valid = match value {
         Value::Inline(bytes) => bytes.len() <= MAX_INLINE_LEN,
         Value::Blob { length, .. } => {

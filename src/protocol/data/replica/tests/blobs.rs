@@ -250,24 +250,6 @@ fn overwritten_blobs_are_collected_by_size() {
 }
 
 #[test]
-fn blob_of_local_override_is_kept_until_override_is_cleared() {
-    let mut sim = ReplicaSim::new(1, 1);
-    let (value, author) = (blob(1, 5_000), identity(0).id());
-    sim.with(0, |replica, now| {
-        replica.set_override(now, NOTES, Some(&author), "key", Some(value.clone()))
-    })
-    .unwrap();
-    sim.run_for(60 * SECOND);
-    sim.start(0);
-    assert_eq!(load(&mut sim, 0, value_of(&value).hash()), [Some(value)]);
-    sim.with(0, |replica, now| {
-        replica.clear_override(now, NOTES, Some(&author), "key")
-    });
-    sim.run_for(60 * SECOND);
-    assert_eq!(blob_bytes(&sim, 0), 0);
-}
-
-#[test]
 fn restart_deletes_orphaned_blobs_and_discards_entries_without_blobs() {
     let mut sim = chain(2, 2);
     let (lost, orphan) = (blob(1, 5_000), blob(2, 5_000));

@@ -50,13 +50,6 @@ fn each_change_of_value_is_reported_with_author_and_cause() {
     // Voiding the tombstone uncovers bot 1's value only in passing, which is not reported.
     store.set_policy(T0, policy_without_4(Some(after(1))));
     assert_change(&mut store, Some("theirs"), 4, ChangeCause::Policy);
-    assert_eq!(
-        store.set_override(TOPICS, None, "key", some_inline("local")),
-        Ok(())
-    );
-    assert_change(&mut store, Some("local"), 1, ChangeCause::Override);
-    store.clear_override(TOPICS, None, "key");
-    assert_change(&mut store, Some("theirs"), 1, ChangeCause::Override);
     store.delete(T0, TOPICS, "key").expect("key exists");
     assert_change(&mut store, None, 1, ChangeCause::LocalWrite);
 }

@@ -24,6 +24,7 @@ use bytes::Bytes;
 use super::gc::MARKER_KEY;
 use super::*;
 use crate::crypto::{CountingCrypto, InsecureCrypto, InsecureSigner, RustCrypto};
+use crate::protocol::data::Value;
 use crate::protocol::data::entry::{CounterShard, UnsignedEntry};
 
 pub(super) const DAY: u64 = 24 * 60 * 60 * 1000;
@@ -267,7 +268,7 @@ pub(super) fn assert_consistent(store: &EntryStore) {
                 base.is_none_or(|base| base == signed || base.since() < signed.since())
             } else {
                 let reader = (namespace != TOPICS).then_some(&author);
-                let resolved = store.replicated(store.index.clock(), namespace, reader, key);
+                let resolved = store.get(store.index.clock(), namespace, reader, key);
                 resolved.is_some_and(|resolved| {
                     resolved.source == ValueSource::Member(author, signed.since())
                 })

@@ -1,5 +1,4 @@
-//! Tests of reads: merge kinds, scans, expiry, local overrides, provenance and Merkle roots as of
-//! past versions.
+//! Tests of reads: merge kinds, scans, expiry, provenance and Merkle roots as of past versions.
 
 use super::*;
 use crate::protocol::data::sync::{ReceivedEntry, SyncStore};
@@ -168,68 +167,6 @@ fn each_author_has_own_value_for_same_key_in_per_author_namespace() {
 }
 
 #[test]
-fn local_override_hides_replicated_value() {
-    let mut store = store(1);
-    merge(
-        &mut store,
-        &[signed_at(2, T0, TOPICS, "topic", &some_inline("theirs"))],
-    );
-    let before = store.root();
-    store
-        .set_override(TOPICS, None, "topic", Some(inline("mine")))
-        .expect("arguments are valid");
-    store
-        .set_override(TOPICS, None, "other", Some(inline("alone")))
-        .expect("arguments are valid");
-    let mine = |value| ResolvedValue {
-        value: inline(value),
-        source: ValueSource::LocalOverride,
-    };
-    let remote = ResolvedValue {
-        value: inline("theirs"),
-        source: ValueSource::Member(id(2), EntryVersion::at(T0)),
-    };
-    assert_eq!(store.get(T0, TOPICS, None, "topic"), Some(mine("mine")));
-    let all: Vec<_> = store
-        .scan(T0, TOPICS, "", None)
-        .map(|item| (item.key, item.value))
-        .collect();
-    assert_eq!(all, [("other", inline("alone")), ("topic", inline("mine"))]);
-    let provenance = store
-        .provenance(T0, TOPICS, None, "topic")
-        .expect("key exists");
-    assert_eq!(
-        (provenance.effective, provenance.replicated),
-        (Some(mine("mine")), Some(remote.clone()))
-    );
-    store
-        .set_override(TOPICS, None, "topic", None)
-        .expect("arguments are valid");
-    assert_eq!(
-        (
-            store.get(T0, TOPICS, None, "topic"),
-            store.scan(T0, TOPICS, "", None).count()
-        ),
-        (None, 1)
-    );
-    store.clear_override(TOPICS, None, "topic");
-    assert_eq!(store.get(T0, TOPICS, None, "topic"), Some(remote));
-    assert_eq!(store.root(), before, "overrides must not affect the root");
-    assert_eq!(
-        store.set_override(KARMA, None, "topic", None),
-        Err(WriteError::WrongMergeKind)
-    );
-    assert_eq!(
-        store.set_override(TOPICS, None, "", None),
-        Err(WriteError::InvalidKey)
-    );
-    assert_eq!(
-        store.set_override(TOPICS, None, "x", Some(inline(&"x".repeat(1_025)))),
-        Err(WriteError::ValueTooLarge)
-    );
-}
-
-#[test]
 fn namespaces_with_same_name_and_different_merge_kinds_are_unrelated() {
     let (mut store, other) = (store(1), Namespace::per_author("topics"));
     put(&mut store, T0, TOPICS, "key", "shared");
@@ -256,13 +193,12 @@ fn paged_scan_returns_each_value_under_prefix_once() {
                 &keys.map(|key| signed_at(author, T0, namespace, key, &some_inline("x"))),
             );
         }
-        let author = (namespace == NOTES).then(|| id(2));
-        for (key, value) in [("a/0", some_inline("local")), ("a/10", None)] {
-            assert_eq!(
-                store.set_override(namespace, author.as_ref(), key, value),
-                Ok(())
-            );
-        }
+        put(&mut store, T0, namespace, "a/0", "own");
+        // In a map the deletion hides both values, and otherwise only that of its author.
+        merge(
+            &mut store,
+            &[signed_at(2, after(1), namespace, "a/10", &None)],
+        );
     }
     for (namespace, expected) in [
         (TOPICS, &["a/", "a/0", "a/1", "a/1 ", "a/\u{10ffff}"][..]),

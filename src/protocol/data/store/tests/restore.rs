@@ -55,8 +55,7 @@ fn restored(
     (store, corrupted)
 }
 
-/// Returns a test store with current entries, future-dated entries and local overrides, together
-/// with its simulated disk.
+/// Returns a test store with current and future-dated entries, together with its simulated disk.
 fn populated_store() -> (EntryStore, StoreDisk) {
     let (mut store, mut disk) = (store(1), StoreDisk::new());
     for (seed, at, namespace) in [
@@ -92,20 +91,6 @@ fn populated_store() -> (EntryStore, StoreDisk) {
     store
         .write(T0, NOTES, "early", inline("now"), None)
         .expect("write is within the quota");
-    store
-        .set_override(
-            NOTES,
-            Some(&id(2)),
-            "key",
-            Some(Value::from_bytes(&[7; 2_000]).expect("length is within the limit")),
-        )
-        .expect("arguments are valid");
-    store
-        .set_override(TOPICS, None, "key", None)
-        .expect("arguments are valid");
-    store
-        .set_override(TOPICS, None, "own", Some(inline("x")))
-        .expect("arguments are valid");
     store.handle_timeout(T0);
     apply_actions(&mut disk, drain(&mut store));
     (store, disk)
@@ -126,7 +111,6 @@ fn snapshot(store: &mut EntryStore) -> impl PartialEq + core::fmt::Debug + use<>
     (
         store.root(),
         deferred,
-        store.overrides.clone(),
         store
             .history
             .iter()
