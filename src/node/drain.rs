@@ -20,6 +20,7 @@ use crate::macros::debug;
 use crate::protocol::link::CloseCode;
 use crate::protocol::link_table::limits::QUEUE_LOW_BYTES;
 use crate::protocol::link_table::{LinkPurpose, RestrictedLink};
+use crate::protocol::writes::AfterWrite;
 use crate::storage::StorageItem;
 use crate::time::{Instant, Now};
 
@@ -66,9 +67,9 @@ pub(super) struct PendingWork {
     pub(super) steps: usize,
     /// The links for which a state machine has messages to send.
     pub(super) links: BTreeSet<LinkId>,
-    /// The storage writes that are not durable yet. Each has the id given to the host, the state
-    /// machine that requested the write, and the number by which that state machine knows it.
-    writes: VecDeque<(PersistId, MachineId, u64)>,
+    /// For each write that is not durable yet, the state machine that requested it and the number
+    /// by which that state machine knows it.
+    writes: AfterWrite<(MachineId, u64)>,
     /// The time of each state machine's latest `handle_timeout`, indexed by [`MachineId`].
     pub(super) last_timeouts: [Instant; MachineId::ALL.len()],
     /// `true` if the set of members with a recent HEAD may have changed, and the membership state
@@ -431,7 +432,7 @@ impl Node {
         value: Bytes,
     ) {
         let id = self.persist(key, value);
-        self.work.writes.push_back((id, machine, write));
+        self.work.writes.push(id.0, (machine, write));
     }
 
     /// Notifies the state machines that all storage writes with an id up to `durable` have
@@ -439,10 +440,7 @@ impl Node {
     fn notify_persisted(&mut self, now: Instant, durable: PersistId) {
         let clocks = self.clocks(now);
         let mut latest = [None; MachineId::ALL.len()];
-        while let Some(&(id, machine, write)) = self.work.writes.front()
-            && id <= durable
-        {
-            self.work.writes.pop_front();
+        while let Some((machine, write)) = self.work.writes.pop(durable.0) {
             latest[machine as usize] = Some(write);
         }
         for &id in MachineId::ALL {

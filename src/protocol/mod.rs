@@ -20,6 +20,9 @@
 //! (`UnixMillis`) or both (`Now`). A message that depends on a write is released only after that
 //! write is durable. A state machine without timers or storage omits the corresponding methods.
 //!
+//! A state machine numbers its writes when it requests them, and the node when it passes them to
+//! the host. The two orders differ, because the node polls by priority and postpones bulk writes.
+//!
 //! There are two exceptions. A [`link`] is driven by `step`. [`broadcast`] batches its writes, so
 //! `persist_cursors` must be called after each input.
 
@@ -32,6 +35,7 @@ pub mod link;
 pub mod link_table;
 pub mod membership;
 pub mod overlay;
+pub(crate) mod writes;
 
 use core::time::Duration;
 

@@ -52,6 +52,7 @@ use crate::crypto::CryptoProvider;
 use crate::identity::{BotId, CommunityId, Identity};
 use crate::ids::LinkId;
 use crate::macros::{debug, redacted_debug, trace};
+use crate::protocol::writes::WriteSequence;
 use crate::protocol::{OpenLink, StateMachine};
 use crate::time::{Instant, Now, UnixMillis};
 use crate::util::token_bucket::Rate;
@@ -220,7 +221,7 @@ pub struct Broadcast {
     /// Id of the pending storage write that saves the last accepted post of each author. Received
     /// posts reach the application only after this write is durable.
     cursor_write: Option<u64>,
-    last_write: u64,
+    writes: WriteSequence,
     stats: BroadcastStats,
     outbox: VecDeque<BroadcastAction>,
 }
@@ -286,7 +287,7 @@ impl Broadcast {
             links: BTreeMap::new(),
             outgoing: OutgoingPosts::default(),
             cursor_write: None,
-            last_write: 0,
+            writes: WriteSequence::default(),
             stats: BroadcastStats::default(),
             outbox: VecDeque::new(),
         };
@@ -722,13 +723,10 @@ impl Broadcast {
 
     /// Queues a write of a storage item, and returns the id of the write.
     fn persist(&mut self, (key, value): (Bytes, Bytes)) -> u64 {
-        self.last_write += 1;
-        self.outbox.push_back(BroadcastAction::Persist {
-            write: self.last_write,
-            key,
-            value,
-        });
-        self.last_write
+        let write = self.writes.issue();
+        self.outbox
+            .push_back(BroadcastAction::Persist { write, key, value });
+        write
     }
 
     /// Routes an envelope (signed command message) towards the member to which it is addressed

@@ -1,10 +1,11 @@
 //! Queues for local posts that are not durable yet or have not been sent yet.
 
-use alloc::collections::{BTreeMap, VecDeque};
+use alloc::collections::BTreeMap;
 
 use super::message::Post;
 use super::plumtree::ANNOUNCE_PERIOD;
 use crate::macros::debug;
+use crate::protocol::writes::AfterWrite;
 use crate::time::Instant;
 
 /// Maximum number of this bot's posts that may wait for their first transmission. Above it, the
@@ -16,9 +17,8 @@ const MAX_UNSENT_BYTES: usize = 512 * 1024;
 /// The queues that hold this bot's posts between publication and their first transmission.
 #[derive(Default)]
 pub(super) struct OutgoingPosts {
-    /// This bot's posts that cannot be sent until their sequence number is persisted, each with the
-    /// id of the storage write that persists it.
-    unpersisted: VecDeque<(u64, Post)>,
+    /// The posts whose sequence numbers are not durable yet (P-4).
+    unpersisted: AfterWrite<Post>,
     unpersisted_bytes: usize,
     /// This bot's posts that are ready to send but have not gone out on any link, by sequence
     /// number, each with the time at which it became ready.
@@ -30,7 +30,7 @@ impl OutgoingPosts {
     /// Queues a post that may be sent once the write with id `write` is durable.
     pub(super) fn push(&mut self, write: u64, post: Post) {
         self.unpersisted_bytes += post.body().len();
-        self.unpersisted.push_back((write, post));
+        self.unpersisted.push(write, post);
     }
 
     /// Releases this bot's oldest post that is waiting for storage, and returns it, if the id of
@@ -39,11 +39,7 @@ impl OutgoingPosts {
     /// The post is retained until [`Self::mark_sent`] is called or the limits for unsent posts
     /// evict it.
     pub(super) fn pop_durable(&mut self, now: Instant, durable: u64) -> Option<Post> {
-        let (write, _) = self.unpersisted.front()?;
-        if *write > durable {
-            return None;
-        }
-        let (_, post) = self.unpersisted.pop_front()?;
+        let post = self.unpersisted.pop(durable)?;
         self.unpersisted_bytes -= post.body().len();
         self.unsent_bytes += post.body().len();
         self.unsent.insert(post.id().seq, (now, post.clone()));

@@ -52,6 +52,7 @@ use crate::crypto::Random;
 use crate::identity::BotId;
 use crate::macros::{debug, redacted_debug, warn};
 use crate::protocol::StateMachine;
+use crate::protocol::writes::{AfterWrite, WriteSequence};
 use crate::time::{Instant, Now, UnixMillis};
 
 /// Maximum number of registered commands that are tracked for each other member.
@@ -128,14 +129,14 @@ pub struct Commands {
     rate_limits: BTreeMap<BotId, RateLimits>,
     /// This bot's outgoing command calls that are still in progress, by call id.
     calls: BTreeMap<CallId, OpenCall>,
-    /// Output actions that are held back until a storage write is durable, each with the id of that
-    /// write (persist-before-send).
-    awaiting_durability: VecDeque<(u64, CommandAction)>,
+    /// The messages and events that wait for the writes before them (K-1).
+    held: AfterWrite<CommandAction>,
+    /// The storage keys of evicted calls, which wait for the horizon that covers them (K-2).
+    deletions: AfterWrite<Bytes>,
     /// The invocations that the application is executing, with their deadlines.
     running: BTreeMap<InvocationId, Instant>,
     sweep_at: Instant,
-    last_write: u64,
-    durable_write: u64,
+    writes: WriteSequence,
     outbox: VecDeque<CommandAction>,
 }
 
@@ -159,11 +160,11 @@ impl Commands {
             dedup: DedupTable::default(),
             rate_limits: BTreeMap::new(),
             calls: BTreeMap::new(),
-            awaiting_durability: VecDeque::new(),
+            held: AfterWrite::default(),
+            deletions: AfterWrite::default(),
             running: BTreeMap::new(),
             sweep_at: now.instant + SWEEP_INTERVAL,
-            last_write: 0,
-            durable_write: 0,
+            writes: WriteSequence::default(),
             outbox: VecDeque::new(),
         }
     }
@@ -230,7 +231,7 @@ impl Commands {
     /// waited for them.
     pub fn handle_persisted(&mut self, now: Now, write: u64) {
         self.update_clock(now);
-        self.durable_write = self.durable_write.max(write);
+        self.writes.confirm(write);
         self.process_due();
     }
 
@@ -368,13 +369,9 @@ impl Commands {
     /// is already held back is not queued again.
     fn enqueue_after_writes(&mut self, action: CommandAction) {
         let is_duplicate = matches!(action, CommandAction::Send { .. })
-            && self
-                .awaiting_durability
-                .iter()
-                .any(|(_, queued)| *queued == action);
+            && self.held.iter().any(|queued| *queued == action);
         if !is_duplicate {
-            self.awaiting_durability
-                .push_back((self.last_write, action));
+            self.held.push(self.writes.last(), action);
         }
     }
 
@@ -400,9 +397,8 @@ impl Commands {
     }
 
     fn persist(&mut self, key: Bytes, value: Bytes) {
-        self.last_write += 1;
         self.outbox.push_back(CommandAction::Persist {
-            write: self.last_write,
+            write: self.writes.issue(),
             key,
             value,
         });
@@ -428,16 +424,13 @@ impl Commands {
     }
 
     fn release_durable_actions(&mut self) {
-        while let Some((write, _)) = self.awaiting_durability.front()
-            && *write <= self.durable_write
-            && let Some((_, action)) = self.awaiting_durability.pop_front()
-        {
-            match action {
-                // A deferred deletion gets its write number only now.
-                CommandAction::Persist { key, value, .. } => self.persist(key, value),
-                // The invocation ended before its first write became durable.
-                action if self.is_stale(&action) => {}
-                action => self.outbox.push_back(action),
+        while let Some(key) = self.deletions.pop(self.writes.durable()) {
+            self.persist(key, Bytes::new());
+        }
+        while let Some(action) = self.held.pop(self.writes.durable()) {
+            // An invocation can end before its first write is durable.
+            if !self.is_stale(&action) {
+                self.outbox.push_back(action);
             }
         }
     }

@@ -9,9 +9,9 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
+use super::Commands;
 use super::dedup::{DedupEntry, Eviction};
 use super::message::{CallId, CallStatus};
-use super::{CommandAction, Commands};
 use crate::crypto::sha256;
 use crate::identity::BotId;
 use crate::storage;
@@ -89,9 +89,7 @@ impl Commands {
         let key = call_key(&caller, &call);
         // If the caller reuses the id of an evicted call, the deletion of the old item may still be
         // queued. It must not delete the new item.
-        self.awaiting_durability.retain(|(_, action)| {
-            !matches!(action, CommandAction::Persist { key: queued, .. } if *queued == key)
-        });
+        self.deletions.retain(|queued| *queued != key);
         self.persist_item(key, &body);
         self.dedup.insert(caller, call, entry);
     }
@@ -105,11 +103,8 @@ impl Commands {
             self.persist_item(horizon_key(&caller), &body);
             // K-2: delete a call only after the horizon that covers it is durable.
             for call in eviction.calls {
-                self.enqueue_after_writes(CommandAction::Persist {
-                    write: 0, // Assigned when the action is released.
-                    key: call_key(&caller, &call),
-                    value: Bytes::new(),
-                });
+                self.deletions
+                    .push(self.writes.last(), call_key(&caller, &call));
             }
         }
     }

@@ -52,6 +52,7 @@ use crate::crypto::{CryptoProvider, Random, Signer};
 use crate::identity::{BotId, CommunityId, Identity};
 use crate::ids::LinkId;
 use crate::macros::{debug, redacted_debug};
+use crate::protocol::writes::WriteSequence;
 use crate::protocol::{OpenLink, StateMachine};
 use crate::time::{Instant, Now, UnixMillis};
 
@@ -79,7 +80,7 @@ pub struct Heads {
     /// Links with newly queued messages, for which [`HeadAction::HasMessages`] has yet to be
     /// emitted.
     links_with_output: BTreeSet<LinkId>,
-    last_write: u64,
+    writes: WriteSequence,
     outbox: VecDeque<HeadAction>,
 }
 
@@ -123,7 +124,7 @@ impl Heads {
             relay_delay: Self::RELAY_DELAY,
             relay_at: None,
             links_with_output: BTreeSet::new(),
-            last_write: 0,
+            writes: WriteSequence::default(),
             outbox: VecDeque::new(),
         };
         heads.persist_incarnation();
@@ -199,7 +200,7 @@ impl Heads {
     /// The bot publishes no HEAD until its incarnation is durable (H-2.2).
     pub fn handle_persisted(&mut self, now: Now, write: u64) {
         self.advance_time(now);
-        self.local.is_durable |= write >= self.last_write;
+        self.local.is_durable |= write >= self.writes.last();
         self.run_due_tasks();
     }
 

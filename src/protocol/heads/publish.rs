@@ -199,7 +199,6 @@ impl Heads {
     /// Asks the host to persist the version of this bot's latest status report (HEAD), along with
     /// the state needed to detect a storage rollback.
     fn persist_version(&mut self) {
-        self.last_write += 1;
         let mut body = Vec::new();
         let unknown_ranges = self
             .local
@@ -217,7 +216,7 @@ impl Heads {
         }
         let value = storage::encode_item(&self.local_id, Self::STORAGE_KEY, &body);
         self.outbox.push_back(HeadAction::Persist {
-            write: self.last_write,
+            write: self.writes.issue(),
             key: Bytes::from_static(Self::STORAGE_KEY),
             value,
         });

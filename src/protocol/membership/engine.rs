@@ -4,7 +4,7 @@
 //! it, and applies each committed block to all of them.
 
 use alloc::boxed::Box;
-use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -35,6 +35,7 @@ use super::transaction::{
 use crate::crypto::{CryptoProvider, Signer};
 use crate::identity::BotId;
 use crate::macros::{debug, warn};
+use crate::protocol::writes::AfterWrite;
 use crate::storage::RestoreError;
 use crate::time::{Instant, Now};
 
@@ -136,7 +137,7 @@ pub(super) struct Engine {
     waiting_since: Option<Instant>,
     /// The storage keys of the consensus log's entries.
     log_keys: Vec<Bytes>,
-    writes: VecDeque<(u64, PendingWrite)>,
+    writes: AfterWrite<PendingWrite>,
     /// The latest submission that is durable, and may therefore be signed.
     durable_submission: SubmissionId,
     /// `true` if the local state has changed since it was last written.
@@ -162,7 +163,7 @@ impl Engine {
             startup: Startup::Waiting,
             waiting_since: None,
             log_keys: Vec::new(),
-            writes: VecDeque::new(),
+            writes: AfterWrite::default(),
             durable_submission: SubmissionId(0),
             is_dirty: true,
         }
@@ -370,7 +371,7 @@ impl Engine {
             out.delete(&key);
         }
         self.writes
-            .retain(|(_, write)| !matches!(write, PendingWrite::Signed(_)));
+            .retain(|write| !matches!(write, PendingWrite::Signed(_)));
         self.driver = Driver::new(state, &self.key.id);
         self.waiting_since = None;
         if self.startup == Startup::Complete {
@@ -514,15 +515,10 @@ impl Engine {
 
     /// Releases the messages and submissions that were waiting for the writes up to `durable`.
     pub(super) fn handle_persisted(&mut self, now: Instant, durable: u64) {
-        while self
-            .writes
-            .front()
-            .is_some_and(|(write, _)| *write <= durable)
-        {
-            match self.writes.pop_front() {
-                Some((_, PendingWrite::Signed(message))) => self.driver.insert(now, message),
-                Some((_, PendingWrite::Local(id))) => self.durable_submission = id,
-                None => {}
+        while let Some(write) = self.writes.pop(durable) {
+            match write {
+                PendingWrite::Signed(message) => self.driver.insert(now, message),
+                PendingWrite::Local(id) => self.durable_submission = id,
             }
         }
     }
@@ -755,7 +751,7 @@ impl Engine {
             .expect("the range is unbounded");
         let write = out.persist(&key, &(self.ledger.tip().id, messages));
         self.log_keys.push(key);
-        self.writes.push_back((write, PendingWrite::Signed(signed)));
+        self.writes.push(write, PendingWrite::Signed(signed));
     }
 
     /// Persists the local state, as of the block `tip`.
@@ -775,7 +771,7 @@ impl Engine {
         };
         let write = out.persist(store::LOCAL_KEY, &local);
         self.writes
-            .push_back((write, PendingWrite::Local(self.submissions.last_id())));
+            .push(write, PendingWrite::Local(self.submissions.last_id()));
     }
 
     /// Returns the time at which [`run`](Self::run) must be called next.

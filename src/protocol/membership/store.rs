@@ -27,6 +27,7 @@ use super::engine::LocalState;
 use super::events::{MembershipAction, MembershipEvent};
 use super::genesis::Genesis;
 use crate::identity::{BotId, CommunityId};
+use crate::protocol::writes::WriteSequence;
 use crate::storage::{self, ItemError, RestoreError};
 
 pub(super) const GENESIS_KEY: &[u8] = b"membership/genesis";
@@ -52,15 +53,15 @@ pub(super) type LogRecord = (BlockId, Vec<ConsensusMessage>);
 /// The ordered actions that wait to be polled.
 pub(super) struct ActionQueue {
     local: BotId,
-    last_write: u64,
+    writes: WriteSequence,
     actions: VecDeque<MembershipAction>,
 }
 
 impl ActionQueue {
-    pub(super) const fn new(local: BotId) -> Self {
+    pub(super) fn new(local: BotId) -> Self {
         Self {
             local,
-            last_write: 0,
+            writes: WriteSequence::default(),
             actions: VecDeque::new(),
         }
     }
@@ -90,8 +91,7 @@ impl ActionQueue {
     }
 
     fn write(&mut self, key: &[u8], value: Bytes) -> u64 {
-        self.last_write += 1;
-        let (write, key) = (self.last_write, Bytes::copy_from_slice(key));
+        let (write, key) = (self.writes.issue(), Bytes::copy_from_slice(key));
         self.push(MembershipAction::Persist { write, key, value });
         write
     }

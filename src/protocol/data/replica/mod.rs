@@ -53,6 +53,7 @@ use crate::crypto::{CryptoProvider, Random, Signer};
 use crate::identity::{BotId, CommunityId, Identity};
 use crate::ids::LinkId;
 use crate::macros::{debug, redacted_debug, trace};
+use crate::protocol::writes::{AfterWrite, WriteSequence};
 use crate::protocol::{OpenLink, StateMachine};
 use crate::time::{Instant, Now, UnixMillis};
 use crate::util::token_bucket::{Rate, TokenBucket};
@@ -123,10 +124,9 @@ pub struct Replica {
     /// The hash and bytes of a large value that this bot is currently writing, kept so that the
     /// value can be pushed to neighbours together with its entry.
     new_blob: Option<(ValueHash, Bytes)>,
-    last_write: u64,
-    durable: u64,
-    /// Id and size in bytes of each storage write that is not durable yet.
-    undurable: VecDeque<(u64, usize)>,
+    writes: WriteSequence,
+    /// The size in bytes of each write that is not durable yet.
+    undurable: AfterWrite<usize>,
     undurable_bytes: usize,
     /// Id of the storage write that persists this bot's newest key-value entry. Messages queued
     /// later are not sent until that write is durable.
@@ -182,9 +182,8 @@ impl Replica {
             report: MergeReport::default(),
             reported_state: SyncState::NoPeers,
             new_blob: None,
-            last_write: 0,
-            durable: 0,
-            undurable: VecDeque::new(),
+            writes: WriteSequence::default(),
+            undurable: AfterWrite::default(),
             undurable_bytes: 0,
             last_own_write: 0,
             outbox: VecDeque::new(),
@@ -251,11 +250,8 @@ impl Replica {
     /// waited for them.
     pub fn handle_persisted(&mut self, now: Now, write: u64) {
         self.update_time(now);
-        self.durable = self.durable.max(write);
-        while let Some(&(id, size)) = self.undurable.front()
-            && id <= write
-        {
-            self.undurable.pop_front();
+        self.writes.confirm(write);
+        while let Some(size) = self.undurable.pop(write) {
             self.undurable_bytes -= size;
         }
         self.drive();
@@ -311,7 +307,7 @@ impl Replica {
             match self
                 .peers
                 .get_mut(&link)?
-                .next(link, &self.push_queue, self.durable)
+                .next(link, &self.push_queue, self.writes.durable())
             {
                 Outgoing::Message(message) => {
                     self.on_message_sent(now, link, &message);
@@ -638,14 +634,11 @@ impl Replica {
     }
 
     fn persist(&mut self, key: Bytes, value: Bytes) {
-        self.last_write += 1;
-        self.undurable.push_back((self.last_write, value.len()));
+        let write = self.writes.issue();
+        self.undurable.push(write, value.len());
         self.undurable_bytes += value.len();
-        self.outbox.push_back(DataAction::Persist {
-            write: self.last_write,
-            key,
-            value,
-        });
+        self.outbox
+            .push_back(DataAction::Persist { write, key, value });
     }
 
     /// Runs all replication work that is due, and queues the resulting output actions. Every input
@@ -674,7 +667,12 @@ impl Replica {
         self.push_queue
             .truncate_before(slowest.unwrap_or_else(|| self.push_queue.end()));
         for (link, peer) in &mut self.peers {
-            if peer.should_notify_host(*link, &self.push_queue, self.durable, self.now.instant) {
+            if peer.should_notify_host(
+                *link,
+                &self.push_queue,
+                self.writes.durable(),
+                self.now.instant,
+            ) {
                 self.outbox.push_back(DataAction::HasMessages(*link));
             }
         }
@@ -687,7 +685,7 @@ impl Replica {
             match action {
                 StoreAction::Persist { key, value } => self.persist(key, value),
                 StoreAction::Announce(signed) => {
-                    self.last_own_write = self.last_write;
+                    self.last_own_write = self.writes.last();
                     let value = signed.blob().and_then(|blob| {
                         self.new_blob
                             .as_ref()

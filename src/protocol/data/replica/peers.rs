@@ -17,6 +17,7 @@ use crate::ids::LinkId;
 use crate::macros::debug;
 use crate::protocol::data::sync::RequestKind;
 use crate::protocol::data::{Root, TreeKey};
+use crate::protocol::writes::AfterWrite;
 use crate::time::Instant;
 use crate::util::token_bucket::{Rate, TokenBucket};
 
@@ -54,7 +55,6 @@ const MAX_QUEUED_REQUESTS: usize = 128;
 #[derive(Debug)]
 struct ControlMessage {
     after_cursor: u64,
-    needs_write: u64,
     message: DataMessage,
 }
 
@@ -73,14 +73,14 @@ pub(super) struct DataPeer {
     pub(super) id: BotId,
     /// The position of the next entry to send to this neighbour in the shared [`PushQueue`].
     pub(super) cursor: u64,
-    control: VecDeque<ControlMessage>,
+    control: AfterWrite<ControlMessage>,
     requests: VecDeque<QueuedRequest>,
     /// The neighbour's uploads that have not been merged yet.
     uploads: VecDeque<Bytes>,
     upload_bytes: usize,
     /// Number of uploads that have been taken from `uploads`.
     merged_uploads: u64,
-    responses: VecDeque<(u64, Bytes)>,
+    responses: AfterWrite<Bytes>,
     response_bytes: usize,
     /// Time until which the neighbour's sync requests wait because it has exceeded its rate limit.
     throttled_until: Option<Instant>,
@@ -130,9 +130,9 @@ impl DataPeer {
         Self {
             id,
             cursor,
-            control: VecDeque::new(),
+            control: AfterWrite::default(),
             requests: VecDeque::new(),
-            responses: VecDeque::new(),
+            responses: AfterWrite::default(),
             response_bytes: 0,
             throttled_until: None,
             uploads: VecDeque::new(),
@@ -169,11 +169,13 @@ impl DataPeer {
                 .retain(|queued| !matches!(queued.message, DataMessage::Status(_)));
         }
         if self.control.len() < MAX_CONTROL_MESSAGES {
-            self.control.push_back(ControlMessage {
-                after_cursor,
+            self.control.push(
                 needs_write,
-                message,
-            });
+                ControlMessage {
+                    after_cursor,
+                    message,
+                },
+            );
         } else {
             debug!(peer = %self.id, "dropping outgoing data message: queue is full");
         }
@@ -285,7 +287,7 @@ impl DataPeer {
 
     pub(super) fn enqueue_response(&mut self, response: Bytes, needs_write: u64) {
         self.response_bytes += response.len();
-        self.responses.push_back((needs_write, response));
+        self.responses.push(needs_write, response);
     }
 
     /// Returns `true` if a message is ready for this neighbour and the host has not been notified
@@ -304,12 +306,9 @@ impl DataPeer {
         let has_entry = push_queue.next(&mut cursor, link, durable) != Outgoing::Idle;
         let has_control = self
             .control
-            .front()
-            .is_some_and(|queued| queued.after_cursor <= cursor && queued.needs_write <= durable);
-        let has_response = self
-            .responses
-            .front()
-            .is_some_and(|(needs_write, _)| *needs_write <= durable);
+            .peek(durable)
+            .is_some_and(|queued| queued.after_cursor <= cursor);
+        let has_response = self.responses.peek(durable).is_some();
         let has_request =
             self.has_ready_request() && self.throttled_until.is_none_or(|until| until <= now);
         let has_blobs = self.fetcher.has_next() || self.server.has_next();
@@ -342,11 +341,7 @@ impl DataPeer {
     }
 
     fn next_response(&mut self, durable: u64) -> Option<DataMessage> {
-        let (needs_write, _) = self.responses.front()?;
-        if *needs_write > durable {
-            return None;
-        }
-        let (_, response) = self.responses.pop_front()?;
+        let response = self.responses.pop(durable)?;
         self.response_bytes -= response.len();
         Some(DataMessage::SyncResponse(response))
     }
@@ -354,20 +349,19 @@ impl DataPeer {
     /// Returns the next pushed entry or control message, in the order in which they were queued
     ///
     fn next_in_order(&mut self, link: LinkId, push_queue: &PushQueue, durable: u64) -> Outgoing {
-        if self
-            .control
-            .front()
-            .is_none_or(|queued| queued.after_cursor > self.cursor)
-        {
+        let is_control_next = |control: &AfterWrite<ControlMessage>, cursor| {
+            let first = control.iter().next();
+            first.is_some_and(|queued| queued.after_cursor <= cursor)
+        };
+        if !is_control_next(&self.control, self.cursor) {
             let next = push_queue.next(&mut self.cursor, link, durable);
             if next != Outgoing::Idle {
                 return next;
             }
         }
-        let is_ready = self.control.front().is_some_and(|queued| {
-            queued.after_cursor <= self.cursor && queued.needs_write <= durable
-        });
-        if is_ready && let Some(queued) = self.control.pop_front() {
+        if is_control_next(&self.control, self.cursor)
+            && let Some(queued) = self.control.pop(durable)
+        {
             return Outgoing::Message(queued.message);
         }
         Outgoing::Idle
