@@ -141,6 +141,11 @@ pub(crate) fn is_from_newer_version(StorageItem { key, value }: &StorageItem) ->
 /// host may pass any non-empty value in place of the stored one.
 pub const BLOB_PREFIX: &str = "data/blob/";
 
+/// The key prefixes of the items that change often, and whose loss the protocol tolerates. Listing
+/// these and not the others makes a new kind of item essential unless it is added here.
+const REPLACEABLE_PREFIXES: [&str; 5] =
+    ["command/", "data/", "heads/", "membership/log/", "posts/"];
+
 /// A key-value pair that the host must persist. It replaces any earlier item with the same key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
@@ -155,6 +160,18 @@ impl StorageItem {
     /// Prefix of the keys of large values, which the node loads on demand. At a start, the host may
     /// pass any non-empty value in place of the stored one.
     pub const BLOB_PREFIX: &str = BLOB_PREFIX;
+
+    /// Returns `true` if the bot needs this item to know its community, or to find the other
+    /// members. The answer depends only on the key.
+    ///
+    /// A host should keep a second copy of these items, which are few and rarely change. A bot that
+    /// has lost all others starts as if from an old backup, and fetches shared data again.
+    #[must_use]
+    pub fn is_essential(&self) -> bool {
+        !REPLACEABLE_PREFIXES
+            .iter()
+            .any(|prefix| self.key.starts_with(prefix.as_bytes()))
+    }
 }
 
 /// The storage items loaded at startup, by key.
@@ -193,6 +210,24 @@ impl StoredState {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn item_is_essential_unless_it_is_known_to_be_replaceable() {
+        for (key, is_essential) in [
+            ("membership/genesis", true),
+            ("voters/addresses/00", true),
+            ("added/later", true),
+            ("membership/log/00", false),
+            ("data/entry/00", false),
+            ("posts/shutdown", false),
+        ] {
+            let item = StorageItem {
+                key: key.into(),
+                value: Bytes::new(),
+            };
+            assert_eq!(item.is_essential(), is_essential, "{key}");
+        }
+    }
 
     #[test]
     fn removing_storage_items_by_key_prefix_leaves_other_items() {

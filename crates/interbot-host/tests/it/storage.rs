@@ -31,14 +31,13 @@ fn long_value(number: usize) -> String {
 }
 
 #[tokio::test]
-async fn lone_bot_with_damaged_ledger_and_old_value_keeps_membership_and_data() {
+async fn lone_bot_with_damaged_database_keeps_its_membership() {
     let dirs = Dirs::new();
     let ann = dirs.create("ann").await;
-    put(&ann, "tea", "obsolete value").await;
-    put(&ann, "tea", "hot").await;
+    put(&ann, "tea", "a hot drink").await;
     let community = ann.status().await.unwrap().community;
     ann.stop().await.unwrap();
-    for text in ["obsolete value", "membership/genesis"] {
+    for text in ["a hot drink", "membership/genesis"] {
         flip_bits(&dirs.path("ann"), text.as_bytes());
         let ann = start(dirs.bot("ann")).await;
         assert!(
@@ -48,7 +47,7 @@ async fn lone_bot_with_damaged_ledger_and_old_value_keeps_membership_and_data() 
                 .contains("items.v1.damaged")
         );
         assert_eq!(ann.status().await.unwrap().community, community);
-        assert_eq!(get(&ann, "tea").await.unwrap(), "hot");
+        assert_eq!(get(&ann, "tea").await, None);
         ann.stop().await.unwrap();
     }
     join(dirs.bot("bob"), &start(dirs.bot("ann")).await).await;

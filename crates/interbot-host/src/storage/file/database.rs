@@ -1,4 +1,4 @@
-//! One redb file of [frames](super::frame).
+//! One redb file of storage items.
 
 use std::fs::{self, File};
 use std::io;
@@ -10,16 +10,20 @@ use interbot::{BotId, StorageItem};
 use redb::backends::FileBackend;
 use redb::{ReadableDatabase, ReadableTable, TableDefinition};
 
-use super::frame::{Frame, Marker};
 use crate::files;
 
-/// The frame of each item, by key. For a blob the value is empty, so that listing the keys does not
-/// read the blobs.
-const ITEMS: TableDefinition<'_, &[u8], &[u8]> = TableDefinition::new("items");
-/// The frame of each blob, by key.
-const BLOBS: TableDefinition<'_, &[u8], &[u8]> = TableDefinition::new("blobs");
-/// One row: the id of the bot that owns the file, and the sequence number of the latest write.
+/// A table of values by key, each with its [`checksum`].
+type Table = TableDefinition<'static, &'static [u8], (u64, &'static [u8])>;
+
+/// The essential items. They have their own table so that they can be listed without the others.
+const ESSENTIAL: Table = TableDefinition::new("essential");
+/// All other items. For a blob the value is a placeholder, so that listing does not read the blobs.
+const ITEMS: Table = TableDefinition::new("items");
+const BLOBS: Table = TableDefinition::new("blobs");
+/// One row: the id of the bot that owns the file, and the sequence number of the latest batch.
 const HEADER: TableDefinition<'_, (), ([u8; 32], u64)> = TableDefinition::new("header");
+
+const BLOB_PLACEHOLDER: &[u8] = &[0];
 
 /// Size in bytes of redb's page cache. The node keeps its own index, so few pages are read twice.
 const CACHE_SIZE: usize = 4 << 20;
@@ -80,39 +84,37 @@ fn damaged_item(key: &[u8]) -> Failure {
     Failure::Damaged(format!("item `{}` is corrupted", key.escape_ascii()))
 }
 
-/// The result of looking up a key.
-pub(super) enum Lookup {
-    Missing,
-    Damaged,
-    Found { sequence: u64, value: Bytes },
+/// redb verifies its pages only when it opens a file. A write next to an item that was damaged
+/// later gives their page a valid checksum again, so each item needs its own.
+fn checksum(key: &[u8], value: &[u8]) -> u64 {
+    let hash = blake3::Hasher::new().update(key).update(value).finalize();
+    u64::from_be_bytes(std::array::from_fn(|index| hash.as_bytes()[index]))
 }
 
 pub(super) struct Database {
     redb: redb::Database,
-    marker: Marker,
     /// The id of the bot that wrote the file.
     pub(super) owner: [u8; 32],
-    /// The highest sequence number that has been written to the file.
+    /// The number of the latest batch in the file. It shows which of two files is outdated.
     pub(super) sequence: u64,
 }
 
 impl Database {
     /// Creates an empty database, replacing any file at `path`.
-    pub(super) fn create(path: &Path, owner: BotId, marker: Marker) -> Result<Self, Failure> {
+    pub(super) fn create(path: &Path, owner: BotId) -> Result<Self, Failure> {
         files::remove_if_exists(path)?;
         let mut database = Self {
             redb: Self::open_redb(files::create_private(path)?)?,
-            marker,
             owner: *owner.as_bytes(),
             sequence: 0,
         };
-        database.write([])?;
+        database.write(0, [])?;
         Ok(database)
     }
 
     /// Opens a database and verifies the checksums of all its pages. Returns `None` if the file
     /// does not exist.
-    pub(super) fn open(path: &Path, marker: Marker) -> Result<Option<Self>, Failure> {
+    pub(super) fn open(path: &Path) -> Result<Option<Self>, Failure> {
         let file = match fs::OpenOptions::new().read(true).write(true).open(path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             file => file?,
@@ -127,7 +129,6 @@ impl Database {
             let (owner, sequence) = header.ok_or_else(|| damaged_item(b"header"))?;
             Ok(Some(Self {
                 redb,
-                marker,
                 owner,
                 sequence,
             }))
@@ -141,33 +142,28 @@ impl Database {
             .create_with_backend(FileBackend::new(file))?)
     }
 
-    /// Returns the items whose keys start with `prefix`, with a placeholder for each blob.
-    ///
-    /// A write next to a damaged item gives their page a valid checksum again, so the items are
-    /// verified too. Shared data is exempt, because the node verifies it and can do without it.
-    pub(super) fn list(&self, prefix: &[u8]) -> Result<Vec<StorageItem>, Failure> {
-        let table = self.redb.begin_read()?.open_table(ITEMS)?;
+    /// Returns all items, with a placeholder for each blob.
+    pub(super) fn list(&self) -> Result<Vec<StorageItem>, Failure> {
+        let mut items = self.list_table(ITEMS)?;
+        items.append(&mut self.list_essential()?);
+        Ok(items)
+    }
+
+    pub(super) fn list_essential(&self) -> Result<Vec<StorageItem>, Failure> {
+        self.list_table(ESSENTIAL)
+    }
+
+    fn list_table(&self, table: Table) -> Result<Vec<StorageItem>, Failure> {
+        let table = self.redb.begin_read()?.open_table(table)?;
         let (mut items, mut buffer) = (Vec::new(), BytesMut::new());
-        for row in table.range(prefix..)? {
-            let (key, frame) = row?;
-            let (key, frame) = (key.value(), frame.value());
-            if !key.starts_with(prefix) {
-                break;
-            }
+        for row in table.iter()? {
+            let (key, stored) = row?;
+            let (key, (expected, value)) = (key.value(), stored.value());
+            // The node verifies shared data itself, and drops only the damaged entry.
             let is_data = key.starts_with(b"data/");
-            let value = if is_blob(key) {
-                &[0]
-            } else {
-                let frame = if is_data {
-                    Frame::parse(frame)
-                } else {
-                    Frame::verify(frame)
-                };
-                frame
-                    .filter(|frame| frame.key == key)
-                    .ok_or_else(|| damaged_item(key))?
-                    .value
-            };
+            if !is_data && checksum(key, value) != expected {
+                return Err(damaged_item(key));
+            }
             let mut copy = |bytes: &[u8]| {
                 if !is_data {
                     return Bytes::copy_from_slice(bytes);
@@ -186,60 +182,62 @@ impl Database {
         Ok(items)
     }
 
-    pub(super) fn get(&self, key: &[u8]) -> Result<Lookup, Failure> {
-        let table = if is_blob(key) { BLOBS } else { ITEMS };
-        let table = self.redb.begin_read()?.open_table(table)?;
-        let Some(stored) = table.get(key)? else {
-            return Ok(Lookup::Missing);
+    /// Returns the value of `key`, or `None` if it is missing or damaged. The node reports a
+    /// missing blob and fetches it again.
+    pub(super) fn get(&self, key: &[u8]) -> Result<Option<Bytes>, Failure> {
+        let transaction = self.redb.begin_read()?;
+        let tables: &[Table] = if is_blob(key) {
+            &[BLOBS]
+        } else {
+            &[ITEMS, ESSENTIAL]
         };
-        Ok(match Frame::verify(stored.value()) {
-            Some(frame) if frame.key == key => Lookup::Found {
-                sequence: frame.sequence,
-                value: Bytes::copy_from_slice(frame.value),
-            },
-            _ => Lookup::Damaged,
-        })
+        for table in tables {
+            if let Some(stored) = transaction.open_table(*table)?.get(key)? {
+                let (expected, value) = stored.value();
+                return Ok(
+                    (checksum(key, value) == expected).then(|| Bytes::copy_from_slice(value))
+                );
+            }
+        }
+        Ok(None)
     }
 
-    /// Applies `frames` in one durable transaction. A frame with an empty value deletes its key.
+    /// Applies `batch` in one durable transaction. An item with an empty value deletes its key.
     pub(super) fn write<'a>(
         &mut self,
-        frames: impl IntoIterator<Item = Frame<'a>>,
+        sequence: u64,
+        batch: impl IntoIterator<Item = &'a StorageItem>,
     ) -> Result<(), Failure> {
         let transaction = self.redb.begin_write()?;
         {
+            let mut essential = transaction.open_table(ESSENTIAL)?;
             let mut items = transaction.open_table(ITEMS)?;
             let mut blobs = transaction.open_table(BLOBS)?;
-            for frame in frames {
-                self.sequence = self.sequence.max(frame.sequence);
-                match (is_blob(frame.key), frame.value) {
-                    (false, []) => drop(items.remove(frame.key)?),
-                    (false, _) => drop(items.insert(frame.key, &*frame.encode(self.marker)?)?),
-                    (true, []) => {
-                        items.remove(frame.key)?;
-                        blobs.remove(frame.key)?;
+            for item in batch {
+                let apply = |table: &mut redb::Table<'_, &'static [u8], (u64, &'static [u8])>,
+                             value: &[u8]| {
+                    let key = &item.key[..];
+                    if item.value.is_empty() {
+                        table.remove(key).map(drop)
+                    } else {
+                        table.insert(key, (checksum(key, value), value)).map(drop)
                     }
-                    (true, _) => {
-                        items.insert(frame.key, &[][..])?;
-                        blobs.insert(frame.key, &*frame.encode(self.marker)?)?;
-                    }
+                };
+                if is_blob(&item.key) {
+                    apply(&mut items, BLOB_PLACEHOLDER)?;
+                    apply(&mut blobs, &item.value)?;
+                } else if item.is_essential() {
+                    apply(&mut essential, &item.value)?;
+                } else {
+                    apply(&mut items, &item.value)?;
                 }
             }
             transaction
                 .open_table(HEADER)?
-                .insert((), (self.owner, self.sequence))?;
+                .insert((), (self.owner, sequence))?;
         }
-        Ok(transaction.commit()?)
+        transaction.commit()?;
+        self.sequence = sequence;
+        Ok(())
     }
-}
-
-/// Returns the frames of `items`, numbered from `last_sequence + 1`.
-pub(super) fn number(items: &[StorageItem], last_sequence: u64) -> impl Iterator<Item = Frame<'_>> {
-    (last_sequence + 1..)
-        .zip(items)
-        .map(|(sequence, item)| Frame {
-            sequence,
-            key: &item.key,
-            value: &item.value,
-        })
 }

@@ -1,15 +1,13 @@
 //! Storage in two [redb](https://www.redb.org) databases, with automatic repair.
 //!
-//! `items.v1.redb` holds all items. `backup.v1.redb` holds a second copy of the few *essential*
-//! ones, without which the bot would not know its community or where to find it. Each batch is
-//! committed to the first file, and then its essential items to the second.
+//! `items.v1.redb` holds all items. `backup.v1.redb` holds a second copy of the few
+//! [essential](StorageItem::is_essential) ones. Each batch is committed to the first file, and then
+//! its essential items to the second.
 //!
-//! A damaged file is renamed, and a new one is built from its intact [frames](frame) and from the
-//! other file. Every step can be repeated, so a repair survives a crash or a full disk.
+//! A damaged file is renamed, and a new one is built from the essential items of the other. Every
+//! step can be repeated, so a repair survives a crash or a full disk.
 
 mod database;
-mod frame;
-mod salvage;
 #[cfg(test)]
 mod tests;
 
@@ -22,23 +20,9 @@ use interbot::bytes::Bytes;
 use interbot::internal::storage::FORMAT_VERSION;
 use interbot::{BotId, Identity, StorageItem};
 
-use self::database::{Database, Failure, Lookup, catch_damage, number};
-use self::frame::Marker;
+use self::database::{Database, Failure, catch_damage};
 use super::Storage;
 use crate::files::{self, DirLock};
-
-/// The prefixes of the keys that are copied to the backup. The consensus log is left out, because
-/// it changes often and peers return its messages (M-33).
-const ESSENTIAL_PREFIXES: [&[u8]; 8] = [
-    b"join/",
-    b"membership/anchor",
-    b"membership/application",
-    b"membership/block/",
-    b"membership/genesis",
-    b"membership/local",
-    b"node/",
-    b"overlay/",
-];
 
 /// The [`Storage`] in a bot's data directory, as returned by
 /// [`DataDir::storage`](crate::DataDir::storage).
@@ -47,9 +31,10 @@ const ESSENTIAL_PREFIXES: [&[u8]; 8] = [
 /// opened. Large values are read on demand.
 ///
 /// Damage is repaired when it is found, and [reported](Storage::take_damage_reports). The
-/// membership ledger and the addresses of other members are stored twice, in separate files. Of the
-/// other items, a repair keeps all that are intact, and the node fetches missing shared data from
-/// other members.
+/// [essential](StorageItem::is_essential) items are stored twice, in separate files, so the bot
+/// keeps its membership. The other items of a damaged file are discarded, and the node fetches the
+/// shared data from other members. Writes that no other member has received are then lost, so back
+/// up a bot that is the only member.
 pub struct FileStorage {
     dir: StateDir,
     /// `None` after a failed repair.
@@ -65,7 +50,6 @@ impl FileStorage {
         let dir = StateDir {
             path,
             owner: identity.id(),
-            marker: Marker::new(identity),
         };
         let io_error = |error| files::error(&dir.path, &error);
         files::create_private_dir(&dir.path).map_err(io_error)?;
@@ -81,6 +65,13 @@ impl FileStorage {
         let files = match dir.open(&mut damage_reports) {
             Ok(files) => files,
             Err(OpenError::Failure(failure)) => return Err(io_error(failure.into_io())),
+            Err(OpenError::BothDamaged) => {
+                let message = format!("both databases in {} are damaged", dir.path.display());
+                return Err(Error::new(ErrorKind::StorageCorrupted, message).with_hint(
+                    "restore this directory from a backup, or move it away and join again with an \
+                     invitation from any member",
+                ));
+            }
             Err(OpenError::WrongIdentity) => {
                 let message = format!(
                     "the stored state in {} was not written with the key of {}",
@@ -123,6 +114,9 @@ impl FileStorage {
             .map_err(|error| match error {
                 OpenError::Failure(failure) => failure.into_io(),
                 OpenError::WrongIdentity => io::Error::other("the stored state was replaced"),
+                OpenError::BothDamaged => {
+                    Failure::Damaged("both databases are damaged".into()).into_io()
+                }
             })?;
         catch_damage(|| operation(self.files.insert(files))).map_err(Failure::into_io)
     }
@@ -138,30 +132,21 @@ impl FileStorage {
 
 impl Storage for FileStorage {
     fn load(&mut self) -> io::Result<Vec<StorageItem>> {
-        self.with_repair(|files| files.items.list(b""))
+        self.with_repair(|files| files.items.list())
     }
 
     fn read(&mut self, key: &[u8]) -> io::Result<Option<Bytes>> {
-        match self.with_repair(|files| files.items.get(key))? {
-            Lookup::Found { value, .. } => Ok(Some(value)),
-            // The node reports a damaged blob, deletes it and fetches it again (R-20.2).
-            Lookup::Missing | Lookup::Damaged => Ok(None),
-        }
+        self.with_repair(|files| files.items.get(key))
     }
 
     fn write(&mut self, items: &[StorageItem]) -> io::Result<()> {
         self.with_repair(|files| {
-            let frames = || number(items, files.items.sequence);
-            let is_essential = |key: &[u8]| {
-                ESSENTIAL_PREFIXES
-                    .iter()
-                    .any(|prefix| key.starts_with(prefix))
-            };
-            let essential: Vec<_> = frames().filter(|frame| is_essential(frame.key)).collect();
-            files.items.write(frames())?;
-            if !essential.is_empty() {
+            let sequence = files.items.sequence + 1;
+            files.items.write(sequence, items)?;
+            if items.iter().any(StorageItem::is_essential) {
                 files.last_used = BACKUP;
-                files.backup.write(essential)?;
+                let essential = items.iter().filter(|item| item.is_essential());
+                files.backup.write(sequence, essential)?;
             }
             Ok(())
         })
@@ -202,6 +187,7 @@ const BACKUP: &str = "backup";
 enum OpenError {
     Failure(Failure),
     WrongIdentity,
+    BothDamaged,
 }
 
 impl From<Failure> for OpenError {
@@ -214,7 +200,6 @@ impl From<Failure> for OpenError {
 struct StateDir {
     path: PathBuf,
     owner: BotId,
-    marker: Marker,
 }
 
 impl StateDir {
@@ -247,6 +232,11 @@ impl StateDir {
                 "{} was missing, and has been rebuilt. Shared data is fetched from other members.",
                 self.file(ITEMS, "redb").display()
             ));
+        }
+        // Starting empty would make the bot forget its community, or found another one.
+        let was_set_aside = |name| self.file(name, "damaged").exists();
+        if items.is_none() && backup.is_none() && [ITEMS, BACKUP].into_iter().any(was_set_aside) {
+            return Err(OpenError::BothDamaged);
         }
         let mut items = match items {
             Some(items) => items,
@@ -282,8 +272,11 @@ impl StateDir {
         name: &str,
         reports: &mut Vec<String>,
     ) -> Result<Option<Database>, OpenError> {
-        let opened = Database::open(&self.file(name, "redb"), self.marker).and_then(|database| {
-            database.as_ref().map(list_essential).transpose()?;
+        let opened = Database::open(&self.file(name, "redb")).and_then(|database| {
+            database
+                .as_ref()
+                .map(Database::list_essential)
+                .transpose()?;
             Ok(database)
         });
         match opened {
@@ -302,49 +295,40 @@ impl StateDir {
     fn set_aside(&self, name: &str, symptom: &str, reports: &mut Vec<String>) -> io::Result<()> {
         let (path, damaged) = (self.file(name, "redb"), self.file(name, "damaged"));
         files::rename(&path, &damaged)?;
+        let remedy = if name == ITEMS {
+            "Shared data is fetched again from other members; writes that none of them has received \
+             are lost."
+        } else {
+            "It held only a second copy of the membership."
+        };
         reports.push(format!(
-            "{} was damaged ({symptom}), and has been rebuilt from its intact items. Missing shared \
-             data is fetched from other members. Check the disk; {} can then be deleted.",
+            "{} was damaged ({symptom}), and has been replaced. {remedy} Check the disk; {} can then \
+             be deleted.",
             path.display(),
             damaged.display()
         ));
         Ok(())
     }
 
-    /// Builds the database `name` from the damaged files, if any, and from the `intact` other one.
+    /// Builds the database `name` from the essential items of the `intact` other one, if any.
     fn rebuild(&self, name: &str, intact: Option<&Database>) -> Result<Database, Failure> {
         let unfinished = self.file(name, "new");
-        let mut database = Database::create(&unfinished, self.owner, self.marker)?;
-        if name == ITEMS {
-            salvage::salvage(&self.file(ITEMS, "damaged"), self.marker, &mut database)?;
-        }
-        match intact {
-            Some(intact) => _ = copy_essential(intact, &mut database)?,
-            None => salvage::salvage(&self.file(BACKUP, "damaged"), self.marker, &mut database)?,
+        let mut database = Database::create(&unfinished, self.owner)?;
+        if let Some(intact) = intact {
+            copy_essential(intact, &mut database)?;
         }
         files::rename(&unfinished, &self.file(name, "redb"))?;
         Ok(database)
     }
 }
 
-fn list_essential(database: &Database) -> Result<BTreeMap<Bytes, Bytes>, Failure> {
-    let mut items = BTreeMap::new();
-    for prefix in ESSENTIAL_PREFIXES {
-        items.extend(
-            database
-                .list(prefix)?
-                .into_iter()
-                .map(|item| (item.key, item.value)),
-        );
-    }
-    Ok(items)
-}
-
 /// Makes the essential items of `target` equal to those of `source`. Returns `true` if they
 /// differed.
 fn copy_essential(source: &Database, target: &mut Database) -> Result<bool, Failure> {
-    let (mut outdated, mut changes) = (list_essential(target)?, Vec::new());
-    for (key, value) in list_essential(source)? {
+    let stored = target.list_essential()?.into_iter();
+    let mut outdated: BTreeMap<_, _> = stored.map(|item| (item.key, item.value)).collect();
+    let mut changes = Vec::new();
+    for StorageItem { key, value } in source.list_essential()? {
         if outdated.remove(&key).as_ref() != Some(&value) {
             changes.push(StorageItem { key, value });
         }
@@ -357,6 +341,6 @@ fn copy_essential(source: &Database, target: &mut Database) -> Result<bool, Fail
         return Ok(false);
     }
     let sequence = target.sequence.max(source.sequence);
-    target.write(number(&changes, sequence))?;
+    target.write(sequence, &changes)?;
     Ok(true)
 }

@@ -38,6 +38,7 @@ fn essential_items() -> Vec<StorageItem> {
         item("membership/block/01", "the first block"),
         item("membership/genesis", "the genesis"),
         item("overlay/addresses", "the address book"),
+        item("voters/addresses/01", "the addresses of a voter"),
     ]
 }
 
@@ -110,7 +111,7 @@ fn reopened_storage_has_the_latest_values_and_loads_no_blobs() {
     let mut storage = open(dir.path());
     assert_eq!(
         storage.load().unwrap(),
-        [item("a", "new"), item("data/blob/1", vec![0])]
+        [item("data/blob/1", vec![0]), item("a", "new")]
     );
     assert_eq!(storage.read(b"data/blob/1").unwrap(), Some(blob.into()));
     assert_eq!(storage.read(b"data/blob/2").unwrap(), None);
@@ -160,7 +161,7 @@ fn check_bit_flips(flips_per_file: usize) {
             let lost = expected.iter().filter(|item| !found.contains(item)).count();
             let reports = storage.take_damage_reports();
             assert!(
-                lost <= usize::from(!reports.is_empty()),
+                lost == 0 || name == ITEMS && !reports.is_empty(),
                 "{context}: {lost} lost, {reports:?}"
             );
             repairs += reports.len();
@@ -173,18 +174,18 @@ fn check_bit_flips(flips_per_file: usize) {
 }
 
 #[test]
-fn flipped_bit_costs_at_most_one_entry_and_no_essential_item() {
+fn flipped_bit_loses_no_essential_item_and_nothing_silently() {
     check_bit_flips(8);
 }
 
 #[test]
 #[ignore = "takes minutes"]
-fn flipped_bit_at_thousands_of_offsets_costs_at_most_one_entry() {
+fn flipped_bit_at_thousands_of_offsets_loses_no_essential_item() {
     check_bit_flips(1_000);
 }
 
 #[test]
-fn destroyed_file_costs_no_essential_item() {
+fn essential_items_survive_the_destruction_of_either_file() {
     let destructions: [fn(PathBuf); 4] = [
         |path| fs::remove_file(path).unwrap(),
         |path| modify(path, Vec::clear),
@@ -202,44 +203,14 @@ fn destroyed_file_costs_no_essential_item() {
 }
 
 #[test]
-fn different_damage_in_both_files_costs_nothing() {
+fn damage_in_both_files_is_an_error_at_every_start() {
     let dir = populated();
     damage(dir.path().join(ITEMS), "the genesis");
     damage(dir.path().join(BACKUP), "the first block");
-    let mut storage = open(dir.path());
-    assert_eq!(storage.load().unwrap(), sample_items());
-    assert_eq!(storage.take_damage_reports().len(), 2);
-}
-
-#[test]
-fn salvage_prefers_the_latest_version_and_ignores_frames_inside_values() {
-    let (dir, foreign) = (populated(), tempfile::tempdir().unwrap());
-    let forged: Vec<_> = (0..500).map(|_| item("data/entry/000", "forged")).collect();
-    try_open(foreign.path(), 2).unwrap().write(&forged).unwrap();
-    let mut file = fs::read(foreign.path().join(ITEMS)).unwrap();
-    let end = memchr::memmem::find(&file, b"forged").unwrap() + 100;
-    let blob = item(
-        "data/blob/1",
-        file.drain(end - 200..end).collect::<Vec<_>>(),
-    );
-    open(dir.path())
-        .write(&[
-            item("data/entry/000", "latest"),
-            blob.clone(),
-            item("posts/shutdown", "1"),
-        ])
-        .unwrap();
-    damage(dir.path().join(ITEMS), "value 050");
-
-    let mut storage = open(dir.path());
-    assert_eq!(
-        storage.read(b"data/entry/000").unwrap(),
-        Some("latest".into())
-    );
-    assert_eq!(storage.read(&blob.key).unwrap(), Some(blob.value));
-    assert_eq!(storage.read(b"data/entry/050").unwrap(), None);
-    assert_eq!(storage.read(b"posts/shutdown").unwrap(), None);
-    assert!(dir.path().join("items.v1.damaged").exists());
+    for _ in 0..2 {
+        let error = try_open(dir.path(), 1).unwrap_err();
+        assert_eq!(error.kind, ErrorKind::StorageCorrupted);
+    }
 }
 
 /// Writes and reads more blobs than the cache holds, and returns them.
@@ -290,7 +261,7 @@ fn pages_damaged_while_open_are_repaired_by_the_next_write() {
     storage.write(&[item("data/entry/050", "new")]).unwrap();
     assert_eq!(storage.take_damage_reports().len(), 1);
     assert_eq!(storage.read(b"data/entry/050").unwrap(), Some("new".into()));
-    assert_eq!(storage.load().unwrap().len(), sample_items().len() + 150);
+    assert_eq!(storage.load().unwrap()[1..], essential_items());
 }
 
 #[test]
@@ -314,7 +285,7 @@ fn interrupted_repair_is_completed_at_the_next_start() {
     let dir = populated();
     fs::rename(dir.path().join(ITEMS), dir.path().join("items.v1.damaged")).unwrap();
     fs::write(dir.path().join("items.v1.new"), "half a database").unwrap();
-    assert_eq!(open(dir.path()).load().unwrap(), sample_items());
+    assert_eq!(open(dir.path()).load().unwrap(), essential_items());
 }
 
 #[test]
