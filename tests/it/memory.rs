@@ -14,41 +14,22 @@ use interbot::internal::protocol::link::{
 use interbot::internal::protocol::link_table::limits::{
     BROADCAST_QUEUE_MAX_BYTES, SEND_WINDOW_BYTES,
 };
-use interbot::{
-    Action, ChannelBinding, CommunityId, Config, Identity, Instant, LinkId, Node, Output,
-};
+use interbot::{ChannelBinding, CommunityId, Input, Instant, LinkId};
 
-const T0: Instant = Instant::from_millis(1_000);
+use crate::host::{Host, T0, fixed_members, identity};
+
 const KIB: i64 = 1024;
-
-fn identity(seed: u8) -> Identity {
-    Identity::from_seed([seed; 32])
-}
 
 fn community() -> CommunityId {
     CommunityId::from_name("test")
 }
 
-fn node() -> Node {
-    let members = [1, 2, 3].map(|seed| identity(seed).id());
-    Node::new(
-        Config::new(
-            community(),
-            members,
-            interbot::UnixMillis(1_700_000_000_000),
-        ),
-        &identity(1),
-        [9; 32],
-        T0,
-    )
-}
-
 /// Runs `attack` against a node, and returns how many heap bytes the node retains afterwards.
 /// Memory held by the attacking test code is not counted.
-fn retained_bytes(attack: impl FnOnce(&mut Node)) -> i64 {
+fn retained_bytes(attack: impl FnOnce(&mut Host)) -> i64 {
     let mut kept = None;
     let counted = measure(|| {
-        let mut node = node();
+        let mut node = Host::start(fixed_members(&[1, 2, 3]), 1, 9);
         attack(&mut node);
         kept = Some(node);
     });
@@ -59,29 +40,16 @@ fn retained_bytes(attack: impl FnOnce(&mut Node)) -> i64 {
 /// Polls the node under test until it is idle, and returns the bytes that it sent on `link`. If
 /// `reads` is `false`, the writes are never acknowledged, which simulates a peer that does not
 /// read.
-fn drain(node: &mut Node, now: Instant, link: LinkId, reads: bool) -> Vec<u8> {
-    let mut sent = Vec::new();
-    while let Output::Do(action) = node.poll() {
-        match action {
-            Action::Send { link: to, bytes } if to == link => {
-                if reads {
-                    node.handle_written(now, link, bytes.len());
-                }
-                sent.extend_from_slice(&bytes);
-            }
-            Action::Send { link, bytes } => node.handle_written(now, link, bytes.len()),
-            Action::Persist { id, .. } => node.handle_persisted(now, id),
-            _ => {}
-        }
-    }
-    sent
+fn drain(node: &mut Host, now: Instant, link: LinkId, reads: bool) -> Vec<u8> {
+    let mut drained = node.drain_stalled(now, |other| other == link && !reads);
+    drained.sent.remove(&link).unwrap_or_default()
 }
 
 /// Advances the test's clock until the node has evicted all posts from its Plumtree broadcast
 /// cache, which keeps them for three minutes.
-fn expire_post_cache(node: &mut Node, now: Instant) {
+fn expire_post_cache(node: &mut Host, now: Instant) {
     for minute in 1..6 {
-        node.handle_timeout(now + minute * Duration::from_secs(60));
+        node.input(now + minute * Duration::from_secs(60), Input::Timeout);
         let _ = drain(node, now, LinkId(0), true);
     }
 }
@@ -112,15 +80,12 @@ fn dial_as(seed: u8, link_seed: u64) -> Link {
 
 /// Connects a test member, whose key is derived from `seed`, to the node. Returns the node's id for
 /// the link and the member's link state machine.
-fn connect(node: &mut Node, now: Instant, seed: u8, link_seed: u64) -> (LinkId, Link) {
-    let id = node
-        .handle_accepted(now, ChannelBinding::None)
-        .expect("a handshake slot is free");
+fn connect(node: &mut Host, now: Instant, seed: u8, link_seed: u64) -> (LinkId, Link) {
+    let id = node.accept(now);
     let mut link = dial_as(seed, link_seed);
     while !link.is_open() {
         let bytes = link.take_output();
-        node.handle_bytes(now, id, &bytes)
-            .expect("the output queue has room");
+        node.receive(now, id, &bytes);
         let (back, mut steps) = (drain(node, now, id, true), Vec::new());
         let mut back = &back[..];
         while !matches!(steps.last(), Some(LinkStep::NeedMore | LinkStep::Closed(_))) {
@@ -170,11 +135,8 @@ fn flood_of_half_open_connections_retains_memory_for_at_most_256() {
     let bytes = retained_bytes(|node| {
         for n in 0..10_000u64 {
             let now = T0 + Duration::from_micros(n * 100);
-            let link = node
-                .handle_accepted(now, ChannelBinding::None)
-                .expect("the oldest handshake is evicted");
-            node.handle_bytes(now, link, &hello[..hello.len() - 1])
-                .expect("the output queue has room");
+            let link = node.accept(now);
+            node.receive(now, link, &hello[..hello.len() - 1]);
             drain(node, now, link, true);
         }
     });
@@ -194,8 +156,7 @@ fn memory_for_stalled_peer_is_bounded_by_send_window_and_queue() {
         for _ in 0..820 {
             assert!(link.send(T0, &encoded_post(&mut posts, &[7; 10_000])));
             let bytes = link.take_output();
-            node.handle_bytes(T0, sender, &bytes)
-                .expect("the output queue has room");
+            node.receive(T0, sender, &bytes);
             let _ = drain(node, T0, stalled, false);
         }
         assert_eq!(node.links().count(), 2, "not closed yet");
@@ -207,8 +168,7 @@ fn memory_for_stalled_peer_is_bounded_by_send_window_and_queue() {
         for _ in 0..850 {
             assert!(link.send(T0, &encoded_post(&mut posts, &[7; 10_000])));
             let bytes = link.take_output();
-            node.handle_bytes(T0, sender, &bytes)
-                .expect("the output queue has room");
+            node.receive(T0, sender, &bytes);
             let _ = drain(node, T0, stalled, false);
         }
         assert_eq!(node.links().count(), 1, "the link is closed");
@@ -227,8 +187,7 @@ fn posts_with_ever_new_incarnation_numbers_use_constant_memory() {
                 let now = T0 + Duration::from_millis(incarnation);
                 assert!(link.send(now, &encoded_post(&mut sequencer(2, incarnation), b"x")));
                 let sealed = link.take_output();
-                node.handle_bytes(now, id, &sealed)
-                    .expect("the output queue has room");
+                node.receive(now, id, &sealed);
                 let _ = drain(node, now, id, true);
             }
             expire_post_cache(node, T0 + Duration::from_millis(incarnations));
@@ -248,7 +207,7 @@ fn handshake_challenge_cache_per_member_is_bounded() {
         for n in 0..3_000 {
             let now = T0 + Duration::from_millis(n * 10);
             let (id, _) = connect(node, now, 2, n);
-            node.handle_disconnected(now, id);
+            node.input(now, Input::Disconnected(id));
             let _ = drain(node, now, id, true);
         }
     });
@@ -262,14 +221,11 @@ fn authenticated_non_members_retain_no_memory() {
     let bytes = [4..=13, 4..=253].map(|non_members| {
         retained_bytes(|node| {
             for seed in non_members {
-                let id = node
-                    .handle_accepted(T0, ChannelBinding::None)
-                    .expect("a handshake slot is free");
+                let id = node.accept(T0);
                 let mut link = dial_as(seed, 1);
                 for _ in 0..2 {
                     let bytes = link.take_output();
-                    node.handle_bytes(T0, id, &bytes)
-                        .expect("the output queue has room");
+                    node.receive(T0, id, &bytes);
                     let back = drain(node, T0, id, true);
                     let step = link.step(T0, &mut &back[..]);
                     assert_eq!(
@@ -304,8 +260,7 @@ fn peer_that_floods_pings_without_reading_replies_is_disconnected() {
                 echo_bytes += i64::try_from(echo.len()).expect("the size fits an i64");
                 let _ = link.step(now, &mut &echo[..]);
             } else {
-                node.handle_bytes(now, id, &sealed)
-                    .expect("the output queue has room");
+                node.receive(now, id, &sealed);
             }
             peak = peak.max(echo_bytes);
             if node.links().count() == 0 {

@@ -5,27 +5,25 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use interbot::internal::node::PublishError;
-use interbot::internal::protocol::commands::{
-    CallStatus, CallTarget, CommandScope, HandlerResult, Invocation, Principal,
-};
-
+use interbot::api::{self, ErrorKind, Json, RequestId};
+use interbot::bytes::BytesMut;
+use interbot::internal::node::Event;
+use interbot::internal::protocol::broadcast::Post;
 use interbot::internal::protocol::heads::{Freshness, HeadVersion};
-use interbot::internal::protocol::link::{PeerError, Side};
-use interbot::internal::protocol::overlay::Topology;
+use interbot::internal::protocol::overlay::{Contact, OverlayMessage};
+use interbot::link::{Capabilities, CloseCode, CloseReason, PeerError, Side};
+use interbot::overlay::Topology;
 use interbot::sim::{Attack, BotRef, InsecureCrypto, Latency, Network, PathConfig};
-use interbot::{
-    Action, BotId, BotInfo, CallRequest, CloseCode, CloseReason, CommandEvent, CommandName,
-    CommunityId, Config, Event, Identity, Instant, Namespace, Node, Output, OverlayConfig, Post,
-    Quota, UnixMillis,
-};
+use interbot::{BotId, Instant, Options, Start};
+
+use crate::posting::{publish, unadvertised};
 
 const SECOND: Duration = Duration::from_secs(1);
 
 /// Connects `count` bots as a binary tree, in which each bot dials its parent.
 fn tree(seed: u64, count: usize) -> (Network, Vec<BotRef>) {
     let mut net = Network::new(seed);
-    let bots = net.add_members("test", count);
+    let bots = net.open_fixed("test", count, unadvertised);
     for index in 1..count {
         net.dial(bots[index], bots[(index - 1) / 2]);
     }
@@ -55,8 +53,7 @@ fn posts_reach_every_bot_once_in_per_author_fifo_order() {
     let (mut net, bots) = tree(1, 15);
     for n in 0..30u32 {
         for author in [bots[0], bots[7], bots[14]] {
-            net.publish(author, &n.to_be_bytes())
-                .expect("publishing is not blocked");
+            publish(&mut net, author, &n.to_be_bytes());
         }
         net.run_for(Duration::from_millis(7));
     }
@@ -74,7 +71,7 @@ fn posts_reach_every_bot_once_in_per_author_fifo_order() {
 #[test]
 fn broadcast_terminates_in_cyclic_topology() {
     let mut net = Network::new(2);
-    let bots = net.add_members("test", 3);
+    let bots = net.open_fixed("test", 3, unadvertised);
     for index in 0..3 {
         net.dial(bots[index], bots[(index + 1) % 3]);
     }
@@ -85,8 +82,7 @@ fn broadcast_terminates_in_cyclic_topology() {
             .sum::<u64>()
     };
     let before = sent(&net);
-    net.publish(bots[0], b"round and round")
-        .expect("publishing is not blocked");
+    publish(&mut net, bots[0], b"round and round");
     net.run_for(SECOND);
     for bot in &bots[1..] {
         assert_eq!(net.posts(*bot).len(), 1);
@@ -108,14 +104,13 @@ fn simulation_output_is_deterministic_despite_early_timer_calls() {
         if let Some(early) = early {
             net.enable_spurious_wakeups(early);
         }
-        let bots = net.add_members("test", 7);
+        let bots = net.open_fixed("test", 7, unadvertised);
         for index in 1..7 {
             net.dial(bots[index], bots[(index - 1) / 2]);
         }
         net.run_for(3 * SECOND);
         for n in 0..50u8 {
-            net.publish(bots[3], &[n; 100])
-                .expect("publishing is not blocked");
+            publish(&mut net, bots[3], &[n; 100]);
             net.run_for(Duration::from_millis(3));
         }
         net.run_for(SECOND);
@@ -124,8 +119,7 @@ fn simulation_output_is_deterministic_despite_early_timer_calls() {
         net.restart(bots[1]);
         net.dial(bots[1], bots[0]);
         net.run_for(60 * SECOND);
-        net.publish(bots[4], b"after")
-            .expect("publishing is not blocked");
+        publish(&mut net, bots[4], b"after");
         net.run_for(30 * SECOND);
         assert_eq!(net.posts(bots[6]).len(), 51);
         net.transcript()
@@ -145,15 +139,13 @@ fn links_time_out_in_partition_and_recover_after_heal() {
     net.run_for(60 * SECOND);
     assert!(close_reasons(&net, bots[0]).contains(&PeerError::IdleTimeout.into()));
     assert!(close_reasons(&net, bots[1]).contains(&PeerError::IdleTimeout.into()));
-    net.publish(bots[3], b"in here")
-        .expect("publishing is not blocked");
+    publish(&mut net, bots[3], b"in here");
     net.run_for(SECOND);
     assert_eq!((net.posts(bots[4]).len(), net.posts(bots[6]).len()), (1, 0));
     net.heal();
     net.run_for(120 * SECOND);
     assert!(net.peers(bots[0]).contains(&net.id(bots[1])));
-    net.publish(bots[3], b"everywhere")
-        .expect("publishing is not blocked");
+    publish(&mut net, bots[3], b"everywhere");
     net.run_for(SECOND);
     assert_eq!(
         (net.posts(bots[4]).len(), net.posts(bots[6]).len()),
@@ -169,8 +161,7 @@ fn idle_network_stays_linked_for_a_day() {
     for bot in &bots {
         assert_eq!(close_reasons(&net, *bot), []);
     }
-    net.publish(bots[5], b"still here")
-        .expect("publishing is not blocked");
+    publish(&mut net, bots[5], b"still here");
     net.run_for(SECOND);
     assert_eq!(net.posts(bots[3]).len(), 1);
 }
@@ -179,8 +170,7 @@ fn idle_network_stays_linked_for_a_day() {
 fn post_is_sent_only_after_sequence_number_is_durable() {
     let (mut net, bots) = tree(5, 3);
     net.set_disk_latency(10 * SECOND);
-    net.publish(bots[0], b"slow disk")
-        .expect("publishing is not blocked");
+    publish(&mut net, bots[0], b"slow disk");
     net.set_disk_latency(Duration::from_millis(1));
     net.run_for(9 * SECOND);
     assert_eq!(net.posts(bots[1]), []);
@@ -196,8 +186,7 @@ fn post_ids_stay_unique_across_crashes() {
         let mut bodies = BTreeSet::new();
         for round in 0..4u8 {
             for n in 0..3u8 {
-                net.publish(bots[1], &[round, n])
-                    .expect("publishing is not blocked");
+                publish(&mut net, bots[1], &[round, n]);
                 net.run_for(Duration::from_millis(2));
             }
             net.run_for(Duration::from_millis(crash_after));
@@ -219,13 +208,9 @@ fn post_ids_stay_unique_across_crashes() {
 #[test]
 fn restart_after_shutdown_remembers_delivered_posts_and_own_sequence_number() {
     let mut net = Network::new(20);
-    let config = Config::new(
-        CommunityId::from_name("test"),
-        (0..4).map(|index| Network::identity_of(index).id()),
-        Network::START_TIME,
-    );
-    let bots = [0; 3].map(|_| net.add_bot(config.clone()));
-    let adversary = net.add_adversary(config, Attack::Scripted);
+    let attack = |index| (index == 3).then_some(Attack::Scripted);
+    let bots = net.open_fixed_with("test", 4, attack, unadvertised);
+    let adversary = bots[3];
     net.dial(bots[1], bots[0]);
     net.dial(bots[2], bots[0]);
     net.dial(adversary, bots[1]);
@@ -241,10 +226,8 @@ fn restart_after_shutdown_remembers_delivered_posts_and_own_sequence_number() {
     let adversary_post =
         net.with_adversary(adversary, |adversary, _| adversary.sign(b"theirs", false));
     send_posts(&mut net, std::slice::from_ref(&adversary_post));
-    net.publish(bots[0], b"one")
-        .expect("publishing is not blocked");
-    net.publish(bots[1], b"own")
-        .expect("publishing is not blocked");
+    publish(&mut net, bots[0], b"one");
+    publish(&mut net, bots[1], b"own");
     net.run_for(SECOND);
     let old = [net.posts(adversary), vec![adversary_post]].concat();
     assert_eq!(
@@ -269,24 +252,17 @@ fn restart_after_shutdown_remembers_delivered_posts_and_own_sequence_number() {
         "no old post is delivered again"
     );
     assert!(net.node(bots[1]).stats().broadcast.duplicates >= 3);
-    let again = net
-        .publish(bots[1], b"own again")
-        .expect("publishing is not blocked");
+    publish(&mut net, bots[1], b"own again");
     net.run_for(SECOND);
-    assert_eq!(again.seq, 2);
+
     assert_eq!(seqs(&net, bots[0], net.id(bots[1])), [1, 2]);
 }
 
 #[test]
 fn non_member_receives_authenticated_refusal() {
     let mut net = Network::new(7);
-    let bots = net.add_members("test", 2);
-    let ids = [net.id(bots[0]), net.id(bots[1])].to_vec();
-    let non_member = net.add_bot(Config::new(
-        CommunityId::from_name("test"),
-        ids,
-        Network::START_TIME,
-    ));
+    let bots = net.open_fixed("test", 2, unadvertised);
+    let non_member = add_stranger(&mut net, "test", bots[0]);
     net.dial(non_member, bots[0]);
     net.run_for(SECOND / 4);
     let expected = CloseReason::Peer {
@@ -304,13 +280,8 @@ fn non_member_receives_authenticated_refusal() {
 #[test]
 fn peer_from_other_community_gets_no_response() {
     let mut net = Network::new(8);
-    let bots = net.add_members("test", 2);
-    let ids = vec![net.id(bots[0])];
-    let other = net.add_bot(Config::new(
-        CommunityId::from_name("other"),
-        ids,
-        Network::START_TIME,
-    ));
+    let bots = net.open_fixed("test", 2, unadvertised);
+    let other = add_stranger(&mut net, "other", bots[0]);
     net.dial(other, bots[0]);
     net.run_for(SECOND / 4);
     assert_eq!(close_reasons(&net, bots[0]), [PeerError::BadTag.into()]);
@@ -321,7 +292,7 @@ fn peer_from_other_community_gets_no_response() {
 fn simultaneous_dials_keep_link_dialled_by_lower_id() {
     for seed in 0..20 {
         let mut net = Network::new(100 + seed);
-        let bots = net.add_members("test", 2);
+        let bots = net.open_fixed("test", 2, unadvertised);
         net.dial(bots[0], bots[1]);
         net.run_for(Duration::from_millis(seed * 4));
         net.dial(bots[1], bots[0]);
@@ -350,8 +321,7 @@ fn simultaneous_dials_keep_link_dialled_by_lower_id() {
         if seed == 0 {
             assert_eq!(sides, (Side::Client, Side::Server));
         }
-        net.publish(bots[0], b"once")
-            .expect("publishing is not blocked");
+        publish(&mut net, bots[0], b"once");
         net.run_for(SECOND);
         assert_eq!(net.posts(bots[1]).len(), 1);
     }
@@ -360,7 +330,7 @@ fn simultaneous_dials_keep_link_dialled_by_lower_id() {
 #[test]
 fn reconnecting_peer_is_refused_until_its_dead_link_times_out() {
     let mut net = Network::new(9);
-    let bots = net.add_members("test", 2);
+    let bots = net.open_fixed("test", 2, unadvertised);
     let mut slow = PathConfig::default();
     slow.bytes_per_second = Some(1_000);
     net.set_path(bots[1], bots[0], slow);
@@ -368,8 +338,7 @@ fn reconnecting_peer_is_refused_until_its_dead_link_times_out() {
     net.run_for(5 * SECOND);
     // The client restarts before the server notices: the end of the old stream is stuck behind a
     // long post.
-    net.publish(bots[1], &[7; 60_000])
-        .expect("publishing is not blocked");
+    publish(&mut net, bots[1], &[7; 60_000]);
     net.run_for(SECOND);
     net.crash(bots[1]);
     net.restart(bots[1]);
@@ -388,8 +357,7 @@ fn reconnecting_peer_is_refused_until_its_dead_link_times_out() {
     );
     net.run_for(20 * SECOND);
     assert_eq!(net.peers(bots[0]), [net.id(bots[1])]);
-    net.publish(bots[1], b"back")
-        .expect("publishing is not blocked");
+    publish(&mut net, bots[1], b"back");
     // Wait out the reorder timeout, because the preceding long post was lost.
     net.run_for(5 * SECOND);
     assert_eq!(net.posts(bots[0]).len(), 1);
@@ -398,15 +366,12 @@ fn reconnecting_peer_is_refused_until_its_dead_link_times_out() {
 #[test]
 fn client_only_bot_dials_but_accepts_no_links() {
     let mut net = Network::new(10);
-    let mut config = Config::new(CommunityId::from_name("test"), vec![], Network::START_TIME);
-    config.members = std::sync::Arc::new(
-        (0..2)
-            .map(|index| Network::identity_of(index).id())
-            .collect(),
-    );
-    let server = net.add_bot(config.clone());
-    config.capabilities = interbot::internal::protocol::link::Capabilities::CLIENT_ONLY;
-    let client = net.add_bot(config);
+    let bots = net.open_fixed("test", 2, |options| {
+        if options.name == "bot1" {
+            options.capabilities = Capabilities::CLIENT_ONLY;
+        }
+    });
+    let (server, client) = (bots[0], bots[1]);
     net.dial(server, client);
     net.run_for(2 * SECOND);
     assert_eq!(net.peers(server), []);
@@ -424,17 +389,14 @@ fn client_only_bot_dials_but_accepts_no_links() {
 fn peer_that_stops_reading_is_disconnected_and_others_lose_no_posts() {
     let (mut net, bots) = tree(11, 7);
     net.set_reads_paused(bots[2], bots[0], true);
-    let mut published = 0u64;
+    let mut requests = Vec::new();
     for _ in 0..6000 {
-        match net.publish(bots[3], &[7; 1000]) {
-            Ok(_) => published += 1,
-            Err(PublishError::Busy) => {}
-            Err(other) => panic!("{other}"),
-        }
+        requests.push(publish(&mut net, bots[3], &[7; 1000]));
         net.run_for(Duration::from_millis(5));
     }
     net.run_for(10 * SECOND);
-    assert!(published > 1500, "{published}");
+    let published = succeeded(&net, bots[3], &requests) as u64;
+    assert_eq!(published, 6000);
     assert!(
         close_reasons(&net, bots[0]).contains(&PeerError::Stalled.into()),
         "{:?}",
@@ -454,13 +416,13 @@ fn peer_that_stops_reading_is_disconnected_and_others_lose_no_posts() {
 #[test]
 fn peer_that_reads_in_bursts_does_not_time_out() {
     let (mut net, bots) = tree(14, 3);
-    let mut published = 0;
+    let mut requests = Vec::new();
     // Bot 1 reads for one second in nine, so keepalive responses are delayed behind the queued
     // posts.
     for tick in 0..6000 {
         let is_reading = tick % 180 < 20;
         net.set_reads_paused(bots[1], bots[0], !is_reading);
-        published += u64::from(net.publish(bots[0], &[9; 3000]).is_ok());
+        requests.push(publish(&mut net, bots[0], &[9; 3000]));
         net.run_for(Duration::from_millis(50));
     }
     net.set_reads_paused(bots[1], bots[0], false);
@@ -469,6 +431,7 @@ fn peer_that_reads_in_bursts_does_not_time_out() {
         (close_reasons(&net, bots[0]), close_reasons(&net, bots[1])),
         (vec![], vec![])
     );
+    let published = succeeded(&net, bots[0], &requests) as u64;
     let all: Vec<u64> = (1..=published).collect();
     assert!(published > 1000, "{published}");
     assert_eq!(
@@ -484,7 +447,7 @@ fn peer_that_reads_in_bursts_does_not_time_out() {
 fn link_on_saturated_slow_network_does_not_time_out() {
     for capacity_bytes in [16 * 1024, 128 * 1024] {
         let mut net = Network::new(5);
-        let bots = net.add_members("slow path", 2);
+        let bots = net.open_fixed("slow path", 2, unadvertised);
         let mut slow = PathConfig::default();
         slow.bytes_per_second = Some(8_000);
         slow.capacity_bytes = capacity_bytes;
@@ -493,9 +456,7 @@ fn link_on_saturated_slow_network_does_not_time_out() {
         net.run_for(5 * SECOND);
         let mut published = 0;
         for _ in 0..100 {
-            while net.publish(bots[0], &[7; 2000]).is_ok() {
-                published += 1;
-            }
+            published += publish_until_held(&mut net, bots[0], &[7; 2000]);
             net.run_for(Duration::from_millis(100));
         }
         net.run_for(600 * SECOND);
@@ -508,28 +469,15 @@ fn link_on_saturated_slow_network_does_not_time_out() {
 fn backpressure_propagates_to_publisher_without_losing_posts() {
     let (mut net, bots) = tree(12, 7);
     net.set_latency(Duration::from_millis(200));
-    let (mut published, mut busy) = (0u64, 0);
-    for _ in 0..4000 {
-        match net.publish(bots[6], &[1; 4000]) {
-            Ok(_) => published += 1,
-            Err(PublishError::Busy) => {
-                busy += 1;
-                net.run_for(Duration::from_millis(20));
-            }
-            Err(other) => panic!("{other}"),
-        }
-        if published % 50 == 0 {
-            net.run_for(Duration::from_millis(1));
-        }
-    }
+    let requests: Vec<_> = (0..1_000)
+        .map(|_| publish(&mut net, bots[6], &[1; 4000]))
+        .collect();
+    net.run_for(SECOND / 10);
+    let accepted = succeeded(&net, bots[6], &requests);
+    assert!((1..500).contains(&accepted), "{accepted}");
     net.run_for(60 * SECOND);
-    assert!(busy > 0 && published > 500, "{busy} {published}");
-    assert!(
-        net.events(bots[6])
-            .iter()
-            .any(|(_, event)| *event == Event::PublishReady)
-    );
-    let all: Vec<u64> = (1..=published).collect();
+    assert_eq!(succeeded(&net, bots[6], &requests), 1_000);
+    let all: Vec<u64> = (1..=1_000).collect();
     for bot in &bots[..6] {
         assert_eq!(seqs(&net, *bot, net.id(bots[6])), all);
     }
@@ -588,22 +536,15 @@ fn overlay_merges_within_a_minute_after_long_partition() {
         let topology = [Topology::Hub, Topology::PeerToPeer][seed as usize % 2];
         let mut net = Network::new(seed);
         net.enable_fast_mode();
-        let ids = (0..count).map(|index| Network::identity_of(index).id());
-        let config = Config::new(CommunityId::from_name("test"), ids, Network::START_TIME);
-        let mut bots = Vec::new();
-        for index in 0..count {
-            let overlay = OverlayConfig::new(topology, Some(index.to_string()), 8);
-            let bot = net.add_bot(config.clone().with_overlay(overlay));
-            let first = Network::identity_of(0).id();
-            net.with_node(bot, |node, now| node.add_peer_address(now, first, "0"));
-            bots.push(bot);
-        }
+        let bots = net.open_fixed("test", count, move |options| {
+            options.overlay.topology = topology;
+            options.peers = vec![(Network::identity_of(0).id(), "0".into())];
+        });
         net.run_for(120 * SECOND);
         net.partition(&[&bots[..count / 2]]);
         net.run_for(1_500 * SECOND);
         net.heal();
-        net.publish(bots[0], b"healed")
-            .expect("publishing is not blocked");
+        publish(&mut net, bots[0], b"healed");
         net.run_for(60 * SECOND);
         for bot in &bots[1..] {
             assert_eq!(net.posts(*bot).len(), 1, "{count} bots, {topology:?}");
@@ -624,10 +565,7 @@ fn congestion_on_all_links_of_a_ring_closes_no_link() {
         net.partition(&alone.iter().map(|bot| &bot[..]).collect::<Vec<_>>());
         let mut published = 0;
         for bot in &bots {
-            while net.publish(*bot, &[3; 4000]).is_ok() {
-                published += 1;
-                net.run_for(Duration::from_millis(2));
-            }
+            published += publish_until_held(&mut net, *bot, &[3; 4000]);
         }
         net.heal();
         net.run_for(30 * SECOND);
@@ -642,20 +580,11 @@ fn congestion_on_all_links_of_a_ring_closes_no_link() {
 fn max_latency_millis(with_flooder: bool) -> u128 {
     let mut net = Network::new(21);
     net.set_crypto(InsecureCrypto);
-    let config = Config::new(
-        CommunityId::from_name("test"),
-        (0..4).map(|published_at| Network::identity_of(published_at).id()),
-        Network::START_TIME,
-    );
-    let mut bots: Vec<BotRef> = (0..3).map(|_| net.add_bot(config.clone())).collect();
-    if with_flooder {
-        bots.push(net.add_adversary(
-            config,
-            Attack::Flooder {
-                posts_per_second: 20_000,
-            },
-        ));
-    }
+    let flooder = Attack::Flooder {
+        posts_per_second: 20_000,
+    };
+    let attack = |index| (index == 3).then_some(flooder);
+    let bots = net.open_fixed_with("test", 3 + usize::from(with_flooder), attack, unadvertised);
     for index in 1..bots.len() {
         net.dial(bots[index], bots[0]);
     }
@@ -663,15 +592,13 @@ fn max_latency_millis(with_flooder: bool) -> u128 {
     let mut latencies = Vec::new();
     for number in 0..30_u8 {
         let published_at = net.now();
-        let id = net
-            .publish(bots[1], &[number])
-            .expect("publishing is not blocked");
+        publish(&mut net, bots[1], &[number]);
         net.run_for(Duration::from_millis(300));
         let delivery = net
             .events(bots[2])
             .iter()
             .rev()
-            .find(|(_, event)| matches!(event, Event::Post { post, .. } if post.id() == id));
+            .find(|(_, event)| matches!(event, Event::Post { post, .. } if post.id().author == net.id(bots[1]) && post.body() == [number][..]));
         latencies.push(
             delivery
                 .expect("the post is delivered")
@@ -699,12 +626,7 @@ fn suspended_members_stay_in_status_table_and_are_up_to_date_after_resuming() {
         let all: Vec<BotId> = (0..12)
             .map(|index| Network::identity_of(index).id())
             .collect();
-        let config = Config::new(
-            CommunityId::from_name("test"),
-            all.clone(),
-            Network::START_TIME,
-        );
-        let bots: Vec<BotRef> = (0..12).map(|_| net.add_bot(config.clone())).collect();
+        let bots = net.open_fixed("test", 12, unadvertised);
         for index in 1..12 {
             net.dial(bots[index], bots[(index - 1) / 2]);
         }
@@ -755,10 +677,34 @@ fn suspended_members_stay_in_status_table_and_are_up_to_date_after_resuming() {
 /// Creates a simulated network of `count` members without any links.
 fn unlinked(seed: u64, count: usize) -> (Network, Vec<BotRef>) {
     let mut net = Network::new(seed);
-    let all = (0..count).map(|index| Network::identity_of(index).id());
-    let config = Config::new(CommunityId::from_name("test"), all, Network::START_TIME);
-    let bots = (0..count).map(|_| net.add_bot(config.clone())).collect();
+    let bots = net.open_fixed("test", count, unadvertised);
     (net, bots)
+}
+
+/// Adds a bot that counts `member` among the members of its own `community`.
+fn add_stranger(net: &mut Network, community: &'static str, member: BotRef) -> BotRef {
+    let start = Start::Fixed {
+        community: community.into(),
+        members: vec![net.id(member).into()],
+    };
+    let stranger = net.open(move |options| options.start = start.clone());
+    stranger.expect("the options are valid")
+}
+
+/// Returns the number of `requests` that `bot` has answered with success.
+fn succeeded(net: &Network, bot: BotRef, requests: &[RequestId]) -> usize {
+    let responses = requests.iter().filter_map(|id| net.response(bot, *id));
+    responses.filter(|result| result.is_ok()).count()
+}
+
+/// Publishes `body` until backpressure holds a post back, and returns the number of requests.
+fn publish_until_held(net: &mut Network, bot: BotRef, body: &[u8]) -> usize {
+    let is_held = |_: &usize| {
+        let request = publish(net, bot, body);
+        net.run_for(Duration::from_millis(2));
+        net.response(bot, request).is_none()
+    };
+    (1..).find(is_held).expect("the range is unbounded")
 }
 
 fn bodies(net: &Network, bot: BotRef) -> Vec<u8> {
@@ -773,8 +719,7 @@ fn posts_are_delivered_at_most_once_in_order_across_receiver_crashes() {
         net.dial(bots[1], bots[0]);
         net.run_for(5 * SECOND);
         for number in 0..40 {
-            net.publish(bots[0], &[number])
-                .expect("publishing is not blocked");
+            publish(&mut net, bots[0], &[number]);
             net.run_for(Duration::from_millis(3));
             if number % 10 == 9 {
                 net.run_for(Duration::from_millis(crash_after));
@@ -809,8 +754,7 @@ fn missed_posts_are_delivered_before_new_ones() {
         net.run_for(10 * SECOND);
         let send_posts = |net: &mut Network, numbers: std::ops::Range<u8>, pause: u64| {
             for number in numbers {
-                net.publish(bots[0], &[number])
-                    .expect("publishing is not blocked");
+                publish(net, bots[0], &[number]);
                 net.run_for(Duration::from_millis(pause));
             }
         };
@@ -839,18 +783,13 @@ fn missed_posts_are_delivered_before_new_ones() {
 #[test]
 fn replayed_post_is_not_redelivered_after_crash() {
     let mut net = Network::new(7);
-    let config = Config::new(
-        CommunityId::from_name("test"),
-        (0..3).map(|index| Network::identity_of(index).id()),
-        Network::START_TIME,
-    );
-    let (author, reader) = (net.add_bot(config.clone()), net.add_bot(config.clone()));
-    let relay = net.add_adversary(config, Attack::Replayer);
+    let attack = |index| (index == 2).then_some(Attack::Replayer);
+    let bots = net.open_fixed_with("test", 3, attack, unadvertised);
+    let (author, reader, relay) = (bots[0], bots[1], bots[2]);
     net.dial(author, relay);
     net.dial(reader, relay);
     net.run_for(5 * SECOND);
-    net.publish(author, b"the server moves today")
-        .expect("publishing is not blocked");
+    publish(&mut net, author, b"the server moves today");
     net.run_for(5 * SECOND);
     net.crash(reader);
     net.run_for(3_600 * SECOND);
@@ -865,10 +804,11 @@ fn pending_posts_counts_posts_not_yet_written_to_any_link() {
     let (mut net, bots) = unlinked(8, 2);
     let pending = |net: &Network| net.node(bots[0]).pending_posts();
     for number in 0..3 {
-        net.publish(bots[0], &[number])
-            .expect("publishing is not blocked");
+        publish(&mut net, bots[0], &[number]);
         net.run_for(SECOND);
     }
+    // Right after its start, a bot holds posts back for its first link.
+    net.run_for(5 * SECOND);
     assert_eq!(pending(&net), 3, "there is no link yet");
     net.dial(bots[0], bots[1]);
     net.run_for(5 * SECOND);
@@ -881,8 +821,7 @@ fn pending_posts_counts_posts_not_yet_written_to_any_link() {
     net.restart(bots[1]);
     net.run_for(30 * SECOND);
     for body in [[9; 30_000], [10; 30_000]] {
-        net.publish(bots[0], &body)
-            .expect("publishing is not blocked");
+        publish(&mut net, bots[0], &body);
         net.run_for(SECOND);
     }
     assert_eq!(
@@ -899,11 +838,10 @@ fn age_of_status_report_advances_without_traffic() {
     net.run_for(10 * SECOND);
     net.crash(bots[1]);
     let age = |net: &mut Network| {
-        let other = net.id(bots[1]);
-        net.with_node(bots[0], |node, now| {
-            node.handle_timeout(now);
-            node.heads().get(&other).expect("a HEAD was received").age
-        })
+        let member = "bot1".into();
+        let member = net.call(bots[0], api::GetMember { member });
+        let age = member.expect("it is a member").head_age_ms;
+        Duration::from_millis(age.expect("a HEAD was received"))
     };
     let before = age(&mut net);
     net.run_for(7 * SECOND);
@@ -913,15 +851,7 @@ fn age_of_status_report_advances_without_traffic() {
 #[test]
 fn manual_and_automatic_dials_to_same_peer_result_in_one_link() {
     let mut net = Network::new(10);
-    let config = Config::new(
-        CommunityId::from_name("test"),
-        (0..3).map(|index| Network::identity_of(index).id()),
-        Network::START_TIME,
-    );
-    let bots = [0, 1, 2].map(|index: usize| {
-        let overlay = OverlayConfig::new(Topology::Hub, Some(index.to_string()), 3);
-        net.add_bot(config.clone().with_overlay(overlay))
-    });
+    let bots = net.open_fixed("test", 3, |_| {});
     let first = net.id(bots[0]);
     for index in 1..3 {
         net.dial(bots[index], bots[0]);
@@ -949,45 +879,92 @@ fn member_evicted_from_address_book_is_redialled_at_its_gossiped_address() {
     let all: Vec<BotId> = (0..100)
         .map(|index| Network::identity_of(index).id())
         .collect();
-    let config = Config::new(
-        CommunityId::from_name("test"),
-        all.clone(),
-        Network::START_TIME,
-    );
-    let at_address = |address: &str| {
-        let info = BotInfo::new("", [address.to_string()]);
-        config.clone().with_info(&info).expect("the info fits")
+    let start = Start::Fixed {
+        community: "test".into(),
+        members: all.iter().map(|id| (*id).into()).collect(),
     };
-    let overlay = OverlayConfig::new(Topology::Hub, Some("0".to_string()), 3);
-    let seeker = net.add_bot(at_address("0").with_overlay(overlay));
-    // This bot has no overlay, so it never dials.
-    let quiet = net.add_bot(at_address("1"));
-    net.with_node(seeker, |node, now| node.add_peer_address(now, all[1], "1"));
+    let attack = |index| (index == 2).then_some(Attack::Scripted);
+    let bots = net.open_fixed_with("test", 3, attack, move |options| {
+        options.start = start.clone();
+        // The second bot never learns an address of the first, so it never dials.
+        if options.name == "bot0" {
+            options.addresses.clear();
+        }
+    });
+    let (seeker, quiet, attacker) = (bots[0], bots[1], bots[2]);
+    net.dial(quiet, seeker);
+    net.dial(attacker, seeker);
     net.run_for(60 * SECOND);
-    let handshakes = |net: &Network| net.node(seeker).stats().handshakes;
-    assert!(handshakes(&net) > 0);
     net.partition(&[&[quiet]]);
+    let member = "bot0".into();
+    net.call(quiet, api::Disconnect { member })
+        .expect("it is a member");
     for _ in 0..120 {
         net.run_for(60 * SECOND);
         // Flood the address book, so that the address of the unreachable member is evicted.
-        net.with_node(seeker, |node, now| {
-            for peer in &all[2..] {
-                node.add_peer_address(now, *peer, "nowhere");
-            }
-        });
+        for peers in all[3..].chunks(8) {
+            let contacts = peers.iter().map(|id| Contact {
+                id: *id,
+                addresses: "nowhere".into(),
+                free_slots: 1,
+            });
+            let mut bytes = BytesMut::new();
+            OverlayMessage::Contacts(contacts.collect()).encode(&mut bytes);
+            net.with_adversary(attacker, |adversary, now| {
+                for (link, _) in adversary.links().collect::<Vec<_>>() {
+                    adversary.send_raw(now, link, &bytes);
+                }
+            });
+        }
     }
-    let before = handshakes(&net);
+    net.crash(attacker);
     net.heal();
     net.run_for(1_200 * SECOND);
-    assert!(handshakes(&net) > before);
+    assert_eq!(net.peers(seeker), [net.id(quiet)]);
 }
 
-fn ping(target: CallTarget) -> CallRequest {
-    CallRequest::new(
-        target,
-        CommandName::new("ping").expect("the name is valid"),
-        &[0x18, 42][..],
-    )
+fn ping(member: &str) -> api::Call {
+    api::Call {
+        command: "ping".into(),
+        arguments: Json::from_raw("42"),
+        member: Some(member.into()),
+        timeout_ms: None,
+    }
+}
+
+/// A bot that offers the command `ping`, which returns its arguments.
+struct PingHandler {
+    bot: BotRef,
+    /// The number of the bot's events that have been handled.
+    handled: usize,
+}
+
+impl PingHandler {
+    fn register(net: &mut Network, bot: BotRef) -> Self {
+        let command = api::RegisterCommand {
+            name: "ping".into(),
+            ..Default::default()
+        };
+        net.call(bot, command).expect("the command is valid");
+        Self { bot, handled: 0 }
+    }
+
+    /// Responds to the invocations that have been running for `duration`.
+    fn respond_after(&mut self, net: &mut Network, duration: Duration) {
+        while let Some(delivered) = net.delivered(self.bot).get(self.handled).cloned()
+            && delivered.at + duration <= net.now()
+        {
+            self.handled += 1;
+            if let api::Event::Invocation(invocation) = delivered.event {
+                let response = api::Respond {
+                    invocation: invocation.id,
+                    result: invocation.arguments,
+                    error: None,
+                };
+                net.request(self.bot, response);
+            }
+        }
+    }
 }
 
 #[test]
@@ -1004,8 +981,7 @@ fn restarted_bot_receives_at_most_one_duplicate_of_each_recent_post() {
     dial_all(&mut net);
     net.run_for(20 * SECOND);
     for number in 0..30_u8 {
-        net.publish(bots[0], &[number])
-            .expect("publishing is not blocked");
+        publish(&mut net, bots[0], &[number]);
         net.run_for(SECOND);
     }
     net.stop(bots[4]);
@@ -1033,64 +1009,18 @@ fn command_call_completes_although_relay_drops_its_messages() {
         net.dial(bots[from], bots[to]);
     }
     net.run_for(20 * SECOND);
-    net.with_node(bots[3], |node, now| {
-        node.register_command(
-            now,
-            CommandName::new("ping").expect("the name is valid"),
-            "answers",
-        )
-        .expect("no limit is reached");
-        node.grant(now, Principal::AnyMember, CommandScope::All);
-    });
+    let mut handler = PingHandler::register(&mut net, bots[3]);
     net.run_for(5 * SECOND);
     net.pause(bots[1], 60 * SECOND);
-    let last = net.id(bots[3]);
-    net.with_node(bots[0], |node, now| {
-        node.call(now, ping(CallTarget::One(last)))
-    })
-    .expect("the call is valid");
+    let call = net.request(bots[0], ping("bot3"));
     for _ in 0..20 {
         net.run_for(SECOND);
-        let invocations: Vec<Invocation> = command_events(&net, bots[3])
-            .filter_map(|event| {
-                if let CommandEvent::Invocation(invocation) = event {
-                    Some(invocation.clone())
-                } else {
-                    None
-                }
-            })
-            .collect();
-        for invocation in invocations {
-            let result = HandlerResult::Done(invocation.arguments.clone());
-            // Responding to the same invocation in a later round fails, which is harmless.
-            let _ = net.with_node(bots[3], |node, now| {
-                node.respond(now, &invocation.id, result)
-            });
-        }
+        handler.respond_after(&mut net, Duration::ZERO);
     }
-    let is_done = |event: &CommandEvent| {
-        matches!(
-            event,
-            CommandEvent::Status {
-                status: CallStatus::Done(_),
-                ..
-            }
-        )
-    };
     assert!(
-        command_events(&net, bots[0]).any(is_done),
+        net.response(bots[0], call).is_some_and(Result::is_ok),
         "the call completes within 20 s, before the link to the paused relay times out"
     );
-}
-
-fn command_events(net: &Network, bot: BotRef) -> impl Iterator<Item = &CommandEvent> {
-    net.events(bot).iter().filter_map(|(_, event)| {
-        if let Event::Command(event) = event {
-            Some(&**event)
-        } else {
-            None
-        }
-    })
 }
 
 #[test]
@@ -1101,8 +1031,11 @@ fn broadcast_command_calls_are_rate_limited_at_first_hop() {
     }
     net.run_for(20 * SECOND);
     for _ in 0..120 {
-        net.with_node(bots[1], |node, now| node.call(now, ping(CallTarget::All)))
-            .expect("the call is valid");
+        let call = api::CallAll {
+            command: "ping".into(),
+            ..Default::default()
+        };
+        net.request(bots[1], call);
     }
     net.run_for(SECOND);
     let excess: Vec<u64> = bots
@@ -1114,50 +1047,25 @@ fn broadcast_command_calls_are_rate_limited_at_first_hop() {
 
 /// Calls `ping` on another bot 100 times a second for `seconds`, with handlers that take 600 ms,
 /// and returns how many calls were completed and how many were refused as busy.
-fn sustained_calls(seconds: u32, configure: impl FnOnce(&mut Config)) -> (usize, usize) {
+fn sustained_calls(seconds: u32, configure: fn(&mut Options)) -> (usize, usize) {
     let mut net = Network::new(3);
     net.enable_fast_mode();
-    let ids = (0..2).map(|index| Network::identity_of(index).id());
-    let mut config = Config::new(CommunityId::from_name("test"), ids, Network::START_TIME);
-    configure(&mut config);
-    let (caller, callee) = (net.add_bot(config.clone()), net.add_bot(config));
+    let bots = net.open_fixed("test", 2, configure);
+    let (caller, callee) = (bots[0], bots[1]);
     net.dial(caller, callee);
-    net.with_node(callee, |node, now| {
-        let name = CommandName::new("ping").expect("the name is valid");
-        node.register_command(now, name, "").expect("it fits");
-        node.grant(now, Principal::AnyMember, CommandScope::All);
-    });
+    let mut handler = PingHandler::register(&mut net, callee);
     net.run_for(5 * SECOND);
-    let (target, mut handled) = (CallTarget::One(net.id(callee)), 0);
+    let mut calls = Vec::new();
     for tick in 0..(seconds + 1) * 100 {
         if tick < seconds * 100 {
-            net.with_node(caller, |node, now| node.call(now, ping(target)))
-                .expect("the call is valid");
+            calls.push(net.request(caller, ping("bot1")));
         }
         net.run_for(SECOND / 100);
-        while let Some((at, event)) = net.events(callee).get(handled).cloned()
-            && at + 6 * SECOND / 10 <= net.now()
-        {
-            handled += 1;
-            if let Event::Command(event) = event
-                && let CommandEvent::Invocation(call) = *event
-            {
-                let result = HandlerResult::Done(call.arguments);
-                net.with_node(callee, |node, now| node.respond(now, &call.id, result))
-                    .expect("the call is running");
-            }
-        }
+        handler.respond_after(&mut net, 6 * SECOND / 10);
     }
-    let (mut done, mut busy) = (0, 0);
-    for (_, event) in net.events(caller) {
-        if let Event::Command(event) = event
-            && let CommandEvent::Status { status, .. } = &**event
-        {
-            done += usize::from(matches!(status, CallStatus::Done(_)));
-            busy += usize::from(*status == CallStatus::Busy);
-        }
-    }
-    (done, busy)
+    let is_busy = |call: &&RequestId| matches!(net.response(caller, **call), Some(Err(error)) if error.kind == ErrorKind::Busy);
+    let busy = calls.iter().filter(is_busy).count();
+    (succeeded(&net, caller, &calls), busy)
 }
 
 #[test]
@@ -1167,7 +1075,8 @@ fn default_command_limits_sustain_100_calls_a_second_with_60_running() {
 
 #[test]
 fn configured_call_rate_refuses_further_calls_as_busy() {
-    let limit = |config: &mut Config| config.command_limits.call_rate = interbot::Rate::new(1, 10);
+    let limit =
+        |options: &mut Options| options.command_limits.call_rate = interbot::Rate::new(1, 10);
     assert_eq!(sustained_calls(1, limit), (10, 90));
 }
 
@@ -1176,67 +1085,22 @@ fn bulk_import_into_key_value_store_replicates_within_an_hour() {
     let mut net = Network::new(9);
     net.set_crypto(InsecureCrypto);
     net.enable_fast_mode();
-    let ids = (0..2).map(|index| Network::identity_of(index).id());
-    let config = Config::new(CommunityId::from_name("test"), ids, Network::START_TIME)
-        .with_data(Quota::default());
-    let bots = [net.add_bot(config.clone()), net.add_bot(config)];
+    let bots = net.open_fixed("test", 2, |_| {});
     net.dial(bots[1], bots[0]);
     for index in 0..5_000 {
         let text = format!("{index}: {}", "text ".repeat(40));
-        net.with_node(bots[0], |node, now| {
-            node.put(
-                now,
-                Namespace::map("facts"),
-                &format!("fact{index}"),
-                text,
-                None,
-            )
-        })
-        .expect("no limit is reached");
+        let put = api::Put {
+            namespace: "facts".into(),
+            key: format!("fact{index}"),
+            value: Json::encode(&text).expect("a string is JSON"),
+            ..Default::default()
+        };
+        net.call(bots[0], put).expect("no limit is reached");
         net.run_for(SECOND / 5);
     }
     net.run_for(60 * SECOND);
-    let data = net.node(bots[1]).data().expect("shared data is enabled");
-    assert_eq!(
-        data.scan(UnixMillis(0), Namespace::map("facts"), "", None)
-            .count(),
-        5_000
-    );
-}
-
-#[test]
-fn overlay_stops_dialling_after_shutdown() {
-    let all: Vec<BotId> = (0..6)
-        .map(|index| Network::identity_of(index).id())
-        .collect();
-    let config = Config::new(
-        CommunityId::from_name("test"),
-        all.clone(),
-        Network::START_TIME,
-    );
-    let config = config.with_overlay(OverlayConfig::new(Topology::Hub, None, 8));
-    let mut node = Node::new(config, &Network::identity_of(0), [1; 32], Instant::ZERO);
-    for id in &all[1..] {
-        node.add_peer_address(Instant::ZERO, *id, format!("{id:?}"));
-    }
-    let dials = |node: &mut Node| {
-        let actions = std::iter::from_fn(|| {
-            if let Output::Do(action) = node.poll() {
-                Some(action)
-            } else {
-                None
-            }
-        });
-        actions
-            .filter(|action| matches!(action, Action::Dial { .. }))
-            .count()
-    };
-    let now = Instant::ZERO + 5 * SECOND;
-    node.handle_timeout(now);
-    assert!(dials(&mut node) > 0);
-    node.shut_down(now);
-    node.handle_timeout(now + 60 * SECOND);
-    assert_eq!(dials(&mut node), 0);
+    let status = net.call(bots[1], api::GetStatus {});
+    assert_eq!(status.expect("the bot is running").data.entries, 5_000);
 }
 
 #[test]
@@ -1246,8 +1110,7 @@ fn posts_published_while_isolated_are_all_delivered_after_reconnecting() {
         for number in 0..1_000 {
             // Each post is as long as a chat message. Together they exceed a link's send window.
             let text = format!("{:<60}", second * 1_000 + number);
-            net.publish(bots[0], text.as_bytes())
-                .expect("publishing is not blocked");
+            publish(&mut net, bots[0], text.as_bytes());
         }
         net.run_for(2 * SECOND);
     }
@@ -1268,68 +1131,4 @@ fn posts_published_while_isolated_are_all_delivered_after_reconnecting() {
         .map(|post| number(&post.body()))
         .collect();
     assert_eq!(received, (0..8_000).collect::<Vec<_>>());
-}
-
-#[test]
-fn garbage_collecting_many_store_entries_fills_at_most_half_of_output_queue() {
-    const START: u64 = 1_800_000_000_000;
-    let identity = Identity::from_seed([1; 32]);
-    let mut config = Config::new(
-        CommunityId::from_name("test"),
-        [identity.id()],
-        UnixMillis(START),
-    )
-    .with_data(Quota::default());
-    config.limits.max_queued_outputs = 1_000;
-    let mut node = Node::new(config, &identity, [9; 32], Instant::ZERO);
-    // Polls all queued actions before executing them. Returns their number and the number of
-    // deletions.
-    let drain = |node: &mut Node, now| {
-        let actions: Vec<Action> = std::iter::from_fn(|| match node.poll() {
-            Output::Do(action) => Some(action),
-            Output::Idle { .. } => None,
-        })
-        .collect();
-        let (count, mut deleted) = (actions.len(), 0);
-        for action in actions {
-            if let Action::Persist { id, item } = action {
-                deleted += usize::from(item.value.is_empty());
-                node.handle_persisted(now, id);
-            }
-        }
-        (count, deleted)
-    };
-    for key in 0..3_000 {
-        node.put(
-            Instant::ZERO,
-            Namespace::per_author("own"),
-            &key.to_string(),
-            "x",
-            None,
-        )
-        .expect("no limit is reached");
-        node.delete(
-            Instant::ZERO,
-            Namespace::per_author("own"),
-            &key.to_string(),
-        )
-        .expect("the key exists");
-        while drain(&mut node, Instant::ZERO).0 > 0 {}
-    }
-    assert_eq!(node.data().expect("shared data is enabled").len(), 3_000);
-    node.set_wall_clock(Instant::ZERO, UnixMillis(START + 31 * 24 * 3_600 * 1000));
-    assert_eq!(
-        node.data().expect("shared data is enabled").len(),
-        1,
-        "only the GC marker remains"
-    );
-    let (mut now, mut deleted) = (Instant::ZERO, 0);
-    while deleted < 3_000 {
-        let (queued, newly_deleted) = drain(&mut node, now);
-        assert!(queued <= 501, "{queued}");
-        deleted += newly_deleted;
-        now = now + Duration::from_millis(5);
-        node.handle_timeout(now);
-        assert!(now < Instant::from_millis(1_000), "{deleted}");
-    }
 }

@@ -5,9 +5,14 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use interbot::internal::protocol::link::PeerError;
+use interbot::MAX_TOPIC_LEN;
+use interbot::api::{self, ErrorKind, Json};
+use interbot::internal::node::Event;
+use interbot::link::PeerError;
 use interbot::sim::{Attack, BotRef, Network, PathConfig};
-use interbot::{CommunityId, Config, Event, MAX_TOPIC_LEN, PublishError};
+
+use crate::host::{Host, T0, fixed_members};
+use crate::posting::{self, unadvertised};
 
 const SECOND: Duration = Duration::from_secs(1);
 const HOUR_MS: i64 = 3_600_000;
@@ -16,7 +21,7 @@ const HOUR_MS: i64 = 3_600_000;
 fn star<const N: usize>(seed: u64) -> (Network, [BotRef; N]) {
     let mut net = Network::new(seed);
     net.enable_fast_mode();
-    let bots = net.add_members("test", N);
+    let bots = net.open_fixed("test", N, unadvertised);
     for bot in &bots[1..] {
         net.dial(*bot, bots[0]);
     }
@@ -26,10 +31,12 @@ fn star<const N: usize>(seed: u64) -> (Network, [BotRef; N]) {
 
 /// Publishes `count` posts of `bytes` bytes, and runs the network until they have spread.
 fn publish(net: &mut Network, author: BotRef, count: usize, bytes: usize) {
+    let mut last = None;
     for _ in 0..count {
-        while net.publish(author, &vec![7; bytes]) == Err(PublishError::Busy) {
-            net.run_for(SECOND / 10);
-        }
+        last = Some(posting::publish(net, author, &vec![7; bytes]));
+    }
+    while last.is_some_and(|last| net.response(author, last).is_none()) {
+        net.run_for(SECOND / 10);
     }
     net.run_for(SECOND);
 }
@@ -57,14 +64,14 @@ fn delivered_and_skipped(net: &Network, bot: BotRef) -> (usize, u64) {
 #[test]
 fn topic_is_delivered_with_post_unless_too_long() {
     let (mut net, [reader, author]) = star(1);
-    let mut publish =
-        |topic: &str| net.with_node(author, |node, now| node.publish_on(now, topic, b"hi"));
+    let mut publish = |topic: &str| {
+        let (topic, body) = (topic.into(), Json::from_raw("hi"));
+        let result = net.call(author, api::Publish { topic, body });
+        result.map_err(|error| error.kind)
+    };
     let longest = "é".repeat(MAX_TOPIC_LEN / 2);
     assert!(publish("karma").is_ok() && publish(&longest).is_ok());
-    assert_eq!(
-        publish(&"x".repeat(65)),
-        Err(PublishError::TopicTooLong(65))
-    );
+    assert_eq!(publish(&"x".repeat(65)), Err(ErrorKind::InvalidArgument));
     net.run_for(SECOND);
     let posts = net.posts(reader);
     let received: Vec<_> = posts
@@ -159,10 +166,9 @@ fn lost_storage_repeats_no_post_of_author_whose_clock_was_set_back() {
 fn replay_by_only_neighbour_repeats_no_post_after_storage_loss() {
     for backup_lost in [false, true] {
         let mut net = Network::new(5);
-        let ids = (0..3).map(|index| Network::identity_of(index).id());
-        let config = Config::new(CommunityId::from_name("test"), ids, Network::START_TIME);
-        let (author, reader) = (net.add_bot(config.clone()), net.add_bot(config.clone()));
-        let relay = net.add_adversary(config, Attack::Replayer);
+        let attack = |index| (index == 2).then_some(Attack::Replayer);
+        let bots = net.open_fixed_with("test", 3, attack, unadvertised);
+        let (author, reader, relay) = (bots[0], bots[1], bots[2]);
         net.dial(author, relay);
         net.dial(reader, relay);
         net.run_for(5 * SECOND);
@@ -177,18 +183,19 @@ fn replay_by_only_neighbour_repeats_no_post_after_storage_loss() {
 
 #[test]
 fn starts_from_one_backup_with_same_clock_use_different_post_ids() {
-    let (mut net, [_, author]) = star(6);
-    net.stop(author);
-    net.back_up_disk(author);
-    let mut first_id = || {
-        net.replace_disk(author, false);
-        net.restart(author);
-        net.publish(author, b"first").expect("not busy")
+    // The counter holds the id of the next post.
+    let next_counter = |mut node: Host| {
+        node.request(T0, api::Publish::default());
+        let mut written = node.drain(T0).written.into_iter();
+        let counter = written.rfind(|item| item.key == "posts/counter");
+        counter.expect("the counter is written")
     };
-    assert_eq!(
-        (0..20).map(|_| first_id()).collect::<BTreeSet<_>>().len(),
-        20
-    );
+    let backup = next_counter(Host::start(fixed_members(&[1]), 1, 0));
+    let counters = (1..=20).map(|seed| {
+        let restored = Host::open(fixed_members(&[1]), 1, seed, [backup.clone()]);
+        next_counter(restored.expect("the backup is intact")).value
+    });
+    assert_eq!(counters.collect::<BTreeSet<_>>().len(), 20);
 }
 
 #[test]
@@ -247,7 +254,7 @@ fn last_posts_of_author_that_left_are_reported_after_long_partition() {
 fn assert_prompt_delivery(net: &mut Network, author: BotRef, reader: BotRef, seconds: u64) {
     let before = net.node(reader).stats().broadcast.posts;
     for number in 1..=10 * seconds {
-        net.publish(author, &[7; 8_000]).expect("not busy");
+        posting::publish(net, author, &[7; 8_000]);
         net.run_for(SECOND / 10);
         assert_eq!(net.node(reader).stats().broadcast.posts, before + number);
     }

@@ -125,7 +125,7 @@ impl DataAdversary {
         self.received.get(index).cloned()
     }
 
-    fn drive_replica(
+    pub(super) fn drive_replica(
         &mut self,
         now: Instant,
         f: impl FnOnce(&mut Replica, Now),

@@ -22,6 +22,7 @@ use crate::crypto::{CryptoProvider, Random};
 use crate::identity::{BotId, CommunityId, Identity};
 use crate::node::{Action, Config, DialAddress, Event, LinkId, Options, Output, Start};
 use crate::protocol::broadcast::{DeliveryCursors, Post, PostCounter, PostSequencer};
+use crate::protocol::data::Namespace;
 use crate::protocol::data::Quota;
 use crate::protocol::link::{
     Capabilities, ChallengeCache, ChannelBinding, CloseCode, CloseReason, HandshakeConfig, Link,
@@ -321,6 +322,20 @@ impl Adversary {
         let sent = state.is_some_and(|state| state.link.send(local_now, bytes));
         self.flush(link);
         sent
+    }
+
+    /// Writes to the shared data, also in the namespaces that requests cannot name.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the entry is invalid.
+    pub fn put(&mut self, now: Instant, namespace: Namespace, key: &str, value: bytes::Bytes) {
+        let data = self.data.as_mut().expect("the adversary has a replica");
+        let messages = data.drive_replica(now, |replica, now| {
+            let written = replica.put(now, namespace, key, value, None);
+            written.expect("the entry is valid");
+        });
+        self.send_all(now, messages);
     }
 
     /// Makes the simulated adversary encrypt and send an arbitrary link-layer record. The first

@@ -1,17 +1,12 @@
-//! Tests of outbound links: an unexpected peer at the dialled address, retry-after hints and redial
-//! backoff.
+//! Tests of outbound links: an unexpected peer at the dialled address, and retry-after hints.
 
 use super::*;
 
 #[test]
 fn dial_that_reaches_wrong_member_is_closed_and_retried() {
     let mut node = node();
-    node.dial(T0, id(2), "somewhere")
-        .expect("the bot is a member");
-    let Output::Do(Action::Dial { link, .. }) = node.poll() else {
-        panic!("the node dials")
-    };
-    node.handle_dialled(T0, link, ChannelBinding::None);
+    let link = dial(&mut node, 2);
+    node.input(T0, Input::Dialled(link, ChannelBinding::None));
     let mut impostor = Link::accept(
         handshake_config(3),
         T0,
@@ -19,7 +14,8 @@ fn dial_that_reaches_wrong_member_is_closed_and_retried() {
         ChannelBinding::None,
         LinkTimeouts::default(),
     );
-    let sent = drain(&mut node, T0)
+    let sent = node
+        .drain(T0)
         .sent
         .remove(&link)
         .expect("the node sends CONNECT");
@@ -28,9 +24,8 @@ fn dial_that_reaches_wrong_member_is_closed_and_retried() {
         .send_connect_ack()
         .expect("the ephemeral key is valid");
     let bytes = impostor.take_output();
-    node.handle_bytes(T0, link, &bytes)
-        .expect("the output queue has room");
-    let drained = drain(&mut node, T0);
+    node.receive(T0, link, &bytes);
+    let drained = node.drain(T0);
     assert!(
         drained.sent.is_empty(),
         "the node does not reveal its identity"
@@ -54,12 +49,8 @@ fn dial_that_reaches_wrong_member_is_closed_and_retried() {
 fn client_aborts_handshake_silently_if_server_is_non_member_or_itself() {
     for (responder, error) in [(8, PeerError::WrongPeer), (1, PeerError::SelfConnection)] {
         let mut node = node();
-        node.dial(T0, id(2), "somewhere")
-            .expect("the bot is a member");
-        let Output::Do(Action::Dial { link, .. }) = node.poll() else {
-            panic!("the node dials")
-        };
-        node.handle_dialled(T0, link, ChannelBinding::None);
+        let link = dial(&mut node, 2);
+        node.input(T0, Input::Dialled(link, ChannelBinding::None));
         let mut other = Link::accept(
             handshake_config(responder),
             T0,
@@ -67,7 +58,8 @@ fn client_aborts_handshake_silently_if_server_is_non_member_or_itself() {
             ChannelBinding::None,
             LinkTimeouts::default(),
         );
-        let sent = drain(&mut node, T0)
+        let sent = node
+            .drain(T0)
             .sent
             .remove(&link)
             .expect("the node sends CONNECT");
@@ -76,9 +68,8 @@ fn client_aborts_handshake_silently_if_server_is_non_member_or_itself() {
             .send_connect_ack()
             .expect("the ephemeral key is valid");
         let bytes = other.take_output();
-        node.handle_bytes(T0, link, &bytes)
-            .expect("the output queue has room");
-        let drained = drain(&mut node, T0);
+        node.receive(T0, link, &bytes);
+        let drained = node.drain(T0);
         assert!(drained.sent.is_empty() && drained.closed == [link]);
         assert_eq!(drained.reasons(), [error.into()]);
         retry_at(&drained);
@@ -99,16 +90,13 @@ fn retry_at(drained: &Drained) -> Instant {
 #[test]
 fn authenticated_retry_after_is_honoured() {
     let mut node = node();
-    node.dial(T0, id(2), "somewhere")
-        .expect("the bot is a member");
     let mut scripted = answer_dial(&mut node, T0, 5);
     scripted
         .link
         .refuse(T0, CloseCode::Full, Duration::from_secs(120));
     let bytes = scripted.link.take_output();
-    node.handle_bytes(T0, scripted.id, &bytes)
-        .expect("the output queue has room");
-    assert_eq!(retry_at(&drain(&mut node, T0)), at(120_000));
+    node.receive(T0, scripted.id, &bytes);
+    assert_eq!(retry_at(&node.drain(T0)), at(120_000));
 }
 
 /// Checks that a client caps the retry-after hint of a cleartext handshake rejection (KO), because
@@ -117,18 +105,13 @@ fn authenticated_retry_after_is_honoured() {
 fn unauthenticated_retry_after_is_capped_at_one_minute() {
     for (seconds, obeyed) in [(45, 45_000), (3_600, 60_000)] {
         let mut node = node();
-        node.dial(T0, id(2), "somewhere")
-            .expect("the bot is a member");
-        let Output::Do(Action::Dial { link, .. }) = node.poll() else {
-            panic!("the node dials")
-        };
-        node.handle_dialled(T0, link, ChannelBinding::None);
-        drain(&mut node, T0);
+        let link = dial(&mut node, 2);
+        node.input(T0, Input::Dialled(link, ChannelBinding::None));
+        node.drain(T0);
         let mut refusal = vec![0, 0, 0, 6, 4, 2];
         refusal.extend(u32::to_be_bytes(seconds));
-        node.handle_bytes(T0, link, &refusal)
-            .expect("the output queue has room");
-        assert_eq!(retry_at(&drain(&mut node, T0)), at(obeyed));
+        node.receive(T0, link, &refusal);
+        assert_eq!(retry_at(&node.drain(T0)), at(obeyed));
     }
 }
 
@@ -136,11 +119,10 @@ fn unauthenticated_retry_after_is_capped_at_one_minute() {
 fn dial_to_already_connected_peer_is_deferred_until_existing_link_closes() {
     let mut node = node();
     let scripted = connect(&mut node, 2);
-    node.dial(T0, id(2), "somewhere")
-        .expect("the bot is a member");
-    assert!(!matches!(node.poll(), Output::Do(_)));
-    node.handle_disconnected(at(1), scripted.id);
-    let retry = retry_at(&drain(&mut node, at(1)));
-    node.handle_timeout(retry);
-    assert!(matches!(node.poll(), Output::Do(Action::Dial { .. })));
+    assert!(node.call(T0, connect_request(2)).is_ok());
+    assert_eq!(node.links().count(), 1);
+    node.input(at(1), Input::Disconnected(scripted.id));
+    let retry = retry_at(&node.drain(at(1)));
+    node.input(retry, Input::Timeout);
+    assert_eq!(node.drain(retry).dialled.len(), 1);
 }

@@ -1,25 +1,26 @@
 //! Tests of flow control with peers that do not read, or that exceed their rate limits.
 
-use interbot::UnixMillis;
 use interbot::internal::protocol::broadcast::{Envelope, EnvelopeSeq};
 
 use super::*;
+use crate::host::WALL_T0;
+
+/// Publishes a post while only the peer on `reader` reads. Returns `false` if the post is held.
+fn publish(node: &mut Host, body: &[u8], reader: Option<LinkId>) -> bool {
+    let request = node.request(T0, publish_request(body));
+    let drained = node.drain_stalled(T0, |link| Some(link) != reader);
+    drained.responses.get(&request).is_some_and(Result::is_ok)
+}
 
 #[test]
 fn peer_that_stops_reading_is_disconnected_even_if_timers_fire_late() {
     for seed in 0..20 {
-        let mut node = started(config(&[1, 2, 3, 4]), 1, seed);
+        let mut node = Host::start(fixed_members(&[1, 2, 3, 4]), 1, seed);
         let stalled_peer = connect(&mut node, 2);
-        while node.publish(T0, &[7; 10_000]).is_ok() {
-            while let Output::Do(action) = node.poll() {
-                if let Action::Persist { id, .. } = action {
-                    node.handle_persisted(T0, id);
-                }
-            }
-        }
+        while publish(&mut node, &[7; 10_000], None) {}
         let closed = (1..30).find_map(|tick| {
-            node.handle_timeout(at(tick * 4_000));
-            drain(&mut node, at(tick * 4_000))
+            node.input(at(tick * 4_000), Input::Timeout);
+            node.drain(at(tick * 4_000))
                 .closed
                 .contains(&stalled_peer.id)
                 .then_some(tick * 4_000)
@@ -34,10 +35,10 @@ fn peer_that_stops_reading_is_disconnected_even_if_timers_fire_late() {
 
 #[test]
 fn post_flood_pauses_reading_and_closes_link_if_host_keeps_reading() {
-    let mut node = node_with(|config| config.limits.link_message_rate = Rate::new(10, 10));
+    let mut node = node_with(|options| options.limits.link_message_rate = Rate::new(10, 10));
     let (mut scripted, other) = (connect(&mut node, 2), connect(&mut node, 3));
     let mut sequencer = author(2, 1);
-    let mut flood = |node: &mut Node, scripted: &mut ScriptedPeer, now, count| {
+    let mut flood = |node: &mut Host, scripted: &mut ScriptedPeer, now, count| {
         for _ in 0..count {
             assert!(scripted.link.send(
                 now,
@@ -57,8 +58,8 @@ fn post_flood_pauses_reading_and_closes_link_if_host_keeps_reading() {
             wake_at: Some(at(200))
         }
     );
-    node.handle_timeout(at(200));
-    assert_eq!(drain(&mut node, at(200)).resumed, [scripted.id]);
+    node.input(at(200), Input::Timeout);
+    assert_eq!(node.drain(at(200)).resumed, [scripted.id]);
     let drained = flood(&mut node, &mut scripted, at(200), 60);
     assert_eq!(drained.reasons(), [PeerError::RateLimitExceeded.into()]);
     assert!(node.links().any(|link| link.link == other.id));
@@ -66,10 +67,10 @@ fn post_flood_pauses_reading_and_closes_link_if_host_keeps_reading() {
 
 #[test]
 fn rate_limiting_one_author_does_not_affect_other_authors() {
-    let mut node = node_with(|config| config.limits.max_author_posts = 5);
+    let mut node = node_with(|options| options.limits.max_author_posts = 5);
     let mut scripted = connect(&mut node, 2);
     let (mut sender, mut calm) = (author(2, 1), author(3, 1));
-    let mut send_posts = |node: &mut Node, now, sequencer: &mut PostSequencer, count: usize| {
+    let mut send_posts = |node: &mut Host, now, sequencer: &mut PostSequencer, count: usize| {
         for _ in 0..count {
             assert!(scripted.link.send(
                 now,
@@ -83,24 +84,23 @@ fn rate_limiting_one_author_does_not_affect_other_authors() {
     assert_eq!(node.stats().broadcast.rate_limited, 3);
     // The next post waits in the reorder buffer for those that were dropped.
     assert_eq!(send_posts(&mut node, at(10_000), &mut sender, 1), 0);
-    node.handle_timeout(at(13_000));
+    node.input(at(13_000), Input::Timeout);
     assert!(matches!(
-        drain(&mut node, at(13_000)).events[..],
+        node.drain(at(13_000)).events[..],
         [Event::PostGap { count: 3, .. }, Event::Post { .. }]
     ));
 }
 
 #[test]
 fn routed_messages_count_towards_per_author_rate_limit() {
-    let wall = UnixMillis(1_700_000_000_000);
-    let mut node = node_with(|config| {
-        config.limits.max_author_posts = 40;
+    let mut node = node_with(|options| {
+        options.limits.max_author_posts = 40;
     });
     let mut scripted = connect_at(&mut node, 2, 102, T0).0;
     let signer = identity(3).signer(&RustCrypto);
     for count in 0..9 {
         let seq = EnvelopeSeq {
-            incarnation: wall.0 / 1_000,
+            incarnation: WALL_T0.0 / 1_000,
             head_seq: 1,
             count,
         };
@@ -144,8 +144,7 @@ fn replayed_or_forged_claims_are_not_accepted() {
     let mut forwarded = 0;
     for count in (1..=150).chain([1, 150]) {
         assert!(relay.link.send(T0, claims(count, 3).message()));
-        node.handle_bytes(T0, relay.id, &relay.link.take_output())
-            .expect("the queue has room");
+        node.receive(T0, relay.id, &relay.link.take_output());
         let steps = exchange(&mut node, &mut other, T0).1;
         let is_envelope = |step: &&LinkStep| matches!(step, LinkStep::Message(message) if Envelope::decode(message).is_ok());
         forwarded += steps.iter().filter(is_envelope).count();
@@ -182,25 +181,19 @@ fn forged_signature_bans_peer_for_ten_then_twenty_minutes() {
 }
 
 #[test]
-fn rate_limited_publish_fails_until_publish_ready_event() {
-    let mut node = node_with(|config| config.limits.max_author_posts = 100);
-    let mut send_posts = |now, body: &[u8]| {
-        let outputs = (0..100)
-            .take_while(|_| node.publish(now, body).is_ok())
-            .count();
-        (
-            outputs,
-            drain(&mut node, now).events.contains(&Event::PublishReady),
-        )
-    };
-    assert_eq!(
-        send_posts(T0, &[7; 4 * 1024]),
-        (10, false),
-        "each 4 KiB post counts as five"
-    );
-    assert_eq!(send_posts(at(9_999), b""), (0, false));
-    node.handle_timeout(at(10_000));
-    assert_eq!(drain(&mut node, at(10_000)).events, [Event::PublishReady]);
+fn post_beyond_the_rate_limit_is_held_until_the_window_ends() {
+    let mut node = node_with(|options| options.limits.max_author_posts = 100);
+    connect(&mut node, 2);
+    for _ in 0..11 {
+        node.request(T0, publish_request(&[7; 4 * 1024]));
+    }
+    // A bot uses half of the limit, and each 4 KiB post counts as five.
+    let answered = [T0, at(9_999), at(10_000)].map(|now| {
+        node.input(now, Input::Timeout);
+        let responses = node.drain(now).responses;
+        responses.values().filter(|result| result.is_ok()).count()
+    });
+    assert_eq!(answered, [10, 0, 1]);
 }
 
 #[test]
@@ -230,7 +223,7 @@ fn posts_from_author_with_many_restarts_are_delivered_once() {
 /// link (L-49).
 #[test]
 fn link_does_not_time_out_while_reading_is_paused() {
-    let mut node = node_with(|config| config.limits.link_message_rate = Rate::new(1, 10));
+    let mut node = node_with(|options| options.limits.link_message_rate = Rate::new(1, 10));
     let (mut scripted, mut sequencer) = (connect(&mut node, 2), author(2, 1));
     for _ in 0..50 {
         assert!(scripted.link.send(
@@ -243,8 +236,8 @@ fn link_does_not_time_out_while_reading_is_paused() {
         [scripted.id]
     );
     let mut tick = |second: u64| {
-        node.handle_timeout(at(second * 1000));
-        drain(&mut node, at(second * 1000))
+        node.input(at(second * 1000), Input::Timeout);
+        node.drain(at(second * 1000))
     };
     for second in 1..40 {
         assert_eq!(tick(second).closed, [], "second {second}");
@@ -262,7 +255,7 @@ fn link_does_not_time_out_while_reading_is_paused() {
 
 #[test]
 fn link_to_peer_that_does_not_read_is_closed_when_send_queue_overflows() {
-    let mut node = node_with(|config| config.limits.max_author_posts = 100_000);
+    let mut node = node_with(|options| options.limits.max_author_posts = 100_000);
     let (stalled_peer, mut sender) = (connect(&mut node, 2), connect(&mut node, 3));
     let mut sequencer = author(3, 1);
     let (mut events, mut stalled) = (0, None);
@@ -272,17 +265,13 @@ fn link_to_peer_that_does_not_read_is_closed_when_send_queue_overflows() {
             &encoded(&sequencer.sign(crate::POST_TIME, "", &[7; 10_000]))
         ));
         let bytes = sender.link.take_output();
-        node.handle_bytes(T0, sender.id, &bytes)
-            .expect("the output queue has room");
-        // The host never reports a write on the stalled link.
-        while let Output::Do(action) = node.poll() {
-            match action {
-                Action::Persist { id, .. } => node.handle_persisted(T0, id),
-                Action::Notify(Event::Post { .. }) => events += 1,
-                Action::PauseReading { link } => panic!("{link:?} was paused"),
-                Action::Notify(Event::LinkDown { link, reason, .. }) => {
-                    stalled = Some((n, link, reason))
-                }
+        node.receive(T0, sender.id, &bytes);
+        let drained = node.drain_stalled(T0, |link| link == stalled_peer.id);
+        assert_eq!(drained.paused, []);
+        for event in drained.events {
+            match event {
+                Event::Post { .. } => events += 1,
+                Event::LinkDown { link, reason, .. } => stalled = Some((n, link, reason)),
                 _ => {}
             }
         }
@@ -301,46 +290,41 @@ fn slowly_reading_peer_stays_connected_while_it_makes_progress() {
     let mut node = node();
     let (slow, mut sender) = (connect(&mut node, 2), connect(&mut node, 3));
     let mut sequencer = author(3, 1);
-    let mut unwritten = 0;
+
     for _ in 0..20 {
         assert!(sender.link.send(
             T0,
             &encoded(&sequencer.sign(crate::POST_TIME, "", &[7; 10_000]))
         ));
         let bytes = sender.link.take_output();
-        node.handle_bytes(T0, sender.id, &bytes)
-            .expect("the output queue has room");
+        node.receive(T0, sender.id, &bytes);
     }
-    let mut collect = |node: &mut Node| {
-        let mut closed = Vec::new();
-        while let Output::Do(action) = node.poll() {
-            match action {
-                Action::Send { link, bytes } if link == slow.id => unwritten += bytes.len(),
-                Action::Notify(Event::LinkDown { link, reason, .. }) => closed.push((link, reason)),
-                _ => {}
-            }
-        }
-        closed
+    let collect = |node: &mut Host| -> Vec<_> {
+        let events = node.drain_stalled(T0, |_| true).events.into_iter();
+        let closed = events.filter_map(|event| match event {
+            Event::LinkDown { link, reason, .. } => Some((link, reason)),
+            _ => None,
+        });
+        closed.collect()
     };
     assert_eq!(collect(&mut node), []);
     // Writing 16 KiB every ten seconds is enough. The backlog suspends the keepalive.
     for second in 1..=40 {
         if second % 10 == 9 {
-            node.handle_written(at(second * 1000), slow.id, 16 * 1024);
-            node.handle_bytes(at(second * 1000), sender.id, &[])
-                .expect("the output queue has room");
+            node.input(at(second * 1000), Input::Written(slow.id, 16 * 1024));
+            node.receive(at(second * 1000), sender.id, &[]);
         }
-        node.handle_timeout(at(second * 1000));
+        node.input(at(second * 1000), Input::Timeout);
         assert!(
             collect(&mut node).iter().all(|(link, _)| *link != slow.id),
             "second {second}"
         );
     }
     // One byte less is too little for one of the next two stall periods of at most 15 s each.
-    node.handle_written(at(40_001), slow.id, 16 * 1024 - 1);
+    node.input(at(40_001), Input::Written(slow.id, 16 * 1024 - 1));
     let closed: Vec<_> = (41..=70)
         .flat_map(|second| {
-            node.handle_timeout(at(second * 1000));
+            node.input(at(second * 1000), Input::Timeout);
             collect(&mut node)
         })
         .collect();
@@ -354,54 +338,33 @@ fn slowly_reading_peer_stays_connected_while_it_makes_progress() {
 fn publishing_is_blocked_only_while_all_links_are_congested() {
     let mut node = node();
     connect(&mut node, 2);
-    let publish = |node: &mut Node, reader: Option<LinkId>| {
-        let is_accepted = node.publish(T0, &[7; 10_000]).is_ok();
-        while let Output::Do(action) = node.poll() {
-            match action {
-                Action::Persist { id, .. } => node.handle_persisted(T0, id),
-                Action::Send { link, bytes } if Some(link) == reader => {
-                    node.handle_written(T0, link, bytes.len())
-                }
-                _ => {}
-            }
-        }
-        is_accepted
-    };
     // Four posts fill the send window, and four more exceed the high watermark.
-    assert_eq!((0..100).filter(|_| publish(&mut node, None)).count(), 8);
+    let accepted = (0..100).take_while(|_| publish(&mut node, &[7; 10_000], None));
+    assert_eq!(accepted.count(), 8);
     let (reader, drained, _) = connect_at(&mut node, 3, 3, T0);
-    assert!(drained.events.contains(&Event::PublishReady));
-    assert!((0..100).all(|_| publish(&mut node, Some(reader.id))));
+    assert_eq!(drained.responses.len(), 1, "the held post is published");
+    assert!((0..100).all(|_| publish(&mut node, &[7; 10_000], Some(reader.id))));
 }
 
 #[test]
 fn burst_of_posts_released_by_slow_storage_does_not_overflow_send_queue() {
-    for (bytes, max) in [(60_000, 30), (1_200, 1_024)] {
+    for (bytes, count) in [(60_000, 30), (1_200, 1_024)] {
         let mut node = node();
         connect(&mut node, 2);
-        let mut accepted = 0;
-        while accepted < max && node.publish(T0, &vec![7; bytes]).is_ok() {
-            accepted += 1;
+        for _ in 0..count {
+            node.request(T0, publish_request(&vec![7; bytes]));
         }
-        let (mut last, mut ready) = (None, false);
-        let mut poll_all = |node: &mut Node, last: &mut Option<_>| {
-            while let Output::Do(action) = node.poll() {
-                match action {
-                    Action::Send { link, bytes } => node.handle_written(T0, link, bytes.len()),
-                    Action::Persist { id, .. } => *last = Some(id),
-                    Action::Notify(Event::LinkDown { reason, .. }) => panic!("{reason}"),
-                    Action::Notify(Event::PublishReady) => ready = true,
-                    _ => {}
-                }
+        let mut last = None;
+        while let Output::Do(action) = node.poll() {
+            if let Action::Persist { id, .. } = action {
+                last = Some(id);
             }
-        };
-        poll_all(&mut node, &mut last);
-        node.handle_persisted(T0, last.expect("the posts were persisted"));
-        poll_all(&mut node, &mut last);
-        assert!(
-            accepted > 0 && (ready || accepted == max),
-            "{accepted} posts of {bytes} bytes"
-        );
+        }
+        node.input(T0, Input::Persisted(last.expect("the node writes")));
+        let drained = node.drain(T0);
+        assert_eq!(drained.reasons(), []);
+        let published = drained.responses.values().filter(|result| result.is_ok());
+        assert_eq!(published.count(), count, "posts of {bytes} bytes");
     }
 }
 
@@ -410,16 +373,10 @@ fn waking_from_system_sleep_with_unsent_messages_closes_no_link() {
     let mut node = node();
     let slow = connect(&mut node, 2);
     for _ in 0..4 {
-        node.publish(T0, &[7; 20_000])
-            .expect("publishing is not blocked");
-        while let Output::Do(action) = node.poll() {
-            if let Action::Persist { id, .. } = action {
-                node.handle_persisted(T0, id);
-            }
-        }
+        assert!(publish(&mut node, &[7; 20_000], None));
     }
-    node.handle_timeout(at(3_600_000));
-    let drained = drain(&mut node, at(3_600_000));
+    node.input(at(3_600_000), Input::Timeout);
+    let drained = node.drain(at(3_600_000));
     assert_eq!(drained.reasons(), []);
     assert!(node.links().any(|link| link.link == slow.id));
 }

@@ -2,7 +2,7 @@
 
 use super::*;
 
-fn is_idle(node: &mut Node) -> bool {
+fn is_idle(node: &mut Host) -> bool {
     matches!(node.poll(), Output::Idle { .. })
 }
 
@@ -10,31 +10,15 @@ fn is_idle(node: &mut Node) -> bool {
 fn disconnecting_peer_also_closes_its_inbound_link() {
     let mut node = node();
     let member = connect(&mut node, 2);
-    node.disconnect(T0, id(2));
-    assert_eq!(drain(&mut node, T0).closed, [member.id]);
-}
-
-#[test]
-fn dial_fails_while_output_queue_is_full() {
-    let mut node = node_with(|config| config.limits.max_queued_outputs = 10);
-    let refused = (0..100).find_map(|_| {
-        let refused = node.dial(T0, id(2), "here").err();
-        node.disconnect(T0, id(2));
-        refused
-    });
-    assert_eq!(refused, Some(DialError::OutputQueueFull(OutputQueueFull)));
-    drain(&mut node, T0);
-    assert_eq!(node.dial(T0, id(2), "here"), Ok(()));
+    node.request(T0, disconnect_request(2));
+    assert_eq!(node.drain(T0).closed, [member.id]);
 }
 
 #[test]
 fn unknown_capability_bits_are_sent_as_zero() {
-    let mut node = node_with(|config| config.capabilities = Capabilities::from_bits(u32::MAX));
-    node.dial(T0, id(2), "here").expect("the bot is a member");
-    let Output::Do(Action::Dial { link, .. }) = node.poll() else {
-        panic!("the node dials")
-    };
-    node.handle_dialled(T0, link, ChannelBinding::None);
+    let mut node = node_with(|options| options.capabilities = Capabilities::from_bits(u32::MAX));
+    let link = dial(&mut node, 2);
+    node.input(T0, Input::Dialled(link, ChannelBinding::None));
     let mut server = Link::accept(
         handshake_config(2),
         T0,
@@ -44,7 +28,8 @@ fn unknown_capability_bits_are_sent_as_zero() {
     );
     let mut steps = Vec::new();
     for _ in 0..2 {
-        let bytes = drain(&mut node, T0)
+        let bytes = node
+            .drain(T0)
             .sent
             .remove(&link)
             .expect("the client sends a handshake message");
@@ -61,8 +46,7 @@ fn unknown_capability_bits_are_sent_as_zero() {
                 }
             }
         }
-        node.handle_bytes(T0, link, &server.take_output())
-            .expect("the output queue has room");
+        node.receive(T0, link, &server.take_output());
     }
     assert_eq!(steps, [LinkStep::PeerAuthenticated]);
     let params = &server.peer().expect("the peer has authenticated").params;
@@ -71,135 +55,132 @@ fn unknown_capability_bits_are_sent_as_zero() {
 
 #[test]
 fn client_only_node_refuses_inbound_streams() {
-    let mut node = node_with(|config| config.capabilities = Capabilities::CLIENT_ONLY);
+    let mut node = node_with(|options| options.capabilities = Capabilities::CLIENT_ONLY);
     assert_eq!(
-        node.handle_accepted(T0, ChannelBinding::None),
-        Err(AcceptError::ClientOnly)
+        node.try_accept(T0).map_err(|error| error.kind),
+        Err(ErrorKind::InvalidState)
     );
     assert!(node.links().count() == 0 && is_idle(&mut node));
 }
 
 #[test]
 fn full_output_queue_rejects_input_without_losing_output() {
-    let mut node = node_with(|config| config.limits.max_queued_outputs = 4);
+    let mut node = node_with(|options| options.limits.max_queued_outputs = 4);
     let mut refused = 0;
     for _ in 0..20 {
-        match node.handle_accepted(T0, ChannelBinding::None) {
-            Ok(link) => {
-                let hello = dial_as(2, LinkKind::Member, 1).take_output();
-                refused += usize::from(node.handle_bytes(T0, link, &hello) == Err(OutputQueueFull));
-            }
-            Err(error) => {
-                assert_eq!(error, AcceptError::OutputQueueFull(OutputQueueFull));
-                refused += 1;
-            }
+        let result = node.try_accept(T0).and_then(|link| {
+            let hello = dial_as(2, LinkKind::Member, 1).take_output();
+            node.try_input(T0, Input::Bytes(link, hello))
+        });
+        if let Err(error) = result {
+            assert_eq!(error.kind, ErrorKind::Busy);
+            refused += 1;
         }
     }
     assert_eq!(refused, 16);
-    let drained = drain(&mut node, T0);
+    let drained = node.drain(T0);
     assert_eq!(drained.sent.len(), 4);
 }
 
 #[test]
 fn invalid_host_requests_fail_without_side_effects() {
     let mut node = node();
-    assert_eq!(node.dial(T0, id(1), "me"), Err(DialError::SelfConnection));
-    assert_eq!(
-        node.dial(T0, id(8), "non-member"),
-        Err(DialError::NotAMember(id(8)))
-    );
-    let error = node
-        .dial(T0, id(8), "non-member")
-        .expect_err("the peer is not a member")
-        .to_string();
-    assert!(error.ends_with(": not a member"), "{error}");
-    assert_eq!(
-        node.publish(T0, &vec![0; MAX_POST_BODY + 1]),
-        Err(PublishError::TooLong(MAX_POST_BODY + 1))
-    );
-    assert!(is_idle(&mut node));
-    let members: Vec<u8> = (1..=66).collect();
-    let mut full = Node::new(config(&members), &identity(1), [1; 32], T0);
-    for member in 2..66 {
-        assert_eq!(full.dial(T0, id(member), "a"), Ok(()));
+    connect(&mut node, 2);
+    let too_long = publish_request(&vec![0; MAX_POST_BODY + 1]);
+    for (request, kind) in [
+        (connect_request(1).into(), ErrorKind::InvalidArgument),
+        (connect_request(8).into(), ErrorKind::NotFound),
+        (api::Request::from(too_long), ErrorKind::TooLarge),
+    ] {
+        node.request(T0, request);
+        let Output::Do(Action::Respond { result, .. }) = node.poll() else {
+            panic!("the response is the only action")
+        };
+        assert_eq!(result.map_err(|error| error.kind), Err(kind));
+        assert!(is_idle(&mut node));
     }
-    assert_eq!(
-        full.dial(T0, id(66), "b"),
-        Err(DialError::TooManyTargets(64))
-    );
-    assert_eq!(full.dial(T0, id(2), "another"), Ok(()));
-    let item = StorageItem {
+}
+
+#[test]
+fn owner_can_ask_for_links_with_at_most_64_members() {
+    let members: Vec<u8> = (1..=66).collect();
+    let mut node = Host::start(fixed_members(&members), 1, 9);
+    for member in 2..66 {
+        dial(&mut node, member);
+    }
+    let refused = node.call(T0, connect_request(66));
+    assert_eq!(refused.map_err(|error| error.kind), Err(ErrorKind::Busy));
+    node.request(T0, connect_request(2));
+    assert!(node.drain(T0).responses.is_empty(), "the request waits");
+}
+
+#[test]
+fn corrupted_post_counter_prevents_the_start() {
+    let item = interbot::StorageItem {
         key: "posts/counter".into(),
         value: "?".into(),
     };
-    let corrupted = Node::restore(config(&[1]), &identity(1), [1; 32], T0, [item]).err();
-    assert_eq!(
-        corrupted,
-        Some(RestoreError::Corrupted("posts/counter".into()))
-    );
+    let error = Host::open(fixed_members(&[1]), 1, 9, [item]).err();
+    assert!(error.is_some_and(|error| {
+        error.kind == ErrorKind::StorageCorrupted && error.message.contains("posts/counter")
+    }));
 }
 
 #[test]
 fn input_for_closed_link_is_ignored() {
     let mut node = node();
     let scripted = connect(&mut node, 2);
-    node.close(T0, scripted.id, CloseCode::GoingAway);
+    node.request(T0, disconnect_request(2));
     assert_eq!(
-        drain(&mut node, T0).reasons(),
+        node.drain(T0).reasons(),
         [CloseReason::Local(CloseCode::GoingAway)]
     );
-    node.handle_bytes(T0, scripted.id, b"late")
-        .expect("the output queue has room");
-    node.handle_written(T0, scripted.id, 1_000_000);
-    node.handle_disconnected(T0, scripted.id);
-    node.handle_dialled(T0, scripted.id, ChannelBinding::None);
-    node.close(T0, scripted.id, CloseCode::GoingAway);
+    node.receive(T0, scripted.id, b"late");
+    node.input(T0, Input::Written(scripted.id, 1_000_000));
+    node.input(T0, Input::Disconnected(scripted.id));
+    node.input(T0, Input::Dialled(scripted.id, ChannelBinding::None));
     assert!(is_idle(&mut node));
 }
 
 #[test]
-fn node_signals_that_publishing_can_resume_after_output_queue_drains() {
-    let mut node = node_with(|config| config.limits.max_queued_outputs = 1);
-    node.publish(T0, b"one").expect("publishing is not blocked");
-    assert_eq!(node.publish(T0, b"two"), Err(PublishError::Busy));
-    let persist = |output| matches!(output, Output::Do(Action::Persist { .. }));
-    assert!(persist(node.poll()));
-    assert_eq!(node.poll(), Output::Do(Action::Notify(Event::PublishReady)));
-    assert_eq!(node.publish(T0, b"two").map(|id| id.seq), Ok(2));
-    assert!(persist(node.poll()));
-    assert!(is_idle(&mut node), "no publish has failed since");
+fn post_is_held_until_output_queue_drains() {
+    let mut options = fixed_members(&[1]);
+    options.limits.max_queued_outputs = 1;
+    let mut node = Host::start(options, 1, 9);
+    let posts = [b"one", b"two"].map(|body| node.request(T0, publish_request(body)));
+    assert!(matches!(node.poll(), Output::Do(Action::Persist { .. })));
+    let Output::Idle { wake_at: Some(now) } = node.poll() else {
+        panic!("the second post is held")
+    };
+    assert!(now < at(100));
+    node.input(now, Input::Timeout);
+    let responses = node.drain(now).responses;
+    assert!(posts.iter().all(|post| responses[post].is_ok()));
 }
 
 #[test]
 fn extreme_timeouts_do_not_panic() {
-    let mut node = node_with(|config| {
-        config.limits.link_timeouts.keepalive.client_idle_timeout = Duration::MAX;
-        config.capabilities = Capabilities::MOBILE;
+    let mut node = node_with(|options| {
+        options.limits.link_timeouts.keepalive.client_idle_timeout = Duration::MAX;
+        options.capabilities = Capabilities::MOBILE;
     });
     connect(&mut node, 2);
-    node.dial(T0, id(3), "nowhere")
-        .expect("the bot is a member");
-    let dialled = node.links().last().expect("the node dials").link;
-    node.handle_disconnected(T0, dialled);
-    drain(&mut node, T0);
-    assert!(node.publish(T0, b"still here").is_ok());
+    let dialled = dial(&mut node, 3);
+    node.input(T0, Input::Disconnected(dialled));
+    node.drain(T0);
+    assert!(node.call(T0, publish_request(b"still here")).is_ok());
 }
 
 #[test]
 fn clock_at_maximum_value_does_not_cause_busy_loop() {
     let end = Instant::from_nanos(u64::MAX);
     let mut node = node();
-    node.dial(end, id(2), "nowhere")
-        .expect("the bot is a member");
+    node.request(end, connect_request(2));
     for _ in 0..100 {
-        let Output::Do(Action::Dial { link, .. }) = node.poll() else {
-            break;
-        };
-        node.handle_disconnected(end, link);
-        node.handle_timeout(end);
-        let Output::Do(Action::Notify(Event::LinkDown { .. })) = node.poll() else {
-            panic!("the failed dial emits LinkDown")
-        };
+        for link in node.drain(end).dialled {
+            node.input(end, Input::Disconnected(link));
+        }
+        node.input(end, Input::Timeout);
     }
     assert_eq!(node.poll(), Output::Idle { wake_at: Some(end) });
 }
@@ -209,20 +190,20 @@ fn clock_going_backwards_is_clamped() {
     // Returns all outputs of a node whose host passes the time `earlier` after it has passed 10 s.
     let run = |earlier: Instant| {
         let mut node = node();
-        let (mut member, other) = (connect(&mut node, 2), connect(&mut node, 3));
-        node.dial(T0, id(4), "nowhere")
-            .expect("the bot is a member");
-        let dial = node.links().last().expect("the node dials").link;
-        drain(&mut node, T0);
-        node.handle_timeout(at(10_000));
+        let mut member = connect(&mut node, 2);
+        connect(&mut node, 3);
+        let dial = dial(&mut node, 4);
+        node.input(at(10_000), Input::Timeout);
         let mut outputs = Vec::new();
-        let mut collect_outputs = |node: &mut Node| loop {
+        let mut collect_outputs = |node: &mut Host| loop {
             let output = node.poll();
             match &output {
                 Output::Do(Action::Send { link, bytes }) => {
-                    node.handle_written(earlier, *link, bytes.len())
+                    node.input(earlier, Input::Written(*link, bytes.len()))
                 }
-                Output::Do(Action::Persist { id, .. }) => node.handle_persisted(earlier, *id),
+                Output::Do(Action::Persist { id, .. }) => {
+                    node.input(earlier, Input::Persisted(*id))
+                }
                 _ => {}
             }
             let is_idle = matches!(output, Output::Idle { .. });
@@ -232,24 +213,21 @@ fn clock_going_backwards_is_clamped() {
             }
         };
         collect_outputs(&mut node);
-        node.handle_timeout(earlier);
+        node.input(earlier, Input::Timeout);
         collect_outputs(&mut node);
         assert!(member.link.send(
             at(10_000),
             &encoded(&author(2, 1).sign(crate::POST_TIME, "", b"hello"))
         ));
-        node.handle_bytes(earlier, member.id, &member.link.take_output())
-            .expect("the output queue has room");
+        node.receive(earlier, member.id, &member.link.take_output());
         collect_outputs(&mut node);
-        node.publish(earlier, b"mine")
-            .expect("publishing is not blocked");
+        node.request(earlier, publish_request(b"mine"));
         collect_outputs(&mut node);
-        node.handle_accepted(earlier, ChannelBinding::None)
-            .expect("a handshake slot is free");
+        node.accept(earlier);
         collect_outputs(&mut node);
-        node.handle_disconnected(earlier, dial);
+        node.input(earlier, Input::Disconnected(dial));
         collect_outputs(&mut node);
-        node.close(earlier, other.id, CloseCode::GoingAway);
+        node.request(earlier, disconnect_request(3));
         collect_outputs(&mut node);
         outputs
     };
@@ -263,5 +241,63 @@ fn clock_going_backwards_is_clamped() {
     assert_eq!(closings, 1, "only the link that the host closed is closed");
     for earlier in [Instant::ZERO, T0, at(9_999)] {
         assert_eq!(run(earlier), still, "{earlier:?}");
+    }
+}
+
+#[test]
+fn overlay_stops_dialling_after_shutdown() {
+    let mut options = fixed_members(&[1, 2, 3, 4, 5, 6]);
+    options.peers = (2..=6).map(|seed| (id(seed), seed.to_string())).collect();
+    let mut node = Host::start(options, 1, 9);
+    node.input(at(5_000), Input::Timeout);
+    node.drain(at(5_000));
+    assert!(node.links().count() > 0, "the node dials");
+    node.input(at(5_000), Input::ShutDown);
+    node.input(at(65_000), Input::Timeout);
+    assert_eq!(node.drain(at(65_000)).dialled, []);
+}
+
+#[test]
+fn garbage_collecting_many_store_entries_fills_at_most_half_of_output_queue() {
+    let mut options = fixed_members(&[1]);
+    options.limits.max_queued_outputs = 1_000;
+    let mut node = Host::start(options, 1, 9);
+    for key in 0..3_000 {
+        let (namespace, kind, key) = ("own", api::MergeKind::PerAuthor, key.to_string());
+        let put = api::Put {
+            namespace: namespace.into(),
+            kind,
+            key: key.clone(),
+            ..Default::default()
+        };
+        node.call(T0, put).expect("no limit is reached");
+        let namespace = namespace.into();
+        let delete = api::Delete {
+            namespace,
+            kind,
+            key,
+        };
+        node.call(T0, delete).expect("the key exists");
+    }
+    let entries = |node: &Host| node.data().expect("shared data is enabled").len();
+    assert_eq!(entries(&node), 3_000);
+
+    let start = T0 + Duration::from_secs(31 * 24 * 3_600);
+    let (mut now, mut deleted) = (start, 0);
+    while deleted < 3_000 {
+        node.input(now, Input::Timeout);
+        assert_eq!(entries(&node), 1, "only the GC marker remains");
+        // The host polls all queued actions before it executes them.
+        let mut writes = Vec::new();
+        while let Output::Do(Action::Persist { id, item }) = node.poll() {
+            deleted += usize::from(item.value.is_empty());
+            writes.push(id);
+        }
+        assert!(writes.len() <= 501, "{}", writes.len());
+        for id in writes {
+            node.input(now, Input::Persisted(id));
+        }
+        now = now + Duration::from_millis(5);
+        assert!(now.since(start) < Duration::from_secs(1), "{deleted}");
     }
 }

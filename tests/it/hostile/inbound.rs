@@ -9,12 +9,9 @@ fn flood_of_half_open_connections_is_capped_and_spares_established_links() {
     let mut closed = 0;
     for n in 0..10_000u64 {
         let now = at(n / 10);
-        let link = node
-            .handle_accepted(now, ChannelBinding::None)
-            .expect("the oldest handshake is evicted");
-        node.handle_bytes(now, link, &[0, 0])
-            .expect("the output queue has room");
-        let drained = drain(&mut node, now);
+        let link = node.accept(now);
+        node.receive(now, link, &[0, 0]);
+        let drained = node.drain(now);
         assert!(
             drained
                 .reasons()
@@ -33,8 +30,8 @@ fn flood_of_half_open_connections_is_capped_and_spares_established_links() {
         matches!(&drained.events[..], [Event::Post { .. }]),
         "{drained:?}"
     );
-    node.handle_timeout(at(6_000));
-    let drained = drain(&mut node, at(6_000));
+    node.input(at(6_000), Input::Timeout);
+    let drained = node.drain(at(6_000));
     assert_eq!(
         drained.reasons(),
         vec![PeerError::HandshakeTimeout.into(); 256]
@@ -44,20 +41,15 @@ fn flood_of_half_open_connections_is_capped_and_spares_established_links() {
 
 #[test]
 fn connections_that_sent_nothing_are_evicted_before_handshakes_in_progress() {
-    let mut node = node_with(|config| config.limits.max_pending_handshakes = 3);
-    let under_way = |node: &mut Node, link_seed| {
-        let link = node
-            .handle_accepted(T0, ChannelBinding::None)
-            .expect("the oldest handshake is evicted");
+    let mut node = node_with(|options| options.limits.max_pending_handshakes = 3);
+    let under_way = |node: &mut Host, link_seed| {
+        let link = node.accept(T0);
         let hello = dial_as(2, LinkKind::Member, link_seed).take_output();
-        node.handle_bytes(T0, link, &hello)
-            .expect("the output queue has room");
-        (link, drain(node, T0).closed)
+        node.receive(T0, link, &hello);
+        (link, node.drain(T0).closed)
     };
     let (first, _) = under_way(&mut node, 0);
-    let silent = node
-        .handle_accepted(T0, ChannelBinding::None)
-        .expect("a handshake slot is free");
+    let silent = node.accept(T0);
     let (second, _) = under_way(&mut node, 1);
     let (third, closed) = under_way(&mut node, 2);
     assert_eq!(closed, [silent]);
@@ -73,66 +65,51 @@ fn flood_of_replayed_handshake_requests_does_not_lock_out_members() {
     for ms in 0..60_000u64 {
         let now = at(ms);
         if ms % 6 == 0 {
-            let link = node
-                .handle_accepted(now, ChannelBinding::None)
-                .expect("the oldest handshake is evicted");
-            node.handle_bytes(now, link, &recorded)
-                .expect("the output queue has room");
+            let link = node.accept(now);
+            node.receive(now, link, &recorded);
         }
         if ms % 10_000 == 5_000 {
             let seed = u8::try_from(ms / 10_000).expect("the seed fits a byte");
-            let (member, _, steps) = connect_at(&mut node, 3, 100 + seed, now);
+            let (_, _, steps) = connect_at(&mut node, 3, 100 + seed, now);
             assert!(has_opened(&steps), "at {ms} ms");
-            node.close(now, member.id, CloseCode::GoingAway);
+            node.request(now, disconnect_request(3));
         }
-        node.handle_timeout(now);
-        drain(&mut node, now);
+        node.input(now, Input::Timeout);
+        node.drain(now);
     }
 }
 
 #[test]
 fn inbound_connection_is_refused_if_pending_handshake_limit_is_zero() {
-    let mut node = node_with(|config| config.limits.max_pending_handshakes = 0);
+    let mut node = node_with(|options| options.limits.max_pending_handshakes = 0);
     assert_eq!(
-        node.handle_accepted(T0, ChannelBinding::None),
-        Err(AcceptError::TooManyHandshakes)
+        node.try_accept(T0).map_err(|error| error.kind),
+        Err(ErrorKind::Busy)
     );
 }
 
 #[test]
 fn oldest_connection_that_sent_nothing_is_evicted_first() {
-    let mut node = node_with(|config| config.limits.max_pending_handshakes = 3);
-    let mut slots = [0, 1, 2]
-        .map(|_| {
-            node.handle_accepted(T0, ChannelBinding::None)
-                .expect("a handshake slot is free")
-        })
-        .to_vec();
+    let mut node = node_with(|options| options.limits.max_pending_handshakes = 3);
+    let mut slots = [0, 1, 2].map(|_| node.accept(T0)).to_vec();
     let hello = dial_as(2, LinkKind::Member, 1).take_output();
-    node.handle_bytes(T0, slots[0], &hello)
-        .expect("the output queue has room");
-    drain(&mut node, T0);
+    node.receive(T0, slots[0], &hello);
+    node.drain(T0);
     for oldest in 1..=3 {
-        slots.push(
-            node.handle_accepted(T0, ChannelBinding::None)
-                .expect("the oldest handshake is evicted"),
-        );
-        assert_eq!(drain(&mut node, T0).closed, [slots[oldest]]);
+        slots.push(node.accept(T0));
+        assert_eq!(node.drain(T0).closed, [slots[oldest]]);
     }
 }
 
 #[test]
 fn handshake_flood_is_rejected_in_cleartext_before_server_computes_signature() {
-    let mut node = node_with(|config| config.limits.handshake_rate = Rate::new(1, 3));
+    let mut node = node_with(|options| options.limits.handshake_rate = Rate::new(1, 3));
     let mut refused = 0;
     for link_seed in 0..10 {
-        let link = node
-            .handle_accepted(T0, ChannelBinding::None)
-            .expect("a handshake slot is free");
+        let link = node.accept(T0);
         let hello = dial_as(2, LinkKind::Member, link_seed).take_output();
-        node.handle_bytes(T0, link, &hello)
-            .expect("the output queue has room");
-        let drained = drain(&mut node, T0);
+        node.receive(T0, link, &hello);
+        let drained = node.drain(T0);
         if drained.sent[&link] == [0, 0, 0, 6, 4, 2, 0, 0, 0, 1] {
             assert_eq!(drained.reasons(), [CloseReason::Local(CloseCode::Full)]);
             refused += 1;
@@ -144,15 +121,12 @@ fn handshake_flood_is_rejected_in_cleartext_before_server_computes_signature() {
 #[test]
 fn slow_handshake_times_out_after_five_seconds() {
     let mut node = node();
-    let link = node
-        .handle_accepted(T0, ChannelBinding::None)
-        .expect("a handshake slot is free");
+    let link = node.accept(T0);
     let hello = dial_as(2, LinkKind::Member, 1).take_output();
     for second in 0..5 {
-        node.handle_bytes(at(second * 1000), link, &hello[second as usize..][..1])
-            .expect("the output queue has room");
-        node.handle_timeout(at(second * 1000));
-        assert_eq!(drain(&mut node, T0).closed, []);
+        node.receive(at(second * 1000), link, &hello[second as usize..][..1]);
+        node.input(at(second * 1000), Input::Timeout);
+        assert_eq!(node.drain(T0).closed, []);
     }
     assert_eq!(
         node.poll(),
@@ -160,9 +134,9 @@ fn slow_handshake_times_out_after_five_seconds() {
             wake_at: Some(at(5_000))
         }
     );
-    node.handle_timeout(at(5_000));
+    node.input(at(5_000), Input::Timeout);
     assert_eq!(
-        drain(&mut node, at(5_000)).reasons(),
+        node.drain(at(5_000)).reasons(),
         [PeerError::HandshakeTimeout.into()]
     );
 }
@@ -175,9 +149,7 @@ fn node_with_fixed_member_list_refuses_non_members_and_join_requests() {
         (2, LinkKind::Restricted),
     ] {
         let mut node = node();
-        let link_id = node
-            .handle_accepted(T0, ChannelBinding::None)
-            .expect("a handshake slot is free");
+        let link_id = node.accept(T0);
         let mut scripted = ScriptedPeer {
             link: dial_as(seed, kind, 1),
             id: link_id,
@@ -200,8 +172,8 @@ fn node_with_fixed_member_list_refuses_non_members_and_join_requests() {
 fn reused_handshake_challenge_closes_link_without_response() {
     let mut node = node();
     let (first, ..) = connect_at(&mut node, 2, 77, T0);
-    node.handle_disconnected(T0, first.id);
-    drain(&mut node, T0);
+    node.input(T0, Input::Disconnected(first.id));
+    node.drain(T0);
     // The same seed gives the same challenge string. The server's ephemeral key differs, so the
     // handshake itself is not a replay.
     let (_, drained, steps) = connect_at(&mut node, 2, 77, T0);
@@ -230,14 +202,14 @@ fn duplicate_link_is_refused_and_existing_link_is_checked_for_liveness() {
     // The first link stays if it answers the probe, and is closed within ten seconds if it does
     // not.
     exchange(&mut node, &mut first, T0);
-    node.handle_timeout(at(9_000));
-    assert_eq!(drain(&mut node, at(9_000)).closed, []);
+    node.input(at(9_000), Input::Timeout);
+    assert_eq!(node.drain(at(9_000)).closed, []);
     connect_at(&mut node, 2, 98, at(9_000));
     for second in 10..=19 {
-        node.handle_timeout(at(second * 1000));
+        node.input(at(second * 1000), Input::Timeout);
     }
     assert_eq!(
-        drain(&mut node, at(19_000)).reasons(),
+        node.drain(at(19_000)).reasons(),
         [PeerError::IdleTimeout.into()]
     );
     let (_, _, steps) = connect_at(&mut node, 2, 97, at(19_000));
@@ -248,7 +220,7 @@ fn duplicate_link_is_refused_and_existing_link_is_checked_for_liveness() {
 /// capacity, even if the server is at its link limit (L-23).
 #[test]
 fn duplicate_link_is_refused_as_already_connected_even_at_link_limit() {
-    let mut node = node_with(|config| config.limits.max_inbound_links = Some(1));
+    let mut node = node_with(|options| options.limits.max_inbound_links = Some(1));
     connect(&mut node, 2);
     let (_, drained, _) = connect_at(&mut node, 2, 99, T0);
     assert_eq!(
@@ -263,8 +235,6 @@ fn duplicate_link_is_refused_as_already_connected_even_at_link_limit() {
 fn of_two_duplicate_links_the_one_dialled_by_higher_bot_id_is_closed() {
     assert!(id(2) < id(1), "the peer must have the lower id");
     let mut node = node();
-    node.dial(T0, id(2), "somewhere")
-        .expect("the bot is a member");
     let mut ours = answer_dial(&mut node, T0, 5);
     ours.link.admit(T0);
     exchange(&mut node, &mut ours, T0);
@@ -288,17 +258,13 @@ fn of_two_duplicate_links_the_one_dialled_by_higher_bot_id_is_closed() {
 fn stalled_dial_does_not_keep_out_the_link_of_a_peer_with_a_higher_id() {
     let peer = (2..20).find(|seed| id(*seed) > id(1));
     let peer = peer.expect("one of the ids is higher");
-    let mut node = started(config(&[1, peer]), 1, 9);
-    node.dial(T0, id(peer), "tarpit")
-        .expect("the bot is a member");
-    let Output::Do(Action::Dial { link: stalled, .. }) = node.poll() else {
-        panic!("the node dials")
-    };
-    node.handle_dialled(T0, stalled, ChannelBinding::None);
+    let mut node = Host::start(fixed_members(&[1, peer]), 1, 9);
+    let stalled = dial(&mut node, peer);
+    node.input(T0, Input::Dialled(stalled, ChannelBinding::None));
     let inbound = connect(&mut node, peer);
-    node.handle_disconnected(T0, stalled);
-    drain(&mut node, T0);
-    node.handle_timeout(at(5_000));
+    node.input(T0, Input::Disconnected(stalled));
+    node.drain(T0);
+    node.input(at(5_000), Input::Timeout);
     assert!(node.links().map(|info| info.link).eq([inbound.id]));
 }
 
@@ -306,22 +272,17 @@ fn stalled_dial_does_not_keep_out_the_link_of_a_peer_with_a_higher_id() {
 fn new_connection_survives_127_later_ones_while_stalled_handshakes_fill_all_slots() {
     let mut node = node();
     let recorded = dial_as(3, LinkKind::Member, 1).take_output();
-    let flood = |node: &mut Node, count| {
+    let flood = |node: &mut Host, count| {
         for _ in 0..count {
-            let link = node
-                .handle_accepted(T0, ChannelBinding::None)
-                .expect("a handshake is evicted");
-            node.handle_bytes(T0, link, &recorded)
-                .expect("the output queue has room");
-            drain(node, T0);
+            let link = node.accept(T0);
+            node.receive(T0, link, &recorded);
+            node.drain(T0);
         }
     };
     flood(&mut node, 256);
     let mut member = ScriptedPeer {
         link: dial_as(2, LinkKind::Member, 2),
-        id: node
-            .handle_accepted(T0, ChannelBinding::None)
-            .expect("a handshake is evicted"),
+        id: node.accept(T0),
     };
     flood(&mut node, 127);
     assert!(has_opened(&exchange(&mut node, &mut member, T0).1));
@@ -329,7 +290,7 @@ fn new_connection_survives_127_later_ones_while_stalled_handshakes_fill_all_slot
 
 #[test]
 fn inbound_link_over_limit_is_refused_as_full() {
-    let mut node = node_with(|config| config.limits.max_inbound_links = Some(1));
+    let mut node = node_with(|options| options.limits.max_inbound_links = Some(1));
     connect(&mut node, 2);
     let (_, _, steps) = connect_at(&mut node, 3, 3, T0);
     let expected = CloseReason::Peer {
@@ -394,16 +355,10 @@ fn received_posts_authored_by_non_member_or_self_are_dropped_and_counted() {
 fn simultaneous_mutual_dials_leave_one_link_per_peer() {
     // Give the peer the lower id, so that the link which it dials wins (L-54).
     let (ours, peer) = if id(1) > id(2) { (1, 2) } else { (2, 1) };
-    let mut node = started(config(&[1, 2]), ours, 9);
-    node.dial(T0, id(peer), "somewhere")
-        .expect("the bot is a member");
-    let Output::Do(Action::Dial { link: dialled, .. }) = node.poll() else {
-        panic!("the node dials")
-    };
-    let link_in = |node: &mut Node, link_seed| {
-        let link_id = node
-            .handle_accepted(T0, ChannelBinding::None)
-            .expect("a handshake slot is free");
+    let mut node = Host::start(fixed_members(&[1, 2]), ours, 9);
+    let dialled = dial(&mut node, peer);
+    let link_in = |node: &mut Host, link_seed| {
+        let link_id = node.accept(T0);
         let (expect, challenges) = (id(ours), &mut ChallengeCache::default());
         let link = Link::dial(
             handshake_config(peer),
@@ -427,7 +382,7 @@ fn simultaneous_mutual_dials_leave_one_link_per_peer() {
         "the redundant dial is not retried: {:?}",
         drained.events
     );
-    node.handle_dialled(T0, dialled, ChannelBinding::None);
+    node.input(T0, Input::Dialled(dialled, ChannelBinding::None));
     let expected = CloseReason::Peer {
         code: CloseCode::AlreadyConnected,
         retry_after: Duration::ZERO,

@@ -7,116 +7,66 @@ mod hosts;
 mod inbound;
 mod slots;
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use interbot::api::{self, ErrorKind, Json};
 use interbot::crypto::RustCrypto;
-use interbot::internal::node::{
-    AcceptError, DialError, OutputQueueFull, PublishError, RestoreError,
-};
+use interbot::internal::node::Event;
 use interbot::internal::protocol::broadcast::{
-    DeliveryCursors, MAX_POST_BODY, PostCounter, PostSequencer,
+    DeliveryCursors, MAX_POST_BODY, Post, PostCounter, PostSequencer,
 };
-use interbot::internal::protocol::link::{
-    Capabilities, ChallengeCache, HandshakeConfig, Link, LinkKind, LinkStep, LinkTimeouts,
-    PeerError, PeerParams,
+use interbot::link::{
+    Capabilities, ChallengeCache, CloseCode, CloseReason, HandshakeConfig, Link, LinkKind,
+    LinkStep, LinkTimeouts, PeerError, PeerParams,
 };
-use interbot::internal::util::token_bucket::Rate;
 use interbot::{
-    Action, BotId, ChannelBinding, CloseCode, CloseReason, CommunityId, Config, Event, Identity,
-    Instant, LinkId, Node, Output, Post, StorageItem,
+    Action, BotId, ChannelBinding, CommunityId, Input, Instant, LinkId, Options, Output, Rate,
 };
 
-const T0: Instant = Instant::from_millis(1_000);
+use crate::host::{Drained, Host, T0, fixed_members, id, identity};
 
 /// Returns the instant `millis` milliseconds after the test's start time [`T0`].
 fn at(millis: u64) -> Instant {
     Instant::from_millis(1_000 + millis)
 }
 
-fn identity(seed: u8) -> Identity {
-    Identity::from_seed([seed; 32])
+fn node_with(change: impl FnOnce(&mut Options)) -> Host {
+    let mut options = fixed_members(&[1, 2, 3, 4]);
+    change(&mut options);
+    Host::start(options, 1, 9)
 }
 
-fn id(seed: u8) -> BotId {
-    identity(seed).id()
-}
-
-fn config(members: &[u8]) -> Config {
-    Config::new(
-        CommunityId::from_name("test"),
-        members.iter().map(|seed| id(*seed)),
-        interbot::UnixMillis(1_700_000_000_000),
-    )
-}
-
-fn node_with(change: impl FnOnce(&mut Config)) -> Node {
-    let mut config = config(&[1, 2, 3, 4]);
-    change(&mut config);
-    started(config, 1, 9)
-}
-
-/// Starts a node for a test, and acknowledges its initial storage writes as durable.
-fn started(config: Config, bot: u8, seed: u8) -> Node {
-    let mut node = Node::new(config, &identity(bot), [seed; 32], T0);
-    drain(&mut node, T0);
-    node
-}
-
-fn node() -> Node {
+fn node() -> Host {
     node_with(|_| {})
 }
 
-/// The actions that the node under test emitted during one call of the test helper [`drain`].
-#[derive(Debug, Default)]
-struct Drained {
-    sent: BTreeMap<LinkId, Vec<u8>>,
-    closed: Vec<LinkId>,
-    events: Vec<Event>,
-    paused: Vec<LinkId>,
-    resumed: Vec<LinkId>,
-}
-
-impl Drained {
-    fn reasons(&self) -> Vec<CloseReason> {
-        let reasons = self.events.iter().filter_map(|event| match event {
-            Event::LinkDown { reason, .. } => Some(*reason),
-            _ => None,
-        });
-        reasons.collect()
+fn connect_request(seed: u8) -> api::Connect {
+    api::Connect {
+        member: id(seed).to_string(),
+        address: "somewhere".into(),
     }
 }
 
-/// Executes the node's actions as a well-behaved host would, and collects them.
-fn drain(node: &mut Node, now: Instant) -> Drained {
-    let mut drained = Drained::default();
-    while let Output::Do(action) = node.poll() {
-        match action {
-            Action::Send { link, bytes } => {
-                assert!(
-                    !drained.closed.contains(&link),
-                    "nothing is sent after CloseLink"
-                );
-                node.handle_written(now, link, bytes.len());
-                drained
-                    .sent
-                    .entry(link)
-                    .or_default()
-                    .extend_from_slice(&bytes);
-            }
-            Action::CloseLink { link } => drained.closed.push(link),
-            Action::PauseReading { link } => drained.paused.push(link),
-            Action::ResumeReading { link } => drained.resumed.push(link),
-            Action::Persist { id, .. } => node.handle_persisted(now, id),
-            // HEAD events are covered by the tests of HEAD gossip.
-            Action::Notify(Event::Head(_)) => {}
-            Action::Notify(event) => drained.events.push(event),
-            Action::Dial { .. } | Action::Load { .. } => {}
-            Action::Respond { .. } | Action::Deliver { .. } | Action::Stopped => {}
-        }
+fn disconnect_request(seed: u8) -> api::Disconnect {
+    let member = id(seed).to_string();
+    api::Disconnect { member }
+}
+
+fn publish_request(body: &[u8]) -> api::Publish {
+    api::Publish {
+        topic: String::new(),
+        body: Json::from_raw(body.to_vec()),
     }
-    drained
+}
+
+/// Asks the node for a link with the key `seed`, and returns the link whose dial is pending.
+#[track_caller]
+fn dial(node: &mut Host, seed: u8) -> LinkId {
+    node.request(T0, connect_request(seed));
+    let dialled = node.drain(T0).dialled;
+    assert_eq!(dialled.len(), 1);
+    dialled[0]
 }
 
 /// A test peer with a real identity key, which performs the handshake and then sends whatever the
@@ -156,23 +106,17 @@ fn dial_as(seed: u8, kind: LinkKind, link_seed: u8) -> Link {
 
 /// Passes bytes between a scripted peer and the node until neither has any more to send.
 fn exchange(
-    node: &mut Node,
+    node: &mut Host,
     scripted: &mut ScriptedPeer,
     now: Instant,
 ) -> (Drained, Vec<LinkStep>) {
     let (mut all, mut steps) = (Drained::default(), Vec::new());
     loop {
         let bytes = scripted.link.take_output();
-        node.handle_bytes(now, scripted.id, &bytes)
-            .expect("the output queue has room");
-        let mut drained = drain(node, now);
+        node.receive(now, scripted.id, &bytes);
+        let mut drained = node.drain(now);
         let back = drained.sent.remove(&scripted.id).unwrap_or_default();
-        all.events.append(&mut drained.events);
-        all.closed.append(&mut drained.closed);
-        all.paused.append(&mut drained.paused);
-        for (link, bytes) in drained.sent {
-            all.sent.entry(link).or_default().extend(bytes);
-        }
+        all.append(drained);
         let mut input = &back[..];
         loop {
             match scripted.link.step(now, &mut input) {
@@ -189,14 +133,12 @@ fn exchange(
 /// Connects a test-controlled peer to the node under test. Returns the peer, the actions that the
 /// node emitted, and the link events that the peer saw.
 fn connect_at(
-    node: &mut Node,
+    node: &mut Host,
     seed: u8,
     link_seed: u8,
     now: Instant,
 ) -> (ScriptedPeer, Drained, Vec<LinkStep>) {
-    let link_id = node
-        .handle_accepted(now, ChannelBinding::None)
-        .expect("a handshake slot is free");
+    let link_id = node.accept(now);
     let mut scripted = ScriptedPeer {
         link: dial_as(seed, LinkKind::Member, link_seed),
         id: link_id,
@@ -207,7 +149,7 @@ fn connect_at(
 
 /// Connects a test-controlled member, whose identity key is derived from `seed`, to the node under
 /// test.
-fn connect(node: &mut Node, seed: u8) -> ScriptedPeer {
+fn connect(node: &mut Host, seed: u8) -> ScriptedPeer {
     let (scripted, _, steps) = connect_at(node, seed, seed, T0);
     assert!(has_opened(&steps));
     scripted
@@ -248,13 +190,11 @@ fn encoded(post: &Post) -> Vec<u8> {
     post.message().to_vec()
 }
 
-/// Accepts the connection that the node under test is dialling, posing as bot 2. Runs the handshake
-/// until the test has to accept or refuse the node.
-fn answer_dial(node: &mut Node, now: Instant, link_seed: u8) -> ScriptedPeer {
-    let Output::Do(Action::Dial { link: link_id, .. }) = node.poll() else {
-        panic!("the node dials")
-    };
-    node.handle_dialled(now, link_id, ChannelBinding::None);
+/// Makes the node dial bot 2, and poses as that bot. Runs the handshake until the test has to accept
+/// or refuse the node.
+fn answer_dial(node: &mut Host, now: Instant, link_seed: u8) -> ScriptedPeer {
+    let link_id = dial(node, 2);
+    node.input(now, Input::Dialled(link_id, ChannelBinding::None));
     let mut link = Link::accept(
         handshake_config(2),
         now,
@@ -263,7 +203,8 @@ fn answer_dial(node: &mut Node, now: Instant, link_seed: u8) -> ScriptedPeer {
         LinkTimeouts::default(),
     );
     for _ in 0..2 {
-        let sent = drain(node, now)
+        let sent = node
+            .drain(now)
             .sent
             .remove(&link_id)
             .expect("the node sends a handshake message");
@@ -274,8 +215,7 @@ fn answer_dial(node: &mut Node, now: Instant, link_seed: u8) -> ScriptedPeer {
             step => assert_eq!(step, LinkStep::PeerAuthenticated),
         }
         let bytes = link.take_output();
-        node.handle_bytes(now, link_id, &bytes)
-            .expect("the output queue has room");
+        node.receive(now, link_id, &bytes);
     }
     ScriptedPeer { link, id: link_id }
 }

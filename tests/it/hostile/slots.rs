@@ -2,25 +2,27 @@
 
 use interbot::bytes::{Bytes, BytesMut};
 use interbot::internal::protocol::heads::{HEAD_LEN, HeadMessage, RawHead, RelayedHead};
-use interbot::membership::{Genesis, Invitation, InvitationOptions, Rules};
+use interbot::membership::{Genesis, Invitation, Rules};
 
 use super::*;
 
 /// Returns the node of the key 1, in a community whose founders have the keys 1 to 4. It has room
 /// for one inbound member link and one restricted link.
-fn founder() -> Node {
+fn founder() -> Host {
     let identities = [1, 2, 3, 4].map(identity);
     let founders = identities.each_ref().map(|identity| (identity, ""));
     let genesis = Genesis::create(Rules::default(), [0; 16], "", &founders, &RustCrypto)
         .expect("the genesis is valid");
-    let mut config = Config::from_genesis(genesis, interbot::UnixMillis(1_700_000_000_000));
-    config.limits.max_inbound_links = Some(1);
-    config.limits.max_restricted_links = 1;
-    started(config, 1, 9)
+    let mut options = Options::default();
+    options.start = interbot::Start::Genesis(Box::new(genesis));
+    options.addresses = vec!["a.example:7700".into()];
+    options.limits.max_inbound_links = Some(1);
+    options.limits.max_restricted_links = 1;
+    Host::start(options, 1, 9)
 }
 
 /// Returns a [`founder`] that is linked with all other voters.
-fn linked_founder() -> Node {
+fn linked_founder() -> Host {
     let mut node = founder();
     for seed in 2..=4 {
         assert_eq!(open(&mut node, seed, LinkKind::Member, None), []);
@@ -28,15 +30,16 @@ fn linked_founder() -> Node {
     node
 }
 
-fn invite(node: &mut Node) -> Invitation {
-    let invitation = node.invite(T0, &InvitationOptions::new("a.example:7700"));
-    drain(node, T0);
-    invitation.expect("a quorum is reachable")
+fn invite(node: &mut Host) -> Invitation {
+    match node.call(T0, api::Invite::default()) {
+        Ok(api::Response::Invite(new)) => new.invitation.parse().expect("it is well-formed"),
+        other => panic!("{other:?}"),
+    }
 }
 
 /// Opens a stream from the key `seed` to `node`, and returns the peer before it has sent anything.
 fn accept(
-    node: &mut Node,
+    node: &mut Host,
     seed: u8,
     kind: LinkKind,
     invitation: Option<&Invitation>,
@@ -46,7 +49,7 @@ fn accept(
 }
 
 /// Works like [`accept`], with arbitrary handshake `credentials`.
-fn accept_with(node: &mut Node, seed: u8, kind: LinkKind, credentials: &[u8]) -> ScriptedPeer {
+fn accept_with(node: &mut Host, seed: u8, kind: LinkKind, credentials: &[u8]) -> ScriptedPeer {
     let mut params = PeerParams::default();
     params.credentials = Bytes::copy_from_slice(credentials);
     let community = node
@@ -75,16 +78,14 @@ fn accept_with(node: &mut Node, seed: u8, kind: LinkKind, credentials: &[u8]) ->
             challenges,
             timeouts,
         ),
-        id: node
-            .handle_accepted(T0, binding)
-            .expect("a handshake slot is free"),
+        id: node.accept(T0),
     }
 }
 
 /// Runs a handshake from the key `seed`, and returns the peer and code of each link that `node`
 /// closes as a result.
 fn open(
-    node: &mut Node,
+    node: &mut Host,
     seed: u8,
     kind: LinkKind,
     invitation: Option<&Invitation>,
@@ -152,15 +153,14 @@ fn handshake_of_an_applicant_survives_a_hundred_later_ones() {
             LinkKind::Restricted,
             (seed == 10).then_some(&invitation),
         );
-        node.handle_bytes(T0, peer.id, &peer.link.take_output())
-            .expect("the output queue has room");
-        assert_eq!(drain(&mut node, T0).closed, []);
+        node.receive(T0, peer.id, &peer.link.take_output());
+        assert_eq!(node.drain(T0).closed, []);
     }
 }
 
 /// Runs the handshake of a consensus link from the key `seed`. Returns the peer, and the links that
 /// `node` closes as a result, with the reasons.
-fn open_consensus(node: &mut Node, seed: u8, credentials: &[u8]) -> (ScriptedPeer, Drained) {
+fn open_consensus(node: &mut Host, seed: u8, credentials: &[u8]) -> (ScriptedPeer, Drained) {
     let mut peer = accept_with(node, seed, LinkKind::Consensus, credentials);
     let (drained, _) = exchange(node, &mut peer, T0);
     (peer, drained)

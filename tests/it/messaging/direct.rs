@@ -2,12 +2,12 @@
 
 use interbot::api::Message;
 use interbot::client::Subscription;
-use interbot::internal::protocol::data::Namespace;
 use interbot::internal::protocol::data::mailbox::{
     MAX_ACKNOWLEDGEMENTS, MAX_UNACKNOWLEDGED, MailId,
 };
+use interbot::internal::protocol::data::{Namespace, Value};
 use interbot::prelude::*;
-use interbot::sim::{BotRef, Sim};
+use interbot::sim::{Attack, BotRef, Network, Sim};
 
 use super::{MINUTE, SECOND};
 
@@ -181,37 +181,47 @@ fn flood_of_messages_is_paced_and_holds_up_no_other_sender() {
 
 #[test]
 fn copied_ciphertext_and_malformed_entries_are_not_delivered() {
-    Sim::run(1, async |sim| {
-        let [ann, bob, _] = sim.community(["ann", "bob", "cat"]).await;
-        let id = MailId::parse(&send(&ann, "bob", "hello").await).expect("the id is valid");
-        sim.settle().await;
-        let key = id.reversed(bob.id()).key();
-        sim.with_network(|net| {
-            net.with_node(BotRef::from_index(2), |cat, now| {
-                let store = cat.data().expect("data is enabled");
-                let entry = store.get(UnixMillis(0), Namespace::MAIL, Some(&ann.id()), &key);
-                let interbot::internal::protocol::data::Value::Inline(sealed) =
-                    entry.expect("it is replicated").value
-                else {
-                    panic!("a short message is inline");
-                };
-                for key in [key.clone(), format!("{key}0"), format!("{}/", bob.id())] {
-                    for namespace in [Namespace::MAIL, Namespace::ACK] {
-                        cat.put(now, namespace, &key, sealed.clone(), None)
-                            .expect("cat can write");
-                    }
-                }
+    let mut net = Network::new(1);
+    let attack = |index| (index == 2).then_some(Attack::Scripted);
+    let bots = net.open_fixed_with("test", 3, attack, |_| {});
+    let (ann, bob, cat) = (bots[0], bots[1], bots[2]);
+    net.dial(ann, bob);
+    net.dial(cat, bob);
+    let message = api::SendMessage {
+        to: "bot1".into(),
+        ..Default::default()
+    };
+    let id = net.call(ann, message).expect("the message is valid");
+    net.run_for(5 * SECOND);
+
+    let id = MailId::parse(&id).expect("the id is valid");
+    let key = id.reversed(net.id(bob)).key();
+    let store = net.node(bob).data().expect("data is enabled");
+    let entry = store.get(UnixMillis(0), Namespace::MAIL, Some(&net.id(ann)), &key);
+    let Value::Inline(sealed) = entry.expect("it is replicated").value else {
+        panic!("a short message is inline");
+    };
+    for key in [key.clone(), format!("{key}0"), format!("{}/", net.id(bob))] {
+        for namespace in [Namespace::MAIL, Namespace::ACK] {
+            net.with_adversary(cat, |cat, now| {
+                cat.put(now, namespace, &key, sealed.clone())
             });
+        }
+    }
+    net.run_for(5 * SECOND);
+    let store = net.node(bob).data().expect("data is enabled");
+    assert_eq!(store.len(), 1 + 6);
+
+    net.call(bob, api::Inbox {}).expect("the inbox opens");
+    net.run_for(5 * SECOND);
+    let senders = net
+        .delivered(bob)
+        .iter()
+        .filter_map(|delivered| match &delivered.event {
+            Event::Message(message) => Some(message.from.id),
+            _ => None,
         });
-        sim.settle().await;
-        let messages = receive(&sim, &mut bob.inbox()).await;
-        assert!(
-            messages
-                .iter()
-                .map(|message| message.from.id)
-                .eq([ann.id()])
-        );
-    });
+    assert_eq!(senders.collect::<Vec<_>>(), [net.id(ann)]);
 }
 
 #[test]

@@ -26,9 +26,7 @@ fn commit_despite(
 ) {
     let deadline = community.net.now() + limit;
     let height = community.ledger(author).tip().height;
-    community
-        .act(author, |node, now| node.propose(now, amendment(height), ""))
-        .expect("the proposal is valid");
+    community.submit_proposal(author, amendment(height));
     while HONEST
         .iter()
         .any(|index| community.ledger(*index).tip().height <= height)
@@ -42,12 +40,19 @@ fn commit_despite(
     }
 }
 
+/// Erases the address book of a bot that is down, and the addresses that its owner has given it.
+fn forget_addresses(community: &mut Community, index: usize) {
+    let net = &mut community.net;
+    net.erase_items(bot(index), b"overlay/");
+    net.erase_items(bot(index), b"node/settings");
+    net.reconfigure(bot(index), |options| options.peers.clear());
+}
+
 /// Adds a host that accepts streams and stalls their handshakes, and returns its address.
 fn add_tarpit(community: &mut Community) -> String {
-    let id = community.ledger(0).genesis().community();
-    let config = Config::new(id, [], Network::START_TIME);
-    let tarpit = community.net.add_adversary(config, Attack::SlowLoris);
-    tarpit.index().to_string()
+    let genesis = Box::new(community.ledger(0).genesis().clone());
+    let tarpit = community.add_adversary(Start::Genesis(genesis), Attack::SlowLoris);
+    tarpit.to_string()
 }
 
 #[test]
@@ -153,7 +158,7 @@ fn restarted_validators_without_address_books_dial_the_signed_addresses() {
     community.net.crash(bot(ATTACKER));
     for index in HONEST {
         community.net.crash(bot(index));
-        community.net.erase_items(bot(index), b"overlay/");
+        forget_addresses(&mut community, index);
     }
     for index in HONEST {
         community.restart(index);
@@ -200,10 +205,8 @@ fn consensus_links(community: &Community, from: usize, to: usize) -> usize {
 
 /// Makes the bot `index` sign `addresses`.
 fn advertise(community: &mut Community, index: usize, addresses: &[&str]) {
-    let info = BotInfo::new("", addresses.iter().map(|address| (*address).into()));
-    community.act(index, |node, now| {
-        node.set_info(now, &info).expect("it fits")
-    });
+    let addresses = addresses.iter().map(|address| (*address).into()).collect();
+    community.submit(index, api::SetAddresses { addresses });
     community.run(10 * SECOND);
 }
 
@@ -213,8 +216,7 @@ fn signed_address_that_stalls_handshakes_does_not_delay_the_link_at_another() {
     let tarpit = add_tarpit(&mut community);
     advertise(&mut community, 1, &[&tarpit, "nowhere", "1"]);
     community.net.stop(bot(2));
-    let proposal = community.act(0, |node, now| node.propose(now, amendment(0), ""));
-    proposal.expect("the proposal is valid");
+    community.submit_proposal(0, amendment(0));
     community.run(32 * SECOND);
     assert_eq!(consensus_links(&community, 0, 1), 1);
 }
@@ -245,9 +247,9 @@ fn replayed_head_does_not_replace_the_stored_addresses_after_a_restart() {
         community.net.crash(bot(index));
     }
     community.net.heal();
-    for (index, prefix) in [(1, "overlay/"), (2, "overlay/"), (2, "voters/")] {
-        community.net.erase_items(bot(index), prefix.as_bytes());
-    }
+    forget_addresses(&mut community, 1);
+    forget_addresses(&mut community, 2);
+    community.net.erase_items(bot(2), b"voters/");
     community.restart(1);
     community.restart(2);
     community.wait(11 * MINUTE, |community| {
@@ -263,10 +265,10 @@ fn voter_that_was_demoted_while_offline_learns_of_it_when_its_consensus_link_is_
     community.vote(&[1, 2], demotion, Choice::Yes);
     community.wait_for_status(MINUTE, &HONEST, 3, Some(MemberStatus::Learner));
     // Without address books, no member link can bring the news.
-    community.net.erase_items(bot(3), b"overlay/");
+    forget_addresses(&mut community, 3);
     for index in HONEST {
         community.net.crash(bot(index));
-        community.net.erase_items(bot(index), b"overlay/");
+        forget_addresses(&mut community, index);
         community.restart(index);
     }
     community.restart(3);

@@ -123,9 +123,7 @@ impl Eclipse {
     /// Lets the first honest bot propose `change`, and waits until all have committed that.
     #[track_caller]
     fn propose(&mut self, change: Change) -> ProposalId {
-        self.community
-            .act(self.honest[0], |node, now| node.propose(now, change, ""))
-            .expect("the proposal is valid");
+        self.community.submit_proposal(self.honest[0], change);
         self.wait(|community, index| community.state(index).proposals().count() == 1);
         let mut proposals = self.community.state(self.honest[0]).proposals();
         proposals.next().expect("the proposal is open").id
@@ -170,10 +168,10 @@ fn voting_period_among_validators_whose_only_neighbour_is_malicious_ends() {
 fn client_only_validator_whose_only_neighbour_is_malicious_completes_quorum() {
     let mut eclipse = Eclipse::new(|community, attacker| {
         let voters = community.running();
-        let invitation = community.invite(voters[0], Some(MemberRole::Voter));
-        let mut config = Config::from_invitation(invitation, "", "", community.wall_clock());
-        config.capabilities = Capabilities::CLIENT_ONLY;
-        let client = community.add(config);
+        let invitation = community.invite(voters[0], InvitedRole::Voter);
+        let client = community.apply_with(invitation, |options| {
+            options.capabilities = Capabilities::CLIENT_ONLY;
+        });
         let proposal = community.proposal_about(voters[0], client);
         community.vote(&voters[1..], proposal, Choice::Yes);
         community.wait_for_status(MINUTE, &[client], client, Some(MemberStatus::Validator));
@@ -204,9 +202,7 @@ fn learner_whose_only_neighbour_is_malicious_learns_of_a_removal() {
 
     let leaver = eclipse.honest.remove(2);
     let community = &mut eclipse.community;
-    community
-        .act(leaver, Node::leave)
-        .expect("the bot may leave");
+    community.submit(leaver, api::Leave {});
     eclipse.wait(|community, index| community.status(index, leaver).is_none());
 }
 

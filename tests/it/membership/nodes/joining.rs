@@ -2,8 +2,13 @@
 
 use super::*;
 
-const VOTER: Option<MemberRole> = Some(MemberRole::Voter);
+const VOTER: InvitedRole = InvitedRole::Voter;
 const VALIDATOR: Option<MemberStatus> = Some(MemberStatus::Validator);
+
+fn join_requests(community: &mut Community, index: usize) -> Vec<api::JoinRequest> {
+    let requests = community.call(index, api::ListJoinRequests {});
+    requests.expect("the bot has a ledger")
+}
 
 #[test]
 fn invitation_of_second_member_works_at_once() {
@@ -42,7 +47,7 @@ fn applicant_gets_no_posts_or_data_before_admission() {
     let applicant = community.apply(invitation);
     community.run(10 * SECOND);
     community.put(0, "secret", "value");
-    community.net.publish(bot(0), b"secret").unwrap();
+    publish(&mut community.net, bot(0), b"secret");
     community.run(5 * MINUTE);
     assert_eq!(community.ledger(applicant).tip(), community.ledger(0).tip());
     assert!(
@@ -81,19 +86,19 @@ fn invitation_of_learner_is_forwarded_to_voters() {
     let invitation = community.invite(learner, VOTER);
     let applicant = community.apply(invitation);
     community.wait(5 * SECOND, |community| {
-        (0..3).all(|index| community.node(index).join_requests().count() == 1)
+        (0..3).all(|index| join_requests(community, index).len() == 1)
     });
     community.wait_for_join_state(SECOND, applicant, JoinState::Pending);
-    let request = community.node(2).join_requests().next().unwrap().clone();
+    let request = join_requests(&mut community, 2).remove(0);
     assert_eq!(
-        (request.sponsor, request.applicant),
+        (request.sponsor.id, request.applicant.id),
         (id(learner), id(applicant))
     );
     assert_eq!(community.state(0).proposals().count(), 0);
 
-    community.pass(&[2, 1], request.change());
+    community.pass(&[2, 1], admission(applicant, request.role));
     community.wait_for_status(15 * SECOND, &[0, learner, applicant], applicant, VALIDATOR);
-    assert_eq!(community.node(0).join_requests().count(), 0);
+    assert_eq!(join_requests(&mut community, 0), []);
 }
 
 #[test]
@@ -112,7 +117,7 @@ fn learner_is_promoted_and_demoted_by_vote() {
 fn bare_key_joins_without_second_vote() {
     for is_decided in [false, true] {
         let mut community = Community::new(3);
-        let invitation = community.invite(2, None);
+        let invitation = community.invite(2, InvitedRole::Rejoin);
         let proposal = community.propose(0, admission(3, MemberRole::Voter));
         if !is_decided {
             community.run(SECOND);
@@ -139,7 +144,7 @@ fn member_that_lost_its_storage_rejoins_and_restores_quorum() {
     community.run(11 * MINUTE);
     assert!(!community.health(0).can_decide());
 
-    let invitation = community.invite(0, None);
+    let invitation = community.invite(0, InvitedRole::Rejoin);
     community.reapply(3, invitation);
     community.wait_for_join_state(5 * SECOND, 3, JoinState::Member);
     community.pass(&[3, 0, 1], amendment(1));
@@ -150,11 +155,12 @@ fn member_that_lost_its_storage_rejoins_and_restores_quorum() {
 #[test]
 fn expired_invitation_serves_member_but_not_outsider() {
     let mut community = Community::new(3);
-    let mut options = InvitationOptions::new("0");
-    options.lifetime = MINUTE;
-    let invitation = community
-        .act(0, |node, now| node.invite(now, &options))
-        .unwrap();
+    let invite = api::Invite {
+        role: VOTER,
+        lifetime_ms: Some(60_000),
+    };
+    let invitation = community.call(0, invite).unwrap().invitation;
+    let invitation: Invitation = invitation.parse().unwrap();
     community.run(2 * MINUTE);
 
     let outsider = community.apply(invitation.clone());

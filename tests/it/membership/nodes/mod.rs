@@ -13,18 +13,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use interbot::bytes::BytesMut;
-use interbot::data::Value;
-use interbot::heads::BotInfo;
+
+use interbot::api::{self, ErrorKind, InvitedRole, Json, Method, ProposedChange};
+use interbot::internal::node::Event;
+use interbot::internal::protocol::data::{Namespace, Value};
 use interbot::internal::protocol::membership::Codec;
 use interbot::internal::protocol::membership::{
-    Bootstrap, Change, Checkpoint, Choice, Genesis, GossipItem, Health, Invitation,
-    InvitationOptions, JoinState, Ledger, MemberRole, MemberStatus, MembershipEvent,
-    MembershipMessage, MembershipState, NextStep, ProposalId, ProposalOutcome, Rules,
+    Change, Checkpoint, Choice, Genesis, GossipItem, Health, Invitation, JoinState, Ledger,
+    MemberRole, MemberStatus, MembershipEvent, MembershipMessage, MembershipState, NextStep,
+    ProposalId, ProposalOutcome, Rules,
 };
 use interbot::sim::{Attack, BotRef, InsecureCrypto, Network, RestartOutcome};
-use interbot::{
-    BotId, Config, Event, Instant, Monitor, Namespace, Node, OverlayConfig, Quota, UnixMillis,
-};
+use interbot::{BotId, Instant, Monitor, Node, Options, Start, UnixMillis};
+
+use crate::posting::publish;
 
 const SECOND: Duration = Duration::from_secs(1);
 const MINUTE: Duration = Duration::from_secs(60);
@@ -54,7 +56,21 @@ fn amendment(variant: u64) -> Change {
     Change::Amend(rules)
 }
 
-/// A community of nodes with shared data and an overlay. Bots are referred to by their indices.
+fn put_request(key: &str, value: &'static str) -> api::Put {
+    api::Put {
+        namespace: "facts".into(),
+        key: key.into(),
+        value: Json::from_raw(value),
+        ..Default::default()
+    }
+}
+
+fn vote_request(proposal: impl ToString, choice: Choice) -> api::Vote {
+    let proposal = proposal.to_string();
+    api::Vote { proposal, choice }
+}
+
+/// A community of nodes. Bots are referred to by their indices.
 struct Community {
     net: Network,
     started: Instant,
@@ -82,25 +98,20 @@ impl Community {
             started,
             monitor,
         };
+        let honest: Vec<_> = (0..founders)
+            .filter(|index| Some(*index) != adversary)
+            .collect();
         for index in 0..founders {
-            if adversary == Some(index) {
-                let config = Config::new(
-                    genesis.community(),
-                    (0..founders).map(id),
-                    Network::START_TIME,
-                );
-                community
-                    .net
-                    .add_adversary(config.with_data(Quota::default()), Attack::Scripted);
-            } else {
-                community.add(Config::from_genesis(genesis.clone(), Network::START_TIME));
-            }
-        }
-        let honest = community.running();
-        for (position, &index) in honest.iter().enumerate().skip(1) {
-            let contact = honest[(position - 1) / 3];
-            community.act(index, |node, now| {
-                node.add_peer_address(now, id(contact), contact.to_string());
+            let start = Start::Genesis(Box::new(genesis.clone()));
+            let Some(position) = honest.iter().position(|other| *other == index) else {
+                community.add_adversary(start, Attack::Scripted);
+                continue;
+            };
+            let contact = position.checked_sub(1).map(|before| honest[before / 3]);
+            community.add(move |options| {
+                options.start = start.clone();
+                let peer = contact.map(|contact| (id(contact), contact.to_string()));
+                options.peers.extend(peer);
             });
         }
         if let Some(adversary) = adversary {
@@ -116,16 +127,20 @@ impl Community {
     }
 
     /// Starts the next bot, and returns its index.
-    fn add(&mut self, config: Config) -> usize {
-        let address = self.next_index().to_string();
-        let mut info = BotInfo::default();
-        info.endpoints = vec![address.clone()];
-        let mut overlay = OverlayConfig::default();
-        overlay.address = Some(address);
-        let config = config.with_info(&info).expect("the address is short");
-        let mut config = config.with_overlay(overlay).with_data(Quota::default());
-        config.monitors.extend(self.monitor.clone());
-        self.net.add_bot(config).index()
+    fn add(&mut self, configure: impl Fn(&mut Options) + 'static) -> usize {
+        let monitor = self.monitor.clone();
+        let bot = self.net.open(move |options| {
+            options.monitors.extend(monitor.clone());
+            configure(options);
+        });
+        let bot = bot.expect("the options are valid");
+        self.net.keep_subscribed(bot, api::Events {});
+        bot.index()
+    }
+
+    fn add_adversary(&mut self, start: Start, attack: Attack) -> usize {
+        let configure = move |options: &mut Options| options.start = start.clone();
+        self.net.open_adversary(attack, configure).index()
     }
 
     fn next_index(&self) -> usize {
@@ -147,8 +162,43 @@ impl Community {
         self.net.node(bot(index))
     }
 
-    fn act<T>(&mut self, index: usize, action: impl FnOnce(&mut Node, Instant) -> T) -> T {
-        self.net.with_node(bot(index), action)
+    /// Makes a request, and waits for the response.
+    #[track_caller]
+    fn call<M: Method>(&mut self, index: usize, request: M) -> Result<M::Output, api::Error> {
+        self.net.call(bot(index), request)
+    }
+
+    /// Makes a request without letting time pass, and asserts that it does not fail at once.
+    #[track_caller]
+    fn submit(&mut self, index: usize, request: impl Into<api::Request>) {
+        let request = self.net.request(bot(index), request);
+        if let Some(Err(error)) = self.net.response(bot(index), request) {
+            panic!("bot {index}: {error}");
+        }
+    }
+
+    /// Proposes `change` without letting time pass.
+    #[track_caller]
+    fn submit_proposal(&mut self, author: usize, change: Change) {
+        let change = match change {
+            Change::SetRole { key, role, .. } if self.state(author).member(&key).is_some() => {
+                let member = key.to_string();
+                ProposedChange::SetRole { member, role }
+            }
+            Change::SetRole { key, role, name } => ProposedChange::Admit {
+                bot: key,
+                role,
+                name,
+            },
+            Change::Remove { key, cutoff } => ProposedChange::Remove {
+                member: key.to_string(),
+                cutoff_at: Some(cutoff),
+            },
+            Change::Amend(rules) => ProposedChange::Amend { rules },
+            other => panic!("no request proposes {other:?}"),
+        };
+        let reason = "test".into();
+        self.submit(author, api::Propose { change, reason });
     }
 
     fn ledger(&self, index: usize) -> &Ledger {
@@ -203,7 +253,7 @@ impl Community {
 
     /// Runs until `condition` holds, and panics if that takes longer than `limit`.
     #[track_caller]
-    fn wait(&mut self, limit: Duration, condition: impl Fn(&Self) -> bool) {
+    fn wait(&mut self, limit: Duration, condition: impl Fn(&mut Self) -> bool) {
         let deadline = self.net.now() + limit;
         while !condition(self) {
             assert!(
@@ -253,20 +303,16 @@ impl Community {
     /// Makes a proposal, and waits until its author has committed it.
     #[track_caller]
     fn propose(&mut self, author: usize, change: Change) -> ProposalId {
-        let skipped = self.events(author).count();
-        let submitted = self.act(author, |node, now| node.propose(now, change, "test"));
-        let submitted = submitted.expect("the proposal is valid");
+        let skipped = self.net.delivered(bot(author)).len();
+        self.submit_proposal(author, change);
         let find = |community: &Self| {
-            community
-                .events(author)
-                .skip(skipped)
-                .find_map(|event| match event {
-                    MembershipEvent::SubmissionCommitted {
-                        submission,
-                        proposal,
-                    } if *submission == submitted => *proposal,
-                    _ => None,
-                })
+            let mut events = community.net.delivered(bot(author))[skipped..].iter();
+            events.find_map(|delivered| match &delivered.event {
+                api::Event::Proposed { proposal } if proposal.author.id == id(author) => {
+                    Some(proposal.id)
+                }
+                _ => None,
+            })
         };
         self.wait(MINUTE, |community| find(community).is_some());
         find(self).expect("the proposal was committed")
@@ -276,13 +322,15 @@ impl Community {
     #[track_caller]
     fn vote(&mut self, voters: &[usize], proposal: ProposalId, choice: Choice) {
         self.wait(MINUTE, |community| {
-            voters
-                .iter()
-                .all(|voter| community.node(*voter).find_proposal(proposal.number) == Ok(proposal))
+            voters.iter().all(|voter| {
+                community
+                    .state(*voter)
+                    .proposals()
+                    .any(|open| open.id == proposal)
+            })
         });
         for &voter in voters {
-            self.act(voter, |node, now| node.vote(now, proposal, choice))
-                .expect("the vote is valid");
+            self.submit(voter, vote_request(proposal, choice));
         }
     }
 
@@ -319,35 +367,31 @@ impl Community {
     }
 
     #[track_caller]
-    fn invite(&mut self, inviter: usize, role: Option<MemberRole>) -> Invitation {
-        let mut options = InvitationOptions::new(inviter.to_string());
-        options.role = role;
-        let invitation = self.act(inviter, |node, now| node.invite(now, &options));
-        // An invitation works once it is durable.
-        self.run(SECOND / 10);
-        invitation.expect("the bot can invite")
+    fn invite(&mut self, inviter: usize, role: InvitedRole) -> Invitation {
+        let lifetime_ms = None;
+        let new = self.call(inviter, api::Invite { role, lifetime_ms });
+        let invitation = new.expect("the bot can invite").invitation;
+        invitation.parse().expect("the invitation is well-formed")
     }
 
     /// Starts a new bot with `invitation`, and returns its index.
     fn apply(&mut self, invitation: Invitation) -> usize {
-        let name = format!("bot{}", self.next_index());
-        self.add(Config::from_invitation(
-            invitation,
-            &name,
-            "hello",
-            self.wall_clock(),
-        ))
+        self.apply_with(invitation, |_| {})
+    }
+
+    fn apply_with(&mut self, invitation: Invitation, configure: fn(&mut Options)) -> usize {
+        self.add(move |options| {
+            options.start = Start::Join {
+                invitation: Box::new(invitation.clone()),
+                reason: "hello".into(),
+            };
+            configure(options);
+        })
     }
 
     /// Restarts an existing bot with `invitation`.
     fn reapply(&mut self, index: usize, invitation: Invitation) {
-        let bootstrap = Bootstrap::Invitation {
-            invitation: Box::new(invitation),
-            name: format!("bot{index}"),
-            reason: "hello again".into(),
-        };
-        self.net.set_bootstrap(bot(index), bootstrap);
-        self.restart(index);
+        self.net.rejoin(bot(index), invitation);
     }
 
     /// Waits until `observer` knows of an open proposal about `subject`, and returns its id.
@@ -369,16 +413,17 @@ impl Community {
     /// Admits a new bot that the first of `voters` invites and all approve. Returns its index.
     #[track_caller]
     fn admit(&mut self, voters: &[usize], role: MemberRole) -> usize {
-        let invitation = self.invite(voters[0], Some(role));
+        let (invited, status) = match role {
+            MemberRole::Learner => (InvitedRole::Learner, MemberStatus::Learner),
+            MemberRole::Voter => (InvitedRole::Voter, MemberStatus::Validator),
+        };
+        let invitation = self.invite(voters[0], invited);
         let applicant = self.apply(invitation);
         if voters.len() > 1 {
             let proposal = self.proposal_about(voters[0], applicant);
             self.vote(&voters[1..], proposal, Choice::Yes);
         }
-        let status = match role {
-            MemberRole::Learner => MemberStatus::Learner,
-            MemberRole::Voter => MemberStatus::Validator,
-        };
+
         self.wait_for_status(MINUTE, voters, applicant, Some(status));
         self.wait_for_status(MINUTE, &[applicant], applicant, Some(status));
         self.wait_for_join_state(MINUTE, applicant, JoinState::Member);
@@ -409,17 +454,29 @@ impl Community {
 
     /// Makes `voters` the only voters on the bot `owner`, and returns the checkpoint.
     fn recover(&mut self, owner: usize, voters: &[usize], height: Option<u64>) -> Checkpoint {
-        self.act(owner, |node, now| {
-            let preview = node.prepare_recovery(now, voters.iter().copied().map(id), height)?;
-            node.confirm_checkpoint(now, preview.checkpoint)
-                .map(|()| preview.checkpoint)
-        })
-        .expect("the recovery is valid")
+        let checkpoint = self.prepare_recovery(owner, voters, height);
+        self.confirm(owner, checkpoint)
+            .expect("the preview is current");
+        checkpoint
+    }
+
+    fn prepare_recovery(
+        &mut self,
+        owner: usize,
+        voters: &[usize],
+        height: Option<u64>,
+    ) -> Checkpoint {
+        let voters = voters.iter().map(|voter| id(*voter).to_string()).collect();
+        let preview = self.call(owner, api::PrepareRecovery { voters, height });
+        preview.expect("the recovery is valid").checkpoint
+    }
+
+    fn confirm(&mut self, owner: usize, checkpoint: Checkpoint) -> Result<(), api::Error> {
+        self.call(owner, api::ConfirmCheckpoint { checkpoint })
     }
 
     fn put(&mut self, index: usize, key: &str, value: &'static str) {
-        self.act(index, |node, now| node.put(now, FACTS, key, value, None))
-            .expect("the bot may write");
+        self.submit(index, put_request(key, value));
     }
 
     fn get(&self, index: usize, key: &str) -> Option<String> {
@@ -445,9 +502,7 @@ impl Community {
     #[track_caller]
     fn assert_connected(&mut self, from: usize, to: usize) {
         let text = format!("from {from} at {:?}", self.net.now());
-        self.net
-            .publish(bot(from), text.as_bytes())
-            .expect("the bot may publish");
+        publish(&mut self.net, bot(from), text.as_bytes());
         self.put(from, &text, "yes");
         self.wait(MINUTE, |community| {
             community.has_post(to, &text) && community.get(to, &text).is_some()

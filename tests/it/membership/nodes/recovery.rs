@@ -4,6 +4,12 @@ use interbot::internal::protocol::membership::{BlockId, CheckpointPreview, Membe
 
 use super::*;
 
+/// Returns the request to fetch `checkpoint`, from the bot `source` or else from the neighbours.
+fn fetch_request(checkpoint: Checkpoint, source: Option<usize>) -> api::FetchCheckpoint {
+    let source = source.map(|index| format!("{}@{index}", id(index)));
+    api::FetchCheckpoint { checkpoint, source }
+}
+
 impl Community {
     /// Fetches `checkpoint` on the bot `owner`, and returns the preview.
     #[track_caller]
@@ -14,11 +20,7 @@ impl Community {
         source: Option<usize>,
     ) -> CheckpointPreview {
         let skipped = self.events(owner).count();
-        let source = source.map(|index| (id(index), index.to_string()));
-        self.act(owner, |node, now| {
-            node.fetch_checkpoint(now, checkpoint, source)
-        })
-        .expect("the checkpoint is new");
+        self.submit(owner, fetch_request(checkpoint, source));
         let find = |community: &Self| {
             community
                 .events(owner)
@@ -41,7 +43,7 @@ impl Community {
         source: Option<usize>,
     ) -> CheckpointPreview {
         let preview = self.fetch(owner, checkpoint, source);
-        self.act(owner, |node, now| node.confirm_checkpoint(now, checkpoint))
+        self.confirm(owner, checkpoint)
             .expect("the preview is current");
         preview
     }
@@ -84,9 +86,7 @@ fn recovery_after_lost_quorum_keeps_community_and_data() {
         (sorted_ids(&[0, 1]), sorted_ids(&[2, 3, 4]))
     );
     assert!(!community.ledger(1).contains(checkpoint));
-    community
-        .act(1, |node, now| node.confirm_checkpoint(now, checkpoint))
-        .unwrap();
+    community.confirm(1, checkpoint).unwrap();
 
     assert_eq!(
         community.outcome(1, stuck),
@@ -141,27 +141,17 @@ fn takeover_is_undone_by_recovery_from_earlier_height_with_source() {
 
     let checkpoint = community.recover(0, &victims, Some(0));
     // A removed bot has no links, so it needs the address of a source.
-    community
-        .act(1, |node, now| node.fetch_checkpoint(now, checkpoint, None))
-        .unwrap();
-    community.wait(61 * SECOND, |community| {
-        community
-            .events(1)
-            .any(|event| *event == MembershipEvent::CheckpointUnavailable(checkpoint))
-    });
+    let error = community.call(1, fetch_request(checkpoint, None));
+    assert_eq!(error.unwrap_err().kind, ErrorKind::Unavailable);
     let preview = community.follow(1, checkpoint, Some(0));
     assert_eq!(preview.reinstated, sorted_ids(&victims));
 
     // Number 1 meant a removal on the discarded branch (M-50).
     let proposal = community.propose(0, community.removal(2));
     community.run(SECOND);
-    assert_eq!(
-        community.node(1).find_proposal(1),
-        Err(MembershipError::AmbiguousNumber(proposal))
-    );
-    community
-        .act(1, |node, now| node.vote(now, proposal, Choice::Yes))
-        .unwrap();
+    let error = community.call(1, vote_request(1, Choice::Yes));
+    assert_eq!(error.unwrap_err().kind, ErrorKind::Ambiguous);
+    community.submit(1, vote_request(proposal, Choice::Yes));
     community.wait_for_outcome(15 * SECOND, &victims, proposal, ProposalOutcome::Passed);
     community.assert_connected(1, 0);
     for victim in victims {
@@ -202,37 +192,25 @@ fn unknown_checkpoint_is_reported_and_changes_nothing() {
         height: 1,
         id: BlockId([7; 32]),
     };
-    let source = Some((id(1), "1".into()));
-    community
-        .act(0, |node, now| {
-            node.fetch_checkpoint(now, checkpoint, source)
-        })
-        .unwrap();
-    community.run(61 * SECOND);
+    let started = community.net.now();
+    let error = community.call(0, fetch_request(checkpoint, Some(1)));
+    assert_eq!(error.unwrap_err().kind, ErrorKind::Unavailable);
+    assert!(community.net.now() <= started + 61 * SECOND);
     assert_eq!(
-        community.events(0).last(),
-        Some(&MembershipEvent::CheckpointUnavailable(checkpoint))
+        community.confirm(0, checkpoint).unwrap_err().message,
+        MembershipError::CheckpointNotFetched.to_string()
     );
-    let result = community.act(0, |node, now| node.confirm_checkpoint(now, checkpoint));
-    assert_eq!(result, Err(MembershipError::CheckpointNotFetched));
     community.pass(&[0, 1], amendment(1));
 }
 
 #[test]
 fn confirmation_is_repeated_only_for_removal_that_no_preview_showed() {
     let mut community = Community::new(3);
-    let preview = community
-        .act(0, |node, now| node.prepare_recovery(now, [id(0)], None))
-        .unwrap();
-    let confirm = |community: &mut Community| {
-        community.act(0, |node, now| {
-            node.confirm_checkpoint(now, preview.checkpoint)
-        })
-    };
+    let checkpoint = community.prepare_recovery(0, &[0], None);
     community.pass(&[0, 1], community.removal(2));
     assert_eq!(
-        confirm(&mut community),
-        Err(MembershipError::PreviewOutdated)
+        community.confirm(0, checkpoint).unwrap_err().message,
+        MembershipError::PreviewOutdated.to_string()
     );
     assert_eq!(community.ledger(0).tip(), community.ledger(1).tip());
     let Some(MembershipEvent::CheckpointFetched(renewed)) = community.events(0).last() else {
@@ -242,7 +220,7 @@ fn confirmation_is_repeated_only_for_removal_that_no_preview_showed() {
 
     // Further blocks cannot keep the owner from recovering.
     community.pass(&[0, 1], admission(9, MemberRole::Learner));
-    assert_eq!(confirm(&mut community), Ok(()));
+    assert_eq!(community.confirm(0, checkpoint), Ok(()));
 }
 
 #[test]
@@ -250,11 +228,7 @@ fn preview_shows_cutoff_of_removal_that_this_bot_has_not_seen() {
     let mut community = Community::new(3);
     community.recover(0, &[0], None);
     let cutoff = UnixMillis(0);
-    community
-        .act(0, |node, now| {
-            node.propose(now, Change::Remove { key: id(2), cutoff }, "")
-        })
-        .unwrap();
+    community.submit_proposal(0, Change::Remove { key: id(2), cutoff });
     community.run(MINUTE);
     let checkpoint = community.ledger(0).tip();
     let preview = community.fetch(1, checkpoint, Some(0));
@@ -269,15 +243,13 @@ fn invitation_to_recovered_ledger_needs_confirmation_by_member() {
     let mut community = Community::new(3);
     community.net.stop(bot(2));
     let checkpoint = community.recover(0, &[0], None);
-    let invitation = community.invite(0, None);
+    let invitation = community.invite(0, InvitedRole::Rejoin);
     community.reapply(2, invitation);
     community.wait_for_join_state(5 * SECOND, 2, JoinState::ConfirmationRequired);
     community.run(5 * MINUTE);
     assert!(!community.ledger(2).contains(checkpoint));
 
-    community
-        .act(2, |node, now| node.confirm_checkpoint(now, checkpoint))
-        .unwrap();
+    community.confirm(2, checkpoint).unwrap();
     community.wait_for_join_state(5 * SECOND, 2, JoinState::Member);
     community.assert_connected(2, 0);
 }

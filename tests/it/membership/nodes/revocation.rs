@@ -5,6 +5,7 @@ use std::sync::Mutex;
 use interbot::bytes::Bytes;
 use interbot::internal::protocol::membership::{BlockId, Proof};
 use interbot::internal::wire::MessageKind;
+use interbot::sim::Adversary;
 use interbot::{Direction, LinkId};
 
 use super::*;
@@ -40,6 +41,14 @@ impl Monitor for Wiretap {
     }
 }
 
+/// Makes `adversary` send a post on all its links.
+fn post(adversary: &mut Adversary, now: Instant, body: &[u8]) {
+    let post = adversary.sign(body, false);
+    for (link, _) in adversary.links().collect::<Vec<_>>() {
+        adversary.send(now, link, &post);
+    }
+}
+
 #[test]
 fn removed_member_that_keeps_links_and_claims_later_height_is_cut_off() {
     let (thief, honest) = (0, [1, 2, 3]);
@@ -47,7 +56,9 @@ fn removed_member_that_keeps_links_and_claims_later_height_is_cut_off() {
     let mut community = Community::with(4, Some(thief), Some(wiretap.clone()));
     // An adversary dates its posts in the future, so a bot that has just started may skip them.
     community.run(7 * MINUTE);
-    community.net.publish(bot(thief), b"as a member").unwrap();
+    community.net.with_adversary(bot(thief), |adversary, now| {
+        post(adversary, now, b"as a member")
+    });
     community.put(1, "topic", "public");
     community.run(SECOND);
     assert!(community.has_post(2, "as a member"));
@@ -70,11 +81,10 @@ fn removed_member_that_keeps_links_and_claims_later_height_is_cut_off() {
     assert_eq!(community.net.peers(bot(thief)).len(), 3);
     for _ in 0..6 {
         community.send(thief, &claim);
-        community
-            .net
-            .publish(bot(thief), b"after the removal")
-            .unwrap();
-        community.net.publish(bot(3), b"secret").unwrap();
+        community.net.with_adversary(bot(thief), |adversary, now| {
+            post(adversary, now, b"after the removal")
+        });
+        publish(&mut community.net, bot(3), b"secret");
         community.put(3, "secret", "value");
         community.run(SECOND);
     }
@@ -107,7 +117,7 @@ fn writes_of_member_that_missed_its_removal_have_no_effect() {
     community.net.partition(&[&[bot(thief)]]);
     let removal = community.removal(thief);
     community.put(thief, "topic", "defaced");
-    community.net.publish(bot(thief), b"spam").unwrap();
+    publish(&mut community.net, bot(thief), b"spam");
     let proposal = community.pass(&honest, removal);
     community.put(0, "secret", "value");
     community.net.heal();
@@ -170,9 +180,12 @@ fn removal_with_earlier_cutoff_restores_what_vandal_deleted() {
         })
     };
     for key in &keys {
-        community
-            .act(vandal, |node, now| node.delete(now, FACTS, key))
-            .unwrap();
+        let delete = api::Delete {
+            namespace: "facts".into(),
+            key: key.clone(),
+            ..Default::default()
+        };
+        community.submit(vandal, delete);
     }
     community.run(10 * SECOND);
     assert_eq!(count(&community), [0; 3]);
@@ -242,7 +255,7 @@ fn removed_founder_with_forged_history_halts_no_ledger() {
 
     // A member that has lost its storage is protected by the checkpoint in its invitation.
     community.net.replace_disk(bot(4), true);
-    let invitation = community.invite(1, None);
+    let invitation = community.invite(1, InvitedRole::Rejoin);
     community.reapply(4, invitation);
     community.net.dial(bot(founder), bot(4));
     community.run(2 * MINUTE);

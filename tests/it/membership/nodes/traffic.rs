@@ -16,9 +16,7 @@ fn bytes_for_one_block(community: &mut Community, mut step: impl FnMut(&mut Comm
     };
     let (before, started) = (sent(community), community.net.now());
     let height = community.ledger(0).tip().height + 1;
-    community
-        .act(height as usize, Node::resign)
-        .expect("the bot is a voter");
+    community.submit(height as usize, api::Resign {});
     while (0..VOTERS).any(|index| community.ledger(index).tip().height < height) {
         assert!(
             community.net.now() < started + 5 * MINUTE,

@@ -3,8 +3,7 @@
 
 use interbot::internal::protocol::membership::consensus::{BlockProposal, ConsensusMessage};
 use interbot::internal::protocol::membership::{
-    Block, BlockBody, InvalidTransaction, InviteError, MembershipError, Observation, Operation,
-    QuorumSignatures, SignedOperation, Transaction,
+    Block, BlockBody, Observation, Operation, QuorumSignatures, SignedOperation, Transaction,
 };
 
 use super::*;
@@ -22,23 +21,24 @@ fn vote_for_replaced_proposal_does_not_reach_its_successor() {
     let mut community = Community::new(4);
     let bait = community.propose(mallory, amendment(0));
     community.run(SECOND);
-    community
-        .act(mallory, |node, now| node.withdraw_proposal(now, bait))
-        .unwrap();
+    let proposal = bait.to_string();
+    community.submit(mallory, api::Withdraw { proposal });
     let switch = community.propose(mallory, community.removal(dan));
     community.run(SECOND);
 
     assert_eq!((bait.number, switch.number), (1, 2));
-    let not_open = |number| MembershipError::from(InvalidTransaction::ProposalNotOpen(number));
+
     let mixed = ProposalId {
         number: switch.number,
         hash: bait.hash,
     };
     for owner in [0, 1] {
-        assert_eq!(community.node(owner).find_proposal(1), Err(not_open(1)));
-        for proposal in [bait, mixed] {
-            let result = community.act(owner, |node, now| node.vote(now, proposal, Choice::Yes));
-            assert_eq!(result, Err(not_open(proposal.number)));
+        for (vote, kind) in [
+            (vote_request(1, Choice::Yes), ErrorKind::InvalidState),
+            (vote_request(bait, Choice::Yes), ErrorKind::InvalidState),
+            (vote_request(mixed, Choice::Yes), ErrorKind::NotFound),
+        ] {
+            assert_eq!(community.call(owner, vote).unwrap_err().kind, kind);
         }
     }
     let state = community.state(0);
@@ -241,11 +241,7 @@ fn submission_survives_restart_without_quorum() {
     let mut community = Community::new(3);
     community.net.stop(bot(1));
     community.net.stop(bot(2));
-    community
-        .act(0, |node, now| {
-            node.propose(now, admission(9, MemberRole::Learner), "")
-        })
-        .unwrap();
+    community.submit_proposal(0, admission(9, MemberRole::Learner));
     community.run(SECOND);
     community.restart(0);
     assert_eq!(community.health(0).pending_submissions, 1);
@@ -279,9 +275,9 @@ fn leave_and_resign_need_no_votes() {
     let mut community = Community::new(5);
     community.put(4, "legacy", "kept");
     community.run(SECOND);
-    community.act(3, Node::resign).unwrap();
+    community.submit(3, api::Resign {});
     community.wait_for_status(2 * SECOND, &[0, 3], 3, Some(MemberStatus::Learner));
-    community.act(4, Node::leave).unwrap();
+    community.submit(4, api::Leave {});
     community.wait_for_status(2 * SECOND, &[0, 3, 4], 4, None);
     community.run(MINUTE);
     assert_eq!(community.net.peers(bot(4)), []);
@@ -308,16 +304,8 @@ fn health_follows_loss_and_return_of_quorum() {
         );
         assert!(health.unreachable.contains(&id(2)) && health.unreachable.contains(&id(3)));
     }
-    let result = community.act(0, |node, now| {
-        node.invite(now, &InvitationOptions::new("0"))
-    });
-    assert_eq!(
-        result.err(),
-        Some(InviteError::NoQuorum {
-            reachable: 2,
-            quorum: 3
-        })
-    );
+    let error = community.call(0, api::Invite::default()).unwrap_err();
+    assert_eq!(error.kind, ErrorKind::NoQuorum);
 
     community.restart(2);
     community.wait(15 * SECOND, |community| {
@@ -331,9 +319,7 @@ fn health_reports_linked_validator_that_cannot_sign() {
     let mut community = Community::new(4);
     community.net.crash(bot(3));
     community.net.fill_disk(bot(2), HOUR);
-    community
-        .act(0, |node, now| node.propose(now, amendment(0), ""))
-        .unwrap();
+    community.submit_proposal(0, amendment(0));
     community.run(15 * SECOND);
     let health = community.health(0);
     assert_eq!(
@@ -357,7 +343,11 @@ fn voting_period_stands_still_without_quorum() {
         (0..4).all(|index| community.health(index).can_decide())
     });
     for index in 0..4 {
-        assert!(community.node(index).voting_time_left(proposal.number) > Some(WEEK - HOUR));
+        let proposal = proposal.to_string();
+        let open = community
+            .call(index, api::GetProposal { proposal })
+            .unwrap();
+        assert!(open.remaining_ms.map(Duration::from_millis) > Some(WEEK - HOUR));
         assert_eq!(community.health(index).suspended, []);
     }
 }
@@ -371,9 +361,7 @@ fn amendment_changes_data_quota_on_all_members() {
         community.pass(&[0, 1], Change::Amend(rules));
         community.run(SECOND);
     };
-    let put_third = |community: &mut Community| {
-        community.act(2, |node, now| node.put(now, FACTS, "c", "3", None))
-    };
+    let put_third = |community: &mut Community| community.call(2, put_request("c", "3"));
     set_quota(&mut community, 2);
     community.put(2, "a", "1");
     community.put(2, "b", "2");
@@ -387,20 +375,20 @@ fn amendment_changes_data_quota_on_all_members() {
 #[test]
 fn founders_linked_in_a_star_commit_first_block_right_after_startup_delay() {
     for author in 0..5 {
-        let mut fixture = crate::voting_fixture::VotingFixture::new(5, |_, _| {});
-        let bots = fixture.bots.clone();
-        let submitted = fixture.net.with_node(bots[author], |node, now| {
-            node.propose(now, amendment(0), "")
-        });
-        submitted.expect("the bot is a voter");
-        // The fixture has run for 2 s of the 5 s (M-33).
-        fixture.net.run_for(5 * SECOND);
+        let mut net = Network::new(46);
+        let bots = net.open_founders(Rules::default(), 5, crate::posting::unadvertised);
+        for bot in &bots[1..] {
+            net.dial(*bot, bots[0]);
+        }
+        net.run_for(2 * SECOND);
+        let mut rules = Rules::default();
+        rules.max_entries += 1;
+        let (change, reason) = (ProposedChange::Amend { rules }, String::new());
+        net.request(bots[author], api::Propose { change, reason });
+        // Bots sign nothing during their first 5 s (M-33).
+        net.run_for(5 * SECOND);
         for bot in bots {
-            let height = fixture
-                .net
-                .node(bot)
-                .ledger()
-                .map(|ledger| ledger.tip().height);
+            let height = net.node(bot).ledger().map(|ledger| ledger.tip().height);
             assert!(height >= Some(1), "author {author}, {bot:?}");
         }
     }
