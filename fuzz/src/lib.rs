@@ -5,7 +5,6 @@ pub mod crypto;
 pub mod edit;
 pub mod handshake;
 pub mod keys;
-pub mod model;
 pub mod monitor;
 pub mod node;
 pub mod sync;

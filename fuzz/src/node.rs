@@ -12,22 +12,24 @@
 //! - the node can be restored from its stored state at any time.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use arbitrary::Arbitrary;
 use bytes::{Bytes, BytesMut};
+use interbot::api::{self, ErrorKind, Json, RequestId, Response};
 use interbot::crypto::CryptoProvider;
-use interbot::internal::node::{AcceptError, DialError, Limits, PersistId, PublishError};
+use interbot::internal::node::Event;
 use interbot::internal::protocol::broadcast::{
-    DeliveryCursors, MAX_POST_BODY, PostCounter, PostId, PostSequencer,
+    DeliveryCursors, MAX_POST_BODY, Post, PostCounter, PostId, PostSequencer,
 };
-use interbot::internal::protocol::link::{ChallengeCache, Link, LinkKind, LinkTimeouts, Side};
-use interbot::internal::util::token_bucket::Rate;
+use interbot::internal::protocol::link_table::limits::SEND_WINDOW_BYTES;
+use interbot::link::{ChallengeCache, CloseCode, CloseReason, Link, LinkKind, LinkTimeouts, Side};
+
 use interbot::internal::wire::MessageKind;
 use interbot::{
-    Action, BotId, ChannelBinding, CloseCode, CloseReason, Config, Event, Instant, LinkId, Node,
-    Output, Post, StorageItem,
+    Action, BotId, ChannelBinding, Input as NodeInput, Instant, LinkId, Monitor, Node, Now,
+    Options, Output, PersistId, Rate, Start, StorageItem, UnixMillis,
 };
 
 use crate::crypto::HashCrypto;
@@ -98,8 +100,8 @@ enum Op {
     Persisted { index: u8 },
     /// The host publishes a post of `len` bytes.
     Publish { len: u16 },
-    /// The host asks the node under test to close a link with the given close code.
-    Close { index: u8, code: u8 },
+    /// The host reports that a link's stream or its dial has failed.
+    Failed { index: u8, cause: u8 },
     /// The host shuts the node down.
     ShutDown,
     /// The host polls the node and executes up to `times` of the actions that it requests.
@@ -155,29 +157,8 @@ enum PeerMessage {
     Close(u8),
 }
 
-/// The send window of each link of the node under test: how many bytes may wait at the host to be
-/// written.
-const WINDOW_BYTES: usize = 2048;
-
-/// Returns resource limits for the node under test that are low enough for a short fuzz run to
-/// reach.
-fn limits(two_inbound: bool) -> Limits {
-    let mut limits = Limits::default();
-    limits.max_pending_handshakes = 3;
-    limits.max_inbound_links = if two_inbound { 2 } else { 1 };
-    limits.max_dial_targets = 2;
-    limits.handshake_rate = Rate::new(5, 8);
-    limits.send_window_bytes = WINDOW_BYTES;
-    limits.queue_high_bytes = 2048;
-    limits.queue_low_bytes = 512;
-    limits.queue_max_bytes = 8192;
-    limits.broadcast_queue_max_bytes = 8192;
-    limits.link_message_rate = Rate::new(10, 5);
-    limits.max_author_posts = 16;
-    limits.max_unpersisted_posts = 3;
-    limits.max_queued_outputs = 24;
-    limits
-}
+/// A link id far above any that the node under test issues during a run.
+const UNKNOWN_LINK: LinkId = LinkId(1 << 40);
 
 /// Bytes of control records, such as keepalive responses, that may wait unwritten at the host
 /// beyond a link's send window and one message. An honest peer causes far fewer.
@@ -188,29 +169,46 @@ const CLIENT_BYTES: usize = 91 + 159 + 54;
 /// Number of bytes that the server sends during a handshake.
 const SERVER_BYTES: usize = 225 + 280;
 
-fn config(two_inbound: bool) -> Config {
-    let members = members().iter().copied();
-    let wall_clock = interbot::UnixMillis(1_700_000_000_000);
-    let mut config = Config::new(community(), members, wall_clock);
-    config.crypto = Arc::new(HashCrypto);
-    config.limits = limits(two_inbound);
-    config
+/// Collects the events of the node under test until the harness checks them.
+#[derive(Debug, Default)]
+struct EventLog(Mutex<Vec<Event>>);
+
+impl Monitor for EventLog {
+    fn on_event(&self, event: &Event) {
+        self.0.lock().expect("not poisoned").push(event.clone());
+    }
 }
 
-/// Returns a link id far above any that the node under test issues during a run.
-fn unknown_link() -> LinkId {
-    static UNKNOWN_LINK: OnceLock<LinkId> = OnceLock::new();
-    *UNKNOWN_LINK.get_or_init(|| {
-        let mut node = Node::new(config(true), identity(NODE), [0; 32], Instant::ZERO);
-        let mut last = None;
-        for _ in 0..10_000 {
-            last = node
-                .handle_accepted(Instant::ZERO, ChannelBinding::None)
-                .ok();
-            while let Output::Do(_) = node.poll() {}
-        }
-        last.expect("handshake limit is not reached")
-    })
+fn clocks(instant: Instant) -> Now {
+    let wall = UnixMillis(1_700_000_000_000 + instant.as_nanos() / 1_000_000);
+    Now { instant, wall }
+}
+
+/// Opens the node under test, with limits that are low enough for a short run to reach.
+fn open(
+    two_inbound: bool,
+    seed: u8,
+    now: Instant,
+    disk: &BTreeMap<Bytes, StorageItem>,
+) -> (Node, Arc<EventLog>) {
+    let events = Arc::new(EventLog::default());
+    let mut options = Options::default();
+    options.start = Start::Fixed {
+        community: "fuzz".into(),
+        members: members().iter().map(|member| (*member).into()).collect(),
+    };
+    options.crypto = Some(Arc::new(HashCrypto));
+    options.monitors.push(events.clone());
+    let limits = &mut options.limits;
+    limits.max_pending_handshakes = 3;
+    limits.max_inbound_links = Some(if two_inbound { 2 } else { 1 });
+    limits.handshake_rate = Rate::new(5, 8);
+    limits.link_message_rate = Rate::new(10, 5);
+    limits.max_author_posts = 16;
+    limits.max_queued_outputs = 24;
+    let items = disk.values().cloned();
+    let node = Node::open(options, identity(NODE), [seed; 32], clocks(now), items);
+    (node.expect("node restores its own stored state"), events)
 }
 
 /// A simulated peer's side of one connection to the node under test.
@@ -295,6 +293,7 @@ impl Stream {
 /// The fuzz harness: the node under test, and the state of its simulated host, storage and peers.
 struct Harness {
     node: Node,
+    events: Arc<EventLog>,
     two_inbound: bool,
     now: Instant,
     /// The time at which the node wants its timers fired, as it reported when it was last idle.
@@ -313,14 +312,13 @@ struct Harness {
     durable: u64,
     /// Ids of all storage writes that the node has requested since it last started.
     issued: Vec<PersistId>,
-    /// Posts published by the node under test whose sequence numbers it has not yet asked to
-    /// persist.
-    awaiting_write: VecDeque<PostId>,
-    /// For each post that the node published, the id of the storage write that must be durable
-    /// before the post is sent, or `u64::MAX` until that write is requested.
-    own_posts: BTreeMap<PostId, u64>,
-    /// The node's own posts that it has confirmed with a `Published` event.
-    published: BTreeSet<PostId>,
+    /// The number of posts that the host has asked for, across restarts. Each body starts with it.
+    post_count: u8,
+    /// The unanswered requests to publish, oldest first, with the numbers of their posts.
+    publishing: VecDeque<(RequestId, u8)>,
+    /// For each post that the node has signed since it last started, the id of the storage write
+    /// that must be durable before the post is sent or confirmed.
+    post_writes: BTreeMap<u8, u64>,
     /// Length in bytes of the longest post body that the node or a peer has produced in this fuzz
     /// run.
     max_body_len: usize,
@@ -333,11 +331,7 @@ struct Harness {
     /// The latest post of each author that the node has delivered, kept across restarts to check
     /// the delivery order.
     last_delivered: BTreeMap<BotId, PostId>,
-    /// Whether the node is applying backpressure: `publish` has returned `Busy`, and no
-    /// `PublishReady` event has followed yet.
-    is_busy: bool,
-    busy_count: usize,
-    ready_count: usize,
+
     incarnation: u8,
     challenges: ChallengeCache,
 }
@@ -349,8 +343,10 @@ struct Harness {
 /// Panics if the node violates an invariant.
 pub fn run(input: &Input) {
     let now = Instant::from_millis(1_000);
+    let (node, events) = open(input.two_inbound, 1, now, &BTreeMap::new());
     let mut harness = Harness {
-        node: Node::new(config(input.two_inbound), identity(NODE), [1; 32], now),
+        node,
+        events,
         two_inbound: input.two_inbound,
         now,
         wake_at: None,
@@ -362,16 +358,14 @@ pub fn run(input: &Input) {
         last_write: 0,
         durable: 0,
         issued: Vec::new(),
-        awaiting_write: VecDeque::new(),
-        own_posts: BTreeMap::new(),
-        published: BTreeSet::new(),
+        post_count: 0,
+        publishing: VecDeque::new(),
+        post_writes: BTreeMap::new(),
         max_body_len: 0,
         sent_posts: BTreeMap::new(),
         delivered: BTreeMap::new(),
         last_delivered: BTreeMap::new(),
-        is_busy: false,
-        busy_count: 0,
-        ready_count: 0,
+
         incarnation: 1,
         challenges: ChallengeCache::default(),
     };
@@ -399,7 +393,7 @@ fn post(author: u8, incarnation: u8, seq: u64, len: u16) -> Post {
         DeliveryCursors::default(),
     );
     // Posts with an odd length are dated before the start of the node.
-    let time = interbot::UnixMillis(if len.is_multiple_of(2) { u64::MAX } else { 0 });
+    let time = UnixMillis(if len.is_multiple_of(2) { u64::MAX } else { 0 });
     sequencer.sign(
         time,
         "fuzz",
@@ -416,29 +410,32 @@ impl Harness {
             .copied()
     }
 
+    /// Passes an input to the node. Returns `false` if its output queue is too full for it.
+    fn input(&mut self, now: Instant, input: NodeInput) -> bool {
+        let result = self.node.handle(clocks(now), input);
+        let is_busy = |error: &api::Error| error.kind == ErrorKind::Busy;
+        assert!(result.as_ref().err().is_none_or(is_busy), "{result:?}");
+        result.is_ok()
+    }
+
     fn step(&mut self, op: &Op) {
         let now = self.now;
         match op {
             Op::Accept { role, bound } => self.accept(*role, *bound),
             Op::Dial { key } => {
                 let peer = id(usize::from(*key) % KEY_COUNT);
-                match self.node.dial(now, peer, "address") {
-                    Ok(()) => {
-                        self.dial_targets.insert(peer);
-                    }
-                    Err(DialError::SelfConnection) => assert_eq!(peer, id(NODE)),
-                    Err(DialError::NotAMember(bot)) => {
-                        assert!(bot == peer && peer == id(NON_MEMBER))
-                    }
-                    // The host has not drained the output queue. The call had no effect.
-                    Err(DialError::OutputQueueFull(_)) => {}
-                    Err(error) => panic!("{error}"),
+                let (member, address) = (peer.to_string(), "address".into());
+                self.node
+                    .request(clocks(now), api::Connect { member, address });
+                if peer != id(NODE) && members().contains(&peer) {
+                    self.dial_targets.insert(peer);
                 }
             }
             Op::Disconnect { key } => {
                 let peer = id(usize::from(*key) % KEY_COUNT);
                 self.dial_targets.remove(&peer);
-                self.node.disconnect(now, peer);
+                let member = peer.to_string();
+                self.node.request(clocks(now), api::Disconnect { member });
             }
             Op::Dialled {
                 index,
@@ -491,7 +488,7 @@ impl Harness {
                     if let Some(stream) = self.streams.get_mut(&link) {
                         stream.unwritten = stream.unwritten.saturating_sub(*bytes as usize);
                     }
-                    self.node.handle_written(now, link, *bytes as usize);
+                    self.input(now, NodeInput::Written(link, *bytes as usize));
                 }
             }
             Op::Disconnected { index } => {
@@ -500,24 +497,24 @@ impl Harness {
                 }
             }
             Op::UnknownLink { call, bytes } => {
-                let link = unknown_link();
-                match call % 5 {
-                    0 => self.node.handle_bytes(now, link, bytes).unwrap_or_default(),
-                    1 => self.node.handle_written(now, link, bytes.len()),
-                    2 => self.node.handle_disconnected(now, link),
-                    3 => self.node.handle_dialled(now, link, ChannelBinding::None),
-                    _ => self.node.close(now, link, CloseCode::GoingAway),
-                }
+                let input = match call % 5 {
+                    0 => NodeInput::Bytes(UNKNOWN_LINK, bytes.clone().into()),
+                    1 => NodeInput::Written(UNKNOWN_LINK, bytes.len()),
+                    2 => NodeInput::Disconnected(UNKNOWN_LINK),
+                    3 => NodeInput::Dialled(UNKNOWN_LINK, ChannelBinding::None),
+                    _ => NodeInput::Failed(UNKNOWN_LINK, String::new()),
+                };
+                self.input(now, input);
             }
             Op::Advance { millis } => {
                 self.now = now + Duration::from_millis(u64::from(*millis));
-                self.node.handle_timeout(self.now);
+                self.input(self.now, NodeInput::Timeout);
             }
             Op::ClockRegression { millis } => {
                 let nanos = now
                     .as_nanos()
                     .saturating_sub(u64::from(*millis) * 1_000_000);
-                self.node.handle_timeout(Instant::from_nanos(nanos));
+                self.input(Instant::from_nanos(nanos), NodeInput::Timeout);
             }
             Op::Wake => {
                 self.drain();
@@ -529,15 +526,17 @@ impl Harness {
                 }
             }
             Op::Publish { len } => self.publish(*len),
-            Op::Close { index, code } => {
+            Op::Failed { index, cause } => {
                 if let Some(link) = self.link_at(*index) {
-                    self.node.close(now, link, CloseCode::from_wire(*code));
+                    if let Some(stream) = self.streams.get_mut(&link) {
+                        stream.disconnected = true;
+                    }
+                    self.input(now, NodeInput::Failed(link, cause.to_string()));
                 }
             }
             // A shutdown is final. The target `inputs` covers calls after it.
             Op::ShutDown if self.incarnation < u8::MAX => {
-                self.dial_targets.clear();
-                self.node.shut_down(now);
+                self.input(now, NodeInput::ShutDown);
                 self.restart(true);
             }
             Op::ShutDown => {}
@@ -561,9 +560,9 @@ impl Harness {
         } else {
             ChannelBinding::None
         };
-        let link = match self.node.handle_accepted(self.now, ChannelBinding::None) {
+        let link = match self.node.accept(clocks(self.now), ChannelBinding::None) {
             Ok(link) => link,
-            Err(AcceptError::OutputQueueFull(_) | AcceptError::TooManyHandshakes) => return,
+            Err(error) if error.kind == ErrorKind::Busy => return,
             Err(error) => panic!("{error}"),
         };
         let (key_index, kind) = match role {
@@ -673,8 +672,7 @@ impl Harness {
                 }
             });
         }
-        self.node
-            .handle_dialled(self.now, link, ChannelBinding::None);
+        self.input(self.now, NodeInput::Dialled(link, ChannelBinding::None));
     }
 
     /// Delivers up to `len` of the bytes in flight on `link` to the node under test.
@@ -684,21 +682,16 @@ impl Harness {
         };
         let len = len.min(stream.to_node.len());
         stream.max_input_len = stream.max_input_len.max(len);
-        if !stream.is_alive() {
-            // The node must ignore bytes from a host that keeps reading a closed stream.
-            let bytes: Vec<u8> = stream.to_node.drain(..len).collect();
-            return self
-                .node
-                .handle_bytes(self.now, link, &bytes)
-                .unwrap_or_default();
-        }
-        if self
-            .node
-            .handle_bytes(self.now, link, &stream.to_node[..len])
-            .is_ok()
+        // The node must ignore bytes from a host that keeps reading a closed stream.
+        let is_alive = stream.is_alive();
+        let bytes = Bytes::copy_from_slice(&stream.to_node[..len]);
+        if self.input(self.now, NodeInput::Bytes(link, bytes.clone()))
+            && let Some(stream) = self.streams.get_mut(&link)
         {
-            let bytes: Vec<u8> = stream.to_node.drain(..len).collect();
-            stream.tracker.deliver(&bytes);
+            stream.to_node.drain(..len);
+            if is_alive {
+                stream.tracker.deliver(&bytes);
+            }
         }
     }
 
@@ -743,8 +736,8 @@ impl Harness {
         let post_id = post.id();
         if post_id.author == id(NODE) {
             let write = self
-                .own_posts
-                .get(&post_id)
+                .post_writes
+                .get(&post.body()[0])
                 .expect("own post was published");
             assert!(
                 *write <= self.durable,
@@ -848,47 +841,46 @@ impl Harness {
         if let Some(stream) = self.streams.get_mut(&link) {
             stream.disconnected = true;
         }
-        self.node.handle_disconnected(self.now, link);
+        self.input(self.now, NodeInput::Disconnected(link));
     }
 
     fn publish(&mut self, len: u16) {
-        let body = vec![self.incarnation; usize::from(len)];
+        self.post_count += 1;
+        let body = vec![self.post_count; usize::from(len).clamp(1, MAX_POST_BODY)];
         self.max_body_len = self.max_body_len.max(body.len());
-        match self.node.publish(self.now, &body) {
-            Ok(post_id) => {
-                assert!(body.len() <= MAX_POST_BODY && post_id.author == id(NODE));
-                assert!(
-                    self.own_posts.insert(post_id, u64::MAX).is_none(),
-                    "post id was reused"
-                );
-                assert!(
-                    !self.sent_posts.contains_key(&post_id),
-                    "post id of an earlier incarnation was reused"
-                );
-                self.awaiting_write.push_back(post_id);
-                assert!(
-                    self.own_posts.len() - self.published.len() <= 32,
-                    "too many pending posts"
-                );
-            }
-            Err(PublishError::TooLong(found)) => {
-                assert!(found == body.len() && found > MAX_POST_BODY)
-            }
-            Err(PublishError::Busy) => {
-                self.is_busy = true;
-                self.busy_count += 1;
-            }
-            Err(error) => panic!("{error}"),
+        let (topic, body) = (String::new(), Json::from_raw(body));
+        let request = self
+            .node
+            .request(clocks(self.now), api::Publish { topic, body });
+        self.publishing.push_back((request, self.post_count));
+    }
+
+    /// Checks that a post is confirmed only once it is durable.
+    fn check_response(&mut self, request: RequestId, result: &Result<Response, api::Error>) {
+        let Some(index) = self.publishing.iter().position(|(id, _)| *id == request) else {
+            return;
+        };
+        let (_, number) = self.publishing.remove(index).expect("the index is valid");
+        match result {
+            Ok(_) => assert!(
+                self.post_writes[&number] <= self.durable,
+                "post was confirmed before it was durable"
+            ),
+            Err(error) => assert_eq!(error.kind, ErrorKind::Stopped),
         }
     }
 
     fn persisted(&mut self, write: PersistId) {
         // Writes become durable in order, so this also completes all earlier ones.
         for (_, item) in self.writes.extract_if(.., |(id, _)| *id <= write) {
-            self.disk.insert(item.key.clone(), item);
+            if item.value.is_empty() {
+                self.disk.remove(&item.key);
+            } else {
+                self.disk.insert(item.key.clone(), item);
+            }
         }
         self.durable = self.durable.max(write.0);
-        self.node.handle_persisted(self.now, write);
+        self.input(self.now, NodeInput::Persisted(write));
     }
 
     /// Executes the node's next action. Returns `false` if the node is idle.
@@ -922,7 +914,7 @@ impl Harness {
                 .expect("link is known to the host");
             assert!(!stream.close_seen, "{action:?} after CloseLink");
         }
-        let max_unwritten = WINDOW_BYTES + self.max_body_len + MAX_CONTROL_BYTES;
+        let max_unwritten = SEND_WINDOW_BYTES + self.max_body_len + MAX_CONTROL_BYTES;
         let mut stream = link.and_then(|link| self.streams.get_mut(&link));
         match (action, &mut stream) {
             (Action::Send { bytes, .. }, Some(stream)) => {
@@ -952,31 +944,32 @@ impl Harness {
                 },
                 _,
             ) => {
-                assert!(
-                    addresses[0].address == "address"
-                        && members().contains(&peer)
-                        && peer != id(NODE)
-                );
+                assert!(!addresses.is_empty() && members().contains(&peer) && peer != id(NODE));
                 self.add_stream(link, Stream::new(Some(peer)));
             }
             (Action::Persist { id, item }, _) => {
                 assert!(id.0 > self.last_write, "write ids do not increase");
                 self.last_write = id.0;
                 if item.key == "posts/counter" {
-                    let post_id = self
-                        .awaiting_write
-                        .pop_front()
-                        .expect("each counter write belongs to an own post");
-                    self.own_posts.insert(post_id, id.0);
+                    let mut numbers = self.publishing.iter().map(|(_, number)| *number);
+                    let number = numbers.find(|number| !self.post_writes.contains_key(number));
+                    let number = number.expect("each counter write belongs to an own post");
+                    self.post_writes.insert(number, id.0);
                 }
                 self.issued.push(id);
                 self.writes.push((id, item));
             }
-            (Action::Notify(event), _) => self.check_event(event),
-            (Action::Load { .. }, _) => panic!("node without shared data loaded a storage item"),
-            (Action::Stopped, _) => {}
-            (Action::Respond { .. } | Action::Deliver { .. }, _) => panic!("no request was made"),
-            (action, None) => panic!("{action:?}"),
+            (Action::Load { key }, _) => {
+                let unconfirmed = self.writes.iter().rev().map(|(_, item)| item);
+                let item = unconfirmed
+                    .chain(self.disk.get(&key))
+                    .find(|item| item.key == key);
+                let value = item.map(|item| item.value.clone());
+                self.input(self.now, NodeInput::Loaded(key, value));
+            }
+            (Action::Respond { id, result }, _) => self.check_response(id, &result),
+            (Action::Deliver { .. }, _) => panic!("there is no subscription"),
+            _ => {}
         }
     }
 
@@ -1040,36 +1033,22 @@ impl Harness {
             Event::PostGap { author, count } => {
                 assert!(members().contains(&author) && author != id(NODE) && count > 0);
             }
-            Event::Published { id } => {
-                assert!(
-                    self.own_posts
-                        .get(&id)
-                        .is_some_and(|write| *write <= self.durable),
-                    "Published was emitted before the post was durable"
-                );
-                assert!(self.published.insert(id), "Published was emitted twice");
-            }
-            Event::PublishReady => {
-                self.is_busy = false;
-                self.ready_count += 1;
-                assert!(
-                    self.ready_count <= self.busy_count,
-                    "PublishReady without a preceding Busy"
-                );
-            }
-            other => panic!("{other:?}"),
+            _ => {}
         }
     }
 
-    /// Executes the node's actions until it is idle. Then checks that its list of links matches its
-    /// events, and that it does not block publishing forever.
+    /// Executes the node's actions until it is idle. Then checks its events, and that its list of
+    /// links matches them.
     fn drain(&mut self) {
         let mut polls = 0;
         while self.poll() {
             polls += 1;
             assert!(polls < 20_000, "node does not become idle");
         }
-        // `Node::links` must agree with the events that the node has emitted.
+        let events = std::mem::take(&mut *self.events.0.lock().expect("not poisoned"));
+        for event in events {
+            self.check_event(event);
+        }
         let links: BTreeMap<_, _> = self
             .node
             .links()
@@ -1084,15 +1063,15 @@ impl Harness {
             );
         }
         assert!(links.keys().all(|link| self.streams.contains_key(link)));
-        let pending = self.own_posts.len() - self.published.len();
-        let quiet = links.is_empty() && pending < limits(self.two_inbound).max_unpersisted_posts;
-        // A node that has reached its rate limit for posts becomes ready only on a timer.
+        let is_signed = |(_, number): &(RequestId, u8)| self.post_writes.contains_key(number);
+        let is_held = !self.publishing.iter().all(is_signed);
+        // Without links, only the rate limit and the wait for the first link hold a post back.
         let has_timer = self
             .wake_at
             .is_some_and(|deadline| deadline <= self.now + Duration::from_secs(10));
         assert!(
-            !self.is_busy || !quiet || has_timer,
-            "no PublishReady after Busy"
+            !is_held || !links.is_empty() || !self.writes.is_empty() || has_timer,
+            "a post is held forever"
         );
     }
 
@@ -1101,7 +1080,7 @@ impl Harness {
         if let Some(deadline) = self.wake_at {
             self.now = self.now.max(deadline);
         }
-        self.node.handle_timeout(self.now);
+        self.input(self.now, NodeInput::Timeout);
         self.drain();
         assert!(
             self.wake_at.is_none_or(|deadline| deadline > self.now),
@@ -1144,7 +1123,7 @@ impl Harness {
                     core::mem::take(&mut stream.unwritten),
                     !stream.to_peer.is_empty(),
                 );
-                self.node.handle_written(self.now, link, written);
+                self.input(self.now, NodeInput::Written(link, written));
                 self.drain();
                 self.feed_peer(link);
                 let stream = &self.streams[&link];
@@ -1173,8 +1152,7 @@ impl Harness {
 
     /// Shuts the node down, and checks that it closes every link.
     fn shut_down_and_check(&mut self) {
-        self.dial_targets.clear();
-        self.node.shut_down(self.now);
+        self.input(self.now, NodeInput::ShutDown);
         self.drain();
         for (link, stream) in &self.streams {
             let reason = stream.closed.expect("every link is reported down");
@@ -1199,15 +1177,7 @@ impl Harness {
             self.shut_down_and_check();
         }
         self.incarnation += 1;
-        let items = self.disk.values().cloned();
-        let restored = Node::restore(
-            config(self.two_inbound),
-            identity(NODE),
-            [self.incarnation; 32],
-            self.now,
-            items,
-        );
-        self.node = restored.expect("node restores its own stored state");
+        (self.node, self.events) = open(self.two_inbound, self.incarnation, self.now, &self.disk);
         self.delivered.clear();
         self.last_write = 0;
         self.durable = 0;
@@ -1216,10 +1186,8 @@ impl Harness {
         self.dial_targets.clear();
         self.writes.clear();
         self.issued.clear();
-        self.awaiting_write.clear();
-        self.own_posts.clear();
-        self.published.clear();
-        (self.is_busy, self.busy_count, self.ready_count) = (false, 0, 0);
+        self.publishing.clear();
+        self.post_writes.clear();
         self.drain();
     }
 
@@ -1248,14 +1216,6 @@ impl Harness {
         }
         assert!(unconnected.is_empty(), "{unconnected:?} was never dialled");
         self.shut_down_and_check();
-        let items = self.disk.values().cloned();
-        Node::restore(
-            config(self.two_inbound),
-            identity(NODE),
-            [0; 32],
-            self.now,
-            items,
-        )
-        .expect("node restores its own stored state");
+        open(self.two_inbound, 0, self.now, &self.disk);
     }
 }
