@@ -35,9 +35,6 @@ impl Drop for Server {
 impl Nats {
     /// Starts a NATS server and connects the benchmark's clients to it.
     pub(super) async fn start() -> Self {
-        // The NATS client uses rustls's default provider, which other dependencies may make
-        // ambiguous.
-        let _ = rustls::crypto::ring::default_provider().install_default();
         let dir = temp_dir();
         let file = |name: &str| dir.path().join(name);
         let certified = rcgen::generate_simple_self_signed(["localhost".to_owned()])
