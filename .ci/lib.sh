@@ -44,7 +44,7 @@ count_tests() {
 # The last line of output counts the tests. A step that has none, or that fails or is skipped outside
 # of a test, counts as one.
 run_steps() {
-    local all=$1 name log start status result summary='' passed failed skipped totals=(0 0 0)
+    local all=$1 name log start status reason result summary='' passed failed skipped totals=(0 0 0)
     shift
     # shellcheck disable=SC2086 # word splitting is intended
     [ $# -gt 0 ] || set -- $all
@@ -63,10 +63,13 @@ run_steps() {
         set -e
         cat "$log"
         read -r passed failed skipped < <(count_tests "$log")
-        if ((failed || (status != 0 && status != 77))); then
+        # The status alone does not mean a skip: libFuzzer reports a crash with 77.
+        reason=''
+        ((status != 77)) || reason=$(sed -n '$s/^skipped: //p' "$log")
+        if ((failed)) || [[ $status != 0 && -z $reason ]]; then
             result=FAILED failed=$((failed ? failed : 1))
-        elif ((status == 77)); then
-            result="SKIPPED: $(sed -n 's/^skipped: //p' "$log" | tail -n 1)" skipped=$((skipped + 1))
+        elif [ -n "$reason" ]; then
+            result="SKIPPED: $reason" skipped=$((skipped + 1))
         elif ((skipped)); then
             result="SKIPPED $skipped of $((passed + skipped)) tests"
         else
