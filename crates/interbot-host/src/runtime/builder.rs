@@ -20,6 +20,7 @@ use crate::files::storage_error;
 use crate::transport::{BoxFuture, BuiltinTransport, Proxy, Transport};
 use crate::{Clock, DataDir, Storage, StorageBatch, blocking, check_address, has_aes, random_seed};
 
+type OptionsChange = Box<dyn FnOnce(&mut Options) + Send>;
 type Registration = Box<dyn FnOnce(&Bot) -> Pending<()> + Send>;
 type TransportFactory =
     Box<dyn FnOnce(&Identity) -> BoxFuture<'static, io::Result<Arc<dyn Transport>>> + Send>;
@@ -62,7 +63,7 @@ pub struct Builder {
     network: NetworkSettings,
     transports: Vec<TransportFactory>,
     commands: Vec<Registration>,
-    configure: Vec<Box<dyn FnOnce(&mut Options) + Send>>,
+    configure: Vec<OptionsChange>,
     stops_on_signals: bool,
 }
 
