@@ -134,7 +134,7 @@
 //! | `tracing` | Logs dropped messages and closed links through the `tracing` crate. |
 //! | `recording` | Adds the module `recording`: a flight recorder, and the replay of its files. |
 //! | `sim` | Adds the module `sim`, a deterministic network simulator with fault injection. Implies `client` and `recording`. |
-//! | `proptest` | Adds strategies that generate and shrink fault schedules. Implies `sim`. |
+//! | `proptest` | Adds strategies that generate and shrink scripts of operations and faults. Implies `sim`. |
 //! | `arbitrary` | Adds `Arbitrary` for inputs and requests, and a harness for fuzzing a bot's handlers. Implies `sim`. |
 #![cfg_attr(not(feature = "std"), no_std)]
 #![cfg_attr(docsrs, feature(doc_cfg))]

@@ -12,6 +12,7 @@ use core::time::Duration;
 use super::adversary::{Actor, Adversary, AdversaryConfig, Attack};
 use super::host::RestartOutcome;
 use super::network::{BotRef, Network};
+use super::observation::{Observation, Probe};
 use crate::api::{self, Error, ErrorKind, Method, NamedBot, Request, RequestId, Response, Rules};
 use crate::node::{Node, Options, Start};
 use crate::protocol::membership::{Genesis, Invitation};
@@ -206,8 +207,12 @@ impl Network {
         Ok(())
     }
 
-    /// Restarts `bot`, with an empty disk if its stored state is damaged.
-    pub(super) fn reopen(&mut self, bot: BotRef) -> RestartOutcome {
+    /// Like [`try_restart`](Self::try_restart), but erases the disk if the stored state is damaged.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the bot cannot start for another reason.
+    pub fn restart(&mut self, bot: BotRef) -> RestartOutcome {
         let mut outcome = RestartOutcome::Restored;
         let started = self.try_restart(bot).or_else(|error| {
             if error.kind != ErrorKind::StorageCorrupted {
@@ -231,15 +236,20 @@ impl Network {
     }
 
     /// Opens a node on the disk of `bot`, without running it yet.
-    pub(super) fn open_node(&mut self, bot: BotRef, options: Options) -> Result<Node, Error> {
+    pub(super) fn open_node(&mut self, bot: BotRef, mut options: Options) -> Result<Node, Error> {
         let (seed, now) = (*self.rng.secret(), self.clocks(bot.0));
         let host = &self.hosts[bot.0].cold;
+        options.monitors.push(Arc::new(Probe {
+            bot: bot.0,
+            id: host.identity.id(),
+            sink: self.probes.0.clone(),
+        }));
         let items = host.disk.values().cloned();
         Node::open(options, &host.identity, seed, now, items)
     }
 
     /// Runs an adversary on the host of `bot`, which must be down.
-    pub(super) fn start_adversary(&mut self, bot: BotRef, attack: Attack, options: Options) {
+    fn start_adversary(&mut self, bot: BotRef, attack: Attack, options: Options) {
         let (seed, now) = (*self.rng.secret(), self.clocks(bot.0));
         let identity = match attack {
             Attack::DuplicateIdentity { of } => Self::identity_of(of),
@@ -260,17 +270,46 @@ impl Network {
     /// Panics if `bot` is down or an adversary.
     #[track_caller]
     pub fn request(&mut self, bot: BotRef, request: impl Into<Request>) -> RequestId {
-        let now = self.clocks(bot.0);
-        let Some(node) = self.hosts[bot.0].node_mut() else {
-            panic!("bot {} is down or an adversary", bot.0)
-        };
-        let id = node.request(now, request);
+        let id = self.submit(bot, request.into());
         self.drain(bot.0);
         id
     }
 
+    /// Passes `request` to `bot`, which the caller must drain.
+    #[track_caller]
+    pub(super) fn submit(&mut self, bot: BotRef, request: Request) -> RequestId {
+        let (now, copy) = (self.clocks(bot.0), request.clone());
+        let Some(node) = self.hosts[bot.0].node_mut() else {
+            panic!("bot {} is down or an adversary", bot.0)
+        };
+        let id = node.request(now, request);
+        self.observe(bot.0, Observation::Request(id, copy));
+        id
+    }
+
+    /// Asks a bot of a [`Sim`](super::Sim) a question that neither its application nor the
+    /// invariants observe. Returns `None` unless the bot is awake and answers at once.
+    pub(super) fn query<M: Method>(
+        &mut self,
+        bot: BotRef,
+        request: M,
+    ) -> Option<Result<M::Output, Error>> {
+        let (now, host) = (self.clocks(bot.0), &mut self.hosts[bot.0]);
+        let is_awake = !host.paused;
+        let id = host.node_mut().filter(|_| is_awake)?.request(now, request);
+        self.drain(bot.0);
+        let observations = self.observations.as_mut()?;
+        let position = observations.iter().rposition(|(other, seen)| {
+            *other == bot.0 && matches!(seen, Observation::Response(other, _) if *other == id)
+        });
+        match observations.remove(position?)? {
+            (_, Observation::Response(_, result)) => result.map(M::output).transpose(),
+            _ => None,
+        }
+    }
+
     /// Returns the response to a [`request`](Self::request) since the latest start of `bot`, or
-    /// `None` if there is none yet.
+    /// `None` if there is none yet. Under a [`Sim`](super::Sim), responses are not kept.
     #[must_use]
     pub fn response(&self, bot: BotRef, id: RequestId) -> Option<&Result<Response, Error>> {
         self.hosts[bot.0].cold.responses.get(&id)

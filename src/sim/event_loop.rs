@@ -1,7 +1,6 @@
 //! The discrete-event loop, which feeds inputs to nodes and executes their actions.
 
 use alloc::format;
-use alloc::string::ToString;
 use core::cmp::Reverse;
 
 use bytes::Bytes;
@@ -10,14 +9,13 @@ use sha2::Digest;
 use super::adversary::Actor;
 use super::bots::Delivered;
 use super::host::FaultPoint;
-use super::log::{LogEntry, frame_label};
-use super::network::{BotRef, Network, SimEvent, closed_text};
+use super::network::{BotRef, Network, SimEvent};
+use super::observation::Observation;
 use super::random_index;
 use super::stream::{Pipe, Stream, StreamEnd};
-use super::timeline::{Delivery, Severity};
-use crate::node::{Action, DialAddress, Event, LinkId, Output};
+use crate::node::{Action, DialAddress, Input, LinkId, Output};
 use crate::protocol::link::ChannelBinding;
-use crate::time::Instant;
+use crate::time::{Instant, Now, UnixMillis};
 
 /// The simulator reports a livelock if it processes this many events without virtual time
 /// advancing.
@@ -72,11 +70,11 @@ impl Network {
             return;
         }
         self.hosts[bot].paused = false;
-        self.sync_wall_clock(bot);
+        self.disturb();
         self.deliver_pending(bot);
         self.on_write_done(bot);
         self.on_dial_done(bot);
-        self.refresh_timer(bot);
+        self.drain(bot);
     }
 
     fn on_write_done(&mut self, bot: usize) {
@@ -108,21 +106,13 @@ impl Network {
         };
         self.hosts[bot].store(item, bytes);
         if torn {
-            self.hosts[bot].cold.has_torn_write = true;
-            self.hosts[bot].begin_storage_epoch();
+            self.observe(bot, Observation::StorageLost);
         }
         if torn || self.hosts[bot].cold.crash_at == Some(FaultPoint::AfterPersist) {
             return self.power_off(bot);
         }
-        self.ack_write(bot, id);
+        self.input(bot, Input::Persisted(id));
         self.drain(bot);
-    }
-
-    fn ack_write(&mut self, bot: usize, id: crate::node::PersistId) {
-        let local_now = self.local_time(bot);
-        if let Some(Actor::Node(node)) = &mut self.hosts[bot].actor {
-            node.handle_persisted(local_now, id);
-        }
     }
 
     fn on_dial_done(&mut self, bot: usize) {
@@ -152,12 +142,7 @@ impl Network {
             return;
         }
         if host.wake_at.is_some_and(|at| at <= self.now) {
-            let local_now = self.local_time(bot);
-            match &mut self.hosts[bot].actor {
-                Some(Actor::Node(node)) => node.handle_timeout(local_now),
-                Some(Actor::Adversary(adversary)) => adversary.handle_timeout(local_now),
-                None => return,
-            }
+            self.input(bot, Input::Timeout);
             self.drain(bot);
         } else {
             self.arm_timer(bot);
@@ -174,12 +159,6 @@ impl Network {
             host.timer_at = Some(at);
             self.schedule(at, SimEvent::timer(bot));
         }
-    }
-
-    /// Recomputes a simulated bot's timer deadline after its host's clock has changed or the host
-    /// was suspended.
-    pub(super) fn refresh_timer(&mut self, bot: usize) {
-        self.drain(bot);
     }
 
     /// Retries the delivery of buffered bytes on the simulated connections that match `filter`.
@@ -235,9 +214,6 @@ impl Network {
                 }
                 return;
             };
-            if let Some(log) = &mut self.log {
-                log.set_delivery(segment.log_index, Delivery::Arrived(now));
-            }
             // A stream does not preserve write boundaries, so split the segment at random.
             let len = segment.bytes.len();
             let cut = if self.split_reads {
@@ -245,9 +221,9 @@ impl Network {
             } else {
                 0
             };
-            let (first, rest) = segment.bytes.split_at(cut);
-            if !first.is_empty() {
-                self.feed_bytes(to, first);
+            let mut rest = segment.bytes;
+            if cut > 0 {
+                self.feed_bytes(to, rest.split_to(cut));
             }
             self.feed_bytes(to, rest);
             if self.streams[index]
@@ -260,15 +236,20 @@ impl Network {
         }
     }
 
-    fn feed_bytes(&mut self, to: StreamEnd, bytes: &[u8]) {
-        let local_now = self.local_time(to.bot);
-        match &mut self.hosts[to.bot].actor {
+    /// Passes `input` to whatever runs on the host of `bot`. The caller must drain it.
+    pub(super) fn input(&mut self, bot: usize, input: Input) {
+        let now = self.clocks(bot);
+        match &mut self.hosts[bot].actor {
             Some(Actor::Node(node)) => node
-                .handle_bytes(local_now, to.link, bytes)
+                .handle(now, input)
                 .expect("the output queue is drained after every input"),
-            Some(Actor::Adversary(adversary)) => adversary.handle_bytes(local_now, to.link, bytes),
+            Some(Actor::Adversary(adversary)) => adversary.handle(now.instant, input),
             None => {}
         }
+    }
+
+    fn feed_bytes(&mut self, to: StreamEnd, bytes: Bytes) {
+        self.input(to.bot, Input::Bytes(to.link, bytes));
         self.drain(to.bot);
     }
 
@@ -285,12 +266,7 @@ impl Network {
     }
 
     fn notify_disconnected(&mut self, bot: usize, link: LinkId) {
-        let local_now = self.local_time(bot);
-        match &mut self.hosts[bot].actor {
-            Some(Actor::Node(node)) => node.handle_disconnected(local_now, link),
-            Some(Actor::Adversary(adversary)) => adversary.handle_disconnected(local_now, link),
-            None => {}
-        }
+        self.input(bot, Input::Disconnected(link));
         self.drain(bot);
     }
 
@@ -314,11 +290,6 @@ impl Network {
             .as_ref()
             .is_some_and(|stream| stream.ends.iter().all(|end| !end.alive))
         {
-            if let (Some(stream), Some(log)) = (self.streams[index].take(), &mut self.log) {
-                for segment in stream.pipes.iter().flat_map(Pipe::in_flight) {
-                    log.set_delivery(segment.log_index, Delivery::Lost);
-                }
-            }
             self.streams[index] = None;
             self.free_streams.push(index);
         }
@@ -331,30 +302,15 @@ impl Network {
     fn pump(&mut self, index: usize, side: usize, written: Option<Bytes>) -> Option<usize> {
         let now = self.now;
         let stream = self.streams[index].as_mut()?;
-        let (from, to) = (stream.ends[side], stream.ends[1 - side]);
-        let (queue, log) = (&mut self.queue, &mut self.log);
-        let accepted = stream.pipes[side].pump(now, written, &mut self.rng, |arrives, bytes| {
-            queue.push(Reverse((arrives, SimEvent::arrival(index, side))));
-            let log = log.as_mut()?;
-            let (from, to, delivery) = (from.bot, to.bot, Delivery::InFlight);
-            Some(log.add(
-                now,
-                LogEntry::Frames {
-                    from,
-                    to,
-                    label: frame_label(bytes),
-                    bytes: bytes.len(),
-                    delivery,
-                },
-            ))
+        let from = stream.ends[side];
+        let accepted = stream.pipes[side].pump(now, written, &mut self.rng, |arrives| {
+            self.queue
+                .push(Reverse((arrives, SimEvent::arrival(index, side))));
         });
         if accepted == 0 || !from.alive {
             return None;
         }
-        let local_now = self.local_time(from.bot);
-        if let Some(Actor::Node(node)) = &mut self.hosts[from.bot].actor {
-            node.handle_written(local_now, from.link, accepted);
-        }
+        self.input(from.bot, Input::Written(from.link, accepted));
         Some(from.bot)
     }
 
@@ -363,24 +319,7 @@ impl Network {
             && self.is_reachable(from, to)
             && self.is_reachable(to, from)
             && !self.hosts[to].paused;
-        let local_now = if reachable {
-            self.local_time(to)
-        } else {
-            self.now
-        };
-        let accepted = match self
-            .hosts
-            .get_mut(to)
-            .filter(|_| reachable)
-            .and_then(|host| host.actor.as_mut())
-        {
-            Some(Actor::Node(node)) => node.handle_accepted(local_now, ChannelBinding::None).ok(),
-            Some(Actor::Adversary(adversary)) => {
-                Some(adversary.handle_accepted(local_now, ChannelBinding::None))
-            }
-            None => None,
-        };
-        let Some(accepted_link) = accepted else {
+        let Some(accepted_link) = reachable.then(|| self.accept(to)).flatten() else {
             return self.notify_disconnected(from, link);
         };
         let ends = [(from, link), (to, accepted_link)].map(|(bot, link)| StreamEnd {
@@ -399,15 +338,18 @@ impl Network {
         self.hosts[from].streams.insert(link, index, 0);
         self.hosts[to].streams.insert(accepted_link, index, 1);
         self.drain(to);
-        let local_now = self.local_time(from);
-        match &mut self.hosts[from].actor {
-            Some(Actor::Node(node)) => node.handle_dialled(local_now, link, ChannelBinding::None),
-            Some(Actor::Adversary(adversary)) => {
-                adversary.handle_dialled(local_now, link, ChannelBinding::None)
-            }
-            None => {}
-        }
+        self.input(from, Input::Dialled(link, ChannelBinding::None));
         self.drain(from);
+    }
+
+    fn accept(&mut self, bot: usize) -> Option<LinkId> {
+        let now = self.clocks(bot);
+        match self.hosts[bot].actor.as_mut()? {
+            Actor::Node(node) => node.accept(now, ChannelBinding::None).ok(),
+            Actor::Adversary(adversary) => {
+                Some(adversary.accept(now.instant, ChannelBinding::None))
+            }
+        }
     }
 
     /// Simulates a power failure of a host: its pending disk writes are lost and its connections
@@ -416,6 +358,7 @@ impl Network {
         if self.hosts[bot].actor.is_none() {
             return;
         }
+        self.disturb();
         let streams = core::mem::take(&mut self.hosts[bot].streams);
         self.hosts[bot].power_off();
         for (index, side) in streams.into_streams() {
@@ -428,11 +371,6 @@ impl Network {
             self.schedule(when, SimEvent::arrival(index, side));
             self.drop_stream_if_done(index);
         }
-        let now = self.now;
-        if let Some(log) = &mut self.log {
-            log.close_all_links(now, bot);
-            log.add(now, LogEntry::Down(bot));
-        }
     }
 
     /// Executes the actions of a bot until it is idle, then arms its timer.
@@ -440,9 +378,18 @@ impl Network {
         loop {
             let output = match &mut self.hosts[bot].actor {
                 Some(Actor::Node(node)) => node.poll(),
-                Some(Actor::Adversary(adversary)) => adversary.poll(),
+                Some(Actor::Adversary(adversary)) => {
+                    let events = adversary.events.drain(..).map(|event| (self.now, event));
+                    let events: alloc::vec::Vec<_> = events.filter(|_| self.store_events).collect();
+                    let output = adversary.poll();
+                    self.hosts[bot].cold.events.extend(events);
+                    output
+                }
                 None => return,
             };
+            while let Ok((bot, observation)) = self.probes.1.try_recv() {
+                self.observe(bot, observation);
+            }
             match output {
                 Output::Do(action) => {
                     self.update_transcript(bot, &action);
@@ -477,26 +424,12 @@ impl Network {
     fn execute(&mut self, bot: usize, action: Action) {
         let now = self.now;
         match action {
-            Action::Respond { .. } | Action::Deliver { .. } | Action::Stopped => {
-                if let Some(actions) = &mut self.client_actions {
-                    return actions.push((bot, action));
-                }
-                let host = &mut self.hosts[bot].cold;
-                match action {
-                    Action::Respond { id, result } => {
-                        host.responses.insert(id, result);
-                    }
-                    Action::Deliver {
-                        subscription,
-                        event,
-                    } => host.delivered.push(Delivered {
-                        at: now,
-                        subscription,
-                        event,
-                    }),
-                    _ => self.power_off(bot),
-                }
-            }
+            Action::Respond { id, result } => self.observe(bot, Observation::Response(id, result)),
+            Action::Deliver {
+                subscription,
+                event,
+            } => self.observe(bot, Observation::Delivery(subscription, event)),
+            Action::Stopped => self.observe(bot, Observation::Stopped),
             Action::Send { link, bytes } => {
                 let Some((index, side)) = self.hosts[bot].streams.get(link) else {
                     return;
@@ -558,7 +491,7 @@ impl Network {
                 self.hosts[bot].cold.pending_writes.push((at, id, item));
                 self.schedule(at, SimEvent::write_done(bot));
                 if self.ack_before_durable {
-                    self.ack_write(bot, id);
+                    self.input(bot, Input::Persisted(id));
                 }
             }
             Action::Load { key } => {
@@ -574,60 +507,32 @@ impl Network {
                 let value = item
                     .map(|item| item.value.clone())
                     .filter(|value| !value.is_empty());
-                let local_now = self.local_time(bot);
-                if let Some(Actor::Node(node)) = &mut self.hosts[bot].actor {
-                    node.handle_loaded(local_now, &key, value);
-                }
+                self.input(bot, Input::Loaded(key, value));
             }
-            Action::Notify(event) => {
-                self.log_event(bot, &event);
-                if self.store_events {
-                    self.hosts[bot].cold.events.push((now, event));
-                }
-            }
+            // The monitor reports these.
+            Action::Notify(_) => {}
         }
     }
 
-    fn log_event(&mut self, bot: usize, event: &Event) {
-        let now = self.now;
-        let Some(log) = &mut self.log else { return };
-        match event {
-            Event::LinkUp { link, peer, .. } => {
-                let Some(peer) = self.index_by_id.get(peer).copied() else {
-                    return;
-                };
-                log.link_up(now, bot, *link, peer);
-                log.add(
-                    now,
-                    LogEntry::Note {
-                        bot,
-                        text: format!("{link:?} open with bot {peer}"),
-                        severity: Severity::Success,
-                    },
-                );
+    /// Queues `observation` for the `Sim`, or else adds it to the history of `bot`.
+    pub(super) fn observe(&mut self, bot: usize, observation: Observation) {
+        if let Some(observations) = &mut self.observations {
+            return observations.push_back((bot, observation));
+        }
+        let (at, host) = (self.now, &mut self.hosts[bot].cold);
+        match observation {
+            Observation::Stopped => self.power_off(bot),
+            Observation::Response(id, result) => {
+                host.responses.insert(id, result);
             }
-            Event::LinkDown { link, reason, .. } => {
-                log.link_down(now, bot, *link, reason.to_string());
-                log.add(
-                    now,
-                    LogEntry::Note {
-                        bot,
-                        text: closed_text(*link, reason),
-                        severity: Severity::Error,
-                    },
-                );
+            Observation::Delivery(subscription, event) if self.store_events => {
+                host.delivered.push(Delivered {
+                    at,
+                    subscription,
+                    event,
+                });
             }
-            Event::Post { post, .. } => {
-                let text = format!("post {} of {:?}", post.id().seq, post.id().author);
-                log.add(
-                    now,
-                    LogEntry::Note {
-                        bot,
-                        text,
-                        severity: Severity::Info,
-                    },
-                );
-            }
+            Observation::Protocol(event) if self.store_events => host.events.push((at, event)),
             _ => {}
         }
     }
@@ -650,12 +555,16 @@ impl Network {
         };
         let gap_nanos = before.as_nanos().saturating_sub(self.now.as_nanos());
         let bot = random_index(rng, self.hosts.len());
-        let after = rng.below(gap_nanos.max(1));
-        let local_now = self.hosts[bot]
-            .clock
-            .local_time(self.now + core::time::Duration::from_nanos(after));
-        if let Some(Actor::Node(node)) = &mut self.hosts[bot].actor {
-            node.handle_timeout(local_now);
+        // The wall clock has whole milliseconds.
+        let after_ms = rng.below((gap_nanos / 1_000_000).max(1));
+        let at = self.now + core::time::Duration::from_millis(after_ms);
+        let now = Now {
+            instant: self.hosts[bot].clock.local_time(at),
+            wall: UnixMillis(self.clocks(bot).wall.0 + after_ms),
+        };
+        if let Some(node) = self.hosts[bot].node_mut() {
+            node.handle(now, Input::Timeout)
+                .expect("a timeout cannot fail");
         }
         self.drain(bot);
     }

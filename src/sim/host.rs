@@ -11,8 +11,8 @@ use super::bots::{Delivered, OptionsHook};
 use super::clock::SimClock;
 use crate::api::{Error, Request, RequestId, Response};
 use crate::identity::Identity;
-use crate::node::{Config, Event, LinkId, Node, PersistId, StorageItem};
-use crate::time::{Instant, UnixMillis};
+use crate::node::{Event, LinkId, Node, PersistId, StorageItem};
+use crate::time::Instant;
 
 /// When an injected crash happens, relative to the simulated node's next disk write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -65,84 +65,58 @@ pub(super) struct SimHost {
 /// The rarely accessed part of a simulated host's state, such as its disk and event history.
 pub(super) struct HostColdState {
     pub(super) identity: Identity,
-    pub(super) seed: [u8; 32],
-    pub(super) config: Config,
     pub(super) options: Vec<OptionsHook>,
     /// The subscriptions to open at every start.
     pub(super) subscriptions: Vec<Request>,
+    pub(super) attack: Option<Attack>,
+    /// The durable storage items, by key.
+    pub(super) disk: BTreeMap<Vec<u8>, StorageItem>,
+    pub(super) backup: BTreeMap<Vec<u8>, StorageItem>,
+    /// No write completes before this instant.
+    pub(super) disk_full_until: Instant,
+    pub(super) address_changes: u32,
+    /// The writes that are not durable yet, in order, each with its completion time.
+    pub(super) pending_writes: Vec<(Instant, PersistId, StorageItem)>,
+    /// The dials in progress, each as completion time, link and index of the target.
+    pub(super) pending_dials: Vec<(Instant, LinkId, usize)>,
+    pub(super) paused_until: Instant,
+    pub(super) crash_at: Option<FaultPoint>,
+    /// The offset of the wall clock from the true time, in milliseconds.
+    pub(super) clock_offset_ms: i64,
+    /// When the monotonic clock last jumped forward, or stopped running fast.
+    pub(super) gained_time_at: Option<Instant>,
+    pub(super) is_running_fast: bool,
     /// The responses since the latest start.
     pub(super) responses: BTreeMap<RequestId, Result<Response, Error>>,
     pub(super) delivered: Vec<Delivered>,
-    pub(super) attack: Option<Attack>,
-    /// The contents of the simulated disk: the durable storage items, by key.
-    pub(super) disk: BTreeMap<Vec<u8>, StorageItem>,
-    pub(super) backup: BTreeMap<Vec<u8>, StorageItem>,
-    /// The simulated disk is full until this instant, so no write completes earlier.
-    pub(super) disk_full_until: Instant,
-    /// Whether a torn write has destroyed a stored value since the last restart.
-    pub(super) has_torn_write: bool,
-    /// Number of times that the host changed its address.
-    pub(super) address_changes: u32,
-    /// The simulated host's disk writes that are not durable yet, in order, each with its
-    /// completion time.
-    pub(super) pending_writes: Vec<(Instant, PersistId, StorageItem)>,
-    /// The simulated host's connection attempts in progress, each as completion time, link id and
-    /// index of the target bot.
-    pub(super) pending_dials: Vec<(Instant, LinkId, usize)>,
     pub(super) events: Vec<(Instant, Event)>,
-    pub(super) paused_until: Instant,
-    pub(super) crash_at: Option<FaultPoint>,
-    /// The simulation time that corresponds to the configured wall-clock time `config.wall_clock`.
-    /// The host's wall clock is computed from this reference point.
-    pub(super) wall_clock_base: Instant,
-    /// The offset of the simulated host's wall clock from the correct time, in milliseconds.
-    pub(super) clock_offset_ms: i64,
-    /// `true` if the host's monotonic clock has ever jumped forward or run fast.
-    pub(super) has_gained_time: bool,
-    /// The indices in the simulated bot's event history `events` at which the bot started or
-    /// restarted.
-    pub(super) incarnation_starts: Vec<usize>,
-    /// The indices in the bot's event history `events` at which its stored state was lost or rolled
-    /// back.
-    pub(super) storage_epoch_starts: Vec<usize>,
 }
 
 impl SimHost {
-    pub(super) fn new(
-        identity: Identity,
-        seed: [u8; 32],
-        now: Instant,
-        config: Config,
-        attack: Option<Attack>,
-        actor: Option<Actor>,
-    ) -> Self {
+    /// Creates a host that is down, and has an empty disk.
+    pub(super) fn new(identity: Identity) -> Self {
         let cold = HostColdState {
             identity,
-            seed,
-            config,
             options: Vec::new(),
             subscriptions: Vec::new(),
-            responses: BTreeMap::new(),
-            delivered: Vec::new(),
-            attack,
+            attack: None,
             disk: BTreeMap::new(),
             backup: BTreeMap::new(),
             disk_full_until: Instant::ZERO,
-            has_torn_write: false,
             address_changes: 0,
             pending_writes: Vec::new(),
             pending_dials: Vec::new(),
-            events: Vec::new(),
             paused_until: Instant::ZERO,
             crash_at: None,
-            wall_clock_base: now,
             clock_offset_ms: 0,
-            has_gained_time: false,
-            incarnation_starts: [0].into(),
-            storage_epoch_starts: [0].into(),
+            gained_time_at: None,
+            is_running_fast: false,
+            responses: BTreeMap::new(),
+            delivered: Vec::new(),
+            events: Vec::new(),
         };
         Self {
-            actor,
+            actor: None,
             clock: SimClock::default(),
             wake_at: None,
             timer_at: None,
@@ -182,28 +156,6 @@ impl SimHost {
         }
         item.value.truncate(len);
         self.cold.disk.insert(item.key.to_vec(), item);
-    }
-
-    /// Marks in the simulated bot's event history that its stored state was lost, so that the
-    /// invariant checks do not expect it to remember earlier events.
-    pub(super) fn begin_storage_epoch(&mut self) {
-        self.cold.storage_epoch_starts.push(self.cold.events.len());
-    }
-
-    /// Returns the node configuration with which the simulated host starts its bot at `now`,
-    /// including the current wall-clock time.
-    pub(super) fn config(&self, now: Instant) -> Config {
-        let mut config = self.cold.config.clone();
-        config.wall_clock = self.wall_clock(now);
-        config
-    }
-
-    /// Returns the reading of the host's wall clock.
-    pub(super) fn wall_clock(&self, now: Instant) -> UnixMillis {
-        let elapsed =
-            u64::try_from(now.since(self.cold.wall_clock_base).as_millis()).unwrap_or(u64::MAX);
-        let wall = self.cold.config.wall_clock.0.saturating_add(elapsed);
-        UnixMillis(wall.saturating_add_signed(self.cold.clock_offset_ms))
     }
 }
 

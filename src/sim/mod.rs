@@ -11,8 +11,8 @@
 //! | your application, with generated faults | [`Sim::play`], and `strategies` (feature `proptest`) |
 //! | your handlers, against a malicious member | `HostileMember` (feature `arbitrary`) |
 //! | your own host | [`check_host`] |
-//! | the protocol, step by step | [`Network`] |
-//! | the protocol, with random faults and [`Invariant`]s | [`Scenario`] |
+//! | your application or the protocol, with Byzantine members | [`Sim::corrupt`] |
+//! | the protocol, step by step and without async code | [`Network`] |
 //! | a flight recording, from the simulator or from production | [`Replay`](crate::recording::Replay) |
 //!
 //! # Testing your own bot
@@ -39,62 +39,65 @@
 //! ```
 //!
 //! A [failure](SimFailure) prints the location of the panic, a timeline of all requests and faults,
-//! and a command that replays the run.
+//! and a command that replays the run. [`SimFailure::mermaid`] draws the timeline.
+//!
+//! # Invariants
+//!
+//! Every run of a [`Sim`] also checks the [`Invariant`]s of the protocol: for example, that no post
+//! is delivered twice, that no confirmed write is lost, and that the ledgers agree. A violation
+//! ends the run like a panic. Unless the test breaks an assumption on purpose, it is a bug in this
+//! library, and the replay command is all that a report needs.
+//!
+//! In this example, the bots withstand a Byzantine member, but not a network that is too slow.
+//!
+//! ```
+//! use interbot::sim::{Attack, Fault, Invariant, Sim};
+//!
+//! let failure = Sim::try_run(1, async |sim| {
+//!     let [ann, eve, bob] = sim.fixed_community(["ann", "eve", "bob"]).await;
+//!     sim.corrupt(&eve, Attack::SelectiveForwarder { drops_one_in: 1 });
+//!     sim.settle().await;
+//!     // Ann and Bob link directly, so the post arrives.
+//!     ann.topic("news").publish(&"hello").await.unwrap();
+//!     sim.settle().await;
+//!
+//!     // A handshake cannot complete with this latency.
+//!     sim.inject(&bob, Fault::SetLatency { ms: 60_000 }).await;
+//!     sim.reset_connections(&bob);
+//!     sim.settle().await;
+//! })
+//! .unwrap_err();
+//! assert!(failure.mermaid().starts_with("sequenceDiagram"));
+//! assert_eq!(failure.violation.unwrap().invariant, Invariant::Recovers);
+//! ```
 //!
 //! # Driving a network by hand
 //!
-//! Time advances only in [`Network::run_for`]. Between calls, a test can inject faults.
+//! A [`Network`] runs only when it is told to. In between, a test sends requests and injects
+//! faults.
 //!
 //! ```
 //! use std::time::Duration;
 //!
+//! use interbot::api::{self, Json};
 //! use interbot::sim::Network;
 //!
 //! let mut net = Network::new(1);
-//! let bots = net.add_members("example", 3);
+//! let bots = net.open_fixed("example", 2, |_options| {});
 //! net.dial(bots[1], bots[0]);
-//! net.dial(bots[2], bots[0]);
 //! net.run_for(Duration::from_secs(1));
 //!
-//! // The post cannot reach bot 2 while it is partitioned from the others.
-//! net.partition(&[&[bots[2]]]);
-//! net.publish(bots[1], b"hello")?;
+//! // The post cannot reach bot 1 while it is partitioned from the other.
+//! net.partition(&[&[bots[1]]]);
+//! net.call(bots[0], api::Publish { topic: "news".into(), body: Json::encode("hello")? })?;
 //! net.run_for(Duration::from_secs(1));
-//! assert!(net.posts(bots[2]).is_empty());
+//! assert!(net.delivered_posts(bots[1]).is_empty());
 //!
 //! net.heal();
 //! net.run_for(Duration::from_secs(1));
-//! assert_eq!(&net.posts(bots[2])[0].body()[..], b"hello");
-//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! assert_eq!(net.delivered_posts(bots[1])[0].body.decode::<String>()?, "hello");
+//! # Ok::<(), api::Error>(())
 //! ```
-//!
-//! # Investigating a failed scenario
-//!
-//! [`Scenario::run`] reports each violated invariant as a [`Violation`]. Shrink the schedule with
-//! [`Scenario::shrink`], rerun it with logging enabled, and print a sequence diagram. In this
-//! example a Byzantine bot in the middle of a chain withholds all posts.
-//!
-//! ```
-//! use interbot::sim::{AdversarySpec, Attack, Invariant, Scenario, SimTopology};
-//!
-//! let mut scenario = Scenario::new(3);
-//! scenario.topology = SimTopology::Chain;
-//! scenario.settle_seconds = 10;
-//! scenario.invariants = vec![Invariant::CompleteDelivery];
-//! let attack = Attack::SelectiveForwarder { drops_one_in: 1 };
-//! scenario.adversaries.push(AdversarySpec::new(1, attack));
-//!
-//! let seed = 1;
-//! assert!(!scenario.run(seed)?.violations.is_empty());
-//!
-//! let schedule = scenario.shrink(seed, &scenario.generate_schedule(seed))?;
-//! let report = scenario.run_schedule(seed, &schedule, |net| net.enable_log())?;
-//! let title = report.violations[0].to_string();
-//! println!("{}", report.net.mermaid(&title, report.started..));
-//! # Ok::<(), Box<dyn std::error::Error>>(())
-//! ```
-//!
-//! Scenarios and schedules implement `Serialize` and `Deserialize`.
 //!
 //! # What is simulated
 //!
@@ -104,13 +107,12 @@
 //! | Disk | key-value store whose writes complete in order after a delay | lost and torn writes, full disk, restore from backup, total loss |
 //! | Clocks | a monotonic and a wall clock per host | jumps, drift, offsets |
 //! | Process | one node and its application, which take no CPU time | crashes at each [`FaultPoint`], pauses, restarts |
-//! | Members | a static list, or [join/leave voting](VotingConfig) | Byzantine [`Attack`]s, lost keys |
+//! | Members | a static list, or join/leave voting | Byzantine [`Attack`]s |
 //!
 //! # Performance
 //!
-//! Nodes use [`InsecureCrypto`] unless a test calls [`Network::set_crypto`] or sets
-//! [`Scenario::real_crypto`]. To speed up a property test, optimise the dependencies in your own
-//! `Cargo.toml`:
+//! Nodes use [`InsecureCrypto`] unless a test calls [`Network::set_crypto`]. To speed up a
+//! property test, optimise the dependencies in your own `Cargo.toml`:
 //!
 //! ```toml
 //! [profile.dev.package."*"]
@@ -124,30 +126,20 @@ mod app;
 mod bots;
 mod clock;
 mod conformance;
-mod data_model;
 #[doc(hidden)]
 mod datagrams;
 mod event_loop;
 #[cfg(feature = "arbitrary")]
 mod fuzz;
-mod history;
 mod host;
 mod invariants;
-mod log;
 mod network;
+mod observation;
 mod panics;
 mod path;
-mod runner;
-mod scenario;
-mod schedule;
 #[cfg(feature = "proptest")]
 pub mod strategies;
 mod stream;
-#[doc(hidden)]
-pub mod timeline;
-mod validate;
-mod voting_invariants;
-mod voting_model;
 
 #[doc(hidden)]
 pub use adversary::Adversary;
@@ -155,7 +147,6 @@ pub use adversary::Attack;
 pub use app::{Backup, Fault, PlayedOperation, Script, ScriptAction, ScriptStep, Sim, SimFailure};
 pub use bots::Delivered;
 pub use conformance::{HostDefect, HostDefectKind, HostUnderTest, StorageCopier, check_host};
-pub use data_model::DataKey;
 #[doc(hidden)]
 pub use datagrams::{Datagram, DatagramConfig, DatagramNetwork};
 #[cfg(feature = "arbitrary")]
@@ -167,11 +158,6 @@ pub use host::{FaultPoint, RestartOutcome};
 pub use invariants::{Invariant, Violation};
 pub use network::{BotRef, Network};
 pub use path::{Latency, PathConfig};
-pub use runner::{RunReport, RunStats};
-pub use scenario::{AdversarySpec, PostWorkload, Scenario, SimTopology, WriteWorkload};
-pub use schedule::{ActivityWindows, Faults, Schedule, ScheduleStep, TimedStep};
-pub use validate::ScenarioError;
-pub use voting_model::VotingConfig;
 
 pub use crate::crypto::InsecureCrypto;
 use crate::crypto::Random;

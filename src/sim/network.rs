@@ -1,34 +1,27 @@
 //! The simulated network: its hosts, its settings and the fault injection API.
 
-use alloc::boxed::Box;
-use alloc::collections::{BTreeMap, BTreeSet, BinaryHeap};
+use alloc::collections::{BTreeMap, BTreeSet, BinaryHeap, VecDeque};
 use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::cmp::Reverse;
 use core::time::Duration;
+use std::sync::mpsc;
 
 use sha2::{Digest, Sha256};
 
 use super::adversary::{Actor, Adversary, Attack};
-use super::host::{FaultPoint, RestartOutcome, SimHost};
-use super::log::{Log, LogEntry};
+use super::host::{FaultPoint, SimHost};
+use super::observation::Observation;
 use super::path::{Latency, PathConfig};
 use super::stream::Stream;
-use super::timeline::Severity;
+use crate::api::{self, Json, RequestId};
 use crate::crypto::{CryptoProvider, InsecureCrypto, Random};
-use crate::identity::{BotId, CommunityId, Identity};
-use crate::node::{Action, Config, Event, LinkId, Node, PublishError, StorageItem};
-use crate::protocol::broadcast::{Post, PostId};
-use crate::protocol::membership::Bootstrap;
+use crate::identity::{BotId, Identity};
+use crate::node::{Event, Input, LinkId, Node, StorageItem};
+use crate::protocol::broadcast::Post;
 use crate::time::{Instant, Now, UnixMillis};
-
-/// A fixed label that the simulator mixes into the seed of its random generator, and also uses as
-/// the simulated community's name and the bots' software name.
-///
-/// Changing it changes the outcome of every seed.
-pub(super) const SIM_LABEL: &str = "lab";
 
 /// The virtual time at which every simulation starts.
 const START_INSTANT: Instant = Instant::from_millis(1_000);
@@ -95,35 +88,49 @@ fn to_u32(index: usize) -> u32 {
 
 /// A set of [`Node`]s with simulated connections, disks and clocks, running in virtual time.
 ///
-/// Time advances only in [`run_for`](Self::run_for). Every other method takes effect at the current
-/// instant and executes the actions that it causes. Methods panic if they are given a [`BotRef`]
-/// that is out of range. See the [module documentation](super) for examples.
+/// This is the engine under [`Sim`](super::Sim), for tests that need no async code. By itself it
+/// checks no [`Invariant`](super::Invariant).
+///
+/// Time advances only in [`run_for`](Self::run_for) and [`call`](Self::call). Every other method
+/// takes effect at the current instant and executes the actions that it causes. Methods panic if
+/// they are given a [`BotRef`] that is out of range. See the [module documentation](super) for an
+/// example.
 pub struct Network {
     pub(super) now: Instant,
     pub(super) rng: Random,
     pub(super) crypto: Arc<dyn CryptoProvider>,
-    /// The actions that wait to be passed to the applications, each with its bot's index, or `None`
-    /// if there are no applications.
-    pub(super) client_actions: Option<Vec<(usize, Action)>>,
+    /// What has happened on each bot and waits for a [`Sim`](super::Sim) to process it. Without
+    /// one this is `None`, and the hosts keep a history instead.
+    pub(super) observations: Option<VecDeque<(usize, Observation)>>,
+    /// The channel through which the monitors of the nodes report.
+    pub(super) probes: (
+        mpsc::Sender<(usize, Observation)>,
+        mpsc::Receiver<(usize, Observation)>,
+    ),
     pub(super) hosts: Vec<SimHost>,
     pub(super) index_by_id: BTreeMap<BotId, usize>,
     /// The open simulated connections. Vacant indices are listed in `free_streams` and reused.
     pub(super) streams: Vec<Option<Stream>>,
     pub(super) free_streams: Vec<usize>,
     pub(super) queue: BinaryHeap<Reverse<(Instant, SimEvent)>>,
-    default_path: PathConfig,
+    pub(super) default_path: PathConfig,
     paths: BTreeMap<(usize, usize), PathConfig>,
-    disk_latency: Latency,
+    pub(super) disk_latency: Latency,
     /// The partition number of each bot. Only bots with the same number can communicate.
     partitions: Vec<usize>,
     /// The pairs of bot indices `(from, to)` for which traffic is blocked in that direction.
     blocked: BTreeSet<(usize, usize)>,
     pub(super) split_reads: bool,
     pub(super) store_events: bool,
+    /// Makes the hosts break their contract, to test that the invariants notice.
     pub(super) ack_before_durable: bool,
     pub(super) spurious_wakeup_rng: Option<Random>,
     pub(super) transcript: Option<Sha256>,
-    pub(super) log: Option<Log>,
+    /// How often a fault has begun or ended, or a bot has started or stopped.
+    pub(super) disturbances: u64,
+    pub(super) disturbed_at: Instant,
+    /// `true` once any clock has been set, or has drifted.
+    pub(super) has_had_wrong_clock: bool,
     /// Number of events processed without time advancing, used to detect livelocks.
     pub(super) events_this_instant: u64,
 }
@@ -137,9 +144,10 @@ impl Network {
     pub fn new(seed: u64) -> Self {
         Self {
             now: START_INSTANT,
-            rng: Random::derive(&seed_bytes(0, seed), SIM_LABEL),
+            rng: Random::derive(&seed_bytes(0, seed), "lab"),
             crypto: Arc::new(InsecureCrypto),
-            client_actions: None,
+            observations: None,
+            probes: mpsc::channel(),
             hosts: Vec::new(),
             index_by_id: BTreeMap::new(),
             streams: Vec::new(),
@@ -155,13 +163,14 @@ impl Network {
             ack_before_durable: false,
             spurious_wakeup_rng: None,
             transcript: Some(Sha256::new()),
-            log: None,
+            disturbances: 0,
+            disturbed_at: START_INSTANT,
+            has_had_wrong_clock: false,
             events_this_instant: 0,
         }
     }
 
-    /// Sets the crypto provider for the simulated bots that are added after this call, overriding
-    /// the one in their [`Config`].
+    /// Sets the crypto provider for the simulated bots that start after this call.
     ///
     /// The default is [`InsecureCrypto`], because [`RustCrypto`](crate::crypto::RustCrypto) makes a
     /// debug build about 30 times slower. A genesis or invitation that is signed outside the
@@ -201,6 +210,7 @@ impl Network {
     }
 
     pub(super) fn set_latency_distribution(&mut self, latency: Latency) {
+        self.disturb();
         self.default_path.latency = latency;
         for stream in self.streams.iter_mut().flatten() {
             for pipe in &mut stream.pipes {
@@ -212,11 +222,12 @@ impl Network {
     /// Sets how long a disk write takes to become durable, on all simulated hosts. Defaults to 1
     /// ms.
     pub fn set_disk_latency(&mut self, latency: Duration) {
+        self.disturb();
         self.disk_latency = PathConfig::fixed(latency).latency;
     }
 
-    /// Makes the simulator also call [`Node::handle_timeout`] at random times, to test that
-    /// spurious wake-ups do not change a node's output.
+    /// Makes the simulator also call `Node::handle` with [`Input::Timeout`] at random times, to
+    /// test that spurious wake-ups do not change a node's output.
     #[doc(hidden)]
     pub fn enable_spurious_wakeups(&mut self, seed: u64) {
         self.spurious_wakeup_rng = Some(Random::derive(&seed_bytes(1, seed), "early"));
@@ -229,79 +240,13 @@ impl Network {
         self.split_reads = false;
     }
 
-    /// Starts logging frames, link events and crashes for [`mermaid`](Self::mermaid).
-    pub fn enable_log(&mut self) {
-        self.log.get_or_insert_default();
-    }
-
-    /// Adds `count` simulated bots that together form a community with a fixed member list.
-    pub fn add_members(&mut self, community: &str, count: usize) -> Vec<BotRef> {
-        let first = self.hosts.len();
-        let ids = (first..first + count).map(|index| identity(index).id());
-        let config = Config::new(CommunityId::from_name(community), ids, Self::START_TIME);
-        (0..count).map(|_| self.add_bot(config.clone())).collect()
-    }
-
-    /// Adds an honest bot to the simulation. Its identity key is derived from its index by
-    /// [`Network::identity_of`].
-    #[doc(hidden)]
-    pub fn add_bot(&mut self, config: Config) -> BotRef {
-        self.add_host(config, None)
-    }
-
-    /// Adds a Byzantine bot that carries out `attack`.
-    #[doc(hidden)]
-    pub fn add_adversary(&mut self, config: Config, attack: Attack) -> BotRef {
-        self.add_host(config, Some(attack))
-    }
-
-    fn add_host(&mut self, mut config: Config, attack: Option<Attack>) -> BotRef {
-        let index = self.hosts.len();
-        let seed = *self.rng.secret();
-        config.crypto = Arc::clone(&self.crypto);
-        let own_identity = identity(index);
-        let initial_config = config.clone();
-        let actor = match attack {
-            None => Actor::Node(Box::new(Node::new(
-                initial_config,
-                &own_identity,
-                seed,
-                self.now,
-            ))),
-            Some(attack) => Actor::Adversary(Box::new(Adversary::new(
-                attack,
-                initial_config.into(),
-                &adversary_identity(index, attack),
-                &seed,
-                self.now,
-            ))),
-        };
-        let host = SimHost::new(own_identity, seed, self.now, config, attack, Some(actor));
-        self.push_host(host)
-    }
-
     /// Adds a host that has a key and an empty disk, but no node until
     /// [`power_on`](Self::power_on).
     pub(super) fn add_stopped_host(&mut self) -> BotRef {
-        // Only the wall clock of this configuration is used.
-        let config = Config::new(CommunityId::from_name(SIM_LABEL), [], Self::START_TIME);
-        let identity = identity(self.hosts.len());
-        self.push_host(SimHost::new(
-            identity,
-            [0; 32],
-            START_INSTANT,
-            config,
-            None,
-            None,
-        ))
-    }
-
-    fn push_host(&mut self, host: SimHost) -> BotRef {
         let index = self.hosts.len();
-        self.index_by_id.insert(host.cold.identity.id(), index);
-        self.hosts.push(host);
+        self.index_by_id.insert(identity(index).id(), index);
+        self.hosts.push(SimHost::new(identity(index)));
         self.partitions.push(0);
-        self.drain(index);
         BotRef(index)
     }
 
@@ -311,8 +256,7 @@ impl Network {
         host.actor = Some(actor);
         host.cold.crash_at = None;
         host.cold.responses.clear();
-        host.cold.incarnation_starts.push(host.cold.events.len());
-        self.append_log(LogEntry::Up(bot));
+        self.disturb();
         self.drain(bot);
     }
 
@@ -364,65 +308,37 @@ impl Network {
         }
     }
 
-    /// Makes the simulated bot `from` connect to the bot `to` and redial whenever the link is lost,
-    /// as a [`Connect`](crate::api::Connect) request does.
+    /// Makes `from` connect to `to` and redial whenever the link is lost, with a
+    /// [`Connect`](api::Connect) request. An honest bot remembers this across restarts.
     ///
     /// # Panics
     ///
-    /// Panics if `from` is down or its node rejects the request.
+    /// Panics if `from` is down.
     pub fn dial(&mut self, from: BotRef, to: BotRef) {
         let (now, peer, address) = (self.local_time(from.0), self.id(to), self.address(to));
-        if self.is_up(from) && !self.hosts[from.0].cold.options.is_empty() {
-            let member = peer.to_string();
-            self.request(from, crate::api::Connect { member, address });
-            return;
+        if let Some(Actor::Adversary(adversary)) = &mut self.hosts[from.0].actor {
+            adversary.dial(now, peer, address);
+            return self.drain(from.0);
         }
-        match &mut self.hosts[from.0].actor {
-            Some(Actor::Node(node)) => node
-                .dial(now, peer, address)
-                .expect("the node rejected the dial request"),
-            Some(Actor::Adversary(adversary)) => adversary.dial(now, peer, address),
-            None => panic!("bot {} is down", from.0),
-        }
-        self.drain(from.0);
+        let member = peer.to_string();
+        self.request(from, api::Connect { member, address });
     }
 
-    /// Makes the simulated `bot` broadcast a post with the given body.
-    ///
-    /// # Errors
-    ///
-    /// Returns the error from [`Node::publish`].
+    /// Makes `bot` publish `body`, which need not be JSON, on the empty topic. Returns the id of
+    /// the [`request`](Self::request), or `None` for an adversary.
     ///
     /// # Panics
     ///
     /// Panics if `bot` is down.
-    #[doc(hidden)]
-    pub fn publish(&mut self, bot: BotRef, body: &[u8]) -> Result<PostId, PublishError> {
+    pub fn publish(&mut self, bot: BotRef, body: &[u8]) -> Option<RequestId> {
         let now = self.local_time(bot.0);
-        let published = match &mut self.hosts[bot.0].actor {
-            Some(Actor::Node(node)) => node.publish(now, body),
-            Some(Actor::Adversary(adversary)) => Ok(adversary.publish(now, body).id()),
-            None => panic!("bot {} is down", bot.0),
-        };
-        self.drain(bot.0);
-        published
-    }
-
-    /// Calls the closure `f` with the node of the simulated `bot` and the time on that bot's clock,
-    /// then executes the actions that the node has queued.
-    ///
-    /// # Panics
-    ///
-    /// Panics if `bot` is down or an adversary.
-    #[doc(hidden)]
-    pub fn with_node<T>(&mut self, bot: BotRef, f: impl FnOnce(&mut Node, Instant) -> T) -> T {
-        let now = self.local_time(bot.0);
-        let Some(Actor::Node(node)) = &mut self.hosts[bot.0].actor else {
-            panic!("bot {} is down or an adversary", bot.0)
-        };
-        let result = f(node, now);
-        self.drain(bot.0);
-        result
+        if let Some(Actor::Adversary(adversary)) = &mut self.hosts[bot.0].actor {
+            adversary.publish(now, body);
+            self.drain(bot.0);
+            return None;
+        }
+        let (topic, body) = (String::new(), Json::from_raw(body.to_vec()));
+        Some(self.request(bot, api::Publish { topic, body }))
     }
 
     /// Calls the closure `f` with the simulated adversary `bot` and the time on its clock, then
@@ -452,6 +368,7 @@ impl Network {
     /// Streams between partitions stay open but deliver nothing, and dials between them fail. This
     /// replaces any earlier partitioning.
     pub fn partition(&mut self, partitions: &[&[BotRef]]) {
+        self.disturb();
         self.partitions.fill(0);
         for (index, partition) in partitions.iter().enumerate() {
             for bot in *partition {
@@ -465,6 +382,7 @@ impl Network {
     ///
     /// Blocked bytes are delayed, not lost. A dial fails if either direction is blocked.
     pub fn set_blocked(&mut self, from: BotRef, to: BotRef, blocked: bool) {
+        self.disturb();
         if blocked {
             self.blocked.insert((from.0, to.0));
         } else {
@@ -476,23 +394,15 @@ impl Network {
     /// Removes all network partitions and one-way traffic blocks from the simulation, and delivers
     /// the bytes that were held up by them.
     pub fn heal(&mut self) {
+        self.disturb();
         self.partitions.fill(0);
         self.blocked.clear();
         self.wake_streams(|_| true);
     }
 
-    /// Resets each open simulated connection with a probability of `percent` %, losing the bytes in
-    /// flight.
-    pub(super) fn break_links(&mut self, percent: u32) {
-        for stream in 0..self.streams.len() {
-            if self.is_breakable(stream) && self.rng.below(100) < u64::from(percent) {
-                self.break_stream(stream);
-            }
-        }
-    }
-
     /// Resets the open connections of `bot`, losing the bytes in flight.
     pub(super) fn break_links_of(&mut self, bot: BotRef) {
+        self.disturb();
         for stream in 0..self.streams.len() {
             let is_own = |stream: &Stream| stream.ends.iter().any(|end| end.bot == bot.0);
             if self.is_breakable(stream) && self.streams[stream].as_ref().is_some_and(is_own) {
@@ -512,6 +422,7 @@ impl Network {
     /// Makes the host of `bot` stop or resume reading from `peer`, without notifying either node.
     #[doc(hidden)]
     pub fn set_reads_paused(&mut self, bot: BotRef, peer: BotRef, paused: bool) {
+        self.disturb();
         if paused {
             self.hosts[bot.0].reads_paused_from.insert(peer.0);
         } else {
@@ -526,6 +437,7 @@ impl Network {
     /// reads buffered input before it handles timers. Overlapping pauses end at the latest
     /// deadline.
     pub fn pause(&mut self, bot: BotRef, duration: Duration) {
+        self.disturb();
         let until = self.hosts[bot.0].cold.paused_until.max(self.now + duration);
         let host = &mut self.hosts[bot.0];
         host.paused = true;
@@ -547,16 +459,23 @@ impl Network {
     pub fn jump_clock(&mut self, bot: BotRef, by_ms: i64) {
         let now = self.now;
         self.hosts[bot.0].clock.jump(now, by_ms);
-        self.hosts[bot.0].cold.has_gained_time |= by_ms > 0;
-        self.refresh_timer(bot.0);
+        if by_ms > 0 {
+            self.hosts[bot.0].cold.gained_time_at = Some(now);
+        }
+        self.disturb_clock(by_ms != 0);
+        self.drain(bot.0);
     }
 
     /// Makes the monotonic clock of a host gain `ppm` parts per million, clamped to ±900,000.
     pub fn set_drift(&mut self, bot: BotRef, ppm: i32) {
         let now = self.now;
         self.hosts[bot.0].clock.set_drift(now, ppm);
-        self.hosts[bot.0].cold.has_gained_time |= ppm > 0;
-        self.refresh_timer(bot.0);
+        let host = &mut self.hosts[bot.0].cold;
+        if core::mem::replace(&mut host.is_running_fast, ppm > 0) {
+            host.gained_time_at = Some(now);
+        }
+        self.disturb_clock(ppm != 0);
+        self.drain(bot.0);
     }
 
     /// Offsets the wall clock of a host by `by_ms` milliseconds from true time.
@@ -565,8 +484,11 @@ impl Network {
     /// clock.
     pub fn set_clock_offset(&mut self, bot: BotRef, by_ms: i64) {
         self.hosts[bot.0].cold.clock_offset_ms = by_ms;
+        self.disturb_clock(by_ms != 0);
         if !self.hosts[bot.0].paused {
-            self.sync_wall_clock(bot.0);
+            // A node reads the wall clock with every input.
+            self.input(bot.0, Input::Timeout);
+            self.drain(bot.0);
         }
     }
 
@@ -585,59 +507,6 @@ impl Network {
         self.power_off(bot.0);
     }
 
-    /// Restarts `bot` from its stored state with a new RNG seed, crashing it first if it is up.
-    ///
-    /// A node does not persist its dial targets, so call [`dial`](Self::dial) again afterwards.
-    pub fn restart(&mut self, bot: BotRef) -> RestartOutcome {
-        if !self.hosts[bot.0].cold.options.is_empty() {
-            return self.reopen(bot);
-        }
-        self.power_off(bot.0);
-        let (seed, now) = (*self.rng.secret(), self.local_time(bot.0));
-        let host = &mut self.hosts[bot.0];
-        host.cold.seed = seed;
-        host.cold.incarnation_starts.push(host.cold.events.len());
-        let config = host.config(self.now);
-        let own_identity = &host.cold.identity;
-        let mut outcome = RestartOutcome::Restored;
-        let actor = match host.cold.attack {
-            Some(attack) => Actor::Adversary(Box::new(Adversary::new(
-                attack,
-                config.into(),
-                &adversary_identity(bot.0, attack),
-                &seed,
-                now,
-            ))),
-            None => {
-                let items: Vec<StorageItem> = host.cold.disk.values().cloned().collect();
-                let node = match Node::restore(config.clone(), own_identity, seed, now, items) {
-                    Ok(node) => node,
-                    Err(error) => {
-                        outcome = RestartOutcome::StateDiscarded(error.into());
-                        let node = Node::new(config, own_identity, seed, now);
-                        host.cold.disk.clear();
-                        host.begin_storage_epoch();
-                        node
-                    }
-                };
-                Actor::Node(Box::new(node))
-            }
-        };
-        host.actor = Some(actor);
-        self.append_log(LogEntry::Up(bot.0));
-        self.drain(bot.0);
-        outcome
-    }
-
-    /// Replaces [`Config::membership`] for the next [`restart`](Self::restart) of `bot`, for
-    /// example to make it rejoin with a new invitation.
-    ///
-    /// The address to put in an invitation is the inviter's [index](BotRef::index) in decimal.
-    #[doc(hidden)]
-    pub fn set_bootstrap(&mut self, bot: BotRef, bootstrap: Bootstrap) {
-        self.hosts[bot.0].cold.config.membership = Some(bootstrap);
-    }
-
     /// Shuts `bot` down gracefully: closes its links, and flushes its writes unless the disk is
     /// full.
     ///
@@ -645,16 +514,10 @@ impl Network {
     ///
     /// Panics if `bot` is down.
     pub fn stop(&mut self, bot: BotRef) {
-        let now = self.local_time(bot.0);
-        match &mut self.hosts[bot.0].actor {
-            Some(Actor::Node(node)) => node.shut_down(now),
-            Some(Actor::Adversary(adversary)) => adversary.shut_down(now),
-            None => panic!("bot {} is down", bot.0),
-        }
+        assert!(self.hosts[bot.0].actor.is_some(), "bot {} is down", bot.0);
+        self.input(bot.0, Input::ShutDown);
         self.drain(bot.0);
-        while !self.hosts[bot.0].cold.pending_writes.is_empty()
-            && self.hosts[bot.0].cold.disk_full_until <= self.now
-        {
+        while self.is_writing(bot) && !self.is_disk_full(bot) {
             self.finish_write(bot.0);
         }
         self.power_off(bot.0);
@@ -662,6 +525,7 @@ impl Network {
 
     /// Simulates a full disk: no write of `bot` becomes durable for `duration`.
     pub fn fill_disk(&mut self, bot: BotRef, duration: Duration) {
+        self.disturb();
         let until = self.now + duration;
         self.hosts[bot.0].cold.disk_full_until = until;
         self.schedule(until, SimEvent::write_done(bot.0));
@@ -672,6 +536,7 @@ impl Network {
     pub fn erase_items(&mut self, bot: BotRef, prefix: &[u8]) {
         let disk = &mut self.hosts[bot.0].cold.disk;
         disk.retain(|key, _| !key.starts_with(prefix));
+        self.observe(bot.0, Observation::StorageLost);
     }
 
     /// Returns the durable storage items of `bot`, ordered by key.
@@ -697,22 +562,13 @@ impl Network {
             host.cold.backup.clone()
         };
         host.cold.disk_full_until = self.now;
-        host.begin_storage_epoch();
+        self.observe(bot.0, Observation::StorageLost);
     }
 
-    /// Gives a stopped bot a new address. Dials to its previous address fail.
+    /// Gives `bot` a new address, which it advertises from its next start. Dials to its previous
+    /// address fail.
     pub fn change_address(&mut self, bot: BotRef) {
         self.hosts[bot.0].cold.address_changes += 1;
-        let address = self.address(bot);
-        let config = &mut self.hosts[bot.0].cold.config;
-        if let Some(overlay) = &mut config.overlay
-            && overlay.address.is_some()
-        {
-            overlay.address = Some(address.clone());
-        }
-        if !config.info.endpoints.is_empty() {
-            config.info.endpoints = [address].into();
-        }
     }
 
     /// Returns the current network address of a simulated bot. The address is the bot's index, with
@@ -746,7 +602,8 @@ impl Network {
         self.now
     }
 
-    /// Returns the events that `bot` emitted across all its restarts, with their simulation times.
+    /// Returns the protocol events of `bot` across all its restarts, with their times. Under a
+    /// [`Sim`](super::Sim), no history is kept.
     #[must_use]
     #[doc(hidden)]
     pub fn events(&self, bot: BotRef) -> &[(Instant, Event)] {
@@ -760,23 +617,8 @@ impl Network {
         self.store_events = false;
         for host in &mut self.hosts {
             host.cold.events.clear();
-            host.cold.incarnation_starts = [0].into();
-            host.cold.storage_epoch_starts = [0].into();
+            host.cold.delivered.clear();
         }
-    }
-
-    /// Returns the events that the simulated `bot` emitted, as one slice for each time it was
-    /// started.
-    pub(super) fn incarnations(&self, bot: BotRef) -> impl Iterator<Item = &[(Instant, Event)]> {
-        let cold = &self.hosts[bot.0].cold;
-        split_at_offsets(&cold.events, &cold.incarnation_starts)
-    }
-
-    /// Returns the events that the simulated `bot` emitted, in slices. A new slice begins wherever
-    /// the bot lost some or all of its stored state.
-    pub(super) fn storage_epochs(&self, bot: BotRef) -> impl Iterator<Item = &[(Instant, Event)]> {
-        let cold = &self.hosts[bot.0].cold;
-        split_at_offsets(&cold.events, &cold.storage_epoch_starts)
     }
 
     /// Returns the posts delivered to the simulated `bot` across all its restarts, in delivery
@@ -821,23 +663,6 @@ impl Network {
             .map_or([0; 32], |hash| hash.clone().finalize().into())
     }
 
-    /// Adds a text note about `bot` to the simulation's event log, for display in sequence
-    /// diagrams. Does nothing if logging is disabled.
-    pub(super) fn annotate(&mut self, bot: BotRef, text: impl Into<String>) {
-        self.append_log(LogEntry::Note {
-            bot: bot.0,
-            text: text.into(),
-            severity: Severity::Info,
-        });
-    }
-
-    pub(super) fn append_log(&mut self, entry: LogEntry) {
-        let now = self.now;
-        if let Some(log) = &mut self.log {
-            log.add(now, entry);
-        }
-    }
-
     /// Returns the reading of a host's monotonic clock.
     pub(super) fn local_time(&self, bot: usize) -> Instant {
         self.hosts[bot].clock.local_time(self.now)
@@ -845,20 +670,41 @@ impl Network {
 
     /// Returns the readings of both clocks of a host.
     pub(super) fn clocks(&self, bot: usize) -> Now {
+        let offset_ms = self.hosts[bot].cold.clock_offset_ms;
         Now {
             instant: self.local_time(bot),
-            wall: self.hosts[bot].wall_clock(self.now),
+            wall: UnixMillis(self.true_wall_clock().0.saturating_add_signed(offset_ms)),
         }
     }
 
-    /// Passes the host's wall-clock time to its node, as a host does after a resume or a clock
-    /// change.
-    pub(super) fn sync_wall_clock(&mut self, bot: usize) {
-        let (now, wall) = (self.local_time(bot), self.hosts[bot].wall_clock(self.now));
-        if let Some(Actor::Node(node)) = &mut self.hosts[bot].actor {
-            node.set_wall_clock(now, wall);
-            self.drain(bot);
-        }
+    pub(super) fn true_wall_clock(&self) -> UnixMillis {
+        let elapsed_ms = self.now.since(START_INSTANT).as_millis();
+        UnixMillis(Self::START_TIME.0 + u64::try_from(elapsed_ms).expect("an instant has 64 bits"))
+    }
+
+    /// Returns `true` if the monotonic clock of a host has gained time at or after `since`.
+    pub(super) fn has_gained_time_since(&self, bot: usize, since: Instant) -> bool {
+        let host = &self.hosts[bot].cold;
+        host.is_running_fast || host.gained_time_at >= Some(since)
+    }
+
+    pub(super) fn is_writing(&self, bot: BotRef) -> bool {
+        !self.hosts[bot.0].cold.pending_writes.is_empty()
+    }
+
+    pub(super) fn is_disk_full(&self, bot: BotRef) -> bool {
+        self.hosts[bot.0].cold.disk_full_until > self.now
+    }
+
+    /// Notes that a fault begins or ends.
+    pub(super) fn disturb(&mut self) {
+        self.disturbances += 1;
+        self.disturbed_at = self.now;
+    }
+
+    fn disturb_clock(&mut self, is_wrong: bool) {
+        self.has_had_wrong_clock |= is_wrong;
+        self.disturb();
     }
 
     pub(super) fn path_between(&self, from: usize, to: usize) -> PathConfig {
@@ -888,12 +734,6 @@ impl core::fmt::Debug for Network {
     }
 }
 
-/// Splits `items` into consecutive slices that start at `offsets`.
-fn split_at_offsets<'a, T>(items: &'a [T], offsets: &'a [usize]) -> impl Iterator<Item = &'a [T]> {
-    let ends = offsets.iter().skip(1).copied().chain([items.len()]);
-    offsets.iter().zip(ends).map(|(from, to)| &items[*from..to])
-}
-
 fn seed_bytes(purpose: u8, seed: u64) -> [u8; 32] {
     let mut bytes = [purpose; 32];
     bytes[..8].copy_from_slice(&seed.to_be_bytes());
@@ -904,18 +744,4 @@ fn identity(index: usize) -> Identity {
     let mut seed = [0xb0; 32];
     seed[..8].copy_from_slice(&(index as u64).to_be_bytes());
     Identity::from_seed(seed)
-}
-
-/// Returns the identity key with which the simulated adversary at bot index `index` signs.
-/// Depending on the attack, this can be another bot's key.
-fn adversary_identity(index: usize, attack: Attack) -> Identity {
-    match attack {
-        Attack::DuplicateIdentity { of } => identity(of),
-        _ => identity(index),
-    }
-}
-
-/// Formats the text that the simulation's event log shows when a link closes.
-pub(super) fn closed_text(link: LinkId, reason: impl core::fmt::Display) -> String {
-    format!("{link:?} closed: {reason}")
 }

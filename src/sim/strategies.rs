@@ -120,15 +120,28 @@ pub fn recoverable_fault() -> impl Strategy<Value = Fault> {
     ]
 }
 
-/// Generates the faults of [`recoverable_fault`], and also wrong wall clocks and restored backups.
+/// Generates every kind of [`Fault`], including wrong clocks, torn writes and lost disks.
 ///
-/// A wrong clock can make an earlier write win over a later one. A restored backup loses the writes
-/// that had not reached another bot.
+/// A wrong clock can make an earlier write win over a later one. A damaged or replaced disk loses
+/// the writes that had not reached another bot.
 pub fn any_fault() -> impl Strategy<Value = Fault> {
-    prop_oneof![
-        9 => recoverable_fault(),
-        1 => any::<i16>().prop_map(|seconds| Fault::SetClockOffset { seconds }),
-        1 => Just(Fault::BackUp),
-        1 => Just(Fault::RestoreBackup),
-    ]
+    let network = prop_oneof![
+        any::<u8>().prop_map(|from| Fault::Block { from }),
+        Just(Fault::BlockInbound),
+        (0..3_000_u16).prop_map(|ms| Fault::SetLatency { ms }),
+    ];
+    let clock = prop_oneof![
+        3 => any::<i16>().prop_map(|seconds| Fault::SetClockOffset { seconds }),
+        1 => (0..3_600_u16).prop_map(|seconds| Fault::JumpClock { seconds }),
+        1 => any::<i8>().prop_map(|per_mille| Fault::SetDrift { per_mille }),
+        1 => any::<u8>().prop_map(|hours| Fault::FastForward { hours }),
+    ];
+    let disk = prop_oneof![
+        2 => Just(Fault::BackUp),
+        2 => Just(Fault::RestoreBackup),
+        1 => Just(Fault::LoseDisk),
+        1 => Just(Fault::Crash(FaultPoint::TornWrite)),
+        1 => (0..1_000_u16).prop_map(|ms| Fault::SetDiskLatency { ms }),
+    ];
+    prop_oneof![9 => recoverable_fault(), 1 => Just(Fault::Stop), 2 => network, 2 => clock, 3 => disk]
 }

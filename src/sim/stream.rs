@@ -16,9 +16,6 @@ use crate::time::Instant;
 pub(super) struct Segment {
     pub(super) arrives_at: Instant,
     pub(super) bytes: Bytes,
-    /// The index of this write's entry in the simulation's event log, or `None` if logging is
-    /// disabled.
-    pub(super) log_index: Option<usize>,
 }
 
 /// One direction of a simulated byte stream.
@@ -70,14 +67,13 @@ impl Pipe {
     /// Appends `written` to the writes waiting on a simulated connection, transmits waiting writes
     /// while the socket buffer has space, and returns the number of bytes transmitted.
     ///
-    /// `log` is called with the arrival time and content of each accepted write, and returns the
-    /// index of its log entry, if any.
+    /// `on_accepted` is called with the arrival time of each accepted write.
     pub(super) fn pump(
         &mut self,
         now: Instant,
         written: Option<Bytes>,
         rng: &mut Random,
-        mut log: impl FnMut(Instant, &Bytes) -> Option<usize>,
+        mut on_accepted: impl FnMut(Instant),
     ) -> usize {
         let before = self.in_flight_bytes;
         if self.has_backlog() {
@@ -88,11 +84,11 @@ impl Pipe {
                     .as_mut()
                     .and_then(|queues| queues.backlog.pop_front())
             {
-                self.accept(now, bytes, rng, &mut log);
+                on_accepted(self.accept(now, bytes, rng));
             }
         } else if let Some(bytes) = written {
             if self.has_room() {
-                self.accept(now, bytes, rng, &mut log);
+                on_accepted(self.accept(now, bytes, rng));
             } else {
                 self.queues.get_or_insert_default().backlog.push_back(bytes);
             }
@@ -114,13 +110,6 @@ impl Pipe {
         Some(segment)
     }
 
-    /// Returns the writes that are in flight in this direction of the simulated connection.
-    pub(super) fn in_flight(&self) -> impl Iterator<Item = &Segment> {
-        self.first
-            .iter()
-            .chain(self.queues.iter().flat_map(|queues| &queues.in_flight))
-    }
-
     /// Closes this direction of the simulated connection, and discards the writes that are still
     /// waiting for space in the socket buffer.
     pub(super) fn abort(&mut self) {
@@ -138,13 +127,8 @@ impl Pipe {
         self.in_flight_bytes < self.path.capacity_bytes
     }
 
-    fn accept(
-        &mut self,
-        now: Instant,
-        bytes: Bytes,
-        rng: &mut Random,
-        log: &mut impl FnMut(Instant, &Bytes) -> Option<usize>,
-    ) {
+    /// Transmits `bytes`, and returns when they arrive.
+    fn accept(&mut self, now: Instant, bytes: Bytes, rng: &mut Random) -> Instant {
         self.in_flight_bytes += bytes.len();
         self.free_at = self.free_at.max(now) + self.path.transmission_time(bytes.len());
         self.last_arrival = self
@@ -152,7 +136,6 @@ impl Pipe {
             .max(self.free_at + self.path.latency.sample(rng));
         let segment = Segment {
             arrives_at: self.last_arrival,
-            log_index: log(self.last_arrival, &bytes),
             bytes,
         };
         if self.first.is_none() {
@@ -163,6 +146,7 @@ impl Pipe {
                 .in_flight
                 .push_back(segment);
         }
+        self.last_arrival
     }
 
     /// Returns `true` if the reader has reached EOF.

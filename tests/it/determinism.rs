@@ -6,24 +6,22 @@ use std::process::Command;
 use std::time::Duration;
 
 use interbot::crypto::RustCrypto;
-use interbot::sim::Network;
+use interbot::sim::{Attack, Fault, Network, Sim};
 
 use crate::modules::{SANS_IO_SOURCES, source_files};
-use crate::voting_fixture::VotingFixture;
 
 /// Returns the hash of all outputs of a simulation with faults, real cryptography and randomly
 /// split reads.
 fn transcript() -> String {
     let mut net = Network::new(77);
     net.set_crypto(RustCrypto);
-    let bots = net.add_members("determinism", 6);
+    let bots = net.open_fixed("determinism", 6, |_| {});
     for index in 1..6 {
         net.dial(bots[index], bots[(index - 1) / 2]);
     }
     net.run_for(Duration::from_secs(3));
     for n in 0..40u8 {
-        net.publish(bots[usize::from(n) % 6], &[n; 300])
-            .expect("publishing is not blocked");
+        net.publish(bots[usize::from(n) % 6], &[n; 300]);
         net.run_for(Duration::from_millis(7));
     }
     net.partition(&[&bots[..2]]);
@@ -32,7 +30,6 @@ fn transcript() -> String {
     net.crash(bots[3]);
     net.run_for(Duration::from_secs(10));
     net.restart(bots[3]);
-    net.dial(bots[3], bots[1]);
     net.jump_clock(bots[4], 5_000);
     net.set_drift(bots[5], 40_000);
     net.run_for(Duration::from_secs(120));
@@ -42,24 +39,21 @@ fn transcript() -> String {
         .collect()
 }
 
-/// Simulates three founding members admitting a fourth bot, for a determinism test. Returns a text
-/// summary, with hashes, of the bots' events and outputs.
+/// Returns the timelines of a community with a Byzantine founder, which admits a bot after a fault.
 fn admission() -> String {
-    let mut fixture = VotingFixture::new(3, |_, _| {});
-    let invitation = fixture.invite(fixture.bots[1]);
-    let applicant = fixture.join(&invitation);
-    fixture.run(15);
-    assert!(fixture.is_validator(fixture.bots[0], applicant));
-    let mut lines = String::new();
-    for &bot in &fixture.bots {
-        lines += &format!("bot {} {:?}\n", bot.index(), fixture.net.events(bot));
-    }
-    lines += &format!(
-        "transcript {:x?}
-",
-        fixture.net.transcript()
-    );
-    lines
+    Sim::run(46, async |sim| {
+        sim.on_start(async |bot| {
+            let _events = bot.events();
+            bot.stopped().await
+        });
+        let [ann, bob, _, eve] = sim.community(["ann", "bob", "cat", "eve"]).await;
+        let founding = sim.timeline();
+        sim.corrupt(&eve, Attack::Replayer);
+        sim.inject(&bob, Fault::Restart).await;
+        sim.settle().await;
+        sim.admit("dan", &ann).await;
+        founding + &sim.timeline()
+    })
 }
 
 /// Returns the combined output of the determinism test's simulations, which must be identical in
@@ -85,7 +79,7 @@ fn two_processes_produce_identical_output() {
     }
     let expected = deterministic_output();
     assert!(
-        expected.contains("JoinProgress(Member)"),
+        expected.contains("event member_added member=\"dan\""),
         "the applicant has joined"
     );
     assert_same(&expected, &deterministic_output());
@@ -131,7 +125,7 @@ const BANNED: [&str; 14] = [
 
 /// The exceptions to the test that keeps the sans-IO code deterministic: for each file, the source
 /// lines that may use `std` or a banned identifier.
-const STD_ALLOWLIST: [(&str, &[&str]); 15] = [
+const STD_ALLOWLIST: &[(&str, &[&str])] = &[
     // Only for the optional tokio host.
     ("crates/interbot-cluster/src/lib.rs", &["extern crate std;"]),
     // Converts a time that the host has read. No clock is read here.
@@ -157,14 +151,6 @@ const STD_ALLOWLIST: [(&str, &[&str]); 15] = [
         "src/crypto/key_cache.rs",
         &["use std::sync::{Mutex, MutexGuard, PoisonError};"],
     ),
-    // The simulator keeps recordings in memory.
-    (
-        "src/sim/recordings.rs",
-        &[
-            "use std::io::{self, Write};",
-            "use std::sync::{Mutex, PoisonError};",
-        ],
-    ),
     // Handles on any thread share state with the driver.
     ("src/client/driver.rs", &["use std::sync::OnceLock;"]),
     ("src/client/request.rs", &["use std::sync::OnceLock;"]),
@@ -174,6 +160,8 @@ const STD_ALLOWLIST: [(&str, &[&str]); 15] = [
     ),
     // Monitors and task spawners must be `Send`.
     ("src/sim/app/world.rs", &["use std::sync::mpsc;"]),
+    ("src/sim/network.rs", &["use std::sync::mpsc;"]),
+    ("src/sim/observation.rs", &["use std::sync::mpsc;"]),
     (
         "src/sim/conformance/auditor.rs",
         &["use std::sync::{Mutex, MutexGuard, PoisonError};"],
@@ -317,14 +305,17 @@ fn is_exempt(path: &str) -> bool {
         || path.contains("/tests/")
         || path.ends_with("/tests.rs")
         || path.ends_with("/vectors.rs")
-        || path == "src/sim/timeline/fixtures.rs"
 }
 
 #[test]
 fn core_uses_no_clock_randomness_threads_or_files() {
     let root = Path::new(crate::ROOT);
     let mut found = Vec::new();
-    let mut unused = STD_ALLOWLIST.map(|(file, lines)| (file, lines.to_vec()));
+    let mut unused = Vec::from_iter(
+        STD_ALLOWLIST
+            .iter()
+            .map(|(file, lines)| (*file, lines.to_vec())),
+    );
     for directory in SANS_IO_SOURCES {
         let files = source_files(&root.join(directory));
         assert!(

@@ -1,39 +1,35 @@
-//! Compares the sequence diagram of a minimised failing simulation with a golden file.
+//! Tests the sequence diagram of a failed simulation.
 
-use std::fs;
-use std::path::Path;
-
-use interbot::Instant;
-use interbot::sim::Scenario;
+use interbot::sim::Sim;
 
 #[test]
-fn shrunk_simulation_failure_is_drawn_as_mermaid_diagram() -> Result<(), Box<dyn std::error::Error>>
-{
-    let root = Path::new(crate::ROOT);
-    let json = fs::read_to_string(root.join("tests/scenarios/injected_bug.json"))?;
-    let scenario: Scenario = serde_json::from_str(&json)?;
-    let seed = (1..100)
-        .find(|seed| {
-            scenario
-                .run(*seed)
-                .is_ok_and(|run| !run.violations.is_empty())
-        })
-        .expect("some seed triggers the injected bug");
-
-    let shortest = scenario.shrink(seed, &scenario.generate_schedule(seed))?;
-    let run = scenario.run_schedule(seed, &shortest, |net| net.enable_log())?;
-    let violation = &run.violations[0];
-    let start = Instant::from_nanos(violation.at.as_nanos() - 1_200_000_000);
-    let diagram = run
-        .net
-        .timeline(&violation.to_string())
-        .between(start, violation.at)
-        .mermaid();
-
-    let golden = root.join("tests/golden/injected_bug.mmd");
-    if std::env::var_os("INTERBOT_WRITE_GOLDEN").is_some() {
-        fs::write(&golden, &diagram)?;
-    }
-    assert_eq!(diagram, fs::read_to_string(golden)?);
-    Ok(())
+fn failure_is_drawn_as_mermaid_diagram() {
+    let failure = Sim::try_run(1, async |sim| {
+        let [ann, bob] = sim.fixed_community(["ann", "bob"]).await;
+        let mut news = bob.topic::<String>("news").subscribe();
+        let _ = ann.topic("news").publish(&"#1; tea").await;
+        news.next().await;
+        sim.partition([&ann], [&bob]);
+        panic!("the end");
+    });
+    let failure = failure.expect_err("the test panics");
+    let without_time = |line: &str| match line.split_once(": ") {
+        Some((shape, text)) => format!("{shape}: {}", &text["0.000 s ".len()..]),
+        None => line.into(),
+    };
+    let lines: Vec<String> = failure.mermaid().lines().map(without_time).collect();
+    assert_eq!(
+        lines.join("\n"),
+        r##"sequenceDiagram
+    participant B0 as ann
+    participant B1 as bob
+    Note over B0: started
+    Note over B1: started
+    Note over B0: publish body="#35;1#59; tea" topic="news"
+    Note over B1: subscribe topic="news"
+    Note over B1: subscribe -#62; ok
+    Note over B0: publish -#62; ok
+    B0->>B1: event post body="#35;1#59; tea" from="ann" topic="news"
+    Note over B0,B1: partition: ann | bob"##
+    );
 }

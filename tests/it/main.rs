@@ -24,9 +24,9 @@ mod posts;
 mod recording;
 mod sim;
 mod sim_app;
+mod sim_faults;
 mod soak;
 mod tutorial;
-mod voting_fixture;
 
 /// The root of the repository.
 const ROOT: &str = env!("CARGO_MANIFEST_DIR");

@@ -1,49 +1,530 @@
-//! Soak tests that simulate a year of lost keys, restored backups, wrong clocks and long outages.
+//! Soak tests: a voting community with a Byzantine member lives through a series of mishaps.
+//!
+//! Each episode lasts eight minutes, in which the bots post, write and vote while something goes
+//! wrong. All hosts are then suspended for up to twelve days, so that 60 episodes span about a
+//! year.
+//!
+//! The test plays the owners, and does only what the owners' guide asks of them. They vote, start
+//! bots that are down, and invite those that are not members. They never pass on an address.
+//!
+//! `INTERBOT_SEED` repeats one seed. A failure is shrunk to the episodes that matter.
 
-use interbot::sim::{ActivityWindows, Scenario};
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
+use std::rc::Rc;
+use std::time::Duration;
 
-/// Runs the one-year soak simulation once per random seed. Runs with an even seed include a
-/// Byzantine member. Every second run of the others has a voting period of 20 minutes, so that
-/// periods end and absent validators are suspended.
-fn run_soak(bots: usize, seeds: u64) {
-    for seed in 1..=seeds {
-        let mut scenario = Scenario::soak(bots);
-        if bots > 7 {
-            // With all 60 windows, one seed takes three minutes. `.ci/long` runs that version.
-            scenario.activity_windows = Some(ActivityWindows::new(20, 600));
+use interbot::api::{Choice, MemberStatus, ProposalSubject, ProposedChange, Rules};
+use interbot::prelude::*;
+use interbot::sim::{Attack, Fault, FaultPoint, Sim, strategies};
+use proptest::prelude::*;
+use proptest::test_runner::{RngAlgorithm, TestRng, TestRunner};
+
+use crate::sim_faults::{Posts, numbered, running};
+
+const SECOND: Duration = Duration::from_secs(1);
+const MINUTE: Duration = Duration::from_secs(60);
+const HOUR_MS: i64 = 3_600_000;
+
+#[derive(Clone, Debug)]
+struct Episode {
+    before: Vec<Work>,
+    /// Selects the bot that has the mishap.
+    victim: usize,
+    mishap: Mishap,
+    after: Vec<Work>,
+    idle_hours: u32,
+}
+
+/// A delay in milliseconds, the selector of a bot, and what that bot does.
+type Work = (u64, usize, Operation);
+
+#[derive(Clone, Copy, Debug)]
+enum Operation {
+    Post,
+    /// Reads a key, and then writes a value of this size or deletes it.
+    Write {
+        is_shared: bool,
+        key: u8,
+        bytes: Option<usize>,
+    },
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Mishap {
+    /// A fault that lasts for at most a minute.
+    Brief(Fault),
+    /// The wall clock is wrong by this many milliseconds until the next episode.
+    WrongClock(i64),
+    /// The bot writes while it is cut off, and then stays down for this many episodes.
+    Absence(usize),
+    /// The bot is backed up, writes, and is restored at once.
+    RecentBackup,
+    RollingRestart,
+    NewAddress,
+    /// The bot crashes for good in the middle of a write, and is voted out.
+    LostKey,
+    /// The bot is voted out, and is invited again after this many episodes.
+    Removal(usize),
+    Applicant,
+}
+
+fn episode() -> impl Strategy<Value = Episode> {
+    let write = (
+        any::<bool>(),
+        0..4_u8,
+        prop::option::weighted(0.7, 0..3_000_usize),
+    );
+    let operation = prop_oneof![
+        2 => Just(Operation::Post),
+        3 => write.prop_map(|(is_shared, key, bytes)| Operation::Write { is_shared, key, bytes }),
+    ];
+    let work = || prop::collection::vec((0..10_000_u64, 0..1_000_usize, operation.clone()), 0..6);
+    let disk = prop_oneof![
+        Just(Fault::BackUp),
+        Just(Fault::RestoreBackup),
+        Just(Fault::LoseDisk),
+        Just(Fault::Crash(FaultPoint::TornWrite)),
+    ];
+    // An offset of years is a dead clock battery, which only sets a clock back.
+    let offset = prop_oneof![
+        -HOUR_MS / 2..HOUR_MS / 2,
+        -14 * HOUR_MS..14 * HOUR_MS,
+        -20 * 365 * 24 * HOUR_MS..0,
+    ];
+    let mishap = prop_oneof![
+        8 => strategies::recoverable_fault().prop_map(Mishap::Brief),
+        4 => disk.prop_map(Mishap::Brief),
+        2 => offset.prop_map(Mishap::WrongClock),
+        2 => prop_oneof![1..5_usize, 10..30_usize].prop_map(Mishap::Absence),
+        1 => Just(Mishap::RecentBackup),
+        1 => Just(Mishap::RollingRestart),
+        2 => Just(Mishap::NewAddress),
+        1 => Just(Mishap::LostKey),
+        1 => (1..5_usize).prop_map(Mishap::Removal),
+        1 => Just(Mishap::Applicant),
+    ];
+    (work(), 0..1_000_usize, mishap, work(), 0..12 * 24_u32).prop_map(
+        |(before, victim, mishap, after, idle_hours)| Episode {
+            before,
+            victim,
+            mishap,
+            after,
+            idle_hours,
+        },
+    )
+}
+
+/// The bots that the owners want to vote out.
+type Unwanted = Rc<RefCell<BTreeSet<BotId>>>;
+
+/// Votes on every proposal twice a minute, and proposes the removals that are wanted.
+async fn owner(bot: Bot, unwanted: Unwanted) -> Result<(), Error> {
+    loop {
+        bot.sleep(MINUTE / 2).await?;
+        // An applicant has no ledger yet.
+        let (Ok(proposals), Ok(health)) = (bot.proposals().await, bot.health().await) else {
+            continue;
+        };
+        let mut to_propose = unwanted.borrow().clone();
+        for proposal in proposals {
+            let is_wanted = match &proposal.change {
+                ProposalSubject::Remove { bot, .. } => to_propose.remove(&bot.id),
+                _ => true,
+            };
+            if proposal.own_vote.is_none() {
+                let choice = if is_wanted { Choice::Yes } else { Choice::No };
+                // This fails on a bot that has no vote.
+                bot.vote(proposal.id, choice).detach();
+            }
         }
-        if seed % 2 == 0 {
-            scenario = scenario.with_byzantine_member();
+        let members = bot.members().await?;
+        to_propose.retain(|id| members.iter().any(|member| member.id == *id));
+        if let Some(member) = to_propose
+            .first()
+            .filter(|_| health.pending_submissions == 0)
+        {
+            // With a cutoff, the entries of the member would be in doubt.
+            let (member, cutoff_at) = (member.to_string(), Some(UnixMillis(u64::MAX)));
+            bot.propose(ProposedChange::Remove { member, cutoff_at }, "")
+                .detach();
         }
-        if let Some(voting) = scenario.voting.as_mut().filter(|_| seed % 4 == 3) {
-            voting.voting_period_seconds = 1200;
+    }
+}
+
+struct Soak {
+    sim: Sim,
+    posts: Posts,
+    unwanted: Unwanted,
+    byzantine: BotId,
+    dead: BTreeSet<BotId>,
+    /// The episode in which each absent bot returns, or each removed bot is invited again.
+    returns: BTreeMap<BotId, usize>,
+    applicants: usize,
+    writes: Rc<RefCell<usize>>,
+}
+
+impl Soak {
+    /// Returns the honest bots that have kept their keys, and are not absent or voted out.
+    fn present(&self) -> Vec<Bot> {
+        let mut bots = self.sim.bots();
+        bots.retain(|bot| {
+            let id = bot.id();
+            id != self.byzantine && !self.dead.contains(&id) && !self.returns.contains_key(&id)
+        });
+        bots
+    }
+
+    fn pick(&self, selector: usize) -> Bot {
+        let bots = self.present();
+        bots[selector % bots.len()].clone()
+    }
+
+    fn start(&self, bot: &Bot, operation: Operation) {
+        let (handle, posts, writes) = (bot.clone(), self.posts.clone(), self.writes.clone());
+        let unique = self.sim.now().as_nanos();
+        // An operation can fail, for example on a bot that is not a member or has a wrong clock.
+        self.sim.spawn(bot, async move {
+            let Operation::Write {
+                is_shared,
+                key,
+                bytes,
+            } = operation
+            else {
+                return drop(posts.publish(handle).await);
+            };
+            let kind = if is_shared {
+                api::MergeKind::LastWriterWins
+            } else {
+                api::MergeKind::PerAuthor
+            };
+            let (namespace, key) = (String::from("soak"), key.to_string());
+            // The model learns from this read which value the write supersedes.
+            let get = api::Get {
+                namespace: namespace.clone(),
+                kind,
+                key: key.clone(),
+                author: None,
+            };
+            let _ = handle.request(get).await;
+            let request: api::Request = match bytes {
+                None => api::Delete {
+                    namespace,
+                    kind,
+                    key,
+                }
+                .into(),
+                Some(bytes) => {
+                    let value = api::Json::from_raw(format!("\"{unique:<bytes$}\""));
+                    api::Put {
+                        namespace,
+                        kind,
+                        key,
+                        value,
+                        ..api::Put::default()
+                    }
+                    .into()
+                }
+            };
+            if handle.send_request(request).await.is_ok() {
+                *writes.borrow_mut() += 1;
+            }
+        });
+    }
+
+    async fn work(&self, work: &[Work]) {
+        for &(after_ms, bot, operation) in work {
+            self.sim.sleep(Duration::from_millis(after_ms + 1)).await;
+            self.start(&self.pick(bot), operation);
         }
-        let run = scenario.run(seed).expect("valid scenario");
-        assert_eq!(run.violations, [], "seed {seed} of {bots} bots");
+    }
+
+    /// Returns the running member with the newest ledger, and the height of that ledger.
+    async fn best_informed(&self) -> Option<(Bot, u64)> {
+        let mut best: Option<(Bot, u64)> = None;
+        for bot in running(&self.sim) {
+            if let Some(Ok(status)) = self.sim.timeout(SECOND, bot.status()).await
+                && let Some(height) = status.height.filter(|_| status.is_member)
+                && best.as_ref().is_none_or(|(_, best)| *best < height)
+            {
+                best = Some((bot, height));
+            }
+        }
+        best
+    }
+
+    /// Returns `true` if the validators still have a quorum once `victim` is gone.
+    ///
+    /// A lost key or a removal is left out otherwise: the Byzantine member never signs, so the
+    /// owners would need a recovery, which is tested elsewhere.
+    async fn can_spare(&self, victim: &Bot) -> bool {
+        let Some((witness, _)) = self.best_informed().await else {
+            return false;
+        };
+        let (Ok(members), Ok(health)) = (witness.members().await, witness.health().await) else {
+            return false;
+        };
+        let signers = members.iter().filter(|member| {
+            member.status == Some(MemberStatus::Validator)
+                && ![victim.id(), self.byzantine].contains(&member.id)
+                && !self.unwanted.borrow().contains(&member.id)
+        });
+        self.present().len() > 2 && signers.count() >= health.thresholds.quorum
+    }
+
+    async fn befall(&mut self, number: usize, bot: Bot, mishap: Mishap) {
+        let sim = self.sim.clone();
+        let write = Operation::Write {
+            is_shared: true,
+            key: 0,
+            bytes: Some(2_000),
+        };
+        match mishap {
+            Mishap::Brief(fault) => sim.inject(&bot, fault).await,
+            Mishap::WrongClock(offset_ms) => sim.set_clock_offset(&bot, offset_ms),
+            // Somebody has to stay, to do the work.
+            Mishap::Absence(_) if self.present().len() <= 2 => {}
+            Mishap::Absence(episodes) => {
+                sim.partition([&bot], []);
+                self.start(&bot, write);
+                sim.sleep(SECOND).await;
+                sim.stop(&bot).await;
+                sim.heal();
+                self.returns.insert(bot.id(), number + episodes);
+            }
+            Mishap::RecentBackup => {
+                let backup = sim.back_up(&bot);
+                self.start(&bot, write);
+                self.start(&self.pick(number), Operation::Post);
+                sim.sleep(10 * SECOND).await;
+                sim.restore(&bot, &backup).await;
+            }
+            Mishap::RollingRestart => {
+                for bot in self.present() {
+                    sim.inject(&bot, Fault::Restart).await;
+                    sim.sleep(5 * SECOND).await;
+                }
+            }
+            Mishap::NewAddress => drop(sim.change_address(&bot).await),
+            Mishap::LostKey | Mishap::Removal(_) if !self.can_spare(&bot).await => {}
+            Mishap::LostKey => {
+                self.start(&bot, write);
+                sim.sleep(Duration::from_millis(20)).await;
+                sim.crash(&bot);
+                self.dead.insert(bot.id());
+                self.unwanted.borrow_mut().insert(bot.id());
+                self.invite_applicant().await;
+            }
+            Mishap::Removal(episodes) => {
+                self.unwanted.borrow_mut().insert(bot.id());
+                self.returns.insert(bot.id(), number + episodes);
+            }
+            Mishap::Applicant => self.invite_applicant().await,
+        }
+    }
+
+    async fn invite_applicant(&mut self) {
+        if self.applicants > 0 && self.invite(self.sim.bots().len()).await {
+            self.applicants -= 1;
+        }
+    }
+
+    /// Starts the bot with this index with a new invitation, unless there is no quorum for one.
+    async fn invite(&self, index: usize) -> bool {
+        let Some((sponsor, _)) = self.best_informed().await else {
+            return false;
+        };
+        let Some(Ok(invitation)) = self.sim.timeout(MINUTE, sponsor.invite()).await else {
+            return false;
+        };
+        self.sim.join(&format!("bot{index}"), invitation).await;
+        true
+    }
+
+    /// Starts the bots that are down, and invites those that are not members. Returns `true` if all
+    /// were members.
+    async fn tend(&self) -> bool {
+        let (mut are_members, present) = (true, self.present());
+        for (index, bot) in self.sim.bots().iter().enumerate() {
+            if present.iter().all(|other| other.id() != bot.id()) {
+                continue;
+            }
+            if !self.sim.is_running(bot) {
+                self.sim.restart(bot).await;
+            }
+            let bot = self.sim.bots()[index].clone();
+            if !bot.status().await.is_ok_and(|status| status.is_member) {
+                are_members = false;
+                self.invite(index).await;
+            }
+        }
+        are_members
+    }
+
+    fn welcome_back(&mut self, episode: usize) {
+        let mut unwanted = self.unwanted.borrow_mut();
+        self.returns.retain(|id, at| {
+            if *at <= episode {
+                unwanted.remove(id);
+            }
+            *at > episode
+        });
+    }
+
+    async fn live(&mut self, number: usize, episode: &Episode) {
+        let sim = self.sim.clone();
+        self.welcome_back(number);
+        self.tend().await;
+        sim.sleep(MINUTE).await;
+        self.work(&episode.before).await;
+        sim.lift_faults();
+        self.befall(number, self.pick(episode.victim), episode.mishap)
+            .await;
+        self.work(&episode.after).await;
+        sim.sleep(MINUTE).await;
+        if !matches!(episode.mishap, Mishap::WrongClock(_)) {
+            sim.lift_faults();
+        }
+        self.tend().await;
+        sim.sleep(5 * MINUTE).await;
+        sim.fast_forward(60 * MINUTE * episode.idle_hours).await;
+    }
+
+    /// Asserts that the community recovers, and can still decide.
+    async fn finish(mut self) {
+        let sim = self.sim.clone();
+        sim.lift_faults();
+        self.welcome_back(usize::MAX);
+        // Entries that were written with a fast clock become due.
+        sim.fast_forward(14 * 60 * MINUTE).await;
+        for attempt in 1.. {
+            sim.sleep(10 * MINUTE).await;
+            if self.tend().await {
+                sim.settle().await;
+                // A bot learns of its removal only when it has caught up.
+                if self.tend().await {
+                    break;
+                }
+            }
+            assert!(attempt < 12, "not all bots are members after two hours");
+        }
+
+        let proposer = self.pick(0);
+        let mut rules = proposer.rules().await.expect("it is a member");
+        rules.max_entries += 1;
+        let amendment = proposer.propose(ProposedChange::Amend { rules }, "").await;
+        amendment.expect("it is a voter");
+        self.posts.assert_recovered(&sim).await;
+        let expected: BTreeSet<_> = self
+            .present()
+            .iter()
+            .map(Bot::id)
+            .chain([self.byzantine])
+            .collect();
+        for bot in self.present() {
+            assert_eq!(bot.rules().await, Ok(rules), "the amendment has not passed");
+            let members = bot.members().await.expect("it is running");
+            assert_eq!(
+                members
+                    .iter()
+                    .map(|member| member.id)
+                    .collect::<BTreeSet<_>>(),
+                expected
+            );
+        }
+    }
+}
+
+async fn run<const FOUNDERS: usize>(sim: Sim, seed: u64, episodes: &[Episode]) -> usize {
+    if seed % 2 == 0 {
+        // Only the time with a quorum counts, so that no period of the default length ever ends.
+        let mut rules = Rules::default();
+        rules.voting_period = 20 * MINUTE;
+        sim.set_rules(rules);
+    }
+    let (posts, unwanted) = (Posts::subscribe_all(&sim), Unwanted::default());
+    let wishes = Rc::clone(&unwanted);
+    sim.on_start(move |bot| owner(bot, wishes.clone()));
+    let founders = numbered::<FOUNDERS>(&sim, true).await;
+    let attacks = [
+        Attack::DataReplayer,
+        Attack::SelectiveForwarder { drops_one_in: 2 },
+        Attack::HeadForger,
+    ];
+    sim.corrupt(&founders[FOUNDERS - 1], attacks[(seed % 3) as usize]);
+
+    let mut soak = Soak {
+        sim,
+        posts,
+        unwanted,
+        byzantine: founders[FOUNDERS - 1].id(),
+        dead: BTreeSet::new(),
+        returns: BTreeMap::new(),
+        applicants: 2 + FOUNDERS / 5,
+        writes: Rc::default(),
+    };
+    for (number, episode) in episodes.iter().enumerate() {
+        soak.live(number, episode).await;
+    }
+    let writes = *soak.writes.borrow();
+    soak.finish().await;
+    writes
+}
+
+fn soak<const FOUNDERS: usize>(episodes: usize, seeds: RangeInclusive<u64>) {
+    let only = std::env::var("INTERBOT_SEED").ok();
+    let seeds = only.map_or(seeds, |seed| {
+        let seed = seed.parse().expect("the seed is a number");
+        seed..=seed
+    });
+    for seed in seeds {
+        let config = ProptestConfig {
+            failure_persistence: None,
+            max_shrink_time: 60_000,
+            ..ProptestConfig::with_cases(1)
+        };
+        let rng = TestRng::from_seed(RngAlgorithm::ChaCha, &[seed.to_be_bytes(); 4].concat());
+        // Shrinking replaces an episode with `None`.
+        let lives = prop::collection::vec(
+            prop::option::weighted(0.999, episode().no_shrink()),
+            episodes,
+        );
+        let lives = lives.prop_map(|episodes| episodes.into_iter().flatten().collect::<Vec<_>>());
+        let writes = RefCell::new(0);
+        let result = TestRunner::new_with_rng(config, rng).run(&lives, |life| {
+            writes.replace(Sim::try_run(seed, async |sim| {
+                run::<FOUNDERS>(sim, seed, &life).await
+            })?);
+            Ok(())
+        });
+        result.unwrap_or_else(|error| panic!("{error}"));
         assert!(
-            run.stats.delivered > 0 && run.stats.shutdowns > bots,
-            "{:?}",
-            run.stats
+            writes.take() > episodes,
+            "seed {seed} has written too little"
         );
     }
 }
 
 #[test]
-fn invariants_hold_for_a_year_with_25_bots() {
-    run_soak(25, 1);
+fn seven_founders_survive_15_mishaps() {
+    soak::<7>(15, 1..=3);
 }
 
 #[test]
-fn invariants_hold_for_a_year_with_3_bots() {
-    run_soak(3, 20);
+#[ignore = "takes minutes"]
+fn four_founders_survive_60_mishaps() {
+    soak::<4>(60, 1..=40);
 }
 
 #[test]
-fn invariants_hold_for_a_year_with_4_bots() {
-    run_soak(4, 20);
+#[ignore = "takes minutes"]
+fn seven_founders_survive_60_mishaps() {
+    soak::<7>(60, 1..=20);
 }
 
 #[test]
-fn invariants_hold_for_a_year_with_7_bots() {
-    run_soak(7, 3);
+#[ignore = "takes minutes"]
+fn twenty_five_founders_survive_60_mishaps() {
+    soak::<25>(60, 1..=3);
 }

@@ -43,8 +43,8 @@ impl DataAdversary {
         identity: &Identity,
         seed: &[u8; 32],
         now: Instant,
-    ) -> Option<Self> {
-        let quota = config.data?;
+    ) -> Self {
+        let quota = config.quota;
         let clocks = Now {
             instant: now,
             wall: config.wall_clock,
@@ -57,7 +57,7 @@ impl DataAdversary {
             clocks,
             DataPolicy::fixed(config.members.iter().copied().chain([identity.id()]), quota),
         );
-        Some(Self {
+        Self {
             attack,
             id: identity.id(),
             replica,
@@ -67,7 +67,7 @@ impl DataAdversary {
             received: Vec::new(),
             neighbour_roots: BTreeMap::new(),
             rng: Random::derive(&seed, "entry replay"),
-        })
+        }
     }
 
     pub(super) fn wake_at(&self) -> Instant {

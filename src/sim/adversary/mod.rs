@@ -14,13 +14,11 @@ use alloc::vec::Vec;
 use core::fmt;
 use core::time::Duration;
 
-use serde::{Deserialize, Serialize};
-
 use self::data::DataAdversary;
 use self::gossip::{AdversaryOutput, GossipAdversary};
 use crate::crypto::{CryptoProvider, Random};
 use crate::identity::{BotId, CommunityId, Identity};
-use crate::node::{Action, Config, DialAddress, Event, LinkId, Options, Output, Start};
+use crate::node::{Action, DialAddress, Event, Input, LinkId, Options, Output, Start};
 use crate::protocol::broadcast::{DeliveryCursors, Post, PostCounter, PostSequencer};
 use crate::protocol::data::Namespace;
 use crate::protocol::data::Quota;
@@ -34,8 +32,7 @@ use crate::time::{Instant, UnixMillis};
 ///
 /// Unless a variant states otherwise, the member completes handshakes, answers keepalives and
 /// forwards posts like an honest bot.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case", deny_unknown_fields)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Attack {
     /// The adversary does not attack by itself. A test can script its messages.
@@ -81,7 +78,7 @@ pub enum Attack {
     /// The simulated adversary runs under an honest bot's identity key, as if a clone of that bot
     /// had been started a minute after the original.
     DuplicateIdentity {
-        /// Index of the honest bot whose key the adversary uses.
+        /// The index of the bot whose key the adversary uses.
         of: usize,
     },
     /// The simulated adversary mounts a Sybil attack: it keeps opening many parallel connections to
@@ -154,7 +151,7 @@ pub(super) struct AdversaryConfig {
     members: Arc<BTreeSet<BotId>>,
     wall_clock: UnixMillis,
     address: Option<String>,
-    data: Option<Quota>,
+    quota: Quota,
     prefer_aes: bool,
     capabilities: Capabilities,
     link_timeouts: LinkTimeouts,
@@ -183,26 +180,10 @@ impl AdversaryConfig {
             members: Arc::new(members),
             wall_clock: wall,
             address: options.addresses.first().cloned(),
-            data: Some(Quota::default()),
-            prefer_aes: false,
-            capabilities: Capabilities::NONE,
-            link_timeouts: LinkTimeouts::default(),
-        }
-    }
-}
-
-impl From<Config> for AdversaryConfig {
-    fn from(config: Config) -> Self {
-        Self {
-            crypto: config.crypto,
-            community: config.community,
-            members: config.members,
-            wall_clock: config.wall_clock,
-            address: config.overlay.and_then(|overlay| overlay.address),
-            data: config.data,
-            prefer_aes: config.prefer_aes,
-            capabilities: config.capabilities,
-            link_timeouts: config.limits.link_timeouts,
+            quota: options.quota,
+            prefer_aes: options.prefer_aes,
+            capabilities: options.capabilities,
+            link_timeouts: options.limits.link_timeouts,
         }
     }
 }
@@ -221,12 +202,14 @@ pub struct Adversary {
     challenges: ChallengeCache,
     links: BTreeMap<LinkId, Option<AdversaryLink>>,
     gossip: GossipAdversary,
-    data: Option<DataAdversary>,
+    data: DataAdversary,
     dial_targets: Vec<AdversaryDialTarget>,
     last_link_id: u64,
     started: Instant,
     tick_at: Option<Instant>,
     actions: VecDeque<Action>,
+    /// The received posts and closed links that the host has yet to add to its history.
+    pub(super) events: Vec<Event>,
 }
 
 impl Adversary {
@@ -281,6 +264,7 @@ impl Adversary {
             started: now,
             tick_at: attack.interval().map(|interval| now + interval),
             actions: VecDeque::new(),
+            events: Vec::new(),
             config,
         }
     }
@@ -330,8 +314,7 @@ impl Adversary {
     ///
     /// Panics if the entry is invalid.
     pub fn put(&mut self, now: Instant, namespace: Namespace, key: &str, value: bytes::Bytes) {
-        let data = self.data.as_mut().expect("the adversary has a replica");
-        let messages = data.drive_replica(now, |replica, now| {
+        let messages = self.data.drive_replica(now, |replica, now| {
             let written = replica.put(now, namespace, key, value, None);
             written.expect("the entry is valid");
         });
@@ -400,7 +383,18 @@ impl Adversary {
         post
     }
 
-    pub(super) fn handle_accepted(&mut self, now: Instant, binding: ChannelBinding) -> LinkId {
+    pub(super) fn handle(&mut self, now: Instant, input: Input) {
+        match input {
+            Input::Dialled(link, binding) => self.handle_dialled(now, link, binding),
+            Input::Bytes(link, bytes) => self.handle_bytes(now, link, &bytes),
+            Input::Disconnected(link) => self.close_link(now, link, CloseReason::Disconnected),
+            Input::Timeout => self.handle_timeout(now),
+            Input::ShutDown => self.shut_down(now),
+            _ => {}
+        }
+    }
+
+    pub(super) fn accept(&mut self, now: Instant, binding: ChannelBinding) -> LinkId {
         let id = self.next_link();
         let seed = *self.rng.secret();
         let local_now = self.local_time(now);
@@ -415,7 +409,7 @@ impl Adversary {
         id
     }
 
-    pub(super) fn handle_dialled(&mut self, now: Instant, id: LinkId, binding: ChannelBinding) {
+    fn handle_dialled(&mut self, now: Instant, id: LinkId, binding: ChannelBinding) {
         let Some(peer) = self
             .dial_targets
             .iter()
@@ -442,7 +436,7 @@ impl Adversary {
         self.flush(id);
     }
 
-    pub(super) fn handle_bytes(&mut self, now: Instant, id: LinkId, mut bytes: &[u8]) {
+    fn handle_bytes(&mut self, now: Instant, id: LinkId, mut bytes: &[u8]) {
         let local_now = self.local_time(now);
         loop {
             let Some(state) = self.links.get_mut(&id).and_then(Option::as_mut) else {
@@ -465,8 +459,7 @@ impl Adversary {
                 }
                 LinkStep::Message(message) => {
                     let messages = self.gossip.handle_message(now, id, &message);
-                    let messages =
-                        messages.or_else(|| self.data.as_mut()?.handle_message(now, id, &message));
+                    let messages = messages.or_else(|| self.data.handle_message(now, id, &message));
                     if let Some(messages) = messages {
                         self.send_all(now, messages);
                     } else if let Ok(post) = Post::decode(&message) {
@@ -479,11 +472,7 @@ impl Adversary {
         self.flush(id);
     }
 
-    pub(super) fn handle_disconnected(&mut self, now: Instant, id: LinkId) {
-        self.close_link(now, id, CloseReason::Disconnected);
-    }
-
-    pub(super) fn handle_timeout(&mut self, now: Instant) {
+    fn handle_timeout(&mut self, now: Instant) {
         let local_now = self.local_time(now);
         let ids: Vec<LinkId> = self.links.keys().copied().collect();
         for id in ids {
@@ -500,10 +489,8 @@ impl Adversary {
             let messages = self.gossip.handle_timeout(now);
             self.send_all(now, messages);
         }
-        if let Some(data) = &mut self.data
-            && data.wake_at() <= now
-        {
-            let messages = data.handle_timeout(now);
+        if self.data.wake_at() <= now {
+            let messages = self.data.handle_timeout(now);
             self.send_all(now, messages);
         }
         if self.tick_at.is_some_and(|at| at <= now) {
@@ -528,7 +515,7 @@ impl Adversary {
             .filter(|target| target.link.is_none())
             .map(|target| target.dial_at);
         let gossip = self.gossip.wake_at();
-        let data = self.data.as_ref().map(DataAdversary::wake_at);
+        let data = Some(self.data.wake_at());
         Output::Idle {
             wake_at: links
                 .chain(dial_targets)
@@ -584,10 +571,8 @@ impl Adversary {
         let Some(peer) = peer else { return };
         let messages = self.gossip.handle_link_up(now, id, peer, dialled);
         self.send_all(now, messages);
-        if let Some(data) = &mut self.data {
-            let messages = data.handle_link_up(now, id, peer);
-            self.send_all(now, messages);
-        }
+        let messages = self.data.handle_link_up(now, id, peer);
+        self.send_all(now, messages);
     }
 
     fn send_all(&mut self, now: Instant, messages: AdversaryOutput) {
@@ -629,10 +614,10 @@ impl Adversary {
         if !is_new {
             return self.send_all(now, forwarded.unwrap_or_default());
         }
-        self.actions.push_back(Action::Notify(Event::Post {
+        self.events.push(Event::Post {
             post: post.clone(),
             link: from,
-        }));
+        });
         if self.received.len() == MAX_REPLAY_POSTS {
             self.received.pop_front();
         }
@@ -682,7 +667,7 @@ impl Adversary {
             }
             Attack::DataReplayer => {
                 for link in links {
-                    if let Some(bytes) = self.data.as_mut().and_then(DataAdversary::replay_entry) {
+                    if let Some(bytes) = self.data.replay_entry() {
                         self.send_raw(now, link, &bytes);
                     }
                 }
@@ -734,12 +719,12 @@ impl Adversary {
             .as_ref()
             .and_then(|state| state.link.peer())
             .map(|peer| peer.peer);
-        self.actions.push_back(Action::Notify(Event::LinkDown {
+        self.events.push(Event::LinkDown {
             link: id,
             peer,
             reason,
             retry_at: None,
-        }));
+        });
         for target in &mut self.dial_targets {
             if target.link == Some(id) {
                 target.link = None;
@@ -748,14 +733,12 @@ impl Adversary {
         }
         let messages = self.gossip.handle_link_down(now, id);
         self.send_all(now, messages);
-        if let Some(data) = &mut self.data {
-            let messages = data.handle_link_down(now, id);
-            self.send_all(now, messages);
-        }
+        let messages = self.data.handle_link_down(now, id);
+        self.send_all(now, messages);
     }
 
     /// Closes all links gracefully and stops redialling.
-    pub(super) fn shut_down(&mut self, now: Instant) {
+    fn shut_down(&mut self, now: Instant) {
         let local_now = self.local_time(now);
         self.dial_targets.clear();
         let ids: Vec<LinkId> = self.links.keys().copied().collect();

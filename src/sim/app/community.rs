@@ -184,6 +184,7 @@ impl Sim {
         community: CommunityId,
         start: Start,
     ) -> [Bot; N] {
+        self.world().foundings.insert(community, start.clone());
         let mut launch = Launch {
             start,
             community,
@@ -206,7 +207,7 @@ impl Sim {
     }
 
     /// Returns the other running bots that were started in the community of `bot`.
-    fn others_in_community(&self, bot: &Bot) -> Vec<Bot> {
+    pub(super) fn others_in_community(&self, bot: &Bot) -> Vec<Bot> {
         let community = |bot: &Bot| {
             let world = self.world();
             world.processes[world.index_of(bot)].launch.community

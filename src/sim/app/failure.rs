@@ -1,10 +1,12 @@
 //! The report of a failed simulation.
 
+use alloc::boxed::Box;
 use alloc::format;
 use alloc::string::String;
 use core::fmt;
 
 use super::journal::{Journal, seconds};
+use crate::sim::invariants::Violation;
 use crate::time::Instant;
 
 /// The environment variable that overrides the seed of every [`Sim`](super::Sim).
@@ -33,15 +35,24 @@ pub struct SimFailure {
     pub at: Instant,
     /// What went wrong. For a panic, this has the source location and the message.
     pub cause: String,
+    /// The invariant that was violated, if that is the cause.
+    pub violation: Option<Box<Violation>>,
     /// The [timeline](super::Sim::timeline) at the end of the run.
     pub timeline: String,
     /// A command for a POSIX shell that repeats the run, including a generated
     /// [`Script`](super::Script).
     pub replay: String,
+    diagram: Box<str>,
 }
 
 impl SimFailure {
-    pub(super) fn new(seed: u64, at: Instant, cause: String, journal: &Journal) -> Self {
+    pub(super) fn new(
+        seed: u64,
+        at: Instant,
+        cause: String,
+        violation: Option<Violation>,
+        journal: &Journal,
+    ) -> Self {
         let mut replay = String::new();
         if journal.script.as_ref().is_none_or(|(own, _)| *own != seed) {
             replay += &format!("{SEED_VARIABLE}={seed} ");
@@ -59,9 +70,17 @@ impl SimFailure {
             seed,
             at,
             cause,
+            violation: violation.map(Box::new),
             timeline: journal.timeline(),
             replay,
+            diagram: journal.mermaid().into(),
         }
+    }
+
+    /// Returns the timeline as a [sequence diagram](super::Sim::mermaid).
+    #[must_use]
+    pub fn mermaid(&self) -> &str {
+        &self.diagram
     }
 }
 
@@ -73,6 +92,7 @@ impl fmt::Display for SimFailure {
             cause,
             timeline,
             replay,
+            ..
         } = self;
         writeln!(
             f,

@@ -7,9 +7,13 @@ use core::fmt;
 use core::time::Duration;
 
 use super::Sim;
+use super::script::Fault;
 use crate::client::Bot;
+use crate::sim::adversary::Attack;
 use crate::sim::host::FaultPoint;
 use crate::sim::network::{BotRef, Network};
+use crate::sim::observation::Observation;
+use crate::sim::path::Latency;
 use crate::storage::StorageItem;
 
 /// A copy of a simulated bot's stored state, from [`Sim::back_up`]. The default is an empty disk.
@@ -24,7 +28,139 @@ impl fmt::Debug for Backup {
     }
 }
 
+/// What [`Sim::inject`] remembers between faults.
+#[derive(Default)]
+pub(super) struct FaultState {
+    /// The bots that [`Fault::Partition`] has cut off.
+    cut_off: Vec<Bot>,
+    /// The latest backup of each bot, by index.
+    pub(super) backups: BTreeMap<usize, Backup>,
+    /// The latencies of the network and of the disks before a fault has changed either.
+    latencies: Option<(Latency, Latency)>,
+}
+
 impl Sim {
+    /// Injects `fault` into `bot`, as a step of a [`Script`](super::Script) does.
+    ///
+    /// This waits only for an orderly shutdown, and for [`Fault::FastForward`].
+    pub async fn inject(&self, bot: &Bot, fault: Fault) {
+        let index = self.world().index_of(bot);
+        let millis = |ms: u16| Duration::from_millis(ms.into());
+        match fault {
+            Fault::Partition => {
+                let mut cut_off = self.world().faults.cut_off.clone();
+                cut_off.retain(|other| other.id() != bot.id());
+                cut_off.push(bot.clone());
+                self.partition(&cut_off, []);
+                self.world().faults.cut_off = cut_off;
+            }
+            Fault::Block { from } => {
+                let from = usize::from(from) % self.bots().len();
+                let text = format!("hears nothing from {}", self.world().processes[from].name);
+                self.disturb(bot, text, |net, bot| {
+                    net.set_blocked(BotRef(from), bot, from != index)
+                });
+            }
+            Fault::BlockInbound => self.disturb(bot, "hears nothing", |net, bot| {
+                for from in net.bots().filter(|from| *from != bot) {
+                    net.set_blocked(from, bot, true);
+                }
+            }),
+            Fault::Heal => self.heal(),
+            Fault::Crash(point) => self.crash_at(bot, point),
+            Fault::Stop => self.stop(bot).await,
+            Fault::Restart => {
+                self.stop(bot).await;
+                self.ensure_running(bot);
+            }
+            Fault::ResetConnections => self.reset_connections(bot),
+            Fault::Pause { ms } => self.pause(bot, millis(ms)),
+            Fault::FillDisk { ms } => self.fill_disk(bot, millis(ms)),
+            Fault::SetClockOffset { seconds } => {
+                self.set_clock_offset(bot, i64::from(seconds) * 1000);
+            }
+            Fault::JumpClock { seconds } => {
+                let text = format!("monotonic clock jumps by {seconds} s");
+                self.disturb(bot, text, |net, bot| {
+                    net.jump_clock(bot, i64::from(seconds) * 1000)
+                });
+            }
+            Fault::SetDrift { per_mille } => {
+                let text = format!("monotonic clock drifts by {per_mille} ms per second");
+                self.disturb(bot, text, |net, bot| {
+                    net.set_drift(bot, i32::from(per_mille) * 1000)
+                });
+            }
+            Fault::SetLatency { ms } => {
+                self.slow_down(format!("latency {ms} ms"), |net| {
+                    net.set_latency(millis(ms))
+                });
+            }
+            Fault::SetDiskLatency { ms } => {
+                self.slow_down(format!("disk latency {ms} ms"), |net| {
+                    net.set_disk_latency(millis(ms))
+                });
+            }
+            Fault::BackUp => {
+                let backup = self.back_up(bot);
+                self.world().faults.backups.insert(index, backup);
+            }
+            Fault::RestoreBackup => {
+                let backup = self.world().faults.backups.get(&index).cloned();
+                self.replace_disk(bot, &backup.unwrap_or_default());
+                self.ensure_running(bot);
+            }
+            Fault::LoseDisk => {
+                self.replace_disk(bot, &Backup::default());
+                self.ensure_running(bot);
+            }
+            Fault::FastForward { hours } => {
+                self.fast_forward(Duration::from_secs(3600) * u32::from(hours))
+                    .await;
+            }
+        }
+    }
+
+    /// Replaces the program of `bot` with one that has its key and carries out `attack`, for the
+    /// rest of the simulation.
+    ///
+    /// The Byzantine member dials up to two running members now and at each restart, and accepts
+    /// links. It never votes or takes part in consensus, so it counts against the faults that the
+    /// community tolerates. Its handles fail, and no invariant is checked at it.
+    pub fn corrupt(&self, bot: &Bot, attack: Attack) {
+        self.crash(bot);
+        let others = self.others_in_community(bot);
+        let world = &mut *self.world();
+        let index = world.index_of(bot);
+        let start = world.foundings[&world.processes[index].launch.community].clone();
+        // Starting with the next ones spreads several adversaries over the community.
+        let (earlier, later): (Vec<_>, Vec<_>) = (others.iter())
+            .map(|other| BotRef(world.index_of(other)))
+            .partition(|other| other.0 < index);
+        let peers: Vec<_> = (later.into_iter().chain(earlier).take(2))
+            .map(|other| (world.net.id(other), world.net.address(other)))
+            .collect();
+
+        world.checker.distrust(bot.id());
+        if let Attack::DuplicateIdentity { of } = attack {
+            world.checker.distrust(Network::identity_of(of).id());
+        }
+        world.note(Some(index), format_args!("turns Byzantine: {attack:?}"));
+        world.net.hosts[index].cold.attack = Some(attack);
+        world.net.reconfigure(BotRef(index), move |options| {
+            (options.start, options.peers) = (start.clone(), peers.clone());
+        });
+        world.net.restart(BotRef(index));
+    }
+
+    /// Stops `bot` in an orderly way, starts it at a new address, and returns its new handle. Dials
+    /// to its previous address fail, and nobody is told the new one.
+    pub async fn change_address(&self, bot: &Bot) -> Bot {
+        self.stop(bot).await;
+        self.disturb(bot, "address changed", Network::change_address);
+        self.restart(bot).await
+    }
+
     /// Splits the network into `left`, `right` and, if there are more, all remaining bots. This
     /// replaces any earlier partition.
     ///
@@ -58,15 +194,12 @@ impl Sim {
     pub fn heal(&self) {
         let mut world = self.world();
         world.note(None, "network healed");
+        world.faults.cut_off.clear();
         world.net.heal();
     }
 
     /// [Heals](Self::heal) the network, and waits until the running bots have
     /// [settled](Self::settle). Bots that are down stay down.
-    ///
-    /// # Panics
-    ///
-    /// Panics if the bots do not settle.
     pub async fn heal_and_settle(&self) {
         self.heal();
         self.settle().await;
@@ -74,7 +207,7 @@ impl Sim {
 
     /// Resets all connections of `bot`, and loses the bytes in flight.
     pub fn reset_connections(&self, bot: &Bot) {
-        self.inject(bot, "connections reset", Network::break_links_of);
+        self.disturb(bot, "connections reset", Network::break_links_of);
     }
 
     /// Crashes `bot` as in a power failure. Writes that are not durable are lost, its tasks are
@@ -136,9 +269,9 @@ impl Sim {
     /// Suspends the host of `bot` for `duration`, like a sleeping laptop, and returns at once. Its
     /// tasks and requests wait, and its clocks keep running. Does nothing if it is down.
     pub fn pause(&self, bot: &Bot, duration: Duration) {
-        if self.is_running(bot) {
+        if self.is_powered(bot) {
             let text = format!("suspended for {duration:?}");
-            self.inject(bot, text, |net, bot| net.pause(bot, duration));
+            self.disturb(bot, text, |net, bot| net.pause(bot, duration));
         }
     }
 
@@ -157,18 +290,23 @@ impl Sim {
     /// Keeps the writes of `bot` from becoming durable for `duration`, and returns at once.
     pub fn fill_disk(&self, bot: &Bot, duration: Duration) {
         let text = format!("disk full for {duration:?}");
-        self.inject(bot, text, |net, bot| net.fill_disk(bot, duration));
+        self.disturb(bot, text, |net, bot| net.fill_disk(bot, duration));
     }
 
     /// Sets the wall clock of `bot` to the true time plus `offset_ms` milliseconds.
     pub fn set_clock_offset(&self, bot: &Bot, offset_ms: i64) {
         let text = format!("wall clock offset {offset_ms} ms");
-        self.inject(bot, text, |net, bot| net.set_clock_offset(bot, offset_ms));
+        self.disturb(bot, text, |net, bot| net.set_clock_offset(bot, offset_ms));
     }
 
     /// Returns the current handle of `bot`, and starts the bot first if it is down.
     pub(in crate::sim) fn ensure_running(&self, bot: &Bot) -> Bot {
-        if self.is_running(bot) {
+        if self.is_powered(bot) {
+            return self.current(bot);
+        }
+        let host = BotRef(self.world().index_of(bot));
+        if self.world().net.attack(host).is_some() {
+            self.disturb(bot, "started", |net, bot| drop(net.restart(bot)));
             return self.current(bot);
         }
         let (name, launch) = {
@@ -186,24 +324,45 @@ impl Sim {
 
     pub(super) fn replace_disk(&self, bot: &Bot, backup: &Backup) {
         self.crash(bot);
-        self.inject(bot, "disk replaced by a backup", |net, bot| {
+        self.disturb(bot, "disk replaced by a backup", |net, bot| {
             net.hosts[bot.0].cold.disk.clone_from(&backup.0);
+            net.observe(bot.0, Observation::StorageLost);
         });
     }
 
-    /// Ends all partitions, suspensions, full disks, clock offsets and crashes that are yet to
-    /// happen.
-    pub(super) fn lift_faults(&self) {
-        let mut world = self.world();
+    /// Ends all partitions, suspensions, full disks, changed latencies, wrong clocks, and crashes
+    /// that are yet to happen. Bots that are down stay down.
+    pub fn lift_faults(&self) {
+        let world = &mut *self.world();
         world.note(None, "all faults lifted");
+        world.faults.cut_off.clear();
         let net = &mut world.net;
         net.heal();
+        if let Some((network, disk)) = world.faults.latencies.take() {
+            net.set_latency_distribution(network);
+            net.disk_latency = disk;
+        }
         for bot in net.bots() {
             net.hosts[bot.0].cold.crash_at = None;
             net.fill_disk(bot, Duration::ZERO);
+            net.set_drift(bot, 0);
             net.set_clock_offset(bot, 0);
             net.resume(bot);
         }
+    }
+
+    fn slow_down(&self, text: impl fmt::Display, fault: impl FnOnce(&mut Network)) {
+        let world = &mut *self.world();
+        world.note(None, text);
+        let latencies = (world.net.default_path.latency, world.net.disk_latency);
+        world.faults.latencies.get_or_insert(latencies);
+        fault(&mut world.net);
+    }
+
+    /// Returns `true` if a node or an adversary runs on the host of `bot`.
+    fn is_powered(&self, bot: &Bot) -> bool {
+        let world = self.world();
+        world.net.hosts[world.index_of(bot)].actor.is_some()
     }
 
     fn current(&self, bot: &Bot) -> Bot {
@@ -212,7 +371,12 @@ impl Sim {
     }
 
     /// Adds `text` to the timeline, and applies `fault` to the host of `bot`.
-    fn inject(&self, bot: &Bot, text: impl fmt::Display, fault: impl FnOnce(&mut Network, BotRef)) {
+    fn disturb(
+        &self,
+        bot: &Bot,
+        text: impl fmt::Display,
+        fault: impl FnOnce(&mut Network, BotRef),
+    ) {
         let mut world = self.world();
         let index = world.index_of(bot);
         world.note(Some(index), text);

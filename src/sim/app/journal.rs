@@ -3,6 +3,7 @@
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::format;
 use alloc::string::{String, ToString};
+use alloc::vec::Vec;
 use core::fmt::{self, Write};
 use core::time::Duration;
 
@@ -10,7 +11,7 @@ use serde::Serialize;
 use serde_json::Value;
 
 use super::script::Script;
-use crate::api::{Error, Event, Request, RequestId, Response};
+use crate::api::{Error, Event, NamedBot, Request, RequestId, Response};
 use crate::time::Instant;
 
 /// The number of lines that the timeline keeps.
@@ -18,10 +19,18 @@ const MAX_LINES: usize = 200;
 /// Longer texts are truncated to this many characters.
 const MAX_TEXT_CHARS: usize = 160;
 
+struct Line {
+    at: Instant,
+    /// The name of the bot, which is empty for a line about the network.
+    bot: String,
+    /// The name of the bot that has caused an event.
+    from: Option<String>,
+    text: String,
+}
+
 #[derive(Default)]
 pub(super) struct Journal {
-    /// The time, the bot's name and the text of each line.
-    lines: VecDeque<(Instant, String, String)>,
+    lines: VecDeque<Line>,
     dropped_lines: usize,
     /// The methods of the unanswered requests that have a line, by bot name and request id.
     open_requests: BTreeMap<(String, RequestId), &'static str>,
@@ -39,7 +48,12 @@ impl Journal {
             self.lines.pop_front();
             self.dropped_lines += 1;
         }
-        self.lines.push_back((at, bot.into(), text));
+        self.lines.push_back(Line {
+            at,
+            bot: bot.into(),
+            from: None,
+            text,
+        });
     }
 
     /// Returns the method and the parameters of `request`, or `None` if it would only be noise.
@@ -82,8 +96,12 @@ impl Journal {
     }
 
     pub(super) fn add_event(&mut self, at: Instant, bot: &str, event: &Event) {
-        if *event != Event::Ended {
-            self.add(at, bot, format_args!("event {}", compact(event, None)));
+        if *event == Event::Ended {
+            return;
+        }
+        self.add(at, bot, format_args!("event {}", compact(event, None)));
+        if let Some(line) = self.lines.back_mut() {
+            line.from = origin(event).map(|from| from.name.clone());
         }
     }
 
@@ -103,9 +121,9 @@ impl Journal {
         if self.dropped_lines > 0 {
             out = format!("({} earlier lines omitted)\n", self.dropped_lines);
         }
-        let names = self.lines.iter().map(|(_, bot, _)| bot.chars().count());
+        let names = self.lines.iter().map(|line| line.bot.chars().count());
         let width = names.max().unwrap_or(0);
-        for (at, bot, text) in &self.lines {
+        for Line { at, bot, text, .. } in &self.lines {
             let _ = writeln!(
                 out,
                 "{:>9.3} s  {bot:width$}  {}",
@@ -115,6 +133,59 @@ impl Journal {
         }
         out
     }
+
+    /// Draws each line as an arrow from the bot that has caused it, or else as a note.
+    pub(super) fn mermaid(&self) -> String {
+        let mut names: Vec<&str> = Vec::new();
+        for line in &self.lines {
+            for name in line.from.iter().chain([&line.bot]) {
+                if !name.is_empty() && !names.contains(&name.as_str()) {
+                    names.push(name);
+                }
+            }
+        }
+        let lane = |name: &str| names.iter().position(|other| *other == name);
+        let mut out = String::from("sequenceDiagram\n");
+        for (lane, name) in names.iter().enumerate() {
+            let _ = writeln!(out, "    participant B{lane} as {}", escape(name));
+        }
+        for line in &self.lines {
+            let shape = match (line.from.as_deref().and_then(lane), lane(&line.bot)) {
+                (Some(from), Some(to)) if from != to => format!("B{from}->>B{to}"),
+                (_, Some(bot)) => format!("Note over B{bot}"),
+                (_, None) => format!("Note over B0,B{}", names.len().saturating_sub(1)),
+            };
+            let text = escape(line.text.trim_end());
+            let _ = writeln!(out, "    {shape}: {:.3} s {text}", seconds(line.at));
+        }
+        out
+    }
+}
+
+/// Returns the member whose action an event reports.
+fn origin(event: &Event) -> Option<&NamedBot> {
+    match event {
+        Event::Changed(change) => Some(&change.author),
+        Event::CounterChanged(change) => Some(&change.author),
+        Event::Post(post) => Some(&post.from),
+        Event::Message(message) => Some(&message.from),
+        Event::Invocation(invocation) => Some(&invocation.caller),
+        Event::CallResult { from, .. } | Event::Voted { voter: from, .. } => Some(from),
+        _ => None,
+    }
+}
+
+/// Replaces the characters that Mermaid would interpret with its entity codes.
+fn escape(text: &str) -> String {
+    let mut out = String::new();
+    for c in text.chars() {
+        if c.is_control() || "#;<>&%".contains(c) {
+            let _ = write!(out, "#{};", u32::from(c));
+        } else {
+            out.push(c);
+        }
+    }
+    out
 }
 
 pub(super) fn seconds(at: Instant) -> f64 {

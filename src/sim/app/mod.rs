@@ -32,6 +32,7 @@ pub use faults::Backup;
 pub use script::{Fault, PlayedOperation, Script, ScriptAction, ScriptStep};
 use world::World;
 
+use super::invariants::Invariant;
 use super::network::{BotRef, Network};
 use crate::api::Error;
 use crate::client::Bot;
@@ -44,6 +45,10 @@ use crate::node::Options;
 /// is a function of its seed, provided that the application uses [`Bot::sleep`], [`Bot::now`] and
 /// [`Bot::spawn`], and no other clock, thread or source of randomness.
 ///
+/// Every run checks the safety [`Invariant`]s of the protocol, and [`settle`](Self::settle) checks
+/// its liveness. For that, the simulator sends a few requests of its own to each bot, which only
+/// the bot's metrics and monitors show.
+///
 /// Each message takes 5 to 50 ms, and a write becomes durable after 2 ms.
 ///
 /// | to | use |
@@ -51,7 +56,9 @@ use crate::node::Options;
 /// | start bots | [`community`](Self::community), [`fixed_community`](Self::fixed_community), [`join`](Self::join), [`admit`](Self::admit) |
 /// | run the application | [`on_start`](Self::on_start), [`spawn`](Self::spawn), or call it directly |
 /// | disturb the network | [`partition`](Self::partition), [`reset_connections`](Self::reset_connections), [`heal_and_settle`](Self::heal_and_settle) |
-/// | disturb a host | [`crash`](Self::crash), [`restart`](Self::restart), [`restore`](Self::restore), [`pause`](Self::pause), [`fill_disk`](Self::fill_disk), [`set_clock_offset`](Self::set_clock_offset) |
+/// | disturb a host | [`crash`](Self::crash), [`restart`](Self::restart), [`restore`](Self::restore), [`pause`](Self::pause), [`fill_disk`](Self::fill_disk), [`set_clock_offset`](Self::set_clock_offset), [`change_address`](Self::change_address) |
+/// | inject any other [`Fault`] | [`inject`](Self::inject) |
+/// | make a member Byzantine | [`corrupt`](Self::corrupt) |
 /// | pass time | [`sleep`](Self::sleep), [`settle`](Self::settle), [`fast_forward`](Self::fast_forward), [`timeout`](Self::timeout) |
 /// | mix operations and faults | [`play`](Self::play) |
 ///
@@ -126,7 +133,7 @@ impl Sim {
         world.tasks.spawn(index, Box::pin(task));
     }
 
-    /// Returns `true` if `bot` has not crashed or stopped since its latest start.
+    /// Returns `true` if `bot` is honest, and has not crashed or stopped since its latest start.
     #[must_use]
     pub fn is_running(&self, bot: &Bot) -> bool {
         let world = self.world();
@@ -160,6 +167,20 @@ impl Sim {
         self.world().journal.timeline()
     }
 
+    /// Returns the [timeline](Self::timeline) as a [Mermaid] sequence diagram, with one lane for
+    /// each bot. An event that another member has caused is an arrow from that member.
+    ///
+    /// [Mermaid]: https://mermaid.js.org/syntax/sequenceDiagram.html
+    #[must_use]
+    pub fn mermaid(&self) -> String {
+        self.world().journal.mermaid()
+    }
+
+    /// Stops checking `invariant`, for a test that breaks its assumptions on purpose.
+    pub fn ignore(&self, invariant: Invariant) {
+        self.world().checker.ignored.insert(invariant);
+    }
+
     /// Removes and returns the panics that the application has caught, such as those of a command's
     /// handler, each with its source location.
     ///
@@ -172,6 +193,12 @@ impl Sim {
     /// Borrows the state. The borrow must end before any application code runs.
     fn world(&self) -> RefMut<'_, World> {
         self.0.borrow_mut()
+    }
+
+    /// Stops checking the invariants at `bot`, and treats it as a Byzantine member.
+    #[cfg(feature = "arbitrary")]
+    pub(super) fn distrust(&self, bot: &Bot) {
+        self.world().checker.distrust(bot.id());
     }
 
     /// Calls `observer` with the bot's index for every later request of an application.

@@ -15,12 +15,13 @@ use super::Sim;
 use super::executor::WakeFlag;
 use super::failure::{SimFailure, seed_override};
 use super::world::World;
+use crate::sim::invariants::{Invariant, Violation};
 use crate::sim::panics::catch_panic;
 use crate::time::Instant;
 
 /// The run fails as a livelock after this many rounds of polling at one instant.
 const MAX_ROUNDS_PER_INSTANT: u32 = 2_000_000;
-/// The interval at which [`Sim::wait_until`] evaluates its condition.
+/// The shortest interval at which [`Sim::wait_until`] evaluates its condition.
 const CONDITION_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Detects a test that waits for something that never happens. The nodes' periodic timers would
@@ -65,8 +66,8 @@ impl Sim {
     ///
     /// # Errors
     ///
-    /// Returns an error if the test, a task, a command's handler or a node panics, if an
-    /// [application](Self::on_start) fails, if the test waits for longer than the
+    /// Returns an error if an [`Invariant`] is violated, if the test, a task or a command's handler
+    /// panics, if an [application](Self::on_start) fails, if the test waits for longer than the
     /// [stall limit](Self::set_stall_limit), or if tasks keep running without letting time pass.
     pub fn try_run<T>(seed: u64, test: impl AsyncFnOnce(Self) -> T) -> Result<T, SimFailure> {
         let seed = seed_override().unwrap_or(seed);
@@ -74,9 +75,15 @@ impl Sim {
         let result = catch_panic(|| sim.block_on(test(sim.clone())));
         // Tasks and applications can hold a `Sim`, so take them out to break the cycle.
         let world = sim.0.replace(World::new(seed));
-        result
-            .flatten()
-            .map_err(|cause| SimFailure::new(seed, world.net.now(), cause, &world.journal))
+        result.flatten().map_err(|cause| {
+            let panic = world.is_in_node.then(|| Violation {
+                invariant: Invariant::NoPanic,
+                bot: None,
+                message: cause.clone(),
+            });
+            let violation = world.violation.or(panic);
+            SimFailure::new(seed, world.net.now(), cause, violation, &world.journal)
+        })
     }
 
     /// Sets how long the test may wait, outside of [`sleep`](Self::sleep), before the simulation
@@ -134,12 +141,14 @@ impl Sim {
         limit: Duration,
         mut condition: impl FnMut() -> bool,
     ) -> bool {
-        let deadline = self.now() + limit;
+        let (began, deadline) = (self.now(), self.now() + limit);
         while !condition() {
             if self.now() >= deadline {
                 return false;
             }
-            self.sleep(CONDITION_INTERVAL).await;
+            // A long wait needs no precision, and the condition can be expensive.
+            let interval = CONDITION_INTERVAL.max(self.now().since(began) / 16);
+            self.sleep(interval).await;
         }
         true
     }
@@ -153,7 +162,8 @@ impl Sim {
             if let Some(waker) = test_woken.take() {
                 self.world().set_test_running(true);
                 if let Poll::Ready(output) = test.as_mut().poll(&mut Context::from_waker(&waker)) {
-                    return Ok(output);
+                    self.dispatch();
+                    return self.world().failure().map_or(Ok(output), Err);
                 }
                 self.world().set_test_running(false);
                 has_progressed = true;
@@ -161,7 +171,7 @@ impl Sim {
             has_progressed |= self.world().submit_requests();
             has_progressed |= self.dispatch();
             has_progressed |= self.poll_one_task();
-            if let Some(error) = self.world().error.take() {
+            if let Some(error) = self.world().failure() {
                 return Err(error);
             }
             if !has_progressed {
@@ -180,7 +190,7 @@ impl Sim {
     /// Delivers what the nodes have emitted, and cancels the tasks of crashed bots. Returns `true`
     /// if there was anything to do.
     pub(super) fn dispatch(&self) -> bool {
-        let mut has_progressed = self.world().deliver_responses();
+        let mut has_progressed = self.world().process_observations();
         loop {
             let Some(crashed) = self.world().reap_crashed() else {
                 return has_progressed;
@@ -232,7 +242,9 @@ impl World {
                  by `Sim::set_stall_limit`"
             ));
         };
+        self.is_in_node = true;
         self.net.run_until(next);
+        self.is_in_node = false;
         for waker in self.timers.remove(&next).unwrap_or_default() {
             waker.wake();
         }

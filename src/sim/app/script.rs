@@ -57,10 +57,10 @@ pub enum ScriptAction<Op> {
     Fault(Fault),
 }
 
-/// A fault that a [`Script`] injects into one bot.
+/// A fault that a [`Script`], or [`Sim::inject`], injects into one bot.
 ///
-/// Only [`RestoreBackup`](Self::RestoreBackup) and a crash at [`FaultPoint::TornWrite`] can destroy
-/// a write that was confirmed.
+/// Only [`RestoreBackup`](Self::RestoreBackup), [`LoseDisk`](Self::LoseDisk) and a crash at
+/// [`FaultPoint::TornWrite`] can destroy a write that was confirmed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 #[serde(rename_all = "snake_case")]
@@ -69,10 +69,19 @@ pub enum Fault {
     /// Cuts the bot off from all others, until the next [`Heal`](Self::Heal). Bots that were cut
     /// off earlier stay so, and can reach this one.
     Partition,
-    /// Ends the partition, for all bots.
+    /// Holds up the traffic from one other bot to this one, until the next [`Heal`](Self::Heal).
+    Block {
+        /// The sender, as an index into [`Sim::bots`], modulo their number.
+        from: u8,
+    },
+    /// Holds up the traffic from all other bots to this one, until the next [`Heal`](Self::Heal).
+    BlockInbound,
+    /// Ends the partition and the blocks, for all bots.
     Heal,
     /// Crashes the bot at the given point. It stays down until its next operation or restart.
     Crash(FaultPoint),
+    /// Stops the bot in an orderly way. It stays down until its next operation or restart.
+    Stop,
     /// Restarts the bot, after an orderly shutdown if it is running.
     Restart,
     /// Resets all connections of the bot, and loses the bytes in flight.
@@ -92,11 +101,38 @@ pub enum Fault {
         /// The offset from the true time in seconds.
         seconds: i16,
     },
+    /// Makes the bot's monotonic clock jump forward, so that its timers fire early.
+    JumpClock {
+        /// The size of the jump in seconds.
+        seconds: u16,
+    },
+    /// Makes the bot's monotonic clock run fast or slow, until the end of the script.
+    SetDrift {
+        /// The milliseconds that the clock gains per second.
+        per_mille: i8,
+    },
+    /// Sets the latency of all connections of all bots, until the end of the script.
+    SetLatency {
+        /// The time for one direction in milliseconds.
+        ms: u16,
+    },
+    /// Sets how long a write takes on all bots, until the end of the script.
+    SetDiskLatency {
+        /// The time in milliseconds.
+        ms: u16,
+    },
     /// Takes a backup of the bot's stored state.
     BackUp,
     /// Crashes the bot and restarts it from its latest backup. Every bot has a backup from the
-    /// beginning of the script.
+    /// beginning of the script. Outside of a script, a bot without one loses its disk.
     RestoreBackup,
+    /// Crashes the bot and restarts it with an empty disk. It keeps its key and its options.
+    LoseDisk,
+    /// [Skips time](Sim::fast_forward) for all bots.
+    FastForward {
+        /// The time in hours.
+        hours: u8,
+    },
 }
 
 /// An operation that [`Sim::play`] has started, and its result.
@@ -146,7 +182,7 @@ impl Sim {
     ///
     /// # Panics
     ///
-    /// Panics if the simulation has no bots, or does not settle.
+    /// Panics if the simulation has no bots.
     pub async fn play<Op, F>(
         &self,
         script: &Script<Op>,
@@ -159,8 +195,13 @@ impl Sim {
         self.world().journal.set_script(script);
         let count = self.bots().len();
         assert!(count > 0, "create a community before playing a script");
-        let mut backups: Vec<_> = self.bots().iter().map(|bot| self.copy_disk(bot)).collect();
-        let mut cut_off = Vec::new();
+        let backups = self
+            .bots()
+            .iter()
+            .map(|bot| self.copy_disk(bot))
+            .enumerate()
+            .collect();
+        self.world().faults.backups = backups;
         let mut max_seconds_ahead = 0;
         let mut started = Vec::new();
         // Each unfinished operation holds a reference.
@@ -171,7 +212,6 @@ impl Sim {
                 .await;
             let index = usize::from(step.bot) % count;
             let bot = &self.bots()[index];
-            let millis = |ms: u16| Duration::from_millis(ms.into());
             match step.action.clone() {
                 ScriptAction::Run(operation) => {
                     let bot = self.ensure_running(bot);
@@ -186,31 +226,11 @@ impl Sim {
                         results.borrow_mut().insert(position, result);
                     });
                 }
-                ScriptAction::Fault(Fault::Partition) => {
-                    cut_off.retain(|other: &Bot| other.id() != bot.id());
-                    cut_off.push(bot.clone());
-                    self.partition(&cut_off, []);
-                }
-                ScriptAction::Fault(Fault::Heal) => {
-                    cut_off.clear();
-                    self.heal();
-                }
-                ScriptAction::Fault(Fault::Crash(point)) => self.crash_at(bot, point),
-                ScriptAction::Fault(Fault::Restart) => {
-                    self.stop(bot).await;
-                    self.ensure_running(bot);
-                }
-                ScriptAction::Fault(Fault::ResetConnections) => self.reset_connections(bot),
-                ScriptAction::Fault(Fault::Pause { ms }) => self.pause(bot, millis(ms)),
-                ScriptAction::Fault(Fault::FillDisk { ms }) => self.fill_disk(bot, millis(ms)),
-                ScriptAction::Fault(Fault::SetClockOffset { seconds }) => {
-                    self.set_clock_offset(bot, i64::from(seconds) * 1000);
-                    max_seconds_ahead = max_seconds_ahead.max(seconds);
-                }
-                ScriptAction::Fault(Fault::BackUp) => backups[index] = self.back_up(bot),
-                ScriptAction::Fault(Fault::RestoreBackup) => {
-                    self.replace_disk(bot, &backups[index]);
-                    self.ensure_running(bot);
+                ScriptAction::Fault(fault) => {
+                    if let Fault::SetClockOffset { seconds } = fault {
+                        max_seconds_ahead = max_seconds_ahead.max(seconds);
+                    }
+                    self.inject(bot, fault).await;
                 }
             }
         }

@@ -1,7 +1,7 @@
 //! The state behind a [`Sim`](super::Sim): the network, and one process for each bot.
 
 use alloc::boxed::Box;
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, VecDeque};
 use alloc::rc::Rc;
 use alloc::string::String;
 use alloc::sync::Arc;
@@ -13,14 +13,17 @@ use core::time::Duration;
 use std::sync::mpsc;
 
 use super::executor::{TaskQueue, WakeFlag};
+use super::faults::FaultState;
 use super::journal::Journal;
 use super::run::Watchdog;
 use crate::api::{Error, Request, Rules};
 use crate::client::{self, Bot, Driver};
 use crate::identity::{BotId, CommunityId};
-use crate::node::{Action, Node, Options, Start};
+use crate::node::{Options, Start};
 use crate::sim::adversary::Actor;
+use crate::sim::invariants::{Checker, StartInfo, Violation};
 use crate::sim::network::{BotRef, Network};
+use crate::sim::observation::Observation;
 use crate::sim::path::{Latency, PathConfig};
 use crate::time::Instant;
 
@@ -69,6 +72,14 @@ pub(super) struct World {
     pub(super) observer: Option<RequestObserver>,
     pub(super) rules: Rules,
     pub(super) journal: Journal,
+    /// How the founders of each community have started.
+    pub(super) foundings: BTreeMap<CommunityId, Start>,
+    pub(super) faults: FaultState,
+    pub(super) checker: Checker,
+    /// The first violation of an invariant, which ends the run.
+    pub(super) violation: Option<Violation>,
+    /// `true` while nodes run, to tell their panics from those of applications.
+    pub(super) is_in_node: bool,
     /// A failure that a task has detected, which ends the run.
     pub(super) error: Option<String>,
 }
@@ -82,7 +93,8 @@ impl World {
             max_ms: 50,
         }));
         net.set_disk_latency(Duration::from_millis(2));
-        net.client_actions = Some(Vec::new());
+        net.observations = Some(VecDeque::new());
+        net.store_events = false;
         Self {
             net,
             processes: Vec::new(),
@@ -94,6 +106,11 @@ impl World {
             observer: None,
             rules: Rules::default(),
             journal: Journal::default(),
+            foundings: BTreeMap::new(),
+            faults: FaultState::default(),
+            checker: Checker::default(),
+            violation: None,
+            is_in_node: false,
             error: None,
         }
     }
@@ -119,29 +136,22 @@ impl World {
     /// Starts the bot called `name` from its disk, and adds it first if it is new. The bot must be
     /// down.
     pub(super) fn start(&mut self, name: &str, launch: Launch) -> Result<Bot, Error> {
+        // What the previous run has left must not be taken for the new one's.
+        self.process_observations();
         let index = self
             .find(name)
             .unwrap_or_else(|| self.net.add_stopped_host().0);
         let mut options = Options {
             start: launch.start.clone(),
             name: name.into(),
-            addresses: [self.net.address(BotRef(index))].into(),
             peers: launch.peers.clone(),
-            crypto: Some(Arc::clone(&self.net.crypto)),
-            ..Options::default()
+            ..self.net.default_options(BotRef(index))
         };
         if let Some(configure) = &self.configure {
             configure(&mut options);
         }
-        let (seed, now) = (*self.net.rng.secret(), self.net.clocks(index));
-        let host = &self.net.hosts[index].cold;
-        let node = Node::open(
-            options,
-            &host.identity,
-            seed,
-            now,
-            host.disk.values().cloned(),
-        )?;
+        let (info, community) = (StartInfo::of(&options), launch.community);
+        let node = self.net.open_node(BotRef(index), options)?;
 
         let (handle, mut driver) = client::channel(&node);
         let (spawner, spawned) = mpsc::channel();
@@ -161,17 +171,20 @@ impl World {
         self.journal.forget_requests(name);
         self.note(Some(index), "started");
         self.net.power_on(index, Actor::Node(Box::new(node)));
+        self.checker
+            .on_start(&mut self.net, index, name, community, &info);
         Ok(handle)
     }
 
     /// Passes the applications' requests to their nodes. Returns `true` if there were any.
     pub(super) fn submit_requests(&mut self) -> bool {
         let mut has_progressed = false;
+        self.is_in_node = true;
         for index in 0..self.processes.len() {
-            let (now, at) = (self.net.clocks(index), self.net.now());
-            let (host, process) = (&mut self.net.hosts[index], &mut self.processes[index]);
-            if !host.paused
-                && let (Some(node), Some(driver)) = (host.node_mut(), &mut process.driver)
+            let (bot, at, process) = (BotRef(index), self.net.now(), &mut self.processes[index]);
+            if self.net.is_up(bot)
+                && !self.net.hosts[index].paused
+                && let Some(driver) = &mut process.driver
                 && let Some(waker) = process.driver_woken.take()
             {
                 let progress = driver.poll_with(&mut Context::from_waker(&waker), |request| {
@@ -179,7 +192,7 @@ impl World {
                         observer(index, &request);
                     }
                     let description = Journal::describe_request(&request);
-                    let id = node.request(now, request);
+                    let id = self.net.submit(bot, request);
                     self.journal.add_request(at, &process.name, id, description);
                     id
                 });
@@ -193,46 +206,80 @@ impl World {
                 self.net.drain(index);
             }
         }
+        self.is_in_node = false;
         has_progressed
     }
 
-    /// Passes the nodes' responses and events to their applications. Returns `true` if there were
-    /// any.
-    pub(super) fn deliver_responses(&mut self) -> bool {
-        let actions = self
-            .net
-            .client_actions
-            .replace(Vec::new())
-            .unwrap_or_default();
-        let (has_progressed, at) = (!actions.is_empty(), self.net.now());
-        for (index, action) in actions {
-            let process = &mut self.processes[index];
-            let Some(driver) = &mut process.driver else {
+    /// Passes what has happened on the bots to the checker and to the applications. Returns `true`
+    /// if there was anything.
+    pub(super) fn process_observations(&mut self) -> bool {
+        let mut has_progressed = false;
+        while let Some((index, seen)) = self.net.observations.as_mut().and_then(VecDeque::pop_front)
+        {
+            has_progressed = true;
+            // The timeline ends at the first violation.
+            if self.violation.is_some() {
                 continue;
-            };
-            match action {
-                Action::Respond { id, result } => {
-                    self.journal.add_response(at, &process.name, id, &result);
-                    driver.respond(id, result);
-                }
-                Action::Deliver {
-                    subscription,
-                    event,
-                } => {
-                    self.journal.add_event(at, &process.name, &event);
-                    driver.deliver(subscription, event);
-                }
-                Action::Stopped => {
-                    if let Some(driver) = process.driver.take() {
-                        driver.close(Ok(()));
-                    }
-                    self.net.power_off(index);
-                    self.note(Some(index), "stopped");
-                }
-                _ => {}
+            }
+            let verdict = self.checker.observe(&mut self.net, index, &seen);
+            self.pass_to_application(index, seen);
+            if let Err(violation) = verdict {
+                self.report(violation);
             }
         }
         has_progressed
+    }
+
+    fn pass_to_application(&mut self, index: usize, seen: Observation) {
+        let (at, process) = (self.net.now(), &mut self.processes[index]);
+        let Some(driver) = &mut process.driver else {
+            return;
+        };
+        match seen {
+            Observation::Response(id, result) => {
+                self.journal.add_response(at, &process.name, id, &result);
+                driver.respond(id, result);
+            }
+            Observation::Delivery(id, event) if !self.checker.owns_subscription(index, id) => {
+                self.journal.add_event(at, &process.name, &event);
+                driver.deliver(id, event);
+            }
+            Observation::Stopped => {
+                if let Some(driver) = process.driver.take() {
+                    driver.close(Ok(()));
+                }
+                self.net.power_off(index);
+                self.note(Some(index), "stopped");
+            }
+            _ => {}
+        }
+    }
+
+    /// Ends the run with `violation`.
+    pub(super) fn report(&mut self, violation: Violation) {
+        let Violation {
+            invariant,
+            bot,
+            message,
+        } = &violation;
+        self.note(*bot, format_args!("violates {invariant:?}: {message}"));
+        self.violation.get_or_insert(violation);
+    }
+
+    /// Returns why the run must end, if it must.
+    pub(super) fn failure(&self) -> Option<String> {
+        let Some(Violation {
+            invariant,
+            bot,
+            message,
+        }) = &self.violation
+        else {
+            return self.error.clone();
+        };
+        let name = bot.map_or("a bot", |bot| &self.processes[bot].name);
+        Some(alloc::format!(
+            "{invariant:?} is violated: {name} {message}"
+        ))
     }
 
     /// Ends the process of one bot whose host has crashed, and returns its index.

@@ -295,10 +295,6 @@ impl Observations {
                     .push_back(answers);
                 Obligation::Loaded(key.clone())
             }
-            Output::Do(Action::Notify(Event::LinkDown { link, reason, .. })) => {
-                account.forget_link(*link);
-                return self.check_close_reason(reason);
-            }
             Output::Do(Action::Stopped) => {
                 account.overdue_at.clear();
                 return Ok(());
@@ -423,6 +419,18 @@ impl Monitor for Auditor {
             if let Some((from, to)) = due {
                 (self.audit.copy_storage)(from, to);
             }
+        }
+    }
+
+    fn on_event(&self, event: &Event) {
+        if let Event::LinkDown { link, reason, .. } = event {
+            self.check(|seen| {
+                seen.accounts
+                    .entry(self.slot)
+                    .or_default()
+                    .forget_link(*link);
+                seen.check_close_reason(reason)
+            });
         }
     }
 

@@ -73,7 +73,7 @@ generators! {
 
 /// Returns one of the stable inputs. The hidden ones are reached through requests.
 fn input(u: &mut Unstructured<'_>) -> Result<Input> {
-    Ok(match u.int_in_range(0..=14)? {
+    Ok(match u.int_in_range(0..=13)? {
         0 => Input::Timeout,
         1 => Input::Accepted(u.arbitrary()?),
         2 => Input::Dialled(u.arbitrary()?, u.arbitrary()?),
@@ -96,9 +96,8 @@ fn input(u: &mut Unstructured<'_>) -> Result<Input> {
             message: u.arbitrary()?,
         }),
         10 => Input::Request(u.arbitrary()?),
-        11 => Input::SetWallClock(u.arbitrary()?),
-        13 => Input::Unsupported(u.arbitrary()?, u.arbitrary()?),
-        14 => {
+        11 => Input::Unsupported(u.arbitrary()?, u.arbitrary()?),
+        12 => {
             let path = crate::node::LinkPath {
                 transport: u.arbitrary()?,
                 address: u.arbitrary()?,

@@ -12,7 +12,7 @@ use super::targets::RequestTargets;
 use crate::api::{self, Error, Json, Request, RequestId};
 use crate::client::{Bot, Command};
 use crate::node::{Action, Input, Monitor, Node, Output};
-use crate::sim::{BotRef, Sim, SimFailure};
+use crate::sim::{Sim, SimFailure};
 use crate::time::{Instant, Now};
 
 /// Further steps of each phase are ignored.
@@ -71,6 +71,9 @@ impl HostileHost {
             } else {
                 sim.fixed_community(NAMES).await
             };
+            // The invariants assume that hosts keep their contract.
+            sim.distrust(&ann);
+            sim.distrust(&bob);
             let call = |node: &mut Node, now, call: &NodeCall| match call {
                 // An input may be rejected.
                 NodeCall::Input(input) => drop(node.handle(now, input.clone())),
@@ -88,7 +91,12 @@ impl HostileHost {
                         sim.note(&ann, format_args!("{next:?}"));
                         sim.with_network(|net| {
                             let now = net.clocks(0);
-                            net.with_node(BotRef(0), |node, _| call(node, now, next));
+                            call(
+                                net.hosts[0].node_mut().expect("the bot is running"),
+                                now,
+                                next,
+                            );
+                            net.drain(0);
                         });
                     }
                     HostStep::PeerRequest(selector, request) => {

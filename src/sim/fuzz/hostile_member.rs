@@ -8,7 +8,7 @@ use arbitrary::Arbitrary;
 use super::targets::RequestTargets;
 use crate::api::{self, Error, ErrorKind, Request};
 use crate::client::Bot;
-use crate::sim::{BotRef, Sim, SimFailure};
+use crate::sim::{Sim, SimFailure};
 
 /// Further steps of an input are ignored.
 const MAX_STEPS: usize = 32;
@@ -91,13 +91,15 @@ impl HostileMember {
     /// # Errors
     ///
     /// Returns an error if the application or one of its handlers panics, if the application
-    /// returns an error, or if its bot panics or no longer responds.
+    /// returns an error, or if its bot violates an [`Invariant`](crate::sim::Invariant) or no
+    /// longer responds.
     pub fn try_run_against<F>(&self, application: impl FnOnce(Bot) -> F) -> Result<(), SimFailure>
     where
         F: Future<Output = Result<(), Error>> + 'static,
     {
         Sim::try_run(0, async |sim| {
             let [victim, mut member] = sim.fixed_community([VICTIM, "attacker"]).await;
+            sim.distrust(&member);
             let targets = RequestTargets::observe(&sim);
             sim.launch(&victim, application(victim.clone()));
             sim.sleep(STEP_INTERVAL).await;
@@ -117,9 +119,10 @@ impl HostileMember {
                     MemberStep::Request(selector, request) => submit(selector, request),
                     MemberStep::Message(bytes) if sim.is_running(&member) => {
                         sim.with_network(|net| {
-                            net.with_node(BotRef(1), |node, now| {
-                                node.send_unchecked(now, bytes.into())
-                            });
+                            let now = net.local_time(1);
+                            let node = net.hosts[1].node_mut().expect("the bot is running");
+                            node.send_unchecked(now, bytes.into());
+                            net.drain(1);
                         })
                     }
                     MemberStep::Wait { ms } => sim.sleep(Duration::from_millis(ms.into())).await,

@@ -1,0 +1,392 @@
+//! A reference model of the replicated store.
+//!
+//! The model follows the applications' requests. It knows every write to a key, which writes
+//! supersede which, and on whose disks each is certain to be. From these it derives what a settled
+//! bot may read. Where it cannot know, it allows more: a write that was not confirmed may or may
+//! not have happened, and either of two concurrent writes may win.
+
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use super::{Invariant, Subjects, Verdict};
+use crate::api::{self, Json, MergeKind, ProposedChange, Request, RequestId, Response, Rules};
+use crate::identity::{BotId, CommunityId};
+use crate::node::Event;
+use crate::protocol::membership::MembershipEvent;
+use crate::sim::network::{BotRef, Network};
+use crate::sim::observation::Observation;
+use crate::time::{Instant, UnixMillis};
+
+/// A write that is this much later than another one must win even if its author never saw the
+/// other. The time exceeds the amount by which a wrong clock can advance a correct one's versions.
+const CLEARLY_LATER: Duration = Duration::from_secs(36 * 3600);
+
+/// The place of one value.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct Slot {
+    community: CommunityId,
+    namespace: String,
+    key: String,
+    /// The owner of the value in a per-author namespace.
+    author: Option<BotId>,
+}
+
+impl Slot {
+    fn read(&self) -> api::Get {
+        api::Get {
+            namespace: self.namespace.clone(),
+            kind: match self.author {
+                Some(_) => MergeKind::PerAuthor,
+                None => MergeKind::LastWriterWins,
+            },
+            key: self.key.clone(),
+            author: self.author,
+        }
+    }
+}
+
+struct Write {
+    author: usize,
+    /// `None` for a deletion.
+    value: Option<Json>,
+    can_expire: bool,
+    /// When the write was made, or `None` if its author's wall clock was wrong.
+    at: Option<Instant>,
+    /// The later writes whose authors knew this one.
+    superseded_by: Vec<usize>,
+    /// The bots on whose disks the write, or one that has won against it, is certain to be.
+    holders: BTreeSet<usize>,
+}
+
+/// The writes to one slot, in the order of their requests.
+#[derive(Default)]
+struct History {
+    writes: Vec<Write>,
+    /// The writes that each bot knows, and that its next write supersedes.
+    known: BTreeMap<usize, BTreeSet<usize>>,
+    /// The value of [`Network::disturbances`] when the slot was checked, unless it has changed.
+    checked: Option<u64>,
+}
+
+/// A request whose response tells the model something.
+enum Awaited {
+    Write(Slot, usize),
+    Read(Slot),
+}
+
+#[derive(Default)]
+pub(super) struct DataModel {
+    slots: BTreeMap<Slot, History>,
+    awaited: BTreeMap<(usize, RequestId), Awaited>,
+    /// The bots that some ledger has removed. The others do not accept their writes.
+    removed: BTreeSet<usize>,
+    /// The latest wall clock of any write. An entry from the future is deferred (E-6).
+    latest_write: UnixMillis,
+    /// `true` after a request that can void entries.
+    is_in_doubt: bool,
+}
+
+impl DataModel {
+    pub(super) fn on_start(&mut self, bot: usize) {
+        self.awaited.retain(|(other, _), _| *other != bot);
+        for History { writes, known, .. } in self.slots.values_mut() {
+            if let Some(known) = known.get_mut(&bot) {
+                known.retain(|write| writes[*write].holders.contains(&bot));
+            }
+        }
+    }
+
+    pub(super) fn observe(
+        &mut self,
+        net: &mut Network,
+        subjects: &Subjects,
+        bot: usize,
+        seen: &Observation,
+    ) {
+        match seen {
+            Observation::Request(id, request) => {
+                let awaited = self.on_request(net, subjects, bot, request);
+                self.awaited
+                    .extend(awaited.map(|awaited| ((bot, *id), awaited)));
+            }
+            Observation::Response(id, result) => {
+                if let (Some(awaited), Ok(response)) = (self.awaited.remove(&(bot, *id)), result) {
+                    self.on_response(bot, awaited, response);
+                }
+            }
+            Observation::StorageLost => self.forget_disk(net, bot),
+            Observation::Protocol(Event::Membership(event)) => {
+                if let MembershipEvent::MemberChanged { member, status, .. } = &**event
+                    && let Some(&member) = net.index_by_id.get(member)
+                {
+                    if status.is_some() {
+                        // Other bots report this later, or again when they replay old blocks.
+                        if member == bot {
+                            self.removed.remove(&member);
+                        }
+                    } else if self.removed.insert(member) {
+                        self.forget_disk(net, member);
+                    }
+                }
+            }
+            _ => {}
+        }
+    }
+
+    fn on_request(
+        &mut self,
+        net: &Network,
+        subjects: &Subjects,
+        bot: usize,
+        request: &Request,
+    ) -> Option<Awaited> {
+        let slot = |kind, namespace: &str, key: &str, author: Option<BotId>| Slot {
+            community: subjects.bots[bot].community,
+            namespace: namespace.into(),
+            key: key.into(),
+            author: (kind == MergeKind::PerAuthor).then(|| author.unwrap_or(net.id(BotRef(bot)))),
+        };
+        match request {
+            Request::Get(get) => {
+                let slot = slot(get.kind, &get.namespace, &get.key, get.author);
+                return Some(Awaited::Read(slot));
+            }
+            Request::Put(put) => {
+                let slot = slot(put.kind, &put.namespace, &put.key, None);
+                let can_expire = put.ttl_ms.is_some() || put.expires_at.is_some();
+                return Some(self.write(net, bot, slot, Some(put.value.clone()), can_expire));
+            }
+            Request::Delete(delete) => {
+                let slot = slot(delete.kind, &delete.namespace, &delete.key, None);
+                return Some(self.write(net, bot, slot, None, false));
+            }
+            // An entry of a batch may be skipped or rejected, so it is never taken as confirmed.
+            Request::PutBatch(batch) => {
+                for entry in &batch.entries {
+                    let slot = slot(batch.kind, &batch.namespace, &entry.key, None);
+                    let value = Some(entry.value.clone());
+                    self.write(net, bot, slot, value, entry.expires_at.is_some());
+                }
+            }
+            _ => self.is_in_doubt |= can_void_entries(request),
+        }
+        None
+    }
+
+    fn write(
+        &mut self,
+        net: &Network,
+        bot: usize,
+        slot: Slot,
+        value: Option<Json>,
+        can_expire: bool,
+    ) -> Awaited {
+        let history = self.slots.entry(slot.clone()).or_default();
+        let id = history.writes.len();
+        let known = history.known.insert(bot, [id].into());
+        for earlier in known.into_iter().flatten() {
+            history.writes[earlier].superseded_by.push(id);
+        }
+        let wall = net.clocks(bot).wall;
+        history.writes.push(Write {
+            author: bot,
+            value,
+            can_expire,
+            at: (wall == net.true_wall_clock()).then(|| net.now()),
+            superseded_by: Vec::new(),
+            holders: BTreeSet::new(),
+        });
+        history.checked = None;
+        self.latest_write = self.latest_write.max(wall);
+        Awaited::Write(slot, id)
+    }
+
+    fn on_response(&mut self, bot: usize, awaited: Awaited, response: &Response) {
+        match (awaited, response) {
+            (Awaited::Write(slot, id), Response::Put(()) | Response::Delete(true)) => {
+                if let Some(history) = self.slots.get_mut(&slot)
+                    && !self.removed.contains(&bot)
+                {
+                    history.writes[id].holders.insert(bot);
+                    history.checked = None;
+                }
+            }
+            (Awaited::Read(slot), Response::Get(Some(entry))) => {
+                if let Some(history) = self.slots.get_mut(&slot)
+                    && let Some(id) = history.only_write_of(&entry.value)
+                {
+                    history.known.entry(bot).or_default().insert(id);
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// Stops counting on the disk of `bot`, after asking the others which of its writes they have.
+    fn forget_disk(&mut self, net: &mut Network, bot: usize) {
+        for (slot, history) in &mut self.slots {
+            let mut was_holder = false;
+            for write in &mut history.writes {
+                was_holder |= write.holders.remove(&bot);
+            }
+            let others = net.bots().filter(|other| was_holder && other.0 != bot);
+            for other in others.filter(|other| !self.removed.contains(&other.0)) {
+                if !net.is_writing(other)
+                    && let Some(Ok(Some(entry))) = net.query(other, slot.read())
+                    && let Some(id) = history.only_write_of(&entry.value)
+                {
+                    history.writes[id].holders.insert(other.0);
+                }
+            }
+        }
+    }
+
+    /// Returns `true` if the model knows what `bots` may read now.
+    fn is_decidable(&self, net: &Network, bots: &[usize]) -> bool {
+        let wall = net.true_wall_clock();
+        !self.is_in_doubt
+            && self.latest_write <= wall
+            && bots.iter().all(|bot| net.clocks(*bot).wall == wall)
+    }
+
+    /// Reads every slot that may have changed on each of `bots`.
+    pub(super) fn check_reads(
+        &self,
+        net: &mut Network,
+        subjects: &Subjects,
+        bots: &[usize],
+    ) -> Verdict {
+        if !self.is_decidable(net, bots) {
+            return Ok(());
+        }
+        for (slot, history) in &self.slots {
+            let is_held = |write: &Write| bots.iter().any(|bot| write.holders.contains(bot));
+            if history.checked == Some(net.disturbances) || !history.writes.iter().any(is_held) {
+                continue;
+            }
+            let candidates = history.candidates(is_held);
+            for &bot in bots {
+                let Slot { namespace, key, .. } = slot;
+                let problem = match net.query(BotRef(bot), slot.read()) {
+                    Some(Ok(entry)) => history.judge(&candidates, entry.map(|entry| entry.value)),
+                    Some(Err(error)) => Some((Invariant::NoLostWrites, format!("{error:?}"))),
+                    None => Some((Invariant::NoLostWrites, "a value that it lacks".into())),
+                };
+                if let Some((invariant, found)) = problem {
+                    let expected = history.describe(subjects, &candidates);
+                    let message =
+                        format!("reads {found} under {namespace}/{key}, instead of {expected}");
+                    return invariant.violated(bot, message);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Notes that the bots of each group have the same entries on their disks.
+    pub(super) fn on_settled(&mut self, net: &Network, groups: &[Vec<usize>]) {
+        if !groups.iter().all(|bots| self.is_decidable(net, bots)) {
+            return;
+        }
+        let disturbances = Some(net.disturbances);
+        for history in self.slots.values_mut() {
+            if core::mem::replace(&mut history.checked, disturbances) == disturbances {
+                continue;
+            }
+            for bots in groups {
+                let is_held = |write: &Write| bots.iter().any(|bot| write.holders.contains(bot));
+                for id in history.candidates(is_held) {
+                    if is_held(&history.writes[id]) {
+                        history.writes[id].holders.extend(bots);
+                        for bot in bots {
+                            history.known.entry(*bot).or_default().insert(id);
+                        }
+                    }
+                }
+            }
+        }
+    }
+}
+
+impl History {
+    fn only_write_of(&self, value: &Json) -> Option<usize> {
+        let ids = 0..self.writes.len();
+        let mut ids = ids.filter(|id| self.writes[*id].value.as_ref() == Some(value));
+        ids.next().filter(|_| ids.next().is_none())
+    }
+
+    /// Returns the writes that can determine the value: those that no held write supersedes.
+    fn candidates(&self, is_held: impl Fn(&Write) -> bool) -> BTreeSet<usize> {
+        let held = self.writes.iter().filter(|write| is_held(write));
+        let latest = held.filter_map(|write| write.at).max();
+        let mut candidates = BTreeSet::new();
+        for (id, write) in self.writes.iter().enumerate().rev() {
+            let counts =
+                |later: &usize| is_held(&self.writes[*later]) || !candidates.contains(later);
+            let is_old = write.at.is_some_and(|at| Some(at + CLEARLY_LATER) < latest);
+            if !is_old && !write.superseded_by.iter().any(counts) {
+                candidates.insert(id);
+            }
+        }
+        candidates
+    }
+
+    /// Returns the invariant that reading `value` violates, if any, and a description of the value.
+    fn judge(
+        &self,
+        candidates: &BTreeSet<usize>,
+        value: Option<Json>,
+    ) -> Option<(Invariant, String)> {
+        let explains =
+            |write: &Write| write.value == value || (value.is_none() && write.can_expire);
+        if candidates.iter().any(|id| explains(&self.writes[*id])) {
+            return None;
+        }
+        Some(match &value {
+            None => (Invariant::NoLostWrites, "nothing".into()),
+            Some(value) if self.writes.iter().any(explains) => (
+                Invariant::NoResurrection,
+                format!("the superseded {value:.40}"),
+            ),
+            Some(value) => (
+                Invariant::NoLostWrites,
+                format!("the unwritten {value:.40}"),
+            ),
+        })
+    }
+
+    fn describe(&self, subjects: &Subjects, candidates: &BTreeSet<usize>) -> String {
+        let describe = |id: &usize| {
+            let Write { author, value, .. } = &self.writes[*id];
+            match value {
+                Some(value) => format!("{value:.40} by {}", subjects.name(*author)),
+                None => format!("a deletion by {}", subjects.name(*author)),
+            }
+        };
+        candidates
+            .iter()
+            .map(describe)
+            .collect::<Vec<_>>()
+            .join(" or ")
+    }
+}
+
+fn can_void_entries(request: &Request) -> bool {
+    let Request::Propose(proposal) = request else {
+        return matches!(
+            request,
+            Request::SetMembers(_) | Request::ConfirmCheckpoint(_)
+        );
+    };
+    match &proposal.change {
+        ProposedChange::Remove { cutoff_at, .. } => cutoff_at.is_some_and(|at| at.0 < u64::MAX),
+        ProposedChange::Amend { rules } => {
+            let default = Rules::default();
+            rules.max_entries < default.max_entries || rules.max_bytes < default.max_bytes
+        }
+        _ => false,
+    }
+}

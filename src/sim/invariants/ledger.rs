@@ -1,0 +1,218 @@
+//! The safety properties of voting, which section 15 of the
+//! [specification](crate::manual::membership) states.
+
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::format;
+use alloc::string::ToString;
+use alloc::vec::Vec;
+
+use super::posts::PostModel;
+use super::{Invariant, Subjects, Verdict};
+use crate::api::{self, Checkpoint, Choice, ProposalOutcome, Request};
+use crate::identity::{BotId, CommunityId};
+use crate::node::Event;
+use crate::protocol::link::LinkKind;
+use crate::protocol::membership::{Change, MembershipEvent, Proof, StatusCause};
+use crate::sim::network::{BotRef, Network};
+use crate::sim::observation::Observation;
+use crate::time::Instant;
+
+#[derive(Default)]
+pub(super) struct LedgerModel {
+    /// The block at each height of each community, with the bots that have it on their disks.
+    blocks: BTreeMap<(CommunityId, u64), (Checkpoint, BTreeSet<usize>)>,
+    /// The communities in which an owner has confirmed a recovery, which forks the ledger.
+    recovered: BTreeSet<CommunityId>,
+    /// The bots that have lost stored state since they last settled.
+    amnesiac: BTreeSet<usize>,
+    /// The bots that may have contradicted themselves, because a block was decided while they were
+    /// amnesiac, with the height of that block.
+    excused: BTreeSet<(usize, u64)>,
+    /// The bot and the proposal number of each request to vote yes.
+    yes_votes: BTreeSet<(usize, u64)>,
+    /// When each bot executed the removal of each key. A crash can lose that block, so this covers
+    /// only the bot's current run.
+    removals: BTreeMap<(usize, BotId), Instant>,
+}
+
+impl LedgerModel {
+    pub(super) fn on_start(&mut self, bot: usize) {
+        self.removals.retain(|(other, _), _| *other != bot);
+    }
+
+    pub(super) fn on_settled<'a>(&mut self, bots: impl Iterator<Item = &'a usize>) {
+        for bot in bots {
+            self.amnesiac.remove(bot);
+        }
+    }
+
+    pub(super) fn observe(
+        &mut self,
+        net: &mut Network,
+        subjects: &Subjects,
+        posts: &PostModel,
+        bot: usize,
+        seen: &Observation,
+    ) -> Verdict {
+        match seen {
+            Observation::Request(_, Request::Vote(vote)) if vote.choice == Choice::Yes => {
+                let number = vote.proposal.trim_start_matches('#').split(':').next();
+                let number = number.and_then(|number| number.parse().ok());
+                self.yes_votes.extend(number.map(|number| (bot, number)));
+            }
+            Observation::Request(_, Request::ConfirmCheckpoint(_)) => {
+                self.recovered.insert(subjects.bots[bot].community);
+            }
+            Observation::StorageLost => {
+                self.amnesiac.insert(bot);
+                for (_, holders) in self.blocks.values_mut() {
+                    holders.remove(&bot);
+                }
+            }
+            Observation::Protocol(Event::Membership(event)) => {
+                return self.on_event(net, subjects, bot, event);
+            }
+            Observation::Protocol(Event::LinkUp {
+                peer,
+                kind: LinkKind::Member | LinkKind::Consensus,
+                ..
+            }) if self.removals.contains_key(&(bot, *peer)) => {
+                let message = format!("opened a member link with the removed {peer:?}");
+                return Invariant::Revocation.violated(bot, message);
+            }
+            Observation::Protocol(Event::Post { post, .. }) => {
+                let id = post.id();
+                if let Some(removed_at) = self.removals.get(&(bot, id.author))
+                    && posts.sent_at(&id) > Some(*removed_at)
+                {
+                    let message = format!("delivered {id:?} of a removed member");
+                    return Invariant::Revocation.violated(bot, message);
+                }
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn on_event(
+        &mut self,
+        net: &mut Network,
+        subjects: &Subjects,
+        bot: usize,
+        event: &MembershipEvent,
+    ) -> Verdict {
+        match event {
+            MembershipEvent::Committed(block) => return self.on_block(subjects, bot, *block),
+            MembershipEvent::CheckpointAdopted(block) => {
+                self.on_start(bot);
+                return self.on_block(subjects, bot, *block);
+            }
+            MembershipEvent::Misbehaviour(evidence) if evidence.is_equivocation() => {
+                let height = evidence.height();
+                if let Some(voter) = subjects.honest(net, &evidence.voter())
+                    && !self.amnesiac.contains(&voter)
+                    && !self.excused.contains(&(voter, height))
+                    && !self.recovered.contains(&subjects.bots[bot].community)
+                {
+                    let message = format!("signed conflicting messages at height {height}");
+                    return Invariant::LedgersAgree.violated(voter, message);
+                }
+            }
+            MembershipEvent::Decided(decision) => {
+                return self.check_votes(net, subjects, bot, decision.proposal.id.number);
+            }
+            MembershipEvent::MemberChanged {
+                member,
+                status: None,
+                cause,
+            } => {
+                self.removals.insert((bot, *member), net.now());
+                if let StatusCause::Decision(number) = cause {
+                    return check_removal(net, subjects, bot, *member, *number);
+                }
+            }
+            MembershipEvent::MemberChanged { member, .. } => {
+                self.removals.remove(&(bot, *member));
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn on_block(&mut self, subjects: &Subjects, bot: usize, block: Checkpoint) -> Verdict {
+        let (community, height) = (subjects.bots[bot].community, block.height);
+        let amnesiac = self.amnesiac.iter().map(|bot| (*bot, height));
+        self.excused.extend(amnesiac);
+        let entry = self.blocks.entry((community, height));
+        let (known, holders) = entry.or_insert((block, BTreeSet::new()));
+        if let Some(other) = holders.first()
+            && *known != block
+            && !self.recovered.contains(&community)
+        {
+            let other = subjects.name(*other);
+            let message = format!("committed another block than {other} at height {height}");
+            return Invariant::LedgersAgree.violated(bot, message);
+        }
+        *known = block;
+        holders.insert(bot);
+        Ok(())
+    }
+
+    /// Checks that each honest bot whose yes has counted for a decided proposal was asked to.
+    fn check_votes(
+        &self,
+        net: &mut Network,
+        subjects: &Subjects,
+        bot: usize,
+        number: u64,
+    ) -> Verdict {
+        let proposal = number.to_string();
+        let Some(Ok(proposal)) = net.query(BotRef(bot), api::GetProposal { proposal }) else {
+            return Ok(());
+        };
+        let voters = proposal
+            .yes
+            .iter()
+            .filter(|voter| voter.id != proposal.author.id);
+        let mut voters = voters.filter_map(|voter| subjects.honest(net, &voter.id));
+        match voters.find(|voter| !self.yes_votes.contains(&(*voter, number))) {
+            None => Ok(()),
+            Some(voter) => {
+                let voter = subjects.name(voter);
+                let message = format!("counted a yes on proposal {number} that {voter} never gave");
+                Invariant::MembershipIsVoted.violated(bot, message)
+            }
+        }
+    }
+}
+
+/// Checks that `bot` can prove a removal to somebody who knows only the community's id (M-56).
+fn check_removal(
+    net: &mut Network,
+    subjects: &Subjects,
+    bot: usize,
+    member: BotId,
+    number: u64,
+) -> Verdict {
+    let proposal = number.to_string();
+    let file = match net.query(BotRef(bot), api::GetProof { proposal }) {
+        None => return Ok(()),
+        Some(file) => file.ok().and_then(|file| decode_hex(&file.hex)),
+    };
+    let community = subjects.bots[bot].community;
+    let proof = file.and_then(|file| Proof::verify(&file, community, None, &*net.crypto).ok());
+    let is_proved = proof.as_ref().map(Proof::decision).is_some_and(|decision| {
+        decision.outcome == ProposalOutcome::Passed
+            && matches!(decision.proposal.change, Change::Remove { key, .. } if key == member)
+    });
+    if is_proved {
+        return Ok(());
+    }
+    let message = format!("cannot prove the removal of {member:?} by proposal {number}");
+    Invariant::MembershipIsVoted.violated(bot, message)
+}
+
+fn decode_hex(text: &str) -> Option<Vec<u8>> {
+    let byte = |at| u8::from_str_radix(text.get(at..at + 2)?, 16).ok();
+    (0..text.len()).step_by(2).map(byte).collect()
+}

@@ -1,0 +1,320 @@
+//! The invariants about posts.
+//!
+//! What a bot delivers is taken from a subscription to all topics, and is compared with the
+//! requests of the author. Applications do not see the ids of posts, so those come from the
+//! monitor.
+
+use alloc::collections::{BTreeMap, VecDeque};
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use super::links::LinkModel;
+use super::{Invariant, Subjects, Verdict};
+use crate::api::{self, Json, Request, RequestId};
+use crate::identity::BotId;
+use crate::node::Event;
+use crate::protocol::broadcast::{Post, PostId};
+use crate::sim::network::{BotRef, Network};
+use crate::sim::observation::Observation;
+use crate::time::Instant;
+
+/// How long a post may be on an open link, because a full send queue drains slowly.
+const MAX_TRANSIT_TIME: Duration = Duration::from_secs(55);
+/// How long a bot may take to reorder a post and to persist its cursor.
+const MAX_DELIVERY_DELAY: Duration = Duration::from_secs(10);
+/// For this long after a start, a wrong clock can date a new post before the horizon (P-20).
+const HORIZON_UNCERTAINTY: Duration = Duration::from_secs(370);
+
+/// The topic and the body of a post.
+type Content = (String, Json);
+
+/// What one bot has published.
+#[derive(Default)]
+struct Author {
+    /// The positions among the bot's requests at which each content was published.
+    positions: BTreeMap<Content, Vec<usize>>,
+    count: usize,
+    /// The contents of the requests of this run that have not been answered.
+    unanswered: BTreeMap<RequestId, Content>,
+}
+
+/// What one bot has delivered.
+#[derive(Default)]
+struct Receiver {
+    started_at: Instant,
+    /// How often the bot has lost stored state.
+    epoch: u32,
+    /// The time and the epoch of each delivery.
+    delivered: BTreeMap<PostId, (Instant, u32)>,
+    /// For each author, the first of its positions that can still be delivered in this epoch.
+    next_position: BTreeMap<usize, usize>,
+    /// The posts that the protocol has accepted, and that have yet to reach the subscription.
+    accepted: VecDeque<Post>,
+    /// The posts of honest authors that the bot has sent or delivered since it last settled.
+    handled: Vec<(Instant, PostId)>,
+    /// The gaps that the bot has reported in this run.
+    gaps: Vec<(Instant, BotId)>,
+}
+
+/// The state of the network when it last settled.
+struct Settled {
+    disturbances: u64,
+    groups: Vec<Vec<usize>>,
+    /// How many posts of an author with a given content each receiver still has to deliver.
+    owed: BTreeMap<(usize, usize, Content), u32>,
+}
+
+#[derive(Default)]
+pub(super) struct PostModel {
+    authors: BTreeMap<usize, Author>,
+    receivers: BTreeMap<usize, Receiver>,
+    /// The signature of each post, and when its author first sent it.
+    sent: BTreeMap<PostId, ([u8; 64], Instant)>,
+    settled: Option<Settled>,
+    members_changed_at: Instant,
+}
+
+impl PostModel {
+    pub(super) fn on_start(&mut self, net: &Network, bot: usize) {
+        self.authors.entry(bot).or_default().unanswered.clear();
+        let receiver = self.receivers.entry(bot).or_default();
+        receiver.started_at = net.now();
+        receiver.accepted.clear();
+        receiver.handled.clear();
+        receiver.gaps.clear();
+    }
+
+    pub(super) fn on_members_changed(&mut self, net: &Network) {
+        self.settled = None;
+        self.members_changed_at = net.now();
+    }
+
+    pub(super) fn on_settled(&mut self, net: &Network, groups: Vec<Vec<usize>>) {
+        for bot in groups.iter().flatten() {
+            let handled = &mut self.receivers.entry(*bot).or_default().handled;
+            handled.retain(|(at, _)| net.now().since(*at) < MAX_TRANSIT_TIME);
+        }
+        self.settled = Some(Settled {
+            disturbances: net.disturbances,
+            groups,
+            owed: BTreeMap::new(),
+        });
+    }
+
+    /// Returns when the post `id` first left its author, if that is a node.
+    pub(super) fn sent_at(&self, id: &PostId) -> Option<Instant> {
+        self.sent.get(id).map(|(_, at)| *at)
+    }
+
+    pub(super) fn observe(
+        &mut self,
+        net: &Network,
+        subjects: &Subjects,
+        bot: usize,
+        seen: &Observation,
+    ) -> Verdict {
+        let receiver = self.receivers.entry(bot).or_default();
+        match seen {
+            Observation::Request(id, Request::Publish(post)) => {
+                self.on_publish(net, bot, *id, (post.topic.clone(), post.body.clone()));
+            }
+            Observation::Response(id, result) => self.on_response(bot, *id, result.is_ok()),
+            Observation::PostSent(post) => return self.on_sent(net, bot, post),
+            Observation::Protocol(Event::Post { post, .. }) => {
+                receiver.accepted.push_back(post.clone());
+            }
+            Observation::Delivery(id, event) if *id == subjects.bots[bot].posts => match event {
+                api::Event::Post(post) => return self.on_delivery(net, subjects, bot, post),
+                api::Event::PostGap { from, .. } => receiver.gaps.push((net.now(), from.id)),
+                _ => {}
+            },
+            Observation::StorageLost => {
+                receiver.epoch += 1;
+                receiver.next_position.clear();
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn on_publish(&mut self, net: &Network, bot: usize, id: RequestId, content: Content) {
+        let author = self.authors.entry(bot).or_default();
+        let positions = author.positions.entry(content.clone()).or_default();
+        positions.push(author.count);
+        author.count += 1;
+        author.unanswered.insert(id, content.clone());
+
+        let Some(Settled { groups, owed, .. }) = &mut self.settled else {
+            return;
+        };
+        let can_deliver = |receiver: usize| {
+            let uptime = net.now().since(self.receivers[&receiver].started_at);
+            let can_date = !net.has_had_wrong_clock || uptime > HORIZON_UNCERTAINTY;
+            can_date && !net.is_disk_full(BotRef(receiver))
+        };
+        let group = groups.iter().find(|group| group.contains(&bot));
+        for &receiver in group.into_iter().flatten() {
+            if receiver != bot && can_deliver(receiver) {
+                *owed.entry((receiver, bot, content.clone())).or_default() += 1;
+            }
+        }
+    }
+
+    fn on_response(&mut self, bot: usize, id: RequestId, is_ok: bool) {
+        let content = self.authors.entry(bot).or_default().unanswered.remove(&id);
+        if let (Some(content), Some(settled), false) = (content, &mut self.settled, is_ok) {
+            for receiver in self.receivers.keys() {
+                settled.release((*receiver, bot, content.clone()));
+            }
+        }
+    }
+
+    fn on_sent(&mut self, net: &Network, bot: usize, post: &Post) -> Verdict {
+        let (id, now) = (post.id(), net.now());
+        let (signature, _) = self.sent.entry(id).or_insert_with(|| {
+            let author = self.receivers.entry(bot).or_default();
+            author.handled.push((now, id));
+            (*post.signature(), now)
+        });
+        if signature != post.signature() {
+            return Invariant::UniquePostIds.violated(bot, format!("sent two posts as {id:?}"));
+        }
+        Ok(())
+    }
+
+    fn on_delivery(
+        &mut self,
+        net: &Network,
+        subjects: &Subjects,
+        bot: usize,
+        post: &api::Post,
+    ) -> Verdict {
+        let is_same = |accepted: &Post| {
+            (accepted.id().author, accepted.topic()) == (post.from.id, &*post.topic)
+                && accepted.body() == post.body.as_bytes()
+        };
+        let receiver = self.receivers.entry(bot).or_default();
+        let Some(id) = receiver
+            .accepted
+            .pop_front()
+            .filter(is_same)
+            .map(|post| post.id())
+        else {
+            let message = format!("delivered a post that it had not received: {post:?}");
+            return Invariant::Authentic.violated(bot, message);
+        };
+        if !net.index_by_id.contains_key(&id.author) {
+            return Invariant::Authentic.violated(bot, format!("delivered {id:?} of a stranger"));
+        }
+        let author = subjects.honest(net, &id.author);
+        let previous = receiver.delivered.insert(id, (net.now(), receiver.epoch));
+        if let Some((_, epoch)) = previous {
+            let is_same_epoch = epoch == receiver.epoch;
+            let sent_at = self.sent_at(&id).unwrap_or_default();
+            let has_sound_clock = |bot| !net.has_gained_time_since(bot, sent_at);
+            if is_same_epoch || (author.is_some_and(has_sound_clock) && has_sound_clock(bot)) {
+                return Invariant::AtMostOnce.violated(bot, format!("delivered {id:?} twice"));
+            }
+        }
+        let Some(author) = author else {
+            return Ok(());
+        };
+
+        let content = (post.topic.clone(), post.body.clone());
+        if let Some(settled) = &mut self.settled {
+            settled.release((bot, author, content.clone()));
+        }
+        let Some(positions) = self.authors[&author].positions.get(&content) else {
+            let message = format!("delivered {id:?}, which was not published: {post:?}");
+            return Invariant::Authentic.violated(bot, message);
+        };
+        let receiver = self.receivers.entry(bot).or_default();
+        receiver.handled.push((net.now(), id));
+        // Of several requests with this content, the earliest leaves the most room for later ones.
+        let next = receiver.next_position.entry(author).or_default();
+        let Some(position) = positions.get(positions.partition_point(|other| other < next)) else {
+            let message = format!("delivered {id:?} after a later post of its author");
+            return Invariant::FifoOrder.violated(bot, message);
+        };
+        *next = position + 1;
+        Ok(())
+    }
+
+    /// Checks that `bots` have delivered the posts since they last settled.
+    pub(super) fn check_complete(
+        &self,
+        net: &Network,
+        subjects: &Subjects,
+        bots: &[usize],
+    ) -> Verdict {
+        let settled = self.settled.iter();
+        let mut owed = settled
+            .filter(|settled| settled.disturbances == net.disturbances)
+            .flat_map(|settled| settled.owed.keys());
+        let is_due = |bot: &usize| bots.contains(bot) && subjects.is_honest(net, *bot);
+        match owed.find(|(bot, author, _)| is_due(bot) && is_due(author)) {
+            None => Ok(()),
+            Some((bot, author, (topic, body))) => {
+                let author = subjects.name(*author);
+                let message = format!("lacks a post of {author} on {topic:?}: {body:.60}");
+                Invariant::CompleteDelivery.violated(*bot, message)
+            }
+        }
+    }
+
+    /// Checks that a post which one of `bots` had while it was linked with another has reached that
+    /// one, if the link is still open.
+    pub(super) fn check_links(
+        &self,
+        net: &Network,
+        subjects: &Subjects,
+        links: &LinkModel,
+        bots: &[usize],
+    ) -> Verdict {
+        let pairs = bots
+            .iter()
+            .flat_map(|bot| bots.iter().map(move |peer| (*bot, *peer)));
+        for (bot, peer) in pairs {
+            let Some(since) = links.linked_since(net, bot, peer) else {
+                continue;
+            };
+            let from = since.max(self.members_changed_at) + MAX_DELIVERY_DELAY;
+            let is_lost = |(at, id): &&(Instant, PostId)| {
+                from < *at
+                    && *at + MAX_TRANSIT_TIME <= net.now()
+                    && id.author != net.id(BotRef(peer))
+                    && !self.receivers[&peer].delivered.contains_key(id)
+                    && !self.may_have_skipped(peer, id, *at)
+            };
+            if let Some((_, id)) = self.receivers[&bot].handled.iter().find(is_lost) {
+                let bot = subjects.name(bot);
+                let message = format!("lacks {id:?}, although its link with {bot} stayed open");
+                return Invariant::LinkConsistency.violated(peer, message);
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns `true` if the protocol let `bot` skip the post `id`, which a neighbour had at `at`.
+    fn may_have_skipped(&self, bot: usize, id: &PostId, at: Instant) -> bool {
+        let receiver = &self.receivers[&bot];
+        let is_before_horizon = self.sent_at(id) < Some(receiver.started_at);
+        let is_overtaken = (receiver.delivered.range(id..))
+            .take_while(|(later, _)| later.author == id.author)
+            .any(|(_, (delivered_at, _))| *delivered_at <= at);
+        let is_misdated = at < receiver.started_at + HORIZON_UNCERTAINTY
+            && (receiver.gaps.iter())
+                .any(|(gap_at, author)| *author == id.author && *gap_at <= at + MAX_DELIVERY_DELAY);
+        is_before_horizon || is_overtaken || is_misdated
+    }
+}
+
+impl Settled {
+    fn release(&mut self, debt: (usize, usize, Content)) {
+        if let Some(count @ 2..) = self.owed.remove(&debt) {
+            self.owed.insert(debt, count - 1);
+        }
+    }
+}

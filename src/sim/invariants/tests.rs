@@ -1,0 +1,450 @@
+//! Plants a violation of each invariant in a running simulation, and expects it to be reported.
+
+use alloc::boxed::Box;
+use alloc::string::ToString;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use super::Invariant::{self, *};
+use crate::api::{self, Checkpoint, Choice, Json, ProposedChange, RequestId};
+use crate::client::Bot;
+use crate::node::{Event, Input, LinkId, Monitor};
+use crate::protocol::broadcast::Post;
+use crate::protocol::membership::{BlockId, MembershipEvent, StatusCause};
+use crate::sim::observation::Observation;
+use crate::sim::{Attack, BotRef, Fault, Network, Sim};
+use crate::time::Instant;
+
+const SECOND: Duration = Duration::from_secs(1);
+const ANN: usize = 0;
+const BOB: usize = 1;
+
+/// Runs `test` on three voters, and asserts that it violates `invariant` with `message`.
+#[track_caller]
+fn expect(invariant: Invariant, message: &str, test: impl AsyncFnOnce(&Sim, [Bot; 3])) {
+    let result = Sim::try_run(1, async |sim| {
+        let bots = sim.community(["ann", "bob", "cat"]).await;
+        test(&sim, bots).await;
+    });
+    let failure = result.expect_err("the planted violation is found");
+    let found = failure
+        .violation
+        .as_ref()
+        .map(|violation| violation.invariant);
+    assert!(
+        found == Some(invariant) && failure.cause.contains(message),
+        "{failure}"
+    );
+}
+
+fn plant(sim: &Sim, bot: usize, observation: Observation) {
+    sim.with_network(|net| net.observe(bot, observation));
+}
+
+fn plant_membership(sim: &Sim, bot: usize, event: MembershipEvent) {
+    plant(
+        sim,
+        bot,
+        Observation::Protocol(Event::Membership(Box::new(event))),
+    );
+}
+
+/// Runs the network for `duration`, and removes the observations for which `intercept` returns
+/// `true` before the checker sees them.
+fn intercept(
+    sim: &Sim,
+    duration: Duration,
+    intercept: impl Fn(usize, &Observation) -> bool,
+) -> Vec<Observation> {
+    sim.with_network(|net| {
+        net.run_for(duration);
+        let observations = net.observations.take().unwrap_or_default().into_iter();
+        let (taken, kept): (Vec<_>, Vec<_>) =
+            observations.partition(|(bot, seen)| intercept(*bot, seen));
+        net.observations = Some(kept.into());
+        taken.into_iter().map(|(_, seen)| seen).collect()
+    })
+}
+
+/// Has ann publish `body`, and returns the post, which bob has not delivered as far as the checker
+/// knows, with the link on which it has arrived.
+fn intercept_post(sim: &Sim, body: &[u8]) -> (Post, LinkId) {
+    sim.with_network(|net| net.publish(BotRef(ANN), body));
+    let is_post = |bot, seen: &Observation| {
+        bot == BOB
+            && matches!(
+                seen,
+                Observation::Protocol(Event::Post { .. }) | Observation::Delivery(..)
+            )
+    };
+    match intercept(sim, SECOND, is_post).remove(0) {
+        Observation::Protocol(Event::Post { post, link }) => (post, link),
+        other => panic!("{other:?}"),
+    }
+}
+
+/// Makes the checker believe that bob has delivered a post.
+fn plant_delivery(sim: &Sim, (post, link): (Post, LinkId)) {
+    let delivered = api::Post {
+        from: post.id().author.into(),
+        topic: post.topic().into(),
+        body: Json::from_raw(post.body()),
+    };
+    plant(sim, BOB, Observation::Protocol(Event::Post { post, link }));
+    plant(
+        sim,
+        BOB,
+        Observation::Delivery(RequestId(1), api::Event::Post(delivered)),
+    );
+}
+
+/// Returns `post` with one bit of its signature, or else of its body, flipped.
+fn tampered(post: &Post, flips_signature: bool) -> Post {
+    let mut bytes = post.message().to_vec();
+    let part = if flips_signature {
+        &post.signature()[..]
+    } else {
+        &post.body()
+    };
+    let at = bytes
+        .windows(part.len())
+        .position(|other| other == part)
+        .unwrap();
+    bytes[at] ^= 1;
+    Post::decode(&bytes.into()).unwrap()
+}
+
+/// Takes the event with which a member link of bob reopens.
+fn intercept_link_up(sim: &Sim, bob: &Bot) -> Event {
+    sim.reset_connections(bob);
+    let is_link_up = |bot, seen: &Observation| {
+        bot == BOB
+            && matches!(seen, Observation::Protocol(Event::LinkUp { kind, .. }) if *kind == crate::protocol::link::LinkKind::Member)
+    };
+    match intercept(sim, 20 * SECOND, is_link_up).remove(0) {
+        Observation::Protocol(event) => event,
+        other => panic!("{other:?}"),
+    }
+}
+
+#[test]
+fn repeated_post_is_found() {
+    for has_lost_storage in [false, true] {
+        expect(AtMostOnce, "twice", async |sim, _| {
+            let post = intercept_post(sim, b"once");
+            plant_delivery(sim, post.clone());
+            if has_lost_storage {
+                plant(sim, BOB, Observation::StorageLost);
+            }
+            plant_delivery(sim, post);
+        });
+    }
+}
+
+#[test]
+fn host_that_confirms_writes_early_repeats_posts() {
+    expect(AtMostOnce, "twice", async |sim, [_, bob, cat]| {
+        // The horizon does not hold back the posts of an adversary, which are dated in the future.
+        sim.corrupt(&cat, Attack::Scripted);
+        sim.sleep(400 * SECOND).await;
+        let post = sim.with_network(|net| {
+            net.ack_before_durable = true;
+            net.set_disk_latency(600 * SECOND);
+            net.with_adversary(BotRef(2), |adversary, _| adversary.sign(b"once", false))
+        });
+        for _ in 0..2 {
+            sim.with_network(|net| {
+                net.with_adversary(BotRef(2), |adversary, now| {
+                    for (link, _) in adversary.links().collect::<Vec<_>>() {
+                        adversary.send(now, link, &post);
+                    }
+                });
+            });
+            sim.sleep(10 * SECOND).await;
+            sim.restart(&bob).await;
+            sim.sleep(400 * SECOND).await;
+        }
+    });
+}
+
+#[test]
+fn reordered_posts_are_found() {
+    expect(FifoOrder, "after a later post", async |sim, _| {
+        let [first, second] = [b"1", b"2"].map(|body| intercept_post(sim, body));
+        plant_delivery(sim, second);
+        plant_delivery(sim, first);
+    });
+}
+
+#[test]
+fn reused_post_id_is_found() {
+    expect(UniquePostIds, "sent two posts", async |sim, _| {
+        let (post, _) = intercept_post(sim, b"original");
+        plant(sim, ANN, Observation::PostSent(tampered(&post, true)));
+    });
+}
+
+#[test]
+fn forged_post_is_found() {
+    expect(Authentic, "was not published", async |sim, _| {
+        let (post, link) = intercept_post(sim, b"original");
+        plant_delivery(sim, (tampered(&post, false), link));
+    });
+}
+
+#[test]
+fn second_link_with_a_peer_is_found() {
+    expect(
+        LinkConsistency,
+        "a second link",
+        async |sim, [_, bob, _]| {
+            let mut link_up = intercept_link_up(sim, &bob);
+            for id in [1_000, 1_001] {
+                if let Event::LinkUp { link, .. } = &mut link_up {
+                    *link = LinkId(id);
+                }
+                plant(sim, BOB, Observation::Protocol(link_up.clone()));
+            }
+        },
+    );
+}
+
+#[test]
+fn post_that_an_open_link_loses_is_found() {
+    expect(LinkConsistency, "stayed open", async |sim, _| {
+        sim.ignore(CompleteDelivery);
+        sim.sleep(20 * SECOND).await;
+        intercept_post(sim, b"lost");
+        sim.sleep(60 * SECOND).await;
+        sim.settle().await;
+    });
+}
+
+#[test]
+fn exceeded_rate_limit_is_found() {
+    expect(RateLimited, "got over", async |sim, _| {
+        let (post, link) = intercept_post(sim, b"flood");
+        for _ in 0..100_000 {
+            let post = post.clone();
+            plant(sim, BOB, Observation::Protocol(Event::Post { post, link }));
+        }
+    });
+}
+
+#[test]
+fn undelivered_post_is_found() {
+    expect(
+        CompleteDelivery,
+        "bob lacks a post of ann",
+        async |sim, _| {
+            intercept_post(sim, b"lost");
+            sim.settle().await;
+        },
+    );
+}
+
+/// Makes the network so slow that no handshake completes, and settles.
+async fn settle_without_links(sim: &Sim, ignored: &[Invariant]) {
+    for bot in sim.bots() {
+        sim.inject(&bot, Fault::SetLatency { ms: u16::MAX }).await;
+        sim.reset_connections(&bot);
+    }
+    for invariant in ignored {
+        sim.ignore(*invariant);
+    }
+    sim.sleep(600 * SECOND).await;
+    sim.settle().await;
+}
+
+#[test]
+fn bots_that_cannot_link_violate_each_liveness_property_in_turn() {
+    let invariants = [Recovers, DataConverges, HeadsConverge, SingleRoot];
+    for (index, invariant) in invariants.iter().enumerate() {
+        expect(*invariant, "not settled", async |sim, _| {
+            settle_without_links(sim, &invariants[..index]).await;
+        });
+    }
+}
+
+#[test]
+fn missing_block_is_found() {
+    expect(
+        LedgerProgress,
+        "dan lacks the latest block",
+        async |sim, [ann, ..]| {
+            let dan = sim.admit("dan", &ann).await;
+            sim.crash(&dan);
+            ann.resign().await.unwrap();
+            sim.settle().await;
+            sim.inject(&ann, Fault::SetLatency { ms: u16::MAX }).await;
+            sim.restart(&dan).await;
+            sim.settle().await;
+        },
+    );
+}
+
+#[test]
+fn excess_links_are_found() {
+    let names: [_; 24] = core::array::from_fn(|index| index.to_string());
+    let result = Sim::try_run(1, async |sim| {
+        sim.configure(|options| options.overlay.children = 1);
+        sim.fixed_community(names.each_ref().map(|name| &**name))
+            .await;
+        sim.with_network(|net| net.bots().skip(1).for_each(|bot| net.dial(BotRef(0), bot)));
+        // The checker does not learn that these links were asked for.
+        intercept(&sim, SECOND, |_, seen| {
+            matches!(seen, Observation::Request(..))
+        });
+        sim.sleep(600 * SECOND).await;
+        sim.settle().await;
+    });
+    let violation = result.unwrap_err().violation.unwrap();
+    assert_eq!(
+        (violation.invariant, violation.bot),
+        (BoundedDegree, Some(0))
+    );
+}
+
+/// Runs `write`, and then rolls back all disks without the checker's knowledge.
+async fn undo_secretly(sim: &Sim, write: impl Future) {
+    sim.settle().await;
+    let disks = |net: &mut Network| {
+        net.hosts
+            .iter()
+            .map(|host| host.cold.disk.clone())
+            .collect()
+    };
+    let disks: Vec<_> = sim.with_network(disks);
+    write.await;
+    sim.settle().await;
+    for (index, (bot, disk)) in sim.bots().iter().zip(disks).enumerate() {
+        sim.crash(bot);
+        sim.with_network(|net| net.hosts[index].cold.disk = disk);
+    }
+    for bot in sim.bots() {
+        sim.restart(&bot).await;
+    }
+    sim.settle().await;
+}
+
+#[test]
+fn lost_write_is_found() {
+    expect(
+        NoLostWrites,
+        "reads nothing under facts/tea",
+        async |sim, [ann, ..]| {
+            undo_secretly(sim, ann.map("facts").put("tea", &1).into_future()).await;
+        },
+    );
+}
+
+#[test]
+fn resurrected_value_is_found() {
+    expect(
+        NoResurrection,
+        "instead of a deletion by bob",
+        async |sim, [ann, bob, _]| {
+            ann.map("facts").put("tea", &1).await.unwrap();
+            undo_secretly(sim, async { bob.map::<u8>("facts").delete("tea").await }).await;
+        },
+    );
+}
+
+#[test]
+fn fork_is_found() {
+    expect(
+        LedgersAgree,
+        "another block than ann at height 9",
+        async |sim, _| {
+            for bot in [ANN, BOB] {
+                let id = BlockId([bot as u8; 32]);
+                plant_membership(
+                    sim,
+                    bot,
+                    MembershipEvent::Committed(Checkpoint { height: 9, id }),
+                );
+            }
+        },
+    );
+}
+
+fn removal(member: crate::identity::BotId, cause: StatusCause) -> MembershipEvent {
+    MembershipEvent::MemberChanged {
+        member,
+        status: None,
+        cause,
+    }
+}
+
+#[test]
+fn removal_that_was_not_decided_is_found() {
+    expect(
+        MembershipIsVoted,
+        "cannot prove",
+        async |sim, [_, bob, _]| {
+            plant_membership(sim, ANN, removal(bob.id(), StatusCause::Decision(1)));
+        },
+    );
+}
+
+#[test]
+fn vote_that_no_owner_gave_is_found() {
+    expect(
+        MembershipIsVoted,
+        "that bob never gave",
+        async |sim, [ann, _, cat]| {
+            let admission = ProposedChange::Admit {
+                bot: Network::identity_of(3).id(),
+                role: api::MemberRole::Learner,
+                name: "dan".into(),
+            };
+            ann.propose(admission, "").await.unwrap();
+            sim.settle().await;
+            let (proposal, choice) = ("1".into(), Choice::Yes);
+            sim.with_network(|net| net.request(BotRef(BOB), api::Vote { proposal, choice }));
+            intercept(sim, Duration::ZERO, |_, seen| {
+                matches!(seen, Observation::Request(..))
+            });
+            cat.vote(1, Choice::Yes).detach();
+            sim.settle().await;
+        },
+    );
+}
+
+#[test]
+fn link_and_post_of_a_removed_member_are_found() {
+    expect(
+        Revocation,
+        "opened a member link",
+        async |sim, [ann, bob, cat]| {
+            for member in [ann, cat] {
+                plant_membership(sim, BOB, removal(member.id(), StatusCause::OwnRequest));
+            }
+            sim.reset_connections(&bob);
+            sim.settle().await;
+        },
+    );
+    expect(Revocation, "of a removed member", async |sim, [ann, ..]| {
+        plant_membership(sim, BOB, removal(ann.id(), StatusCause::OwnRequest));
+        sim.sleep(SECOND).await;
+        ann.topic("news").publish(&()).await.unwrap();
+        sim.settle().await;
+    });
+}
+
+#[test]
+fn panic_of_a_node_is_found() {
+    #[derive(Debug)]
+    struct Bomb;
+    impl Monitor for Bomb {
+        fn on_input(&self, _: Instant, input: &Input) {
+            assert!(*input != Input::Timeout, "boom");
+        }
+    }
+    expect(NoPanic, "boom", async |sim, [ann, ..]| {
+        sim.configure(|options| options.monitors.push(Arc::new(Bomb)));
+        sim.restart(&ann).await;
+        sim.sleep(60 * SECOND).await;
+    });
+}
