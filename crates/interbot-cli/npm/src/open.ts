@@ -2,8 +2,7 @@ import { resolve } from "node:path";
 import { Bot } from "./bot.js";
 import { Client } from "./client.js";
 import { Connection } from "./connection.js";
-import { WrongCommunityError } from "./errors.js";
-import { migrate, waitForData } from "./launch.js";
+import { waitForData } from "./launch.js";
 import { dial, spawnProgram, type Transport } from "./transport.js";
 
 export interface ConnectOptions {
@@ -38,8 +37,7 @@ export interface OpenOptions extends ConnectOptions {
   publicRelays?: boolean;
   /**
    * A member's invitation. If it is to another community than the one in the data directory,
-   * `open` waits until the bot has been admitted and has migrated there with its data. If it is
-   * refused, or if `wait` is `false`, `open` rejects with a `WrongCommunityError`.
+   * `open` rejects with a `WrongCommunityError`. `bot.api.migrate` moves a bot.
    */
   invitation?: string;
   /** If `false`, an empty directory without an invitation is a `NoCommunityError`. */
@@ -88,13 +86,7 @@ export async function open(dataDir: string, options: OpenOptions = {}): Promise<
   const secrets: NodeJS.ProcessEnv = proxy === undefined ? {} : { INTERBOT_PROXY: proxy };
   const firstSecrets = invitation ? { ...secrets, INTERBOT_INVITATION: invitation } : secrets;
   const reopen = () => spawnProgram(["run", ...args], secrets);
-  const start = async () => establish(await spawnProgram(first, firstSecrets), reopen, options);
-  const bot = await start().catch(async (error) => {
-    if (!(error instanceof WrongCommunityError && invitation && wait)) throw error;
-    warner(options)("the invitation is to another community, so the bot migrates there");
-    await migrate(await reopen(), invitation);
-    return start();
-  });
+  const bot = await establish(await spawnProgram(first, firstSecrets), reopen, options);
   try {
     if (wait) await waitForData(bot.api);
     return bot;

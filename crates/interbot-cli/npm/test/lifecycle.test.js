@@ -65,16 +65,9 @@ test("open listens only where an option or the configuration file says", async (
 
 test("open returns only in the community of its invitation", async (t) => {
   const [ann, dataDir] = [await openBot(t, "ann"), temporaryDirectory()];
-  await ann.map("facts").put("tea", "hot");
   await (await openBot(t, "bob", { dataDir })).close();
-  const used = await ann.invite("learner");
-  await openBot(t, "cat", { invitation: used });
   const invitation = await ann.invite("learner");
-  for (const options of [{ invitation: used }, { invitation, wait: false }]) {
-    await assert.rejects(openBot(t, "bob", { dataDir, ...options }), interbot.WrongCommunityError);
-  }
-  const bob = await openBot(t, "bob", { dataDir, invitation });
-  assert.equal(await bob.map("facts").get("tea"), "hot");
+  await assert.rejects(openBot(t, "bob", { dataDir, invitation }), interbot.WrongCommunityError);
 });
 
 test("open does not wait until a bot whose peers are offline is ready", async (t) => {

@@ -17,9 +17,9 @@ from ._codec import Duration, millis, optional_millis
 from ._commands import Allow, Command, Handler, allow_list
 from ._connection import Connection
 from ._handles import Counter, Endorsements, Map, PerAuthor, Topic
-from ._launch import Launcher, wait_for_data
+from ._launch import wait_for_data
 from ._subscription import GapHandler, Subscription, only
-from ._transport import Transport, dial
+from ._transport import Transport, dial, spawn
 from .errors import Error
 
 H = TypeVar("H", bound=Handler)
@@ -70,8 +70,7 @@ def open(
             as `"0.0.0.0:7701"`.
         public_relays: If `True`, it uses the public relays of iroh's makers, a third party.
         invitation: A member's invitation. If it is to another community than the one in
-            `data_dir`, `open` waits until the bot has been admitted and has migrated there with its
-            data. If it is refused, or if `wait` is `False`, `open` raises `WrongCommunityError`.
+            `data_dir`, `open` raises `WrongCommunityError`. `bot.api.migrate` moves a bot.
         create: If `False`, an empty directory without an invitation is a `NoCommunityError`.
         wait: If `True`, waits like `Bot.ready`, which for a new member takes as long as the vote.
             A returning member that reaches no other within 2 seconds starts with the data it has.
@@ -89,8 +88,12 @@ def open(
     first = [verb] + ([f"--name={name}"] if name and verb != "run" else [])
     # An empty proxy is an error, so that a mistake does not make the bot dial directly.
     secrets = {} if proxy is None else {"INTERBOT_PROXY": proxy}
-    launcher = Launcher(first, options, secrets, invitation, may_migrate=wait)
-    return Opening(launcher.start, launcher.resume, wait)
+
+    async def start() -> tuple[Connection, str]:
+        environment = secrets | {"INTERBOT_INVITATION": invitation or ""}
+        return await establish(await spawn([*first, *options], environment))
+
+    return Opening(start, lambda: spawn(["run", *options], secrets), wait)
 
 
 def connect(data_dir: str | os.PathLike[str]) -> Opening:

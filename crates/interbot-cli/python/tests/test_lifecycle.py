@@ -118,18 +118,10 @@ class Lifecycle(BotTest):
 
     async def test_open_returns_only_in_the_community_of_its_invitation(self) -> None:
         ann = await self.open("ann")
-        await ann.map("facts").put("tea", "hot")
         await (await self.open("bob")).close()
-        used = await ann.invite("learner")
-        await self.open("cat", invitation=used)
-        invitation = await ann.invite("learner")
-        with self.assertLogs("interbot"):
-            with self.assertRaises(interbot.WrongCommunityError):
-                await self.open("bob", invitation=used)
-            with self.assertRaises(interbot.WrongCommunityError):
-                await self.open("bob", invitation=invitation, wait=False)
-            bob = await self.open("bob", invitation=invitation)
-        self.assertEqual(await bob.map("facts").get("tea"), "hot")
+        with self.assertRaises(interbot.WrongCommunityError) as raised:
+            await self.open("bob", invitation=await ann.invite("learner"))
+        self.assertIn("migrate", raised.exception.hint or "")
 
     async def test_open_does_not_wait_until_a_bot_whose_peers_are_offline_is_ready(self) -> None:
         for bot in await self.pair():

@@ -168,7 +168,14 @@ impl StartVerb {
                 .start(builder.join(&invitation).reason(reason))
                 .await
             {
-                Err(error) if error.kind == ErrorKind::WrongCommunity && !args.embedded => {
+                // An application may still pass the invitation of a community that it has left.
+                Err(error) if error.kind == ErrorKind::WrongCommunity && args.embedded => {
+                    return Err(error.with_hint(
+                        "to stay, omit the invitation; to move with the data, open the bot without \
+                         it and pass it to `bot.api.migrate`; to start afresh, use another directory",
+                    ));
+                }
+                Err(error) if error.kind == ErrorKind::WrongCommunity => {
                     // The outcome appears in the log.
                     drop(service.migrator.begin(&invitation));
                     service.start(service.builder()).await?
