@@ -91,7 +91,7 @@
 //! // The post waits until Ann's link is open.
 //! nodes[1].request(now, api::Subscribe { topic: "news".into() });
 //! nodes[0].request(now, api::Connect { member: bob.id().to_string(), address: "bob:7700".into() });
-//! nodes[0].request(now, api::Publish { topic: "news".into(), body: Json::from_raw("42") });
+//! nodes[0].request(now, api::Publish { topic: "news".into(), body: Json::parse("42")? });
 //!
 //! let (mut links, mut received) = (Vec::new(), Vec::new());
 //! for tick in 1..=30 {

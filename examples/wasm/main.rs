@@ -122,7 +122,7 @@ impl Host {
 fn main() -> Fallible<()> {
     let mut host = Host::default();
     let (namespace, key) = (String::from("facts"), String::from("tea"));
-    let value = Json::from_raw(r#""hot""#);
+    let value = Json::parse(r#""hot""#)?;
 
     let (rules, description) = (Rules::default(), "example".into());
     let ann = host.start("ann", Start::Create { rules, description })?;

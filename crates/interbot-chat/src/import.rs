@@ -46,7 +46,7 @@ pub fn entry(
     now: UnixMillis,
 ) -> Result<(String, Json), Error> {
     match namespace {
-        facts::NAMESPACE => facts::exported_entry(value),
+        facts::NAMESPACE => facts::exported_entry(key, value),
         karma::NAMESPACE => Ok((key.parse::<Key>()?.folded().into(), value.clone())),
         bans::NAMESPACE => bans::imported_entry(key, value, now),
         _ => Ok((key.into(), value.clone())),

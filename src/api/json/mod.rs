@@ -70,12 +70,6 @@ impl Json {
         Self(text.into())
     }
 
-    /// Returns `true` if the value is valid, as defined [above](Self).
-    #[must_use]
-    pub fn is_valid(&self) -> bool {
-        text::compact(&self.0).is_ok()
-    }
-
     /// Returns the JSON text.
     #[must_use]
     pub fn as_bytes(&self) -> &[u8] {

@@ -86,7 +86,6 @@ fn invalid_value_from_a_member_is_not_decoded_and_is_serialised_as_a_string() {
     let malformed: [&[u8]; 5] = [b"", b"cold", b"1 2", br#""\ud83d""#, b"\"\xff\""];
     for text in too_deep.into_iter().chain(malformed.map(Vec::from)) {
         let value = Json::from_raw(text);
-        assert!(!value.is_valid());
         let error = value.decode::<serde_json::Value>().unwrap_err();
         assert_eq!(error.kind, ErrorKind::InvalidValue);
         assert_eq!(

@@ -121,13 +121,20 @@ pub(crate) fn imported_entry(
             created_at: now,
             mirror_of: None,
         },
-        // As a mirror, the record would be withdrawn when this bot next shares its own ban list.
-        Err(_) => Record {
-            mirror_of: None,
-            ..value
+        Err(_) => {
+            let record: Record = value
                 .decode()
-                .map_err(|error| error.context("the value is neither a reason nor a ban"))?
-        },
+                .map_err(|error| error.context("the value is neither a reason nor a ban"))?;
+            // Readers ignore such a row, so a member could hide it in an export.
+            let record = record
+                .validated(key)
+                .ok_or_else(|| invalid("the ban is malformed, or has another id than its row"))?;
+            // As a mirror, it would be withdrawn when this bot next shares its own ban list.
+            Record {
+                mirror_of: None,
+                ..record
+            }
+        }
     };
     if record.mask.after_truncation().is_too_broad() {
         let (mask, objection) = (record.mask, Objection::TooBroad);

@@ -42,11 +42,15 @@ json_types! {
 }
 
 /// Returns the key and value under which an exported factoid is stored.
-pub(crate) fn exported_entry(value: &Json) -> Result<(String, Json), Error> {
+pub(crate) fn exported_entry(stored_key: &str, value: &Json) -> Result<(String, Json), Error> {
     let fact: Fact = value.decode().map_err(|_| {
         invalid("the value is not an exported factoid; `interbot import-facts` reads plain texts")
     })?;
     let (key, fact) = fact.sanitised()?;
+    // Readers ignore such a row, so a member could hide it in an export.
+    if key.folded() != fold(stored_key) {
+        return Err(invalid("the factoid has another key than its row"));
+    }
     Ok((key.folded().into(), Json::encode(&fact)?))
 }
 

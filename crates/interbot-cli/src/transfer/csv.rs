@@ -29,6 +29,7 @@ struct CsvRow {
     written_at: Option<u64>,
     #[serde(default, deserialize_with = "csv::invalid_option")]
     author: Option<BotId>,
+    own: Option<bool>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Deserialize, Serialize)]
@@ -58,6 +59,7 @@ fn read_row(row: CsvRow) -> Result<Row> {
         expires_at: row.expires_at.map(UnixMillis),
         written_at: row.written_at.map(UnixMillis),
         author: row.author,
+        own: row.own.unwrap_or(false),
     })
 }
 
@@ -82,6 +84,7 @@ pub(super) fn write(rows: &[Row]) -> Result<String> {
             expires_at: row.expires_at.map(|at| at.0),
             written_at: row.written_at.map(|at| at.0),
             author: row.author,
+            own: Some(row.own),
         };
         writer.serialize(row).map_err(invalid)?;
     }

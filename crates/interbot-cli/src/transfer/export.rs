@@ -5,7 +5,7 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use interbot::api::Json;
+use interbot::api::{self, Json};
 
 use super::catch_up::{Requirement, obstacle};
 use super::format::{Format, Row};
@@ -48,16 +48,7 @@ impl ExportArgs {
         for kind in kinds {
             rows.extend(self.scan(session, kind).await?);
         }
-        // Only a modified client writes these. No bot can read them, and no import would take them.
-        let (rows, invalid): (Vec<_>, Vec<_>) =
-            rows.into_iter().partition(|row| row.value.is_valid());
-        if let Some(first) = invalid.first() {
-            output.warning(&format!(
-                "left out {} not valid JSON, such as that of `{}`",
-                count(invalid.len() as u64, "value that is", "values that are"),
-                first.key
-            ));
-        } else if rows.is_empty() {
+        if rows.is_empty() {
             output.warning(&format!("`{}` has no such values", self.namespace));
         }
         let format = self.format.or(Format::of_file(file));
@@ -87,6 +78,7 @@ impl ExportArgs {
             return Ok(rows.collect());
         }
         let entries = scan_entries(session, namespace, kind.into(), prefix).await?;
+        let own = session.request(api::GetStatus {}).await?.bot.id;
         let rows = entries.into_iter().map(|entry| Row {
             key: entry.key,
             value: entry.value,
@@ -94,6 +86,7 @@ impl ExportArgs {
             expires_at: entry.expires_at,
             written_at: Some(entry.written_at),
             author: Some(entry.author.id),
+            own: entry.author.id == own,
         });
         Ok(rows.collect())
     }

@@ -14,7 +14,7 @@ use super::format::{Format, Row};
 use super::limnoria;
 use super::report::Report;
 use crate::error::{Context, Result, invalid};
-use crate::output::count;
+use crate::output::{count, now};
 use crate::session::Session;
 
 /// Maximum number of factoids in one request.
@@ -146,8 +146,11 @@ fn from_rows(format: Format, file: &[u8], report: &mut Report) -> Result<Vec<Fac
     let mut facts = Vec::new();
     for Row { key, value, .. } in format.read(text)? {
         match (value.decode::<Fact>(), value.decode()) {
-            // An export also has the factoids that were forgotten recently.
-            (Ok(fact), _) => facts.extend(Some(fact).filter(|fact| !fact.text.is_empty())),
+            (Ok(fact), _) => match import::entry("chat-facts", &key, &value, now()) {
+                // An export also has the factoids that were forgotten recently.
+                Ok(_) => facts.extend(Some(fact).filter(|fact| !fact.text.is_empty())),
+                Err(error) => report.reject(key, error),
+            },
             (_, Ok::<String, _>(text)) => facts.push(Fact::new(key, text, "")),
             _ => report.reject(key, invalid("the value is neither a text nor a factoid")),
         }

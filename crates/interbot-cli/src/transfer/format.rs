@@ -26,7 +26,8 @@ A row can also have these fields, which an export fills in:
   kind        map, per-author or counter
   expires_at  in Unix milliseconds
   written_at  in Unix milliseconds; a later write of another member wins over the imported value
-  author      the id of the bot that wrote the value; see --author"#;
+  author      the id of the bot that wrote the value; see --author
+  own         true if that is the bot that made the export"#;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(super) enum Format {
@@ -50,6 +51,9 @@ pub(super) struct Row {
     #[serde(default, deserialize_with = "unless_foreign")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) author: Option<BotId>,
+    /// `true` if the author is the bot that made the export.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) own: bool,
 }
 
 /// Ignores a field whose name another program has used for something else.
@@ -68,6 +72,7 @@ impl Row {
             expires_at: None,
             written_at: None,
             author: None,
+            own: false,
         }
     }
 }
@@ -195,6 +200,7 @@ mod tests {
                 row.kind = Some(Kind::PerAuthor);
                 row.written_at = Some(UnixMillis(1_800_000_000_000));
                 row.author = Some(Identity::from_seed([1; 32]).id());
+                row.own = true;
             }),
         ];
         for format in FORMATS {

@@ -34,9 +34,9 @@ pub(crate) struct ImportArgs {
     /// How writes merge in the namespace [default: as the file says, or else map]
     #[arg(long, value_enum)]
     kind: Option<Kind>,
-    /// Write the per-author rows of the bot with this id as this bot's own. Can be repeated
+    /// Write the per-author rows of the bot with this id as this bot's own
     #[arg(long, value_name = "ID")]
-    author: Vec<BotId>,
+    author: Option<BotId>,
     /// Also write the keys that have been deleted
     #[arg(long)]
     restore_deleted: bool,
@@ -78,7 +78,7 @@ impl ImportArgs {
         }
         let mut report = Report::new(self.dry_run, "--overwrite and --restore-deleted");
         if let Some(rows) = groups.get_mut(&Kind::PerAuthor) {
-            self.select_authors(session, rows, &mut report).await?;
+            self.select_author(session, rows, &mut report).await?;
         }
 
         // The bar is drawn only on a terminal.
@@ -145,60 +145,42 @@ impl ImportArgs {
         }
     }
 
-    /// Keeps the per-author rows that this bot is to write as its own, one for each key.
+    /// Keeps the per-author rows that this bot is to write as its own.
     ///
-    /// Copying another member's row would count its endorsement twice, so that needs `--author`.
-    async fn select_authors(
+    /// Copying a row endorses it. Without `--author`, only the rows of this bot are kept, and those
+    /// that the exporting bot wrote, unless that is another member, whose rows would count twice.
+    async fn select_author(
         &self,
         session: &Session,
         rows: &mut Vec<Row>,
         report: &mut Report,
     ) -> Result<()> {
-        let own = session.request(api::GetStatus {}).await?.bot.id;
+        let local = session.request(api::GetStatus {}).await?.bot.id;
         let members = session.request(api::ListMembers {}).await?;
-        let authors: BTreeSet<BotId> = rows.iter().filter_map(|row| row.author).collect();
-        if let Some(missing) = self.author.iter().find(|id| !authors.contains(id)) {
-            return Err(invalid(format_args!("the file has no row of {missing}"))
-                .with_hint("nothing was written"));
-        }
-        let is_from_elsewhere =
-            !authors.is_empty() && members.iter().all(|member| !authors.contains(&member.id));
-        let list = |authors: &BTreeSet<BotId>| {
-            let ids: Vec<_> = authors.iter().map(BotId::to_string).collect();
-            ids.join(", ")
-        };
-        let mut chosen = self.author.clone();
-        if chosen.is_empty() && is_from_elsewhere {
-            if authors.len() > 1 {
-                let message = format!("the file has values of several bots: {}", list(&authors));
-                return Err(invalid(message).with_hint(
-                    "nothing was written; choose with --author whose become this bot's",
-                ));
+        let is_member = |id| members.iter().any(|member| member.id == id);
+        let (total, mut others) = (rows.len(), BTreeSet::new());
+        rows.retain(|row| {
+            let Some(author) = row.author else {
+                return true;
+            };
+            let is_kept = match self.author {
+                Some(chosen) => author == chosen,
+                None => author == local || (row.own && !is_member(author)),
+            };
+            if !is_kept {
+                others.insert(author.to_string());
             }
-            chosen.extend(&authors);
-        }
-        chosen.insert(0, own);
-
-        let rank = |row: &Row| {
-            chosen
-                .iter()
-                .position(|id| *id == row.author.unwrap_or(own))
-        };
-        let others: BTreeSet<BotId> = &authors - &chosen.iter().copied().collect();
-        let total = rows.len();
-        rows.retain(|row| rank(row).is_some());
-        if !others.is_empty() {
+            is_kept
+        });
+        let skipped = (total - rows.len()) as u64;
+        if skipped > 0 {
+            report.skipped += skipped;
             report.note(format!(
                 "Skipped {} of other bots; see --author. Their ids: {}",
-                count((total - rows.len()) as u64, "row", "rows"),
-                list(&others)
+                count(skipped, "row", "rows"),
+                Vec::from_iter(others).join(", ")
             ));
         }
-        // Of several authors' values for a key, this bot's own is kept, or else the first chosen.
-        rows.sort_by_key(rank);
-        let mut winners = BTreeMap::new();
-        rows.retain(|row| *winners.entry(row.key.clone()).or_insert(rank(row)) == rank(row));
-        report.skipped += (total - rows.len()) as u64;
         Ok(())
     }
 

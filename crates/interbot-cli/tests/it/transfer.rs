@@ -256,15 +256,20 @@ fn per_author_rows_of_other_bots_are_copied_only_on_request() {
 
     let new = TestBot::create("new");
     new.write("votes.jsonl", ann.run("export votes"));
-    new.fails("import votes votes.jsonl", 2, "--author");
-    let [ann, bob] = [&ann, &bob].map(|bot| bot.json("status")["bot"]["id"].take());
-    let report = new.json(&format!(
-        "import votes votes.jsonl --author {} --author {}",
-        bob.as_str().unwrap(),
-        ann.as_str().unwrap()
-    ));
-    assert_eq!(counts(&report), json!([2, 1, 0]));
-    assert_eq!(new.run("get votes tea"), "no\n");
+    let report = new.run("import votes votes.jsonl");
+    assert!(report.starts_with("1 written, 2 skipped"), "{report}");
+    let bob_id = bob.json("status")["bot"]["id"].take();
+    let bob_id = bob_id.as_str().unwrap();
+    assert!(report.contains(bob_id), "{report}");
+    let report = new.json(&format!("import votes votes.jsonl --author {bob_id}"));
+    assert_eq!(counts(&report), json!([1, 2, 0]));
+    assert_eq!(new.run("get votes tea"), "yes\n");
+    assert_eq!(new.run("get votes milk"), "no\n");
+
+    // In one community, ann's own row would count twice.
+    bob.write("votes.jsonl", ann.run("export votes"));
+    bob.run("import copy votes.jsonl");
+    assert_eq!(bob.run("get copy tea"), "no\n");
 }
 
 #[test]
@@ -296,6 +301,21 @@ fn rows_that_the_chat_commands_would_ignore_are_rejected() {
         assert!(report.contains(reason), "{report}");
     }
     assert_eq!(bot.json("list"), json!([]));
+}
+
+#[test]
+fn row_under_a_false_key_does_not_replace_a_factoid() {
+    let bot = TestBot::create("ann");
+    let rows = json!({
+        "aaa": { "key": "tea", "text": "forged" },
+        "tea": { "key": "Tea", "text": "hot" },
+    });
+    bot.write("rows.json", rows.to_string());
+    for import in ["import chat-facts rows.json", "import-facts rows.json"] {
+        let report = bot.fails(&format!("{import} --overwrite"), 2, "1 entry was not");
+        assert!(report.contains("rejected `aaa`"), "{report}");
+        assert_eq!(bot.json("get chat-facts tea")["value"]["text"], "hot");
+    }
 }
 
 #[test]
