@@ -1,5 +1,6 @@
 //! Store-and-forward delivery with hop-by-hop acknowledgements (PT-8 to PT-12).
 
+use alloc::collections::BTreeSet;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::net::SocketAddr;
@@ -49,6 +50,9 @@ pub(super) struct InFlight {
     charged_to: Option<SocketAddr>,
     /// The neighbours that have yet to acknowledge a flooded message.
     unacked: Vec<SocketAddr>,
+    /// The neighbours to which the message has been sent. In a routing loop, any other's ACK is for
+    /// an earlier pass of the same message.
+    sent_to: BTreeSet<SocketAddr>,
     attempts: u32,
     queued_at: Instant,
     pub(super) due_at: Instant,
@@ -115,6 +119,7 @@ impl Ptpchat {
             source,
             charged_to: source,
             unacked,
+            sent_to: BTreeSet::new(),
             attempts: 0,
             queued_at,
             due_at: queued_at,
@@ -252,7 +257,7 @@ impl Ptpchat {
     /// Handles the next hop's acknowledgement of a queued message, after which that neighbour is
     /// responsible for delivering it.
     pub(super) fn handle_ack(&mut self, from: SocketAddr, id: Option<Guid>) {
-        let is_acked = |entry: &InFlight| entry.message.id == id && entry.source != Some(from);
+        let is_acked = |entry: &InFlight| entry.message.id == id && entry.sent_to.contains(&from);
         let Some(index) = self.in_flight.iter().position(is_acked) else {
             return;
         };
@@ -342,6 +347,7 @@ impl Ptpchat {
         }
         for address in next {
             self.send(address, &message);
+            entry.sent_to.insert(address);
         }
         entry.unacked.retain(|address| {
             self.neighbours
