@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::hostile::{PEER, open_channel_setup};
-use super::net::{TestNetwork, address, at, events};
+use super::net::{ChatNetwork, address, at, events};
 use crate::message::to_base64;
 use crate::*;
 
@@ -20,7 +20,7 @@ fn largest_attachments_arrive_over_two_hops() {
     let (files, text) = ([0, 1, 2, 3].map(file), "x".repeat(MAX_TEXT_LEN));
     for transport in [ChatTransport::Udp, ChatTransport::Tcp] {
         for is_closed in [false, true] {
-            let mut net = TestNetwork::line(3, transport, 1, 0);
+            let mut net = ChatNetwork::line(3, transport, 1, 0);
             for index in [0, 2] {
                 net.with_node(index, |node, now| node.join(now, "tea", is_closed))
                     .unwrap();

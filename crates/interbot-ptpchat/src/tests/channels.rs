@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use super::net::{TestNetwork, address};
+use super::net::{ChatNetwork, address};
 use crate::channels::{MAX_MEMBERS, associated_data};
 use crate::*;
 
@@ -10,8 +10,8 @@ const TRANSPORTS: [ChatTransport; 2] = [ChatTransport::Udp, ChatTransport::Tcp];
 
 /// Returns a test network of three nodes in a line topology, which have all joined one chat
 /// channel.
-fn three_members(transport: ChatTransport, is_closed: bool, seed: u8) -> TestNetwork {
-    let mut net = TestNetwork::line(3, transport, seed, 0);
+fn three_members(transport: ChatTransport, is_closed: bool, seed: u8) -> ChatNetwork {
+    let mut net = ChatNetwork::line(3, transport, seed, 0);
     for index in 0..3 {
         net.with_node(index, |node, now| node.join(now, "tea", is_closed))
             .unwrap();
@@ -37,7 +37,7 @@ fn concurrent_channel_joins_converge_to_one_member_list() {
 }
 
 /// Returns the last ciphertext that `from` sent to `to`, and its associated data.
-fn last_ciphertext(net: &TestNetwork, from: usize, to: usize) -> (Vec<u8>, Vec<u8>) {
+fn last_ciphertext(net: &ChatNetwork, from: usize, to: usize) -> (Vec<u8>, Vec<u8>) {
     let [from_node, to] = [from, to].map(|index| net.nodes[index].local_node().clone());
     let read = |(index, bytes): &(usize, Vec<u8>)| {
         let message = Message::decode(bytes.get(4..)?, &to).ok()?;
@@ -68,7 +68,7 @@ fn last_ciphertext(net: &TestNetwork, from: usize, to: usize) -> (Vec<u8>, Vec<u
 fn members_only_channel_keys_are_rotated_when_member_leaves() {
     let mut net = three_members(ChatTransport::Tcp, true, 1);
     let ann = net.nodes[0].local_node().clone();
-    let keys = |net: &mut TestNetwork| {
+    let keys = |net: &mut ChatNetwork| {
         let created = net.nodes[0].channels["tea"].key.created;
         let member = net.nodes[1]
             .channels
@@ -102,7 +102,7 @@ fn members_only_channel_keys_are_rotated_when_member_leaves() {
 
 #[test]
 fn members_only_channel_is_unreadable_until_node_is_admitted() {
-    let mut net = TestNetwork::line(3, ChatTransport::Tcp, 1, 0);
+    let mut net = ChatNetwork::line(3, ChatTransport::Tcp, 1, 0);
     for index in 0..2 {
         net.with_node(index, |node, now| node.join(now, "tea", true))
             .unwrap();
@@ -139,7 +139,7 @@ fn members_only_channel_is_unreadable_until_node_is_admitted() {
 #[test]
 fn channels_with_same_name_merge_after_partition() {
     for transport in TRANSPORTS {
-        let mut net = TestNetwork::line(4, transport, 1, 0);
+        let mut net = ChatNetwork::line(4, transport, 1, 0);
         net.blocked.extend([(1, 2), (2, 1)]);
         net.run(20_000);
         for index in 0..4 {
@@ -147,7 +147,7 @@ fn channels_with_same_name_merge_after_partition() {
                 .unwrap();
         }
         net.run(5_000);
-        let ids = |net: &TestNetwork| {
+        let ids = |net: &ChatNetwork| {
             net.nodes
                 .iter()
                 .map(|node| node.channels["tea"].id)
@@ -237,7 +237,7 @@ fn restarted_member_rejoins_without_admission() {
 
 #[test]
 fn chat_channel_at_member_limit_evicts_unreachable_member() {
-    let mut net = TestNetwork::new(1, ChatTransport::Udp, 1, 0);
+    let mut net = ChatNetwork::new(1, ChatTransport::Udp, 1, 0);
     let unknown_node =
         |n: usize| ChatNode::parse(&format!("00000000-0000-4000-8000-{n:012}")).unwrap();
     net.with_node(0, |node, now| node.join(now, "tea", true))
@@ -246,7 +246,7 @@ fn chat_channel_at_member_limit_evicts_unreachable_member() {
         net.with_node(0, |node, now| node.admit(now, "tea", &unknown_node(n)))
             .unwrap();
     }
-    let others = |net: &TestNetwork| {
+    let others = |net: &ChatNetwork| {
         net.nodes[0].channels["tea"].reachable_members(net.nodes[0].local_node())
     };
     assert_eq!(
@@ -280,7 +280,7 @@ fn idle_channel_member_list_is_announced_once_a_minute() {
 
 #[test]
 fn invalid_api_calls_fail_without_effect() {
-    let mut net = TestNetwork::new(1, ChatTransport::Udp, 1, 0);
+    let mut net = ChatNetwork::new(1, ChatTransport::Udp, 1, 0);
     let unknown_node = ChatNode::parse("11111111-1111-4111-8111-111111111111").unwrap();
     net.with_node(0, |node, now| {
         node.join(now, "tea", false).unwrap();

@@ -1,6 +1,6 @@
 //! Neighbour discovery and the delivery of texts.
 
-use super::net::{TestNetwork, address};
+use super::net::{ChatNetwork, address};
 use crate::*;
 
 const TRANSPORTS: [ChatTransport; 2] = [ChatTransport::Udp, ChatTransport::Tcp];
@@ -8,7 +8,7 @@ const TRANSPORTS: [ChatTransport; 2] = [ChatTransport::Udp, ChatTransport::Tcp];
 #[test]
 fn public_channel_delivers_and_acknowledges_chat_message() {
     for transport in TRANSPORTS {
-        let mut net = TestNetwork::new(2, transport, 1, 0);
+        let mut net = ChatNetwork::new(2, transport, 1, 0);
         net.with_node(1, |node, now| node.dial(now, address(0)));
         for index in 0..2 {
             net.with_node(index, |node, now| node.join(now, "tea", false))
@@ -41,7 +41,7 @@ fn public_channel_delivers_and_acknowledges_chat_message() {
 #[test]
 fn members_only_channel_delivers_messages_over_four_lossy_hops() {
     for seed in 0..20 {
-        let mut net = TestNetwork::line(5, ChatTransport::Udp, seed, 20);
+        let mut net = ChatNetwork::line(5, ChatTransport::Udp, seed, 20);
         net.run(15_000);
         for index in [0, 4] {
             net.with_node(index, |node, now| node.join(now, "tea", true))
@@ -77,7 +77,7 @@ fn members_only_channel_delivers_messages_over_four_lossy_hops() {
 #[test]
 fn former_member_receives_no_texts() {
     for transport in TRANSPORTS {
-        let mut net = TestNetwork::line(3, transport, 1, 0);
+        let mut net = ChatNetwork::line(3, transport, 1, 0);
         for index in 0..3 {
             net.with_node(index, |node, now| node.join(now, "tea", true))
                 .unwrap();
@@ -115,7 +115,7 @@ fn former_member_receives_no_texts() {
 fn hole_punching_links_two_nodes_behind_nats() {
     for transport in TRANSPORTS {
         for (first, second) in [(1, 2), (2, 1)] {
-            let mut net = TestNetwork::new(3, transport, 1, 0);
+            let mut net = ChatNetwork::new(3, transport, 1, 0);
             net.nats[1] = Some(Default::default());
             net.nats[2] = Some(Default::default());
             net.nodes[first].config.target_neighbours = 2;
@@ -142,7 +142,7 @@ fn hole_punching_links_two_nodes_behind_nats() {
 fn text_without_route_is_reported_as_undelivered_at_once() {
     // Node 0 notices the missing route itself, or after a NACK from node 1.
     for delay in [0, 2_000] {
-        let mut net = TestNetwork::line(3, ChatTransport::Tcp, 1, 0);
+        let mut net = ChatNetwork::line(3, ChatTransport::Tcp, 1, 0);
         for index in [0, 2] {
             net.with_node(index, |node, now| node.join(now, "tea", false))
                 .unwrap();
@@ -166,12 +166,12 @@ fn text_without_route_is_reported_as_undelivered_at_once() {
 
 #[test]
 fn announced_channel_is_listed_until_its_announcements_end() {
-    let mut net = TestNetwork::line(3, ChatTransport::Udp, 1, 0);
+    let mut net = ChatNetwork::line(3, ChatTransport::Udp, 1, 0);
     for (index, name) in [(0, "milk"), (1, "tea"), (2, "tea")] {
         net.with_node(index, |node, now| node.join(now, name, false))
             .unwrap();
     }
-    let list = |net: &TestNetwork| -> Vec<_> {
+    let list = |net: &ChatNetwork| -> Vec<_> {
         let channels = net.nodes[0].channels().into_iter();
         channels
             .map(|channel| (channel.name, channel.is_joined, channel.members))
@@ -192,7 +192,7 @@ fn announced_channel_is_listed_until_its_announcements_end() {
 
 #[test]
 fn flood_of_channel_announcements_is_bounded() {
-    let mut net = TestNetwork::line(2, ChatTransport::Tcp, 1, 0);
+    let mut net = ChatNetwork::line(2, ChatTransport::Tcp, 1, 0);
     for n in 0..300 {
         net.with_node(1, |node, now| node.join(now, &format!("channel{n}"), false))
             .unwrap();

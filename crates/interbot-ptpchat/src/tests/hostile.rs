@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::net::{TestNetwork, actions, address, at, events, node};
+use super::net::{ChatNetwork, actions, address, at, events, node};
 use crate::*;
 
 pub(super) const PEER: &str = "11111111-1111-4111-8111-111111111111";
@@ -17,8 +17,8 @@ fn signed(signer: &mut Ptpchat, verb: &'static str, to: &ChatNode, data: Value) 
 /// Builds a test network in which Ann and Bob share a members-only chat channel, and the attacker
 /// Mallory is Ann's neighbour but not a member. Returns the network, the three nodes and the
 /// channel's id.
-fn closed_channel_setup() -> (TestNetwork, [ChatNode; 3], String) {
-    let mut net = TestNetwork::new(3, ChatTransport::Udp, 1, 0);
+fn closed_channel_setup() -> (ChatNetwork, [ChatNode; 3], String) {
+    let mut net = ChatNetwork::new(3, ChatTransport::Udp, 1, 0);
     for index in [1, 2] {
         net.with_node(index, |node, now| node.dial(now, address(0)));
     }
@@ -36,7 +36,7 @@ fn closed_channel_setup() -> (TestNetwork, [ChatNode; 3], String) {
     (net, nodes, id)
 }
 
-fn inject(net: &mut TestNetwork, bytes: &[u8]) -> Vec<PtpchatEvent> {
+fn inject(net: &mut ChatNetwork, bytes: &[u8]) -> Vec<PtpchatEvent> {
     net.with_node(0, |node, now| node.handle_datagram(now, address(2), bytes));
     core::mem::take(&mut net.events[0])
 }
@@ -477,8 +477,10 @@ fn nacks_for_unroutable_texts_count_towards_the_limit_of_their_neighbour() {
 
 #[test]
 fn message_in_routing_loop_is_reported_as_undelivered_once() {
-    for transport in [ChatTransport::Udp, ChatTransport::Tcp] {
-        let mut net = TestNetwork::new(4, transport, 1, 0);
+    // On UDP, the seed decides which ACKs are duplicated and which arrive late.
+    let udp = (1..=40).map(|seed| (ChatTransport::Udp, seed));
+    for (transport, seed) in udp.chain([(ChatTransport::Tcp, 1)]) {
+        let mut net = ChatNetwork::new(4, transport, seed, 0);
         net.blocked.extend([(1, 3), (3, 1), (2, 3), (3, 2)]);
         for (index, other) in [(1, 0), (2, 0), (2, 1), (3, 0)] {
             net.with_node(index, |node, now| node.dial(now, address(other)));
@@ -502,7 +504,7 @@ fn message_in_routing_loop_is_reported_as_undelivered_once() {
             .iter()
             .filter(|event| **event == undelivered)
             .count();
-        assert_eq!(reported, 1, "{transport:?} {:#?}", net.events);
+        assert_eq!(reported, 1, "{transport:?}, seed {seed}: {:?}", net.events);
         let count = net
             .sent
             .iter()

@@ -1,14 +1,19 @@
-//! A network of nodes in virtual time, with lossy datagrams, reliable streams and optional NATs.
+//! Runs [`Ptpchat`] state machines on the shared [`TestNetwork`], with lossy datagrams, reliable
+//! streams and optional NATs.
 
 use alloc::collections::{BTreeMap, BTreeSet};
+use core::time::Duration;
 use std::sync::Arc;
 
 use interbot::UnixMillis;
 use interbot::crypto::RustCrypto;
+use interbot_testkit::network::{Input, Link, LinkConfig, Payload, Simulation, TestNetwork};
 
 use crate::*;
 
 pub(super) const WALL: u64 = 1_800_000_000_000;
+const STREAM_LATENCY: Duration = Duration::from_millis(20);
+const DUPLICATION_PERCENT: u8 = 5;
 
 pub(super) fn at(ms: u64) -> Now {
     Now {
@@ -57,56 +62,56 @@ pub(super) fn address(index: usize) -> SocketAddr {
     ))
 }
 
-pub(super) struct TestNetwork {
-    pub(super) ms: u64,
+/// A datagram, or a part of a stream.
+pub(super) struct Packet(Vec<u8>);
+
+impl Payload for Packet {}
+
+pub(super) struct ChatNetwork {
+    env: TestNetwork<Packet>,
     pub(super) nodes: Vec<Ptpchat>,
     pub(super) events: Vec<Vec<PtpchatEvent>>,
     transport: ChatTransport,
-    /// The percentage of datagrams that the simulated network drops. Independently of this, it
-    /// duplicates 5 % of datagrams.
-    loss: u64,
-    random: Random,
-    /// Packets by arrival time, with their sender and recipient.
-    in_transit: BTreeMap<(u64, usize), (usize, usize, Vec<u8>)>,
-    /// Pairs of sender and recipient whose packets are dropped.
+    /// Pairs of sender and recipient whose packets are dropped. Unlike a partition, this has a
+    /// direction, and breaks no stream.
     pub(super) blocked: BTreeSet<(usize, usize)>,
     /// For each simulated node behind a NAT, the addresses that it has sent packets to. The NAT
     /// lets in packets only from these addresses.
     pub(super) nats: Vec<Option<BTreeSet<SocketAddr>>>,
     /// All messages sent so far, with their senders.
     pub(super) sent: Vec<(usize, Vec<u8>)>,
-    streams: BTreeSet<(usize, usize)>,
+    /// Each node's stream to each peer.
+    streams: BTreeMap<(usize, usize), Link>,
 }
 
-impl TestNetwork {
-    pub(super) fn new(count: usize, transport: ChatTransport, seed: u8, loss: u64) -> Self {
-        Self {
-            ms: 0,
-            nodes: (1..=count)
-                .map(|index| {
-                    node(
-                        u8::try_from(index).expect("fewer than 255 nodes"),
-                        transport,
-                        at(0),
-                    )
-                })
+/// Returns the byte from which a node's identity is derived.
+fn seed_of(index: usize) -> u8 {
+    u8::try_from(index + 1).expect("fewer than 255 nodes")
+}
+
+impl ChatNetwork {
+    pub(super) fn new(count: usize, transport: ChatTransport, seed: u8, loss_percent: u8) -> Self {
+        let mut net = Self {
+            env: TestNetwork::new(count, seed.into()),
+            nodes: (0..count)
+                .map(|index| node(seed_of(index), transport, at(0)))
                 .collect(),
             events: vec![Vec::new(); count],
             transport,
-            loss,
-            random: Random::from_seed(&[seed; 32]),
-            in_transit: BTreeMap::new(),
             blocked: BTreeSet::new(),
             nats: vec![None; count],
             sent: Vec::new(),
-            streams: BTreeSet::new(),
-        }
+            streams: BTreeMap::new(),
+        };
+        net.env.loss_percent = loss_percent;
+        net.start_all();
+        net
     }
 
     /// Creates a simulated network with a line topology, in which each node dials its predecessor
     /// and can reach only the adjacent nodes.
-    pub(super) fn line(count: usize, transport: ChatTransport, seed: u8, loss: u64) -> Self {
-        let mut net = Self::new(count, transport, seed, loss);
+    pub(super) fn line(count: usize, transport: ChatTransport, seed: u8, loss_percent: u8) -> Self {
+        let mut net = Self::new(count, transport, seed, loss_percent);
         net.blocked = (0..count)
             .flat_map(|a| (0..count).map(move |b| (a, b)))
             .filter(|(a, b)| a.abs_diff(*b) != 1)
@@ -122,142 +127,92 @@ impl TestNetwork {
         index: usize,
         call: impl FnOnce(&mut Ptpchat, Now) -> T,
     ) -> T {
-        let result = call(&mut self.nodes[index], at(self.ms));
-        for action in actions(&mut self.nodes[index]) {
-            self.execute(index, action);
-        }
+        let now = self.now();
+        let result = call(&mut self.nodes[index], now);
+        self.flush(index);
         result
     }
 
-    fn execute(&mut self, from: usize, action: PtpchatAction) {
-        let index_of = |target| {
-            (0..self.nodes.len())
-                .find(|index| address(*index) == target)
-                .expect("the address belongs to a simulated node")
-        };
-        match action {
-            PtpchatAction::Notify(event) => self.events[from].push(event),
-            PtpchatAction::Send(to, bytes) => {
-                self.sent.push((from, bytes.clone()));
-                if let Some(nat) = &mut self.nats[from] {
-                    nat.insert(to);
-                }
-                let (to, is_udp) = (index_of(to), self.transport == ChatTransport::Udp);
-                let copies = 1 + usize::from(is_udp && self.random.below(20) == 0);
-                for copy in 0..copies {
-                    if !self.blocked.contains(&(from, to)) && self.random.below(100) >= self.loss {
-                        let latency = if is_udp {
-                            10 + self.random.below(70)
-                        } else {
-                            20
-                        };
-                        self.in_transit.insert(
-                            (self.ms + latency, 2 * self.sent.len() + copy),
-                            (from, to, bytes.clone()),
-                        );
-                    }
-                }
+    fn now(&self) -> Now {
+        Now {
+            instant: Instant::ZERO + self.env.now(),
+            wall: UnixMillis(self.env.wall_clock_ms(0, WALL)),
+        }
+    }
+
+    /// Returns the node at `target`, and opens the NAT of `from` for it.
+    fn contact(&mut self, from: usize, target: SocketAddr) -> usize {
+        if let Some(nat) = &mut self.nats[from] {
+            nat.insert(target);
+        }
+        self.index_of(target)
+    }
+
+    fn index_of(&self, target: SocketAddr) -> usize {
+        (0..self.nodes.len())
+            .find(|index| address(*index) == target)
+            .expect("the address belongs to a simulated node")
+    }
+
+    fn passes_nat(&self, from: usize, to: usize) -> bool {
+        self.nats[to]
+            .as_ref()
+            .is_none_or(|nat| nat.contains(&address(from)))
+    }
+
+    fn send(&mut self, from: usize, target: SocketAddr, bytes: Vec<u8>) {
+        self.sent.push((from, bytes.clone()));
+        let to = self.contact(from, target);
+        if self.blocked.contains(&(from, to)) {
+            return;
+        }
+        if self.transport == ChatTransport::Udp {
+            let is_duplicated = self.env.rng.u8(..100) < DUPLICATION_PERCENT;
+            for _ in 0..=u8::from(is_duplicated) {
+                let latency = Duration::from_millis(self.env.rng.u64(10..80));
+                self.env
+                    .send_datagram(from, to, latency, Packet(bytes.clone()));
             }
-            PtpchatAction::Connect(to) => {
-                if let Some(nat) = &mut self.nats[from] {
-                    nat.insert(to);
-                }
-                let other = index_of(to);
-                let passes_nat = self.nats[other]
-                    .as_ref()
-                    .is_none_or(|nat| nat.contains(&address(from)));
-                if self.blocked.contains(&(from, other)) || !passes_nat {
-                    self.with_node(from, |node, now| node.handle_disconnected(now, to));
-                } else if self.streams.insert((from, other)) {
-                    self.streams.insert((other, from));
-                    self.with_node(from, |node, now| node.handle_connected(now, to));
-                    self.with_node(other, |node, now| node.handle_connected(now, address(from)));
-                }
+        } else if let Some(link) = self.streams.get(&(from, to)) {
+            self.env.send(from, *link, Packet(bytes));
+        }
+    }
+
+    fn open_stream(&mut self, from: usize, target: SocketAddr) {
+        let to = self.contact(from, target);
+        if self.blocked.contains(&(from, to)) || !self.passes_nat(from, to) {
+            self.with_node(from, |node, now| node.handle_disconnected(now, target));
+        } else if !self.streams.contains_key(&(from, to)) {
+            // As in TCP, a new connection between the same ports resets a half-closed one.
+            if let Some(&half_closed) = self.streams.get(&(to, from)) {
+                self.disconnect(half_closed);
             }
-            PtpchatAction::Disconnect(to) => {
-                let other = index_of(to);
-                self.streams.remove(&(from, other));
-                if self.streams.remove(&(other, from)) {
-                    self.with_node(other, |node, now| {
-                        node.handle_disconnected(now, address(from))
-                    });
-                }
-            }
+            let link = self.env.open(from, to, LinkConfig::new(STREAM_LATENCY));
+            self.streams
+                .extend([((from, to), link), ((to, from), link)]);
+            self.with_node(from, |node, now| node.handle_connected(now, target));
+            self.with_node(to, |node, now| node.handle_connected(now, address(from)));
         }
     }
 
     /// Crashes and restarts a node, which keeps only its identity.
     pub(super) fn restart(&mut self, index: usize) {
-        let peers: Vec<usize> = self
-            .streams
-            .iter()
-            .filter(|(from, _)| *from == index)
-            .map(|(_, to)| *to)
-            .collect();
-        for peer in peers {
-            self.streams.remove(&(index, peer));
-            self.streams.remove(&(peer, index));
-            self.with_node(peer, |node, now| {
-                node.handle_disconnected(now, address(index))
-            });
-        }
-        let seed = u8::try_from(index + 1).expect("fewer than 255 nodes");
-        let (config, identity) = (
-            self.nodes[index].config.clone(),
-            Identity::from_seed([seed; 32]),
-        );
+        self.crash(index);
+        let seed = seed_of(index);
         self.nodes[index] = Ptpchat::new(
             Arc::new(RustCrypto),
-            &identity,
-            config,
+            &Identity::from_seed([seed; 32]),
+            self.nodes[index].config.clone(),
             [100 + seed; 32],
-            at(self.ms),
+            self.now(),
         );
         self.events[index].clear();
+        self.start(index);
     }
 
     /// Runs the network for `ms` milliseconds.
     pub(super) fn run(&mut self, ms: u64) {
-        let end = self.ms + ms;
-        loop {
-            let ticks = self
-                .nodes
-                .iter()
-                .map(|node| node.wake_at().as_nanos().div_ceil(1_000_000));
-            let next = ticks
-                .chain(self.in_transit.keys().map(|(ms, _)| *ms))
-                .min()
-                .expect("the network is not empty")
-                .max(self.ms);
-            if next > end {
-                break;
-            }
-            self.ms = next;
-            while let Some(first) = self
-                .in_transit
-                .first_entry()
-                .filter(|first| first.key().0 <= next)
-            {
-                let (from, to, bytes) = first.remove();
-                let from = address(from);
-                if self.nats[to].as_ref().is_none_or(|nat| nat.contains(&from)) {
-                    self.with_node(to, |node, now| match node.config.transport {
-                        ChatTransport::Udp => node.handle_datagram(now, from, &bytes),
-                        ChatTransport::Tcp => node.handle_bytes(now, from, &bytes),
-                    });
-                }
-            }
-            for index in 0..self.nodes.len() {
-                if self.nodes[index].wake_at() <= at(next).instant {
-                    self.with_node(index, Ptpchat::handle_timeout);
-                    assert!(
-                        self.nodes[index].wake_at() > at(next).instant,
-                        "node {index} did not advance its wake-up time"
-                    );
-                }
-            }
-        }
-        self.ms = end;
+        self.run_for(Duration::from_millis(ms));
     }
 
     /// Returns the texts that a node received, each as `name: text`.
@@ -308,5 +263,60 @@ impl TestNetwork {
                 }
             }
         }
+    }
+}
+
+impl Simulation for ChatNetwork {
+    type Message = Packet;
+    type Event = ();
+
+    fn network(&mut self) -> &mut TestNetwork<Packet> {
+        &mut self.env
+    }
+
+    fn handle(&mut self, index: usize, input: Input<Packet>) {
+        let now = self.now();
+        match input {
+            Input::Start | Input::Undeliverable { .. } => {}
+            Input::Crash => self.streams.retain(|(node, _), _| *node != index),
+            Input::Timeout => {
+                self.nodes[index].handle_timeout(now);
+                assert!(
+                    self.nodes[index].wake_at() > now.instant,
+                    "node {index} did not advance its wake-up time"
+                );
+            }
+            Input::Datagram { from, message } => {
+                if self.passes_nat(from, index) {
+                    self.nodes[index].handle_datagram(now, address(from), &message.0);
+                }
+            }
+            Input::Message { link, message } => {
+                let from = address(self.env.peer(index, link));
+                self.nodes[index].handle_bytes(now, from, &message.0);
+            }
+            Input::LinkDown { link } => {
+                let peer = self.env.peer(index, link);
+                self.streams.remove(&(index, peer));
+                self.nodes[index].handle_disconnected(now, address(peer));
+            }
+            _ => unreachable!("this harness causes no other input"),
+        }
+    }
+
+    fn poll(&mut self, index: usize) -> Option<Duration> {
+        while let Some(action) = self.nodes[index].poll() {
+            match action {
+                PtpchatAction::Notify(event) => self.events[index].push(event),
+                PtpchatAction::Send(to, bytes) => self.send(index, to, bytes),
+                PtpchatAction::Connect(to) => self.open_stream(index, to),
+                PtpchatAction::Disconnect(to) => {
+                    if let Some(link) = self.streams.remove(&(index, self.index_of(to))) {
+                        self.env.close(index, link);
+                    }
+                }
+            }
+        }
+        Some(self.nodes[index].wake_at().since(Instant::ZERO))
     }
 }

@@ -3,7 +3,7 @@
 use interbot_testkit::vectors::{check, committed};
 use serde_json::{Map, Value, json};
 
-use super::net::TestNetwork;
+use super::net::ChatNetwork;
 use crate::message::VERBS;
 use crate::*;
 
@@ -54,7 +54,7 @@ fn message_decoding_matches_vectors() {
 fn encoding_of_each_message_type_matches_vectors() {
     let mut all = Map::new();
     for (name, transport) in [("udp", ChatTransport::Udp), ("tcp", ChatTransport::Tcp)] {
-        let mut net = TestNetwork::line(3, transport, 1, 0);
+        let mut net = ChatNetwork::line(3, transport, 1, 0);
         net.nodes[0].config.target_neighbours = 2;
         net.run(2_000);
         for index in 0..3 {
