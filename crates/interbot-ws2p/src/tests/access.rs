@@ -1,6 +1,6 @@
 //! Link limits, priorities and peer discovery.
 
-use super::net::TestNetwork;
+use super::net::Ws2pNetwork;
 use super::*;
 
 fn keys(names: core::ops::Range<u8>) -> BTreeSet<PubKey> {
@@ -110,7 +110,7 @@ fn node_at_link_limit_closes_one_inbound_link_every_ten_minutes() {
 
 /// Returns a simulated network of `count` nodes, each of which advertises an address to dial and
 /// opens at most two outbound links.
-fn listening_network(count: usize) -> TestNetwork {
+fn listening_network(count: usize) -> Ws2pNetwork {
     let node = |index: usize| {
         let endpoint = format!("WS2P {:08x} n{index}.example 80", index + 1)
             .parse()
@@ -122,14 +122,14 @@ fn listening_network(count: usize) -> TestNetwork {
         config.outbound.max_links = 2;
         new_node(&(index + 1).to_string(), config)
     };
-    TestNetwork::new((0..count).map(node).collect())
+    Ws2pNetwork::new((0..count).map(node).collect())
 }
 
 #[test]
 fn nodes_discover_each_other_through_gossiped_endpoint_lists() {
     let mut net = listening_network(8);
     for index in 1..8 {
-        net.nodes[index].dial(Instant::ZERO, &TestNetwork::url(index - 1));
+        net.nodes[index].dial(Instant::ZERO, &Ws2pNetwork::url(index - 1));
     }
     net.settle();
     // Each node sends its peer document once it has a block. The loop relays documents as a host
@@ -140,13 +140,14 @@ fn nodes_discover_each_other_through_gossiped_endpoint_lists() {
     let mut index = 0;
     loop {
         if index == net.events.len() {
-            net.run_until(secs(60));
+            net.advance_to(secs(60));
             if index == net.events.len() {
                 break;
             }
         }
         if let (node, Ws2pEvent::Document { document, .. }) = net.events[index].clone() {
-            net.nodes[node].publish(net.now, &document);
+            let now = net.now();
+            net.nodes[node].publish(now, &document);
             net.settle();
         }
         index += 1;
@@ -176,9 +177,9 @@ fn nodes_discover_each_other_through_gossiped_endpoint_lists() {
 #[test]
 fn simultaneous_dial_leaves_one_link() {
     let mut net = listening_network(2);
-    net.nodes[0].dial(Instant::ZERO, &TestNetwork::url(1));
-    net.nodes[1].dial(Instant::ZERO, &TestNetwork::url(0));
-    net.run_until(secs(700));
+    net.nodes[0].dial(Instant::ZERO, &Ws2pNetwork::url(1));
+    net.nodes[1].dial(Instant::ZERO, &Ws2pNetwork::url(0));
+    net.advance_to(secs(700));
     assert_eq!((net.links(0), net.links(1)), (1, 1));
 }
 

@@ -1,16 +1,16 @@
 //! Tests of the WS2P version 1 handshake, of redialling, and of links that download the blockchain.
 
-use super::net::TestNetwork;
+use super::net::Ws2pNetwork;
 use super::*;
 
-fn pair() -> TestNetwork {
-    TestNetwork::new(vec![new_node("1", config(1)), new_node("2", config(2))])
+fn pair() -> Ws2pNetwork {
+    Ws2pNetwork::new(vec![new_node("1", config(1)), new_node("2", config(2))])
 }
 
 #[test]
 fn handshake_authenticates_both_nodes() {
     let mut net = pair();
-    net.nodes[0].dial(Instant::ZERO, &TestNetwork::url(1));
+    net.nodes[0].dial(Instant::ZERO, &Ws2pNetwork::url(1));
     net.settle();
     let keys = [0, 1].map(|node| net.nodes[node].key());
     let connected = |node: usize, is_dialled| {
@@ -26,7 +26,7 @@ fn handshake_authenticates_both_nodes() {
     net.events.sort_by_key(|(node, _)| *node);
     assert_eq!(net.events, [connected(0, true), connected(1, false)]);
     // The only remaining timer is the next dial round.
-    net.run_until(secs(599));
+    net.advance_to(secs(599));
     assert_eq!(net.events.len(), 2);
     assert_eq!(net.nodes[0].wake_at(), secs(600));
 }
@@ -249,13 +249,13 @@ fn peer_downloading_chain_may_reconnect_for_20_minutes_then_must_wait_20_minutes
 #[test]
 fn chain_download_link_carries_only_requests_and_server_tip_announcements() {
     let mut net = pair();
-    let link = net.nodes[0].dial_for_sync(Instant::ZERO, &TestNetwork::url(1));
+    let link = net.nodes[0].dial_for_sync(Instant::ZERO, &Ws2pNetwork::url(1));
     net.settle();
     assert_eq!((net.links(0), net.links(1)), (1, 1));
     for node in 0..2 {
         net.nodes[node].set_current(secs(1), stamp(7));
     }
-    net.run_until(secs(2));
+    net.advance_to(secs(2));
     let heads = net
         .events
         .iter()

@@ -1,6 +1,6 @@
 //! Tests of the validation and gossip of chain tip announcements (HEADs).
 
-use super::net::TestNetwork;
+use super::net::Ws2pNetwork;
 use super::*;
 
 fn heads(node: &mut Ws2p) -> Vec<(u64, Option<u32>)> {
@@ -299,17 +299,17 @@ fn strict_mode_requires_both_signed_copies_of_chain_tip_to_verify_and_agree() {
 
 #[test]
 fn chain_tip_gossip_crosses_line_topology_and_terminates() {
-    let mut net = TestNetwork::new(
+    let mut net = Ws2pNetwork::new(
         (0..5)
             .map(|index| new_node(&(index + 1).to_string(), config(index)))
             .collect(),
     );
     for index in 0..4 {
-        net.nodes[index].dial(Instant::ZERO, &TestNetwork::url(index + 1));
+        net.nodes[index].dial(Instant::ZERO, &Ws2pNetwork::url(index + 1));
     }
     net.settle();
     net.nodes[0].set_current(secs(1), stamp(9));
-    net.run_until(secs(2));
+    net.advance_to(secs(2));
     for (index, node) in net.nodes.iter().enumerate() {
         let head = node.heads().next().unwrap();
         assert_eq!(

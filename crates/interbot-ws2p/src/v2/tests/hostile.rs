@@ -464,7 +464,7 @@ fn peer_without_v2_endpoints_is_dialled_with_v1() {
         &lines,
     ));
     assert!(actions(&mut node).iter().any(
-        |action| matches!(action, Ws2pAction::Dial { url, .. } if *url == TestNetwork::url(9))
+        |action| matches!(action, Ws2pAction::Dial { url, .. } if *url == Ws2pNetwork::url(9))
     ));
 }
 
@@ -502,7 +502,7 @@ fn other_nodes_with_own_public_key_are_dialled_with_their_advertised_protocol_ve
     };
     let mut dialled: Vec<_> = actions(&mut node).into_iter().filter_map(dialled).collect();
     dialled.sort();
-    assert_eq!(dialled, [url(5), TestNetwork::url(9)]);
+    assert_eq!(dialled, [url(5), Ws2pNetwork::url(9)]);
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use super::*;
 
-fn responses(net: &TestNetwork, node: usize) -> Vec<Response> {
+fn responses(net: &Ws2pNetwork, node: usize) -> Vec<Response> {
     let select = |(index, event): &(usize, Ws2pEvent)| match event {
         Ws2pEvent::Response { response, .. } if *index == node => Some(response.clone()),
         _ => None,
@@ -10,7 +10,7 @@ fn responses(net: &TestNetwork, node: usize) -> Vec<Response> {
     net.events.iter().filter_map(select).collect()
 }
 
-fn heads(net: &TestNetwork, node: usize) -> Vec<(PubKey, u8, u64)> {
+fn heads(net: &Ws2pNetwork, node: usize) -> Vec<(PubKey, u8, u64)> {
     let lines = net.nodes[node].heads().map(SignedHead::line);
     lines
         .map(|line| {
@@ -44,7 +44,7 @@ fn v2_handshake_succeeds_with_and_without_encryption() {
             assert!(net.events.contains(&(node, connected)), "{:?}", net.events);
         }
         // Keepalives hold the link open.
-        net.run_until(secs(3_000));
+        net.advance_to(secs(3_000));
         assert_eq!((net.links(0), net.links(1), net.events.len()), (1, 1, 2));
     }
 }
@@ -66,7 +66,7 @@ fn v1_only_node_neither_dials_nor_accepts_v2() {
 fn chain_tips_and_documents_are_relayed_between_protocol_versions() {
     let mut net = network(vec![v2_config(0), config(1), v2_config(2), config(3)]);
     for (from, to) in [(1, 0), (3, 0)] {
-        net.nodes[from].dial(Instant::ZERO, &TestNetwork::url(to));
+        net.nodes[from].dial(Instant::ZERO, &Ws2pNetwork::url(to));
     }
     net.nodes[0].dial_v2(Instant::ZERO, &url(2));
     net.settle();
@@ -75,7 +75,7 @@ fn chain_tips_and_documents_are_relayed_between_protocol_versions() {
     for node in 0..4 {
         net.nodes[node].set_current(secs(1), stamp(7));
     }
-    net.run_until(secs(2));
+    net.advance_to(secs(2));
     let mut received = [1, 2].map(|node| heads(&net, node));
     for heads in &mut received {
         heads.sort_unstable();
@@ -139,8 +139,9 @@ fn chain_syncs_in_chunks_from_two_peers() {
         .into_iter()
         .zip(targets[0].chunks())
     {
+        let now = net.now();
         net.nodes[0]
-            .send_request(net.now, link, Query::Chunk { last })
+            .send_request(now, link, Query::Chunk { last })
             .unwrap();
     }
     net.settle();
@@ -333,7 +334,7 @@ fn peer_endpoint_lists_reach_all_nodes_and_trigger_dials() {
         net.nodes[node].dial_v2(Instant::ZERO, &url(node - 1));
         net.settle();
     }
-    net.run_until(secs(1_300));
+    net.advance_to(secs(1_300));
     for node in &net.nodes {
         assert_eq!(
             node.peers.v2.len(),

@@ -16,19 +16,19 @@ use interbot_testkit::vectors::{committed, hex, unhex};
 
 use super::message::{Connect, Envelope, OkMessage, Payload, VERSION};
 use super::*;
-use crate::tests::net::TestNetwork;
+use crate::tests::net::Ws2pNetwork;
 use crate::tests::queries::MemoryChain;
 use crate::tests::{
     ScriptedPeer, actions, config, disconnect_reasons, events, new_node, secs, stamp,
 };
 use crate::*;
 
-/// Returns the version 2 URL of a node in a [`TestNetwork`].
+/// Returns the version 2 URL of a node in a [`Ws2pNetwork`].
 fn url(node: usize) -> String {
-    TestNetwork::url(node) + "/v2"
+    Ws2pNetwork::url(node) + "/v2"
 }
 
-/// Returns a configuration with version 2 enabled, for a node in a [`TestNetwork`].
+/// Returns a configuration with version 2 enabled, for a node in a [`Ws2pNetwork`].
 fn v2_config(node: usize) -> Ws2pConfig {
     let endpoint = format!("WS2P V2 WS 0x6 n{node}.example 80 v2")
         .parse()
@@ -43,8 +43,8 @@ fn v2_config(node: usize) -> Ws2pConfig {
     }
 }
 
-fn network(configs: Vec<Ws2pConfig>) -> TestNetwork {
-    TestNetwork::new(
+fn network(configs: Vec<Ws2pConfig>) -> Ws2pNetwork {
+    Ws2pNetwork::new(
         configs
             .into_iter()
             .enumerate()
