@@ -126,8 +126,6 @@ mod app;
 mod bots;
 mod clock;
 mod conformance;
-#[doc(hidden)]
-mod datagrams;
 mod event_loop;
 #[cfg(feature = "arbitrary")]
 mod fuzz;
@@ -147,8 +145,6 @@ pub use adversary::Attack;
 pub use app::{Backup, Fault, PlayedOperation, Script, ScriptAction, ScriptStep, Sim, SimFailure};
 pub use bots::Delivered;
 pub use conformance::{HostDefect, HostDefectKind, HostUnderTest, StorageCopier, check_host};
-#[doc(hidden)]
-pub use datagrams::{Datagram, DatagramConfig, DatagramNetwork};
 #[cfg(feature = "arbitrary")]
 #[doc(hidden)]
 pub use fuzz::HostileHost;

@@ -10,15 +10,16 @@ mod rendezvous;
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use bytes::Bytes;
-use interbot::sim::{DatagramConfig, DatagramNetwork, Latency};
 use interbot::{Instant, Now, UnixMillis};
 use interbot_microblog::{
     BlogAction, BlogConfig, BlogDatagram, BlogEvent, BlogHash, BlogKey, BlogMessage, BlogName,
     BlogPeerState, BlogPost, BlogPublicKey, BlogRequest, Microblog,
 };
+use interbot_testkit::network::{Input, Simulation, TestNetwork};
 
 use rendezvous::Rendezvous;
 
@@ -30,6 +31,21 @@ const NAMES: [&str; 4] = ["", "ann", "bob", "cleo"];
 const LOCALHOST: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 /// How long a NAT keeps a mapping after the last outgoing datagram.
 const NAT_MAPPING_LIFETIME: Duration = Duration::from_secs(60);
+/// The largest UDP payload on Ethernet.
+const MTU: usize = 1_472;
+
+/// The quality of the network.
+struct Conditions {
+    latency_ms: RangeInclusive<u64>,
+    loss_percent: u8,
+    duplication_percent: u8,
+}
+
+const RELIABLE: Conditions = Conditions {
+    latency_ms: 10..=50,
+    loss_percent: 0,
+    duplication_percent: 0,
+};
 
 fn name(index: usize) -> BlogName {
     BlogName::new(NAMES[index]).unwrap()
@@ -56,43 +72,50 @@ struct Peer {
 }
 
 /// The server and the peers, connected by a simulated datagram network.
-struct TestNetwork {
-    now: Instant,
+struct BlogNetwork {
+    env: TestNetwork<Bytes>,
+    conditions: Conditions,
     /// The poll interval for peers that are started from now on.
     poll_interval: Duration,
     sockets: [UdpSocket; NAMES.len()],
-    datagrams: DatagramNetwork,
     server: Rendezvous,
     peers: BTreeMap<usize, Peer>,
     /// For each peer behind a NAT, the time of its latest datagram to each destination.
     nat_mappings: BTreeMap<usize, BTreeMap<usize, Instant>>,
 }
 
-impl TestNetwork {
-    fn new(seed: u64, datagram_config: DatagramConfig) -> Self {
+impl BlogNetwork {
+    fn new(seed: u64, conditions: Conditions) -> Self {
         let sockets = std::array::from_fn(|_| UdpSocket::bind("127.0.0.1:0").unwrap());
         let server_address = sockets[SERVER].local_addr().unwrap();
-        Self {
-            now: Instant::ZERO,
+        let mut env = TestNetwork::new(NAMES.len(), seed);
+        env.loss_percent = conditions.loss_percent;
+        let mut net = Self {
+            env,
+            conditions,
             poll_interval: Duration::from_secs(30),
             sockets,
-            datagrams: DatagramNetwork::new(seed, datagram_config),
             server: Rendezvous::new(key(SERVER), [1; 32], server_address, Instant::ZERO),
             peers: BTreeMap::new(),
             nat_mappings: BTreeMap::new(),
-        }
+        };
+        net.start(SERVER);
+        net
+    }
+
+    fn now(&self) -> Instant {
+        Instant::ZERO + self.env.now()
     }
 
     fn clock(&self) -> Now {
-        let millis = self.now.as_nanos() / 1_000_000;
         Now {
-            instant: self.now,
-            wall: UnixMillis(1_674_302_604_000 + millis),
+            instant: self.now(),
+            wall: UnixMillis(self.env.wall_clock_ms(SERVER, 1_674_302_604_000)),
         }
     }
 
     /// Starts a test peer from its persisted data, and makes it follow the peers in `follows`.
-    fn start(
+    fn start_peer(
         &mut self,
         index: usize,
         key: BlogKey,
@@ -123,6 +146,12 @@ impl TestNetwork {
                 received: 0,
             },
         );
+        self.start(index);
+    }
+
+    fn stop_peer(&mut self, index: usize) -> Peer {
+        self.crash(index);
+        self.peers.remove(&index).unwrap()
     }
 
     fn publish(&mut self, index: usize, texts: impl IntoIterator<Item = String>) {
@@ -131,6 +160,7 @@ impl TestNetwork {
         for text in texts {
             blog.publish(now, &text, None).unwrap();
         }
+        self.flush(index);
     }
 
     fn send(&mut self, from: usize, to: SocketAddr, bytes: Bytes) {
@@ -139,42 +169,28 @@ impl TestNetwork {
             .iter()
             .position(|socket| socket.local_addr().unwrap() == to)
             .unwrap();
+        let now = self.now();
         if let Some(router) = self.nat_mappings.get_mut(&from) {
-            router.insert(to, self.now);
+            router.insert(to, now);
         }
-        self.datagrams.send(self.now, from, to, bytes);
+        assert!(bytes.len() <= MTU, "{} bytes", bytes.len());
+        let is_duplicated = self.env.rng.u8(..100) < self.conditions.duplication_percent;
+        for _ in 0..=u8::from(is_duplicated) {
+            let latency_ms = self.env.rng.u64(self.conditions.latency_ms.clone());
+            self.env
+                .send_datagram(from, to, Duration::from_millis(latency_ms), bytes.clone());
+        }
     }
 
-    /// Performs the pending actions of all peers.
-    fn drain_actions(&mut self) {
-        for index in 1..NAMES.len() {
-            while let Some(action) = self.peers.get_mut(&index).and_then(|peer| peer.blog.poll()) {
-                match action {
-                    BlogAction::Send { to, bytes } => self.send(index, to, bytes),
-                    BlogAction::Request(request) => {
-                        let (body, now) = (request.body().unwrap_or_default(), self.clock());
-                        let (method, path) = (request.method(), request.path());
-                        let (status, response) = self.server.handle_request(
-                            self.now,
-                            LOCALHOST,
-                            method,
-                            &path,
-                            body.as_bytes(),
-                        );
-                        let blog = &mut self.peers.get_mut(&index).unwrap().blog;
-                        blog.handle_response(now, &request, Some((status, &response)));
-                    }
-                    BlogAction::Persist { peer, item } => {
-                        self.peers
-                            .get_mut(&index)
-                            .unwrap()
-                            .persisted
-                            .push((peer, item));
-                    }
-                    BlogAction::Notify(event) => self.handle_event(index, event),
-                }
-            }
-        }
+    /// Passes an HTTP request to the server, without delay.
+    fn request(&mut self, request: &BlogRequest) -> (u16, Vec<u8>) {
+        let (now, body) = (self.now(), request.body().unwrap_or_default());
+        let (method, path) = (request.method(), request.path());
+        let response = self
+            .server
+            .handle_request(now, LOCALHOST, method, &path, body.as_bytes());
+        self.flush(SERVER);
+        response
     }
 
     fn handle_event(&mut self, index: usize, event: BlogEvent) {
@@ -189,51 +205,11 @@ impl TestNetwork {
         }
     }
 
-    fn run_for(&mut self, duration: Duration) {
-        let end = self.now + duration;
-        let mut iterations = 0;
-        loop {
-            self.drain_actions();
-            let wakes = self.peers.values().map(|peer| peer.blog.wake_at());
-            let next = wakes
-                .chain(self.datagrams.wake_at())
-                .chain(self.server.wake_at())
-                .min();
-            let Some(next) = next.filter(|next| *next <= end) else {
-                break;
-            };
-            iterations = if next > self.now { 0 } else { iterations + 1 };
-            let wakes: Vec<Instant> = self
-                .peers
-                .values()
-                .map(|peer| peer.blog.wake_at())
-                .collect();
-            assert!(
-                iterations < 100,
-                "busy loop at {:?}: {wakes:?}, {:?}",
-                self.now,
-                self.server.wake_at()
-            );
-            self.now = self.now.max(next);
-            while let Some(datagram) = self.datagrams.next(self.now) {
-                self.deliver(datagram.from, datagram.to, &datagram.bytes);
-            }
-            let now = self.clock();
-            for (to, bytes) in self.server.handle_timeout(self.now) {
-                self.send(SERVER, to, bytes);
-            }
-            for peer in self.peers.values_mut() {
-                peer.blog.handle_timeout(now);
-            }
-        }
-        self.now = end;
-    }
-
     fn deliver(&mut self, from: usize, to: usize, bytes: &[u8]) {
         let has_mapping = |router: &BTreeMap<usize, Instant>| {
             router
                 .get(&from)
-                .map(|last_sent_at| self.now < *last_sent_at + NAT_MAPPING_LIFETIME)
+                .map(|last_sent_at| self.now() < *last_sent_at + NAT_MAPPING_LIFETIME)
         };
         if self
             .nat_mappings
@@ -250,14 +226,13 @@ impl TestNetwork {
         let (length, address) = self.sockets[to].recv_from(&mut buffer).unwrap();
         let (now, bytes) = (self.clock(), &buffer[..length]);
         if to == SERVER {
-            for (to, bytes) in self.server.handle_datagram(self.now, address, bytes) {
+            for (to, bytes) in self.server.handle_datagram(now.instant, address, bytes) {
                 self.send(SERVER, to, bytes);
             }
         } else if let Some(peer) = self.peers.get_mut(&to) {
             peer.received += usize::from(from != SERVER);
             peer.blog.handle_datagram(now, address, bytes);
         }
-        self.drain_actions();
     }
 
     /// Returns the texts of the posts by one author that a test peer has received, in order.
@@ -270,26 +245,66 @@ impl TestNetwork {
     }
 }
 
+impl Simulation for BlogNetwork {
+    type Message = Bytes;
+    type Event = ();
+
+    fn network(&mut self) -> &mut TestNetwork<Bytes> {
+        &mut self.env
+    }
+
+    fn handle(&mut self, index: usize, input: Input<Bytes>) {
+        let now = self.clock();
+        match input {
+            Input::Start | Input::Crash | Input::Undeliverable { .. } => {}
+            Input::Timeout if index == SERVER => {
+                for (to, bytes) in self.server.handle_timeout(now.instant) {
+                    self.send(SERVER, to, bytes);
+                }
+            }
+            Input::Timeout => self.peers.get_mut(&index).unwrap().blog.handle_timeout(now),
+            Input::Datagram { from, message } => self.deliver(from, index, &message),
+            _ => unreachable!("this harness causes no other input"),
+        }
+    }
+
+    fn poll(&mut self, index: usize) -> Option<Duration> {
+        if index == SERVER {
+            return Some(self.server.wake_at()?.since(Instant::ZERO));
+        }
+        while let Some(action) = self.peers.get_mut(&index)?.blog.poll() {
+            match action {
+                BlogAction::Send { to, bytes } => self.send(index, to, bytes),
+                BlogAction::Request(request) => {
+                    let ((status, body), now) = (self.request(&request), self.clock());
+                    let blog = &mut self.peers.get_mut(&index)?.blog;
+                    blog.handle_response(now, &request, Some((status, &body)));
+                }
+                BlogAction::Persist { peer, item } => {
+                    self.peers.get_mut(&index)?.persisted.push((peer, item));
+                }
+                BlogAction::Notify(event) => self.handle_event(index, event),
+            }
+        }
+        Some(self.peers[&index].blog.wake_at().since(Instant::ZERO))
+    }
+}
+
 fn texts(numbers: std::ops::Range<usize>) -> Vec<String> {
     numbers.map(|number| format!("message {number}")).collect()
 }
 
 #[test]
 fn peers_sync_over_lossy_network() {
-    let latency = Latency::Uniform {
-        min_ms: 5,
-        max_ms: 300,
-    };
-    let bad = DatagramConfig {
-        latency,
-        loss_ppm: 200_000,
-        duplicate_ppm: 200_000,
-        ..DatagramConfig::default()
-    };
     for seed in 0..8 {
-        let mut net = TestNetwork::new(seed, bad);
-        net.start(1, key(1), Vec::new(), &[2]);
-        net.start(2, key(2), Vec::new(), &[1]);
+        let bad = Conditions {
+            latency_ms: 5..=300,
+            loss_percent: 20,
+            duplication_percent: 20,
+        };
+        let mut net = BlogNetwork::new(seed, bad);
+        net.start_peer(1, key(1), Vec::new(), &[2]);
+        net.start_peer(2, key(2), Vec::new(), &[1]);
         net.publish(1, texts(0..100));
         for number in 0..60 {
             net.publish(2, texts(number..number + 1));
@@ -305,16 +320,16 @@ fn peers_sync_over_lossy_network() {
 fn peers_behind_nat_sync_after_hole_punching() {
     // With a poll interval of five minutes, the NAT mappings expire between polls.
     for (behind, every) in [(vec![2], 30), (vec![1, 2], 30), (vec![1, 2], 300)] {
-        let mut net = TestNetwork::new(1, DatagramConfig::default());
+        let mut net = BlogNetwork::new(1, RELIABLE);
         net.poll_interval = Duration::from_secs(every);
         net.nat_mappings = behind
             .iter()
             .map(|index| (*index, BTreeMap::new()))
             .collect();
-        net.start(2, key(2), Vec::new(), &[]);
+        net.start_peer(2, key(2), Vec::new(), &[]);
         net.publish(2, texts(0..5));
         net.run_for(Duration::from_secs(10));
-        net.start(1, key(1), Vec::new(), &[2]);
+        net.start_peer(1, key(1), Vec::new(), &[2]);
         net.run_for(Duration::from_secs(5));
         assert_eq!(
             net.delivered(1, 2),
@@ -334,10 +349,10 @@ fn peers_behind_nat_sync_after_hole_punching() {
 
 #[test]
 fn syncing_one_new_post_after_ten_thousand_costs_five_datagrams() {
-    let mut net = TestNetwork::new(1, DatagramConfig::default());
-    net.start(1, key(1), Vec::new(), &[]);
+    let mut net = BlogNetwork::new(1, RELIABLE);
+    net.start_peer(1, key(1), Vec::new(), &[]);
     net.publish(1, texts(0..10_000));
-    net.start(2, key(2), Vec::new(), &[1]);
+    net.start_peer(2, key(2), Vec::new(), &[1]);
     net.run_for(Duration::from_secs(120));
     assert_eq!(net.delivered(2, 1), texts(0..10_000));
     // Expect 10,000 posts, three levels of inner nodes, the `HelloReply`, and one `Root` per poll.
@@ -353,9 +368,9 @@ fn syncing_one_new_post_after_ten_thousand_costs_five_datagrams() {
     assert_eq!(net.peers[&2].received, 5);
 
     // A restart from the stored items does not fetch old nodes again.
-    let persisted = net.peers.remove(&2).unwrap().persisted;
+    let persisted = net.stop_peer(2).persisted;
     net.publish(1, texts(10_001..10_002));
-    net.start(2, key(2), persisted, &[1]);
+    net.start_peer(2, key(2), persisted, &[1]);
     net.run_for(Duration::from_secs(20));
     assert_eq!(net.delivered(2, 1), texts(10_001..10_002));
     assert_eq!(net.peers[&2].received, 6, "one more for the HelloReply");
@@ -363,21 +378,21 @@ fn syncing_one_new_post_after_ten_thousand_costs_five_datagrams() {
 
 #[test]
 fn server_binds_peer_name_to_first_registered_key() {
-    let mut net = TestNetwork::new(1, DatagramConfig::default());
-    net.start(1, key(1), Vec::new(), &[]);
+    let mut net = BlogNetwork::new(1, RELIABLE);
+    net.start_peer(1, key(1), Vec::new(), &[]);
     net.run_for(Duration::from_secs(10));
-    net.start(1, key(3), Vec::new(), &[]);
+    net.start_peer(1, key(3), Vec::new(), &[]);
     net.run_for(Duration::from_secs(10));
     let reason = "bad key: name is registered with another key";
     assert_eq!(net.peers[&1].refusal.as_deref(), Some(reason));
     // After a day offline, the original key can still use the name.
-    net.peers.clear();
+    net.stop_peer(1);
     net.run_for(Duration::from_secs(24 * 3_600));
-    assert_eq!(query_server(&mut net, &BlogRequest::Peer(name(1))).0, 404);
-    net.start(1, key(1), Vec::new(), &[]);
+    assert_eq!(net.request(&BlogRequest::Peer(name(1))).0, 404);
+    net.start_peer(1, key(1), Vec::new(), &[]);
     net.run_for(Duration::from_secs(10));
-    let (status, body) = query_server(&mut net, &BlogRequest::Peer(name(1)));
-    let peer: serde_json::Value = serde_json::from_str(&body).unwrap();
+    let (status, body) = net.request(&BlogRequest::Peer(name(1)));
+    let peer: serde_json::Value = serde_json::from_slice(&body).unwrap();
     assert_eq!(
         (status, &peer["name"], &peer["addresses"][0]["ip"]),
         (200, &"ann".into(), &"127.0.0.1".into())
@@ -386,22 +401,7 @@ fn server_binds_peer_name_to_first_registered_key() {
         BlogPublicKey::from_text(peer["key"].as_str().unwrap()),
         Some(key(1).public())
     );
-    assert_eq!(
-        query_server(&mut net, &BlogRequest::Peers),
-        (200, "ann\n".into())
-    );
-}
-
-fn query_server(net: &mut TestNetwork, request: &BlogRequest) -> (u16, String) {
-    let body = request.body().unwrap_or_default();
-    let (status, response) = net.server.handle_request(
-        net.now,
-        LOCALHOST,
-        request.method(),
-        &request.path(),
-        body.as_bytes(),
-    );
-    (status, String::from_utf8_lossy(&response).into())
+    assert_eq!(net.request(&BlogRequest::Peers), (200, "ann\n".into()));
 }
 
 #[test]
@@ -511,14 +511,14 @@ fn server_rejects_invalid_http_requests() {
 
 #[test]
 fn sync_progresses_while_tree_grows_faster_than_it_is_read() {
-    let slow = DatagramConfig {
-        latency: Latency::Fixed { ms: 400 },
-        ..DatagramConfig::default()
+    let slow = Conditions {
+        latency_ms: 400..=400,
+        ..RELIABLE
     };
-    let mut net = TestNetwork::new(1, slow);
-    net.start(1, key(1), Vec::new(), &[]);
+    let mut net = BlogNetwork::new(1, slow);
+    net.start_peer(1, key(1), Vec::new(), &[]);
     net.publish(1, texts(0..2_000));
-    net.start(2, key(2), Vec::new(), &[1]);
+    net.start_peer(2, key(2), Vec::new(), &[1]);
     let mut count = 2_000;
     for _ in 0..300 {
         net.publish(1, texts(count..count + 60));
