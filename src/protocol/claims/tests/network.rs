@@ -1,5 +1,6 @@
 //! Checks the guarantees of rule C-4 on randomly timed claims of several bots.
 
+use interbot_testkit::network::{Input, Payload, Simulation, TestNetwork};
 use proptest::prelude::*;
 use proptest::test_runner::TestRunner;
 
@@ -35,51 +36,89 @@ fn timings(max_delay: u64, max_offset: u64) -> impl Strategy<Value = Timing> {
     })
 }
 
-/// Lets every bot claim one task. Returns the times of the wins, and the number of losers.
-fn run(timing: &Timing) -> (Vec<u64>, usize) {
-    let mut bots: Vec<Claims> = (0..BOTS as u8)
-        .map(|index| bot(index, BOTS as u8))
-        .collect();
-    let mut in_flight: BTreeMap<(u64, usize), Vec<(usize, ClaimMessage)>> = BTreeMap::new();
-    let (mut wins, mut losers, mut finish_at) = (Vec::new(), 0, [None; BOTS]);
-    for ms in 0..9_000 {
-        for (index, bot) in bots.iter_mut().enumerate() {
-            let wall = UnixMillis(WALL + ms + timing.clock_offsets[index]);
-            let now = Now { wall, ..now(ms) };
-            for (from, message) in in_flight.remove(&(ms, index)).unwrap_or_default() {
-                bot.handle_message(now, id(from as u8), &message);
+impl Payload for ClaimMessage {}
+
+/// What a bot's application does.
+enum Step {
+    Claim,
+    Finish,
+}
+
+/// Bots that all claim one task.
+struct Claimants<'a> {
+    env: TestNetwork<ClaimMessage, Step>,
+    timing: &'a Timing,
+    bots: Vec<Claims>,
+    /// The times of the wins, in milliseconds.
+    wins: Vec<u64>,
+    losers: usize,
+}
+
+impl Simulation for Claimants<'_> {
+    type Message = ClaimMessage;
+    type Event = Step;
+
+    fn network(&mut self) -> &mut TestNetwork<ClaimMessage, Step> {
+        &mut self.env
+    }
+
+    fn handle(&mut self, index: usize, input: Input<ClaimMessage, Step>) {
+        let now = Now {
+            instant: Instant::ZERO + self.env.now(),
+            wall: UnixMillis(self.env.wall_clock_ms(index, WALL)),
+        };
+        let bot = &mut self.bots[index];
+        match input {
+            Input::Start => {
+                let offset = self.timing.clock_offsets[index];
+                self.env.set_clock_offset_ms(index, offset as i64);
+                let delay = Duration::from_millis(self.timing.claims_at[index]);
+                self.env.schedule(index, delay, Step::Claim);
             }
-            if timing.claims_at[index] == ms {
-                bot.claim(now, task(1), Ticket(1), LEASE).unwrap();
-            }
-            if finish_at[index] == Some(ms) {
-                bot.finish(now, task(1), MINUTE).unwrap();
-            }
-            if bot.wake_at().is_some_and(|at| at <= now.instant) {
-                bot.handle_timeout(now);
-            }
-            while let Some(action) = bot.poll() {
-                match action {
-                    ClaimAction::Broadcast(message) => {
-                        for to in (0..BOTS).filter(|to| *to != index) {
-                            let arrival = (ms + timing.delays[index][to].max(1), to);
-                            in_flight
-                                .entry(arrival)
-                                .or_default()
-                                .push((index, message.clone()));
-                        }
-                    }
-                    ClaimAction::Notify(_, ClaimUpdate::Won) => {
-                        wins.push(ms);
-                        finish_at[index] = Some(ms + timing.work);
-                    }
-                    ClaimAction::Notify(_, ClaimUpdate::AlreadyDone) => losers += 1,
-                    ClaimAction::Notify(..) => {}
-                }
-            }
+            Input::Timeout => bot.handle_timeout(now),
+            Input::Datagram { from, message } => bot.handle_message(now, id(from as u8), &message),
+            Input::Event(Step::Claim) => bot.claim(now, task(1), Ticket(1), LEASE).unwrap(),
+            Input::Event(Step::Finish) => bot.finish(now, task(1), MINUTE).unwrap(),
+            _ => unreachable!("this harness causes no other input"),
         }
     }
-    (wins, losers)
+
+    fn poll(&mut self, index: usize) -> Option<Duration> {
+        while let Some(action) = self.bots[index].poll() {
+            match action {
+                ClaimAction::Broadcast(message) => {
+                    for to in (0..BOTS).filter(|to| *to != index) {
+                        let delay = Duration::from_millis(self.timing.delays[index][to]);
+                        self.env.send_datagram(index, to, delay, message.clone());
+                    }
+                }
+                ClaimAction::Notify(_, ClaimUpdate::Won) => {
+                    self.wins.push(self.env.now().as_millis() as u64);
+                    let work = Duration::from_millis(self.timing.work);
+                    self.env.schedule(index, work, Step::Finish);
+                }
+                ClaimAction::Notify(_, ClaimUpdate::AlreadyDone) => self.losers += 1,
+                ClaimAction::Notify(..) => {}
+            }
+        }
+        Some(self.bots[index].wake_at()?.since(Instant::ZERO))
+    }
+}
+
+/// Lets every bot claim one task. Returns the times of the wins, and the number of losers.
+fn run(timing: &Timing) -> (Vec<u64>, usize) {
+    let mut claimants = Claimants {
+        env: TestNetwork::new(BOTS, 0),
+        timing,
+        bots: (0..BOTS as u8)
+            .map(|index| bot(index, BOTS as u8))
+            .collect(),
+        wins: Vec::new(),
+        losers: 0,
+    };
+    claimants.start_all();
+    claimants.run_for(Duration::from_secs(9));
+    (claimants.wins, claimants.losers)
 }
 
 proptest! {
