@@ -277,11 +277,15 @@ fn karma_votes_in_any_script_count_once_after_a_bot_has_missed_one() {
             let bots = community(&sim, ["teabot", "mugbot"]).await;
             let [one, other] = words.map(|word| from_operator(&format!("{word}++")));
             broadcast(&sim, &bots[..1], one.clone(), seconds(3)).await;
-            for _ in 0..10 {
-                broadcast(&sim, &bots, other.clone(), seconds(3)).await;
-                broadcast(&sim, &bots, one.clone(), seconds(3)).await;
+            // The bot that missed the vote bids first for the others, and so wins them.
+            for bot in bots.iter().rev() {
+                for _ in 0..10 {
+                    bot.chat.handle_message(other.clone());
+                    bot.chat.handle_message(one.clone());
+                }
+                sim.sleep(seconds(1) / 5).await;
             }
-            sim.settle().await;
+            sim.sleep(seconds(60)).await;
             for (word, score) in words.into_iter().zip([11, 10]) {
                 let karma = Karma::new(&bots[0].bot);
                 assert_eq!(karma.get(&word.parse().unwrap()).await.unwrap(), score);
