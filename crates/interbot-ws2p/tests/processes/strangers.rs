@@ -19,9 +19,12 @@ struct Stranger {
 
 impl Stranger {
     fn connect(target: &NodeProcess) -> Self {
-        let stream = TcpStream::connect(&target.address).unwrap();
-        stream.set_read_timeout(Some(EVENT_TIMEOUT)).unwrap();
-        let (socket, _) = tungstenite::client(target.v1(), stream).unwrap();
+        let stream = TcpStream::connect(&target.address).expect("the node listens");
+        stream
+            .set_read_timeout(Some(EVENT_TIMEOUT))
+            .expect("the timeout is not zero");
+        let (socket, _) =
+            tungstenite::client(target.v1(), stream).expect("the node accepts a WebSocket");
         let (identity, config) = (
             Identity::from_seed([1; 32]),
             Ws2pConfig::new("g1", Ws2pId(1)),
@@ -48,9 +51,10 @@ impl Stranger {
         loop {
             while let Some(action) = self.node.poll() {
                 match action {
-                    Ws2pAction::Send { text, .. } => {
-                        self.socket.send(Message::text(&*text)).unwrap()
-                    }
+                    Ws2pAction::Send { text, .. } => self
+                        .socket
+                        .send(Message::text(&*text))
+                        .expect("the link is open"),
                     Ws2pAction::Notify(event) => has_happened |= is_done(&event),
                     _ => {}
                 }
@@ -58,7 +62,7 @@ impl Stranger {
             if has_happened {
                 return;
             }
-            if let Message::Text(text) = self.socket.read().unwrap() {
+            if let Message::Text(text) = self.socket.read().expect("the node responds") {
                 self.node.handle_text(Instant::ZERO, self.link, &text);
             }
         }
@@ -67,7 +71,9 @@ impl Stranger {
     /// Pushes a frame, and waits until the peer has handled it.
     fn push(&mut self, body: Value) {
         let frame = json!({ "body": body }).to_string();
-        self.socket.send(Message::text(frame)).unwrap();
+        self.socket
+            .send(Message::text(frame))
+            .expect("the link is open");
         self.node
             .send_request(Instant::ZERO, self.link, Query::Current);
         self.run_until(|event| matches!(event, Ws2pEvent::Response { .. }));
@@ -88,7 +94,11 @@ impl Stranger {
 fn reported_blocks(node: &NodeProcess) -> Vec<&str> {
     let blocks = node.events.iter().filter(|event| event["type"] == "BLOCK");
     blocks
-        .map(|event| event["blockstamp"].as_str().unwrap())
+        .map(|event| {
+            event["blockstamp"]
+                .as_str()
+                .expect("a blockstamp is a string")
+        })
         .collect()
 }
 
