@@ -552,7 +552,7 @@ impl Cluster {
         match session {
             Some(session) if session.peer_password == Some(peer_password) => {
                 session.is_callback_received |= reply_to.is_some();
-                // The friend may have accepted the pending dial already, so it must not be replaced.
+                // The friend may have accepted the pending dial already, so keep it.
                 if session.is_connected() || self.pending_dial(&from).is_some() {
                     return;
                 }
