@@ -3,6 +3,7 @@
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
+use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
@@ -86,6 +87,8 @@ pub(super) struct HostColdState {
     /// When the monotonic clock last jumped forward, or stopped running fast.
     pub(super) gained_time_at: Option<Instant>,
     pub(super) is_running_fast: bool,
+    /// When the host was suspended or its monotonic clock jumped forward, and for how long.
+    pub(super) skips: Vec<(Instant, Duration)>,
     /// The responses since the latest start.
     pub(super) responses: BTreeMap<RequestId, Result<Response, Error>>,
     pub(super) delivered: Vec<Delivered>,
@@ -111,6 +114,7 @@ impl SimHost {
             clock_offset_ms: 0,
             gained_time_at: None,
             is_running_fast: false,
+            skips: Vec::new(),
             responses: BTreeMap::new(),
             delivered: Vec::new(),
             events: Vec::new(),

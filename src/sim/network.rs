@@ -441,6 +441,7 @@ impl Network {
         let until = self.hosts[bot.0].cold.paused_until.max(self.now + duration);
         let host = &mut self.hosts[bot.0];
         host.paused = true;
+        host.cold.skips.push((self.now, duration));
         host.cold.paused_until = until;
         self.schedule(until, SimEvent::resume(bot.0));
     }
@@ -460,7 +461,10 @@ impl Network {
         let now = self.now;
         self.hosts[bot.0].clock.jump(now, by_ms);
         if by_ms > 0 {
-            self.hosts[bot.0].cold.gained_time_at = Some(now);
+            let host = &mut self.hosts[bot.0].cold;
+            host.gained_time_at = Some(now);
+            host.skips
+                .push((now, Duration::from_millis(by_ms.unsigned_abs())));
         }
         self.disturb_clock(by_ms != 0);
         self.drain(bot.0);

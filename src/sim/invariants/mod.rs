@@ -57,7 +57,8 @@ pub enum Invariant {
     /// Safety: every delivered post has a known author, and an honest author has published it.
     Authentic,
     /// Safety: each link opens and closes at most once, and two bots have at most one member link.
-    /// Liveness: a link that stays open loses no post of an honest author.
+    /// Liveness: a link that stays open loses no post of an honest author, unless the sender is
+    /// suspended until the post has left its cache.
     LinkConsistency,
     /// Safety: no link delivers more posts than its rate limit allows.
     RateLimited,

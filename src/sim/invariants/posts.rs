@@ -22,6 +22,8 @@ use crate::time::Instant;
 
 /// How long a post may be on an open link, because a full send queue drains slowly.
 const MAX_TRANSIT_TIME: Duration = Duration::from_secs(55);
+/// How long a bot keeps a post for its neighbours (S-5).
+const CACHE_TIME: Duration = Duration::from_secs(120);
 /// How long a bot may take to reorder a post and to persist its cursor.
 const MAX_DELIVERY_DELAY: Duration = Duration::from_secs(10);
 /// For this long after a start, a wrong clock can date a new post before the horizon (P-20).
@@ -287,6 +289,7 @@ impl PostModel {
                     && id.author != net.id(BotRef(peer))
                     && !self.receivers[&peer].delivered.contains_key(id)
                     && !self.may_have_skipped(peer, id, *at)
+                    && !may_have_expired(net, bot, *at)
             };
             if let Some((_, id)) = self.receivers[&bot].handled.iter().find(is_lost) {
                 let bot = subjects.name(bot);
@@ -309,6 +312,15 @@ impl PostModel {
                 .any(|(gap_at, author)| *author == id.author && *gap_at <= at + MAX_DELIVERY_DELAY);
         is_before_horizon || is_overtaken || is_misdated
     }
+}
+
+/// Returns `true` if `bot` may have dropped a post that it had at `at` from its cache (S-5) before
+/// a neighbour could request it, because its host skipped time while the post was in transit.
+fn may_have_expired(net: &Network, bot: usize, at: Instant) -> bool {
+    let skips = net.hosts[bot].cold.skips.iter();
+    let in_transit = skips.filter(|(began, _)| (at..=at + MAX_TRANSIT_TIME).contains(began));
+    let skipped: Duration = in_transit.map(|(_, length)| *length).sum();
+    skipped + MAX_TRANSIT_TIME >= CACHE_TIME
 }
 
 impl Settled {
