@@ -367,15 +367,19 @@ fn flood_at_ten_times_the_rate_limit_loses_no_other_post() {
         });
         let posts = Posts::subscribe_all(&sim);
         let bots = numbered::<8>(&sim, false).await;
+        // The flooder has one link. With two, honest relays would exceed this limit too.
+        for other in 1..7 {
+            sim.inject(&bots[7], Fault::Block { from: other }).await;
+        }
         sim.corrupt(
             &bots[7],
             Attack::Flooder {
                 posts_per_second: 500,
             },
         );
-        sim.settle().await;
+        sim.sleep(MINUTE / 2).await;
         publish_for_a_minute(&sim, &posts).await;
-        sim.settle().await;
+        sim.sleep(MINUTE).await;
         posts.assert_complete(&sim);
     });
 }
