@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use crate::identity::BotId;
 use crate::ids::LinkId;
-use crate::protocol::data::store::StoreEvent;
+use crate::protocol::data::store::{MergeOutcome, StoreEvent};
 use crate::protocol::data::{Quota, Root, TreeKey, ValueHash};
 
 /// An action that the caller of [`Replica::poll`](super::Replica::poll) must perform.
@@ -168,6 +168,20 @@ pub struct MergeReport {
     /// Number of synced entries that were rejected, for example because of an unknown author or an
     /// exceeded quota.
     pub rejected: u64,
+}
+
+impl MergeReport {
+    /// Counts one entry from a sync session as added, replaced, deferred or rejected, according to
+    /// `outcome`.
+    pub(super) fn count(&mut self, outcome: &MergeOutcome) {
+        match outcome {
+            MergeOutcome::New => self.added += 1,
+            MergeOutcome::Replaced => self.replaced += 1,
+            MergeOutcome::Deferred => self.deferred += 1,
+            MergeOutcome::Rejected(_) | MergeOutcome::InvalidSignature => self.rejected += 1,
+            MergeOutcome::Duplicate | MergeOutcome::Superseded => {}
+        }
+    }
 }
 
 /// Details of a persistent mismatch between the local Merkle root and a neighbour's.

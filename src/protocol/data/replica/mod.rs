@@ -10,24 +10,31 @@
 //!
 //! The entry point is [`Replica`]. Its caller provides storage, time and message transport. Rules
 //! of the [specification](crate::manual::data) define the protocol.
+//!
+//! Each part of the replica has its own module and private state, and knows none of the others.
+//! `Replica` passes values between them: `receive` follows an entry into the store, and `reconcile`
+//! runs anti-entropy.
 
-mod announce;
 mod blobs;
 mod events;
 mod message;
+mod neighbours;
+mod outbox;
 mod peers;
 mod push;
+mod queries;
 mod query_routing;
 mod receive;
+mod reconcile;
 mod root_query;
 mod round;
+mod send_queues;
 mod session;
 #[cfg(test)]
 mod tests;
 mod watermark;
 
-use alloc::boxed::Box;
-use alloc::collections::{BTreeMap, VecDeque};
+use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -35,44 +42,35 @@ use core::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 
-use blobs::{BlobIndex, RestoredBlobs};
+use blobs::{BlobFetchers, BlobIndex, BlobServer, RestoredBlobs};
 pub use events::{DataAction, DataEvent, DataStatus, MergeReport, ReplicaDivergence, SyncState};
 pub use message::{BlobFragment, DataMessage, MAX_DATA_MESSAGE_LEN};
+use neighbours::DataNeighbours;
+use outbox::DataOutbox;
 use peers::DataPeer;
-use push::{Outgoing, PushQueue};
-use query_routing::QueryRouter;
+use push::{Outgoing, PushLimits};
+use queries::RootQueries;
 use receive::EntryOrigin;
 pub use root_query::{RootQuery, RootQueryId, RootReport, RootSummary};
 use round::SyncRound;
+use send_queues::DataSendQueues;
 use session::SyncSession;
 use watermark::Watermark;
 
 use super::store::{EntryStore, StoreAction, WriteError};
-use super::{DataPolicy, Namespace, SignedEntry, Value, ValueHash};
-use crate::crypto::{CryptoProvider, Random, Signer};
+use super::{DataPolicy, Namespace, Value, ValueHash};
+use crate::crypto::{CryptoProvider, Random};
 use crate::identity::{BotId, CommunityId, Identity};
 use crate::ids::LinkId;
 use crate::macros::{debug, redacted_debug, trace};
-use crate::protocol::writes::{AfterWrite, WriteSequence};
 use crate::protocol::{OpenLink, StateMachine};
 use crate::time::{Instant, Now, UnixMillis};
-use crate::util::token_bucket::{Rate, TokenBucket};
 
 /// Lower bound for the delay returned by [`Replica::wake_at`].
 const MIN_SLEEP: Duration = Duration::from_millis(5);
 /// Upper bound for the delay returned by [`Replica::wake_at`], so that steps of the wall clock are
 /// noticed.
 const MAX_SLEEP: Duration = Duration::from_secs(3_600);
-/// Size in bytes of the unconfirmed storage writes at which sync sessions and blob requests pause,
-/// so that a slow disk does not make the host buffer the whole data set.
-const MAX_UNDURABLE_BYTES: usize = 16 * 1024 * 1024;
-
-/// Rate limit on the new entries of one author that this bot accepts when neighbours push them
-/// . Sync sessions deliver the rest.
-const AUTHOR_RATE: Rate = Rate {
-    per_second: 500,
-    burst: 50_000,
-};
 
 /// The reason why a peer's data message was not accepted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -96,42 +94,27 @@ pub enum DataMessageError {
 pub struct Replica {
     local_id: BotId,
     community: CommunityId,
-    crypto: Arc<dyn CryptoProvider>,
-    signer: Box<dyn Signer>,
     random: Random,
     now: Now,
     store: EntryStore,
-    peers: BTreeMap<LinkId, DataPeer>,
-    /// New entries that have not been pushed to all neighbours yet.
-    push_queue: PushQueue,
     /// The id of the counter shards to which this bot adds until it restarts (E-13).
     shard_id: u64,
-    /// Each author's token bucket for [`AUTHOR_RATE`].
-    author_buckets: BTreeMap<BotId, TokenBucket>,
-    query_router: QueryRouter,
+    peers: BTreeMap<LinkId, DataPeer>,
+    queues: DataSendQueues,
+    push_limits: PushLimits,
+    neighbours: DataNeighbours,
+    watermark: Watermark,
+    queries: RootQueries,
     round: SyncRound,
     session: Option<SyncSession>,
-    watermark: Watermark,
     blobs: BlobIndex,
-    /// Token bucket that limits how many entries received in sync sessions are forwarded to other
-    /// neighbours.
-    synced_push_bucket: TokenBucket,
-    /// When the local Merkle root is next announced to the neighbours, if it has changed.
-    next_status_at: Instant,
+    fetchers: BlobFetchers,
+    servers: BTreeMap<LinkId, BlobServer>,
+    /// What sessions have delivered since the last [`DataEvent::Merged`].
     report: MergeReport,
-    /// The synchronisation state that was last reported to the application in [`DataEvent::State`].
+    /// The state in the last [`DataEvent::State`].
     reported_state: SyncState,
-    /// The hash and bytes of a large value that this bot is currently writing, kept so that the
-    /// value can be pushed to neighbours together with its entry.
-    new_blob: Option<(ValueHash, Bytes)>,
-    writes: WriteSequence,
-    /// The size in bytes of each write that is not durable yet.
-    undurable: AfterWrite<usize>,
-    undurable_bytes: usize,
-    /// Id of the storage write that persists this bot's newest key-value entry. Messages queued
-    /// later are not sent until that write is durable.
-    last_own_write: u64,
-    outbox: VecDeque<DataAction>,
+    out: DataOutbox,
 }
 
 impl Replica {
@@ -147,7 +130,6 @@ impl Replica {
         crypto: Arc<dyn CryptoProvider>,
         identity: &Identity,
         community: CommunityId,
-
         seed: [u8; 32],
         now: Now,
         items: impl IntoIterator<Item = (Bytes, Bytes)>,
@@ -162,33 +144,32 @@ impl Replica {
         let mut replica = Self {
             local_id: identity.id(),
             community,
-            signer: identity.signer(&*crypto),
-            crypto,
             random: Random::derive(&seed, "data"),
             now,
             watermark: Watermark::new(store.newest(), now.instant),
             store,
-
-            peers: BTreeMap::new(),
-            push_queue: PushQueue::default(),
+            // The shard 0 is the base.
             shard_id: 1 + Random::derive(&seed, "counter shard").below(u64::MAX),
-            author_buckets: BTreeMap::new(),
-            query_router: QueryRouter::default(),
+            peers: BTreeMap::new(),
+            queues: DataSendQueues::default(),
+            push_limits: PushLimits::new(now.instant),
+            neighbours: DataNeighbours::new(now.instant, identity.id()),
+            queries: RootQueries::new(crypto, identity, community),
             round: SyncRound::new(now.instant),
             session: None,
             blobs: BlobIndex::default(),
-            synced_push_bucket: TokenBucket::new(announce::SYNCED_PUSH_RATE, now.instant),
-            next_status_at: now.instant,
+            fetchers: BlobFetchers::default(),
+            servers: BTreeMap::new(),
             report: MergeReport::default(),
             reported_state: SyncState::NoPeers,
-            new_blob: None,
-            writes: WriteSequence::default(),
-            undurable: AfterWrite::default(),
-            undurable_bytes: 0,
-            last_own_write: 0,
-            outbox: VecDeque::new(),
+            out: DataOutbox::default(),
         };
-        replica.restore_blobs(blobs);
+        let referenced = replica.store.blob_refs.iter();
+        let lost = replica.blobs.restore(blobs, referenced, &mut replica.out);
+        if !lost.is_empty() {
+            debug!(blobs = lost.len(), "discarding entries with lost blobs");
+            replica.store.discard_blobs(|hash| lost.contains(hash));
+        }
         replica.drive();
         (replica, corrupted)
     }
@@ -198,13 +179,20 @@ impl Replica {
     /// Handles a newly opened link to the member `peer`.
     pub fn handle_link_up(&mut self, now: Now, link: LinkId, peer: BotId) {
         self.update_time(now);
-        self.peers.insert(
-            link,
-            DataPeer::new(peer, self.push_queue.end(), now.instant),
-        );
-        self.send_quota(link);
+        self.peers.insert(link, DataPeer::new(now.instant));
+        self.queues.insert(link);
+        self.neighbours.insert(link, peer);
+        self.fetchers.insert(link);
+        self.servers.insert(link, BlobServer::default());
+        if let Some(quota) = self.quota_message() {
+            self.queues.send(link, quota);
+        }
         self.send_status(link);
-        self.send_open_query(link);
+        if self.round.is_querying()
+            && let Some(query) = self.queries.own_query()
+        {
+            self.queues.send(link, DataMessage::RootQuery(query));
+        }
         self.drive();
     }
 
@@ -213,7 +201,11 @@ impl Replica {
     pub fn handle_link_down(&mut self, now: Now, link: LinkId) {
         self.update_time(now);
         self.peers.remove(&link);
-        self.drop_session(link);
+        self.queues.remove(link);
+        self.neighbours.remove(link);
+        self.fetchers.remove(link);
+        self.servers.remove(&link);
+        self.session.take_if(|session| session.link() == link);
         self.drive();
     }
 
@@ -233,10 +225,7 @@ impl Replica {
         self.update_time(now);
         let result = self.dispatch_message(link, message);
         self.drive();
-        let violation = self
-            .peers
-            .get_mut(&link)
-            .and_then(|peer| peer.violation.take());
+        let violation = self.peers.get_mut(&link).and_then(DataPeer::take_violation);
         violation.map_or(result, Err)
     }
 
@@ -250,10 +239,7 @@ impl Replica {
     /// waited for them.
     pub fn handle_persisted(&mut self, now: Now, write: u64) {
         self.update_time(now);
-        self.writes.confirm(write);
-        while let Some(size) = self.undurable.pop(write) {
-            self.undurable_bytes -= size;
-        }
+        self.out.handle_persisted(write);
         self.drive();
     }
 
@@ -261,7 +247,14 @@ impl Replica {
     /// exist.
     pub fn handle_blob_loaded(&mut self, now: Now, key: &Bytes, value: Option<Bytes>) {
         self.update_time(now);
-        self.accept_loaded_blob(key, value);
+        if let Some((hash, value)) = self.blobs.handle_loaded(key, value, &mut self.out) {
+            for server in self.servers.values_mut() {
+                server.handle_loaded(&hash, value.as_ref());
+            }
+            if value.is_none() {
+                self.repair_blob(hash);
+            }
+        }
         self.drive();
     }
 
@@ -271,24 +264,21 @@ impl Replica {
     /// call can undo that within the retention period (E-11).
     pub fn set_policy(&mut self, now: Now, policy: DataPolicy) {
         self.update_time(now);
-        let is_member = |bot: &BotId| policy.members.contains(bot);
-        self.query_router.retain_members(is_member);
-        self.author_buckets.retain(|bot, _| is_member(bot));
+        self.queries.retain_members(&policy.members);
+        self.push_limits.retain_members(&policy.members);
         let old = self.policy();
         let has_new_quota = old.quota != policy.quota;
         // Neighbours may hold entries that this bot has rejected so far, or has never seen.
         let may_differ = !old.members.is_empty()
             && (has_new_quota || old.former_members != policy.former_members);
         self.store.set_policy(now.wall, policy);
-        if has_new_quota {
-            for link in self.peers.keys().copied().collect::<Vec<_>>() {
-                self.send_quota(link);
-            }
+        if has_new_quota && let Some(quota) = self.quota_message() {
+            self.queues.send_to_all(&quota, None);
         }
         if may_differ {
-            self.schedule_round(round::POLICY_DELAY);
+            self.round.schedule(self.now.instant + round::POLICY_DELAY);
         }
-        if self.round.confirmations == Some(0) {
+        if self.round.confirmations() == Some(0) {
             self.start_round_if_unconfirmed();
         }
         self.drive();
@@ -296,7 +286,7 @@ impl Replica {
 
     /// Returns the next action, or `None` if there is none.
     pub fn poll(&mut self) -> Option<DataAction> {
-        self.outbox.pop_front()
+        self.out.pop()
     }
 
     /// Returns the next message for `link`, or `None` if none is ready. Call this only while the
@@ -304,15 +294,16 @@ impl Replica {
     pub fn next_message(&mut self, now: Instant, link: LinkId) -> Option<DataMessage> {
         loop {
             self.respond_to_next_request(now, link);
+            let next_blob_message = || {
+                let request = self.fetchers.next(link);
+                request.or_else(|| self.servers.get_mut(&link)?.next())
+            };
             match self
-                .peers
-                .get_mut(&link)?
-                .next(link, &self.push_queue, self.writes.durable())
+                .queues
+                .next(link, self.out.writes().durable(), next_blob_message)
             {
                 Outgoing::Message(message) => {
                     self.on_message_sent(now, link, &message);
-                    self.blobs.on_message_sent(&message);
-                    self.read_ahead(link);
                     return Some(message);
                 }
                 Outgoing::Idle => return None,
@@ -330,29 +321,29 @@ impl Replica {
     /// Returns when [`handle_timeout`](Self::handle_timeout) should next be called.
     #[must_use]
     pub fn wake_at(&self) -> Instant {
+        let now = self.now.instant;
         let session_or_status = match &self.session {
-            Some(session) => session.wake_at(self.now.instant),
-            None => self.next_status_at,
+            Some(session) => session.wake_at(now),
+            None => self.neighbours.announce_at(),
         };
-        let store = self.store.wake_at().map(|wall| {
-            self.now.instant + Duration::from_millis(wall.0.saturating_sub(self.now.wall.0))
-        });
-        let may_sync = self.session.is_none() && self.is_idle();
-        let peer_deadlines = self.peers.values().flat_map(|peer| {
-            let sync_at = if may_sync { peer.sync_at } else { None };
-            [
-                sync_at,
-                peer.fetcher.wake_at(self.now.instant),
-                peer.unthrottle_at(self.now.instant),
-            ]
+        let store = self
+            .store
+            .wake_at()
+            .map(|wall| now + Duration::from_millis(wall.0.saturating_sub(self.now.wall.0)));
+        let may_sync = self.session.is_none() && self.round.is_idle();
+        let throttled = self.peers.iter().map(|(link, peer)| {
+            let awaits_blobs = self.fetchers.has_waiting(*link, EntryOrigin::Upload);
+            peer.unthrottle_at(now, awaits_blobs, self.queues.is_signalled(*link))
         });
         let next = [
             self.round.wake_at(),
-            self.blobs.wake_at(self.now.instant),
+            self.neighbours.next_session_at().filter(|_| may_sync),
+            self.blobs.wake_at(now),
+            self.fetchers.wake_at(now),
             store,
         ]
         .into_iter()
-        .chain(peer_deadlines)
+        .chain(throttled)
         .flatten()
         .fold(session_or_status, Instant::min);
         // A deadline in the past was handled by the last input or waits for another event, so do
@@ -397,12 +388,11 @@ impl Replica {
             self.store
                 .write_dated(now.wall, namespace, key, stored_value, expiry, written_at)?;
         if let Some(blob) = signed.blob() {
-            self.store_blob(blob, &value);
+            self.blobs.store(blob, &value, &mut self.out);
             self.blobs.add_pending(self.now.instant, blob);
-            self.new_blob = Some((blob.hash, value));
+            self.drain_store(Some((blob.hash, &value)));
         }
         self.drive();
-        self.new_blob = None;
         Ok(())
     }
 
@@ -444,7 +434,7 @@ impl Replica {
     /// already in progress.
     pub fn sync(&mut self, now: Now) {
         self.update_time(now);
-        self.schedule_round(Duration::ZERO);
+        self.round.schedule(self.now.instant);
         self.drive();
     }
 
@@ -452,7 +442,7 @@ impl Replica {
     /// is emitted as [`DataEvent::Blob`].
     pub fn load_blob(&mut self, now: Now, hash: ValueHash) {
         self.update_time(now);
-        self.load_for_application(hash);
+        self.blobs.load_for_application(hash, &mut self.out);
         self.drive();
     }
 
@@ -477,7 +467,7 @@ impl Replica {
     /// Returns 0 if no neighbour replicates data.
     #[must_use]
     pub fn pending_blobs(&self) -> usize {
-        if self.has_data_peer() {
+        if self.neighbours.has_replica() {
             self.blobs.pending_count(self.now.instant)
         } else {
             0
@@ -491,12 +481,8 @@ impl Replica {
             state: self.state(),
             root: self.store.root(),
             entries: self.store.len() as u64,
-            missing_blobs: self
-                .peers
-                .values()
-                .map(|peer| peer.fetcher.len() as u64)
-                .sum(),
-            mismatches: self.round.mismatches,
+            missing_blobs: self.fetchers.waiting_entries() as u64,
+            mismatches: self.round.mismatches(),
         }
     }
 
@@ -511,195 +497,132 @@ impl Replica {
         self.watermark.advance(instant, self.store.newest());
     }
 
-    /// Charges a message against the sending neighbour's rate limit, and passes it to its handler.
     fn dispatch_message(
         &mut self,
         link: LinkId,
         message: DataMessage,
     ) -> Result<(), DataMessageError> {
-        let Some(peer) = self.peers.get_mut(&link) else {
+        let (Some(peer), Some(sender)) = (self.peers.get_mut(&link), self.neighbours.id(link))
+        else {
             trace!(?link, "dropping data message from an unknown link");
             return Ok(());
         };
-        let cost = match &message {
-            // This bot asked for the responses and blobs. Requests wait in bounded queues instead
-            // of being dropped.
-            DataMessage::SyncResponse(_)
-            | DataMessage::Blobs(_)
-            | DataMessage::BlobRequest(_)
-            | DataMessage::SyncRequest(_) => 0,
-            DataMessage::Entry { .. } | DataMessage::RootReport(_) => 1,
-            DataMessage::Status(_) | DataMessage::Quota(_) => 4,
-            DataMessage::RootQuery(_) => 10,
-        };
-        if cost > 0 && peer.work_bucket.consume(self.now.instant, 0).is_some() {
+        if !peer.admit(self.now.instant, &message) {
             debug!(?link, "dropping data message: work limit exceeded");
             return Err(DataMessageError::Dropped);
         }
-        peer.work_bucket.consume(self.now.instant, cost);
         match message {
-            DataMessage::Status(summary) => self.handle_status(link, summary),
+            DataMessage::Status(summary) => self.handle_status(link, sender, summary),
             DataMessage::Quota(quota) => self.handle_quota(link, quota),
-            DataMessage::Entry { signed, value } => return self.handle_entry(link, signed, &value),
-            DataMessage::RootQuery(query) => return self.handle_root_query(link, &query),
-            DataMessage::RootReport(report) => return self.handle_root_report(link, &report),
-            DataMessage::SyncRequest(request) => return self.handle_sync_request(link, request),
-            DataMessage::SyncResponse(response) => {
-                return self.handle_sync_response(link, response);
+            DataMessage::Entry { signed, value } => self.handle_entry(link, signed, &value)?,
+            DataMessage::RootQuery(query) => self.handle_root_query(link, sender, &query)?,
+            DataMessage::RootReport(report) => self.handle_root_report(link, sender, &report)?,
+            DataMessage::SyncRequest(request) => self.handle_sync_request(link, request)?,
+            DataMessage::SyncResponse(response) => self.handle_sync_response(link, response)?,
+            DataMessage::BlobRequest(hashes) => self.handle_blob_request(link, hashes)?,
+            DataMessage::Blobs(fragments) => {
+                for fragment in &fragments {
+                    self.handle_fragment(link, fragment)?;
+                }
             }
-            DataMessage::BlobRequest(hashes) => return self.handle_blob_request(link, hashes),
-            DataMessage::Blobs(fragments) => return self.handle_blobs(link, &fragments),
         }
         Ok(())
     }
 
-    /// Handles a key-value entry that a neighbour pushed, and forwards it if the store accepts it
-    ///
-    fn handle_entry(
+    fn handle_blob_request(
         &mut self,
         link: LinkId,
-        signed: Bytes,
-        value: &Bytes,
+        hashes: Vec<ValueHash>,
     ) -> Result<(), DataMessageError> {
-        let Ok(signed) = SignedEntry::decode(signed) else {
-            debug!(?link, "rejecting malformed entry");
-            return Err(DataMessageError::Malformed);
-        };
-        // an attached blob must match the entry's length and hash.
-        if !value.is_empty() {
-            let matches_entry = signed.blob().is_some_and(|blob| {
-                value.len() == blob.length as usize
-                    && *blake3::hash(value).as_bytes() == blob.hash.0
-            });
-            if !matches_entry {
-                debug!(?link, "rejecting entry whose attached blob does not match");
-                return Err(DataMessageError::Malformed);
-            }
-        }
-        let author = signed.author();
-        if !self.policy().is_known(&author) {
-            debug!(?link, %author, "dropping entry of a non-member");
+        let server = self.servers.get_mut(&link);
+        if !server.is_some_and(|server| server.enqueue(hashes)) {
+            debug!(?link, "dropping blob request: neighbour exceeds its window");
             return Err(DataMessageError::Dropped);
         }
-        if !self.is_within_author_rate(author) {
-            // the next sync session delivers the entry, so a flooding author changes the
-            // replicas only in batches.
-            debug!(?link, %author, "dropping entry: author rate limit exceeded");
-            return Err(DataMessageError::Dropped);
-        }
-        let value = Some(value).filter(|value| !value.is_empty());
-        self.receive_entry(link, &signed, value, EntryOrigin::Push)
+        self.read_ahead(link);
+        Ok(())
     }
 
-    /// Returns `true` if `author` has not exhausted its rate limit for pushed entries.
-    fn is_within_author_rate(&mut self, author: BotId) -> bool {
-        let now = self.now.instant;
-        self.author_bucket(author).consume(now, 0).is_none()
-    }
-
-    fn author_bucket(&mut self, author: BotId) -> &mut TokenBucket {
-        let now = self.now.instant;
-        self.author_buckets
-            .entry(author)
-            .or_insert_with(|| TokenBucket::new(AUTHOR_RATE, now))
-    }
-
-    fn is_member(&self, bot: &BotId) -> bool {
-        self.policy().members.contains(bot)
-    }
-
-    /// Queues a message for a neighbour, to be sent after the key-value entries that are already
-    /// waiting to be pushed to it.
-    fn send(&mut self, link: LinkId, message: DataMessage) {
-        if let Some(peer) = self.peers.get_mut(&link) {
-            peer.enqueue(message, self.push_queue.end(), self.last_own_write);
-        }
-    }
-
-    fn send_to_all(&mut self, message: &DataMessage, except: Option<LinkId>) {
-        for (link, peer) in &mut self.peers {
-            if Some(*link) != except {
-                peer.enqueue(message.clone(), self.push_queue.end(), self.last_own_write);
+    /// Asks the host to read the next blobs that the neighbour on `link` has requested.
+    fn read_ahead(&mut self, link: LinkId) {
+        if let Some(server) = self.servers.get_mut(&link) {
+            while let Some(blob) = server.next_to_load(&self.blobs) {
+                self.blobs.load(blob, &mut self.out);
             }
         }
     }
 
-    fn notify(&mut self, event: DataEvent) {
-        self.outbox.push_back(DataAction::Notify(event));
+    fn on_message_sent(&mut self, now: Instant, link: LinkId, message: &DataMessage) {
+        self.neighbours.on_message_sent(now, link, message);
+        // The responder must not be blamed for time that requests spend in the local send queue, or
+        // that it spends fetching the blobs of uploaded entries.
+        if let Some(session) = &mut self.session
+            && session.link() == link
+            && (matches!(message, DataMessage::Blobs(_) | DataMessage::SyncRequest(_))
+                || self.queues.has_sync_requests(link))
+        {
+            session.touch(now);
+        }
+        self.blobs.on_message_sent(message);
+        self.read_ahead(link);
     }
 
-    /// Returns `true` if so much is waiting to be written that no more data should be requested.
-    const fn is_storage_behind(&self) -> bool {
-        self.undurable_bytes >= MAX_UNDURABLE_BYTES
-    }
-
-    fn persist(&mut self, key: Bytes, value: Bytes) {
-        let write = self.writes.issue();
-        self.undurable.push(write, value.len());
-        self.undurable_bytes += value.len();
-        self.outbox
-            .push_back(DataAction::Persist { write, key, value });
-    }
-
-    /// Runs all replication work that is due, and queues the resulting output actions. Every input
-    /// handler of the replica calls this last.
+    /// Does all work that is due. Every input calls this last.
     fn drive(&mut self) {
         self.store.handle_timeout(self.now.wall);
-        self.drain_store();
-        self.merge_uploads();
-        self.advance_session();
-        self.check_session_timeout();
-        self.handle_status_timers();
-        self.advance_round();
-        self.schedule_collection_round();
-        self.start_due_session();
+        self.drain_store(None);
+        self.reconcile();
         self.fetch_blobs();
-        self.abandon_repairs();
-        self.drain_store();
+        self.blobs
+            .abandon_repairs(|hash| self.fetchers.is_wanted(hash), &mut self.out);
+        self.drain_store(None);
         self.collect_blobs();
         let state = self.state();
         if state != self.reported_state {
             debug!(?state, "data synchronisation state changed");
             self.reported_state = state;
-            self.notify(DataEvent::State(state));
+            self.out.notify(DataEvent::State(state));
         }
-        let slowest = self.peers.values().map(|peer| peer.cursor).min();
-        self.push_queue
-            .truncate_before(slowest.unwrap_or_else(|| self.push_queue.end()));
-        for (link, peer) in &mut self.peers {
-            if peer.should_notify_host(
-                *link,
-                &self.push_queue,
-                self.writes.durable(),
-                self.now.instant,
-            ) {
-                self.outbox.push_back(DataAction::HasMessages(*link));
+        self.queues.discard_sent_entries();
+        self.signal_links();
+    }
+
+    /// Executes the store's actions. `new_blob` is a blob that this bot has just written, which is
+    /// pushed together with its entry.
+    fn drain_store(&mut self, new_blob: Option<(ValueHash, &Bytes)>) {
+        while let Some(action) = self.store.poll() {
+            match action {
+                StoreAction::Persist { key, value } => self.out.persist(key, value),
+                StoreAction::Announce(signed) => {
+                    let needed = signed.blob().map(|blob| blob.hash);
+                    let blob =
+                        new_blob.and_then(|(hash, value)| (needed == Some(hash)).then_some(value));
+                    self.queues.push_own(signed, blob, self.out.writes().last());
+                }
+                StoreAction::Notify(event) => self.out.notify(DataEvent::Store(event)),
             }
         }
     }
 
-    /// Drains the output actions of the key-value store, and converts them into output actions of
-    /// the replication state machine.
-    fn drain_store(&mut self) {
-        while let Some(action) = self.store.poll() {
-            match action {
-                StoreAction::Persist { key, value } => self.persist(key, value),
-                StoreAction::Announce(signed) => {
-                    self.last_own_write = self.writes.last();
-                    let value = signed.blob().and_then(|blob| {
-                        self.new_blob
-                            .as_ref()
-                            .filter(|(new_hash, _)| *new_hash == blob.hash)
-                            .map(|(_, value)| value.clone())
-                    });
-                    self.push_queue.push(
-                        signed,
-                        &value.unwrap_or_default(),
-                        None,
-                        self.last_own_write,
-                    );
-                }
-                StoreAction::Notify(event) => self.notify(DataEvent::Store(event)),
+    fn collect_blobs(&mut self) {
+        let (now, refs) = (self.now.instant, &mut self.store.blob_refs);
+        while let Some(hash) = refs.pop_released() {
+            self.blobs.release(now, &hash);
+        }
+        self.blobs
+            .collect(now, |hash| refs.contains(hash), &mut self.out);
+    }
+
+    /// Emits [`DataAction::HasMessages`] for each link on which a message has become ready.
+    fn signal_links(&mut self) {
+        let durable = self.out.writes().durable();
+        for (&link, peer) in &self.peers {
+            let awaits_blobs = self.fetchers.has_waiting(link, EntryOrigin::Upload);
+            let has_other = peer.can_respond(self.now.instant, awaits_blobs)
+                || self.fetchers.has_next(link)
+                || self.servers.get(&link).is_some_and(BlobServer::has_next);
+            if self.queues.signal(link, durable, has_other) {
+                self.out.push(DataAction::HasMessages(link));
             }
         }
     }

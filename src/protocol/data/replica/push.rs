@@ -1,19 +1,77 @@
 //! The queue of new entries to push to neighbours. All neighbours share it, each with its own
-//! cursor.
+//! cursor. Also the rate limits on what enters that queue.
 
-use alloc::collections::VecDeque;
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
 
 use super::message::{DataMessage, MAX_PAYLOAD_LEN};
+use crate::identity::BotId;
 use crate::ids::LinkId;
 use crate::protocol::data::SignedEntry;
+use crate::time::Instant;
+use crate::util::token_bucket::{Rate, TokenBucket};
 
 /// Maximum number of entries queued for pushing to neighbours, a few seconds' worth in a busy
 /// community. A neighbour that falls further behind needs a sync session.
 const MAX_QUEUED_ENTRIES: usize = 4_096;
 /// Maximum total size in bytes of the entries and values that are queued for pushing to neighbours.
 const MAX_QUEUED_BYTES: usize = 4 * 1024 * 1024;
+/// Rate limit on the new entries of one author that this bot accepts when neighbours push them
+/// . Sync sessions deliver the rest.
+const AUTHOR_RATE: Rate = Rate {
+    per_second: 500,
+    burst: 50_000,
+};
+/// Rate limit on forwarding entries that were received in sync sessions to the other neighbours.
+///
+/// The limit suffices for what one bot wrote while it was offline. For larger amounts, the
+/// neighbours run their own sync sessions, which is cheaper if they already have most of the
+/// entries.
+const SYNCED_PUSH_RATE: Rate = Rate {
+    per_second: 8,
+    burst: 64,
+};
+
+/// The rate limits on received entries that are pushed on to other neighbours.
+#[derive(Debug)]
+pub(super) struct PushLimits {
+    authors: BTreeMap<BotId, TokenBucket>,
+    synced: TokenBucket,
+}
+
+impl PushLimits {
+    pub(super) fn new(now: Instant) -> Self {
+        Self {
+            authors: BTreeMap::new(),
+            synced: TokenBucket::new(SYNCED_PUSH_RATE, now),
+        }
+    }
+
+    pub(super) fn is_within_author_rate(&mut self, now: Instant, author: BotId) -> bool {
+        self.author_bucket(now, author).consume(now, 0).is_none()
+    }
+
+    /// Counts an accepted entry. Duplicates and forgeries must cost their alleged author nothing.
+    pub(super) fn charge_author(&mut self, now: Instant, author: BotId) {
+        self.author_bucket(now, author).consume(now, 1);
+    }
+
+    /// Counts an entry from a sync session, or returns `false` if too many have been pushed.
+    pub(super) fn try_charge_synced(&mut self, now: Instant) -> bool {
+        self.synced.try_consume(now)
+    }
+
+    pub(super) fn retain_members(&mut self, members: &BTreeSet<BotId>) {
+        self.authors.retain(|author, _| members.contains(author));
+    }
+
+    fn author_bucket(&mut self, now: Instant, author: BotId) -> &mut TokenBucket {
+        self.authors
+            .entry(author)
+            .or_insert_with(|| TokenBucket::new(AUTHOR_RATE, now))
+    }
+}
 
 #[derive(Debug)]
 struct QueuedEntry {
@@ -59,14 +117,14 @@ impl PushQueue {
     pub(super) fn push(
         &mut self,
         signed: SignedEntry,
-        value: &Bytes,
+        blob: Option<&Bytes>,
         from: Option<LinkId>,
         needs_write: u64,
     ) {
-        let fits = signed.bytes().len() + value.len() <= MAX_PAYLOAD_LEN;
+        let blob = blob.filter(|blob| signed.bytes().len() + blob.len() <= MAX_PAYLOAD_LEN);
         let item = QueuedEntry {
             signed,
-            value: if fits { value.clone() } else { Bytes::new() },
+            value: blob.cloned().unwrap_or_default(),
             from,
             needs_write,
         };

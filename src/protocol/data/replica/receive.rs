@@ -1,13 +1,18 @@
 //! The path of a received entry into the store, whether it was pushed or delivered by a sync
 //! session.
 
+use alloc::vec::Vec;
+
 use bytes::Bytes;
 
+use super::blobs::FragmentOutcome;
+use super::message::BlobFragment;
 use super::{DataMessageError, Replica};
 use crate::ids::LinkId;
 use crate::macros::{debug, trace};
-use crate::protocol::data::SignedEntry;
 use crate::protocol::data::store::MergeOutcome;
+use crate::protocol::data::sync::ReceivedEntry;
+use crate::protocol::data::{SignedEntry, ValueHash};
 
 /// The way in which an entry reached this bot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,10 +33,51 @@ impl EntryOrigin {
 }
 
 impl Replica {
+    /// Handles a key-value entry that a neighbour pushed, and forwards it if the store accepts it
+    ///
+    pub(super) fn handle_entry(
+        &mut self,
+        link: LinkId,
+        signed: Bytes,
+        value: &Bytes,
+    ) -> Result<(), DataMessageError> {
+        let Ok(signed) = SignedEntry::decode(signed) else {
+            debug!(?link, "rejecting malformed entry");
+            return Err(DataMessageError::Malformed);
+        };
+        // an attached blob must match the entry's length and hash.
+        if !value.is_empty() {
+            let matches_entry = signed.blob().is_some_and(|blob| {
+                value.len() == blob.length as usize
+                    && *blake3::hash(value).as_bytes() == blob.hash.0
+            });
+            if !matches_entry {
+                debug!(?link, "rejecting entry whose attached blob does not match");
+                return Err(DataMessageError::Malformed);
+            }
+        }
+        let author = signed.author();
+        if !self.policy().is_known(&author) {
+            debug!(?link, %author, "dropping entry of a non-member");
+            return Err(DataMessageError::Dropped);
+        }
+        if !self
+            .push_limits
+            .is_within_author_rate(self.now.instant, author)
+        {
+            // the next sync session delivers the entry, so a flooding author changes the
+            // replicas only in batches.
+            debug!(?link, %author, "dropping entry: author rate limit exceeded");
+            return Err(DataMessageError::Dropped);
+        }
+        let value = Some(value).filter(|value| !value.is_empty());
+        self.receive_entry(link, &signed, value, EntryOrigin::Push)
+    }
+
     /// Merges an entry from the neighbour on `link`, or makes it wait for its blob.
     ///
     /// `value` is the entry's blob if it is at hand. The caller has verified its hash.
-    pub(super) fn receive_entry(
+    fn receive_entry(
         &mut self,
         link: LinkId,
         signed: &SignedEntry,
@@ -53,8 +99,7 @@ impl Replica {
                 }
                 None if self.store.would_keep(self.now.wall, signed) => {
                     let id = signed.hash(&self.community);
-                    let peer = self.peers.get_mut(&link);
-                    if peer.is_some_and(|peer| peer.fetcher.insert(id, signed, blob, origin)) {
+                    if self.fetchers.want(link, id, signed, blob, origin) {
                         return Ok(());
                     }
                     debug!(
@@ -71,7 +116,7 @@ impl Replica {
         if let (Some(blob), Some(value)) = (blob, value)
             && self.store.blob_refs.contains(&blob.hash)
         {
-            self.store_blob(blob, value);
+            self.blobs.store(blob, value, &mut self.out);
         }
         if matches!(origin, EntryOrigin::Session | EntryOrigin::Upload) {
             self.report.count(&outcome);
@@ -98,6 +143,25 @@ impl Replica {
         }
     }
 
+    /// Merges the entries that a sync session has delivered. Fails only for a protocol violation.
+    pub(super) fn receive_synced(
+        &mut self,
+        link: LinkId,
+        received: &[ReceivedEntry],
+        origin: EntryOrigin,
+    ) -> Result<(), DataMessageError> {
+        for ReceivedEntry { payload, .. } in received {
+            let signed =
+                SignedEntry::decode(payload.clone()).map_err(|_| DataMessageError::Malformed)?;
+            match self.receive_entry(link, &signed, None, origin) {
+                Ok(()) | Err(DataMessageError::Dropped) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        self.drain_store(None);
+        Ok(())
+    }
+
     /// Accounts for an entry that the store has accepted, and passes it on to the other neighbours.
     fn forward_entry(
         &mut self,
@@ -108,47 +172,125 @@ impl Replica {
     ) {
         match origin {
             EntryOrigin::Push => {
-                let now = self.now.instant;
-                self.author_bucket(signed.author()).consume(now, 1);
-                let value = value.cloned().unwrap_or_default();
-                self.push_queue
-                    .push(signed.clone(), &value, Some(link), self.last_own_write);
+                self.push_limits
+                    .charge_author(self.now.instant, signed.author());
+                self.queues.forward(signed.clone(), value, link);
             }
             EntryOrigin::Session => {
-                self.count_accepted(link, signed);
-                self.push_synced_entry(signed.clone(), link);
+                if let Some(session) = self.session_on(link) {
+                    session.on_entry_accepted(signed);
+                }
+                self.round.on_entry_accepted();
+                // a neighbour should have pushed so old an entry, so this replica has missed
+                // updates.
+                if signed.version() <= self.watermark.settled(self.now.wall) {
+                    self.round
+                        .mark_unsynchronised(self.now.instant, &mut self.random);
+                }
+                self.forward_synced_entry(link, signed);
             }
-            EntryOrigin::Upload => self.push_synced_entry(signed.clone(), link),
+            EntryOrigin::Upload => self.forward_synced_entry(link, signed),
             EntryOrigin::Repair => {}
         }
     }
 
-    /// Accounts for an entry from the neighbour on `link` that did not enter the tree, so that the
-    /// two replicas still differ.
-    pub(super) fn drop_entry(&mut self, link: LinkId, signed: &SignedEntry, origin: EntryOrigin) {
-        if matches!(origin, EntryOrigin::Push | EntryOrigin::Repair) {
-            return;
-        }
-        if let Some(peer) = self.peers.get_mut(&link) {
-            peer.first_rejected
-                .get_or_insert_with(|| self.store.tree_entry(signed).key);
-        }
-        if let Some(session) = self
-            .session_on(link)
-            .filter(|_| origin == EntryOrigin::Session)
-        {
-            session.has_rejected = true;
+    /// Passes an entry from a sync session on to the other neighbours, which may lack it too.
+    fn forward_synced_entry(&mut self, from: LinkId, signed: &SignedEntry) {
+        if self.push_limits.try_charge_synced(self.now.instant) {
+            self.queues.forward(signed.clone(), None, from);
+        } else {
+            // Too many to push, so announce the root instead. The entries can be of any age, which
+            // invalidates the earlier watermark samples.
+            self.watermark.reset(self.store.newest());
+            self.neighbours.announce_soon(self.now.instant);
         }
     }
 
-    /// Remembers a protocol violation that was found in data which the neighbour on `link` sent
-    /// earlier. [`handle_message`](Self::handle_message) reports it.
-    pub(super) fn blame(&mut self, link: LinkId, result: Result<(), DataMessageError>) {
-        if let Err(error @ (DataMessageError::InvalidSignature | DataMessageError::Malformed)) =
-            result
-            && let Some(peer) = self.peers.get_mut(&link)
-        {
-            peer.violation.get_or_insert(error);
+    /// Accounts for an entry that did not enter the tree, so that the two replicas still differ.
+    fn drop_entry(&mut self, link: LinkId, signed: &SignedEntry, origin: EntryOrigin) {
+        if matches!(origin, EntryOrigin::Push | EntryOrigin::Repair) {
+            return;
         }
+        self.neighbours
+            .on_entry_rejected(link, || self.store.tree_entry(signed).key);
+        if origin == EntryOrigin::Session
+            && let Some(session) = self.session_on(link)
+        {
+            session.on_entry_rejected();
+        }
+    }
+
+    /// Remembers any protocol violation in `result`, which
+    /// [`handle_message`](Self::handle_message) reports.
+    pub(super) fn blame(&mut self, link: LinkId, result: Result<(), DataMessageError>) {
+        if let (Err(error), Some(peer)) = (result, self.peers.get_mut(&link)) {
+            peer.blame(error);
+        }
+    }
+
+    // ---- Blobs ----
+
+    /// Drops the entries whose blobs are overdue, and requests the blobs of the others.
+    pub(super) fn fetch_blobs(&mut self) {
+        for (link, signed, origin) in self.fetchers.take_overdue(self.now.instant) {
+            self.drop_entry(link, &signed, origin);
+        }
+        if !self.out.is_storage_behind() {
+            self.fetchers.fill_windows(self.now.instant);
+        }
+    }
+
+    /// Handles a blob fragment, and merges the entries whose blob it completes.
+    pub(super) fn handle_fragment(
+        &mut self,
+        link: LinkId,
+        fragment: &BlobFragment,
+    ) -> Result<(), DataMessageError> {
+        let (now, hash) = (self.now.instant, fragment.hash);
+        match self.fetchers.handle_fragment(now, link, fragment) {
+            Ok(FragmentOutcome::Ignored) => {
+                trace!(?link, ?hash, "dropping unrequested blob fragment");
+                return Ok(());
+            }
+            Ok(FragmentOutcome::Partial) => {}
+            Ok(FragmentOutcome::Absent(entries)) => {
+                debug!(?link, ?hash, "neighbour no longer has the blob");
+                for (signed, origin) in entries {
+                    self.drop_entry(link, &signed, origin);
+                }
+            }
+            Ok(FragmentOutcome::Complete(value)) => {
+                for (sender, signed, origin) in self.fetchers.take_waiting(&hash) {
+                    let result = self.receive_entry(sender, &signed, Some(&value), origin);
+                    self.blame(sender, result);
+                }
+                self.blobs.complete_repair(hash, &value, &mut self.out);
+            }
+            Err(error) => {
+                debug!(?link, ?hash, %error, "rejecting blob fragment");
+                return Err(error);
+            }
+        }
+        if let Some(session) = self.session_on(link) {
+            session.touch(now);
+        }
+        Ok(())
+    }
+
+    /// Takes the entries of a blob that storage has lost out of the store, and requests the blob
+    /// from the neighbours.
+    pub(super) fn repair_blob(&mut self, hash: ValueHash) {
+        if !self.store.blob_refs.contains(&hash) {
+            return;
+        }
+        let links: Vec<LinkId> = self.neighbours.replicas().map(|(link, _)| link).collect();
+        for signed in self.store.discard_blobs(|lost| *lost == hash) {
+            for link in &links {
+                // An entry that cannot wait for its blob is left to the next sync session.
+                let _ = self.receive_entry(*link, &signed, None, EntryOrigin::Repair);
+            }
+        }
+        self.round
+            .mark_unsynchronised(self.now.instant, &mut self.random);
     }
 }

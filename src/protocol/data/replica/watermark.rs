@@ -6,12 +6,15 @@
 
 use core::time::Duration;
 
-use crate::protocol::data::EntryVersion;
-use crate::time::Instant;
+use crate::protocol::data::{EntryVersion, MAX_AHEAD_MS};
+use crate::time::{Instant, UnixMillis};
 
 /// Interval at which the timestamp of the store's newest entry is sampled. It is half the time
 /// allowed for a write to reach all members, which takes ten hops of 100 ms among 1,000 bots.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(2);
+/// How far in the future a cutoff may lie. Entries further ahead are already accepted by
+/// some bots and still deferred by others.
+const MAX_CUTOFF_AHEAD_MS: u64 = MAX_AHEAD_MS / 2;
 
 /// Recent samples of the newest entry version in the store, used to tell which entries have had
 /// time to propagate.
@@ -52,15 +55,20 @@ impl Watermark {
         self.samples = [newest; 4];
     }
 
-    /// Returns the timestamp of the entry that was the store's newest two to four seconds ago.
-    /// Synchronised members should have all entries up to it.
-    pub(super) const fn cutoff(&self) -> EntryVersion {
-        self.samples[1]
+    /// Returns the cutoff for queries and periodic announcements: the version that was the
+    /// newest two to four seconds ago. Synchronised members should have all entries up to it.
+    pub(super) fn cutoff(&self, wall: UnixMillis) -> EntryVersion {
+        self.samples[1].min(max_cutoff(wall))
     }
 
-    /// Returns the timestamp of the entry that was the store's newest six to eight seconds ago.
-    /// Even members that lag slightly should have all entries up to it.
-    pub(super) const fn settled(&self) -> EntryVersion {
-        self.samples[3]
+    /// Returns the version that was the newest six to eight seconds ago. Even members that lag
+    /// slightly should have all entries up to it.
+    pub(super) fn settled(&self, wall: UnixMillis) -> EntryVersion {
+        self.samples[3].min(EntryVersion::at(wall))
     }
+}
+
+/// Returns the latest permitted cutoff, which allows for a few minutes of clock skew.
+pub(super) const fn max_cutoff(wall: UnixMillis) -> EntryVersion {
+    EntryVersion::at(UnixMillis(wall.0.saturating_add(MAX_CUTOFF_AHEAD_MS)))
 }

@@ -296,6 +296,9 @@ impl EntryStore {
     ///
     /// Returns `None` if the undo log, which holds 4,096 changes, does not reach back that far.
     pub(crate) fn root_at(&mut self, cutoff: EntryVersion) -> Option<Root> {
+        if cutoff >= self.newest() {
+            return Some(self.root());
+        }
         let undo = self.log.undo(cutoff)?;
         Some(if undo.is_empty() {
             self.tree.root()

@@ -11,13 +11,13 @@ use core::time::Duration;
 use bytes::{Bytes, BytesMut};
 
 use crate::ids::LinkId;
-use crate::macros::{debug, trace};
+use crate::macros::debug;
 use crate::protocol::data::entry::BlobRef;
+use crate::protocol::data::replica::DataMessageError;
 use crate::protocol::data::replica::message::{
     BlobFragment, DataMessage, MAX_BLOBS_PER_REQUEST, MAX_PAYLOAD_LEN,
 };
 use crate::protocol::data::replica::receive::EntryOrigin;
-use crate::protocol::data::replica::{DataMessageError, Replica};
 use crate::protocol::data::{EntryHash, SignedEntry, ValueHash};
 use crate::time::Instant;
 
@@ -49,7 +49,7 @@ fn ids_of(hash: &ValueHash) -> RangeInclusive<WaitingId> {
 
 /// The entries from one neighbour that wait for their blobs, and the requests for those blobs.
 #[derive(Debug, Default)]
-pub(in crate::protocol::data::replica) struct BlobFetcher {
+struct BlobFetcher {
     /// The waiting entries. Their signatures are verified when they are merged.
     waiting: BTreeMap<WaitingId, (SignedEntry, EntryOrigin)>,
     /// Number of waiting entries of each origin.
@@ -71,41 +71,31 @@ pub(in crate::protocol::data::replica) struct BlobFetcher {
 }
 
 /// The effect of a received blob fragment.
-enum FragmentOutcome {
+pub(in crate::protocol::data::replica) enum FragmentOutcome {
     /// The fragment belongs to no outstanding request.
     Ignored,
     /// More fragments of the blob must follow.
     Partial,
-    /// The neighbour does not have the blob.
-    Absent,
+    /// The neighbour does not have the blob. Holds its entries that waited for the blob.
+    Absent(Vec<(SignedEntry, EntryOrigin)>),
     /// The blob is complete, and matches its hash.
     Complete(Bytes),
 }
 
 impl BlobFetcher {
     /// Returns the number of entries that wait for their blobs.
-    pub(crate) fn len(&self) -> usize {
+    fn len(&self) -> usize {
         self.waiting.len()
     }
 
-    /// Returns the number of entries of the given origin that wait for their blobs.
-    pub(crate) const fn count(&self, origin: EntryOrigin) -> usize {
-        self.counts[origin as usize]
-    }
-
-    /// Returns `true` if so many entries are waiting that sync sessions must not add more.
-    pub(crate) fn is_congested(&self) -> bool {
-        self.len() >= SYNC_PAUSE_THRESHOLD
-    }
-
     /// Returns `true` if an entry waits for the blob `hash`.
-    pub(super) fn is_wanted(&self, hash: &ValueHash) -> bool {
+    fn is_wanted(&self, hash: &ValueHash) -> bool {
         self.waiting.range(ids_of(hash)).next().is_some()
     }
 
     /// Makes an entry with the hash `id` wait for its blob. Returns `false` if too many entries are
     /// waiting.
-    pub(crate) fn insert(
+    fn insert(
         &mut self,
         id: EntryHash,
         signed: &SignedEntry,
@@ -205,19 +195,14 @@ impl BlobFetcher {
         self.deadline.get_or_insert(now + FRAGMENT_TIMEOUT);
     }
 
-    /// Returns `true` if a request is ready to be sent.
-    pub(crate) fn has_next(&self) -> bool {
-        !self.unsent.is_empty()
-    }
-
     /// Returns the next batch of requests, or `None` if there is none.
-    pub(crate) fn next(&mut self) -> Option<DataMessage> {
+    fn next(&mut self) -> Option<DataMessage> {
         let count = self.unsent.len().min(MAX_BLOBS_PER_REQUEST);
         (count > 0).then(|| DataMessage::BlobRequest(self.unsent.drain(..count).collect()))
     }
 
     /// Returns the next deadline after `now`, if any.
-    pub(crate) fn wake_at(&self, now: Instant) -> Option<Instant> {
+    fn wake_at(&self, now: Instant) -> Option<Instant> {
         // A skipped blob that is overdue waits for room in the window, not for a timer.
         let skipped = self.skipped_due_at().filter(|at| *at > now);
         self.deadline.into_iter().chain(skipped).min()
@@ -243,7 +228,7 @@ impl BlobFetcher {
             }
             if bytes.is_empty() {
                 self.complete_request(now, hash);
-                return Ok(FragmentOutcome::Absent);
+                return Ok(FragmentOutcome::Absent(self.take_waiting(hash)));
             }
             self.incoming = Some((*hash, BytesMut::with_capacity(length as usize)));
         }
@@ -284,113 +269,136 @@ impl BlobFetcher {
     }
 }
 
-impl Replica {
-    /// Gives up on the neighbours whose blobs are overdue, and fills the other request windows.
-    pub(in crate::protocol::data::replica) fn fetch_blobs(&mut self) {
-        let now = self.now.instant;
-        let is_active = |fetcher: &BlobFetcher| {
-            fetcher.deadline.is_some() || !fetcher.queue.is_empty() || !fetcher.skipped.is_empty()
-        };
-        let links: Vec<LinkId> = self
-            .peers
-            .iter()
-            .filter(|(_, peer)| is_active(&peer.fetcher))
-            .map(|(link, _)| *link)
-            .collect();
-        for link in links {
-            let Some(fetcher) = self.fetcher(link) else {
-                continue;
-            };
-            if fetcher.deadline.is_some_and(|deadline| deadline <= now) {
-                // the entries are dropped. A later sync session offers them again.
-                debug!(?link, entries = fetcher.len(), "blob requests timed out");
-                for (signed, origin) in core::mem::take(fetcher).waiting.into_values() {
-                    self.drop_entry(link, &signed, origin);
-                }
-            } else if !self.is_storage_behind() {
-                self.fill_request_window(link);
-            }
-        }
+/// The fetchers of all neighbours, which avoid requesting one blob from several of them.
+#[derive(Debug, Default)]
+pub(in crate::protocol::data::replica) struct BlobFetchers(BTreeMap<LinkId, BlobFetcher>);
+
+impl BlobFetchers {
+    pub(crate) fn insert(&mut self, link: LinkId) {
+        self.0.insert(link, BlobFetcher::default());
     }
 
-    fn fetcher(&mut self, link: LinkId) -> Option<&mut BlobFetcher> {
-        self.peers.get_mut(&link).map(|peer| &mut peer.fetcher)
+    pub(crate) fn remove(&mut self, link: LinkId) {
+        self.0.remove(&link);
     }
 
-    /// Requests queued blobs from a neighbour, and skips those that another one is sending
-    ///
-    fn fill_request_window(&mut self, link: LinkId) {
-        let now = self.now.instant;
-        if let Some(fetcher) = self.fetcher(link) {
-            fetcher.request_skipped(now);
-        }
-        while let Some(blob) = self.fetcher(link).and_then(BlobFetcher::pop_queued) {
-            let is_requested = self
-                .peers
-                .values()
-                .any(|peer| peer.fetcher.requested.contains_key(&blob.hash));
-            match self.fetcher(link) {
-                Some(fetcher) if is_requested => fetcher.skipped.push_back((now, blob)),
-                Some(fetcher) => fetcher.request(now, blob),
-                None => {}
-            }
-        }
+    /// Returns the number of waiting entries, counted once for each neighbour that sent them.
+    pub(crate) fn waiting_entries(&self) -> usize {
+        self.0.values().map(BlobFetcher::len).sum()
     }
 
-    /// Handles blob fragments from a neighbour, and merges the entries whose blobs they complete.
-    pub(in crate::protocol::data::replica) fn handle_blobs(
+    /// Returns `true` if entries of this origin from `link` are waiting for their blobs.
+    pub(crate) fn has_waiting(&self, link: LinkId, origin: EntryOrigin) -> bool {
+        self.0
+            .get(&link)
+            .is_some_and(|fetcher| fetcher.counts[origin as usize] > 0)
+    }
+
+    /// Returns `true` if so many entries from `link` are waiting that sessions must not add more.
+    pub(crate) fn is_congested(&self, link: LinkId) -> bool {
+        self.0
+            .get(&link)
+            .is_some_and(|fetcher| fetcher.len() >= SYNC_PAUSE_THRESHOLD)
+    }
+
+    pub(crate) fn is_wanted(&self, hash: &ValueHash) -> bool {
+        self.0.values().any(|fetcher| fetcher.is_wanted(hash))
+    }
+
+    /// Makes the entry with the hash `id` wait for its blob. Returns `false` if too many are
+    /// waiting.
+    pub(crate) fn want(
         &mut self,
         link: LinkId,
-        fragments: &[BlobFragment],
-    ) -> Result<(), DataMessageError> {
-        let now = self.now.instant;
-        for fragment in fragments {
-            let hash = fragment.hash;
-            let Some(fetcher) = self.fetcher(link) else {
-                break;
-            };
-            match fetcher.handle_fragment(now, fragment) {
-                Ok(FragmentOutcome::Ignored) => {
-                    trace!(
-                        ?link,
-                        ?hash,
-                        "dropping blob fragment that matches no request"
-                    );
-                    continue;
-                }
-                Ok(FragmentOutcome::Partial) => {}
-                Ok(FragmentOutcome::Absent) => {
-                    debug!(?link, ?hash, "neighbour no longer has the blob");
-                    for (signed, origin) in fetcher.take_waiting(&hash) {
-                        self.drop_entry(link, &signed, origin);
-                    }
-                }
-                Ok(FragmentOutcome::Complete(value)) => self.complete_fetch(hash, &value),
-                Err(error) => {
-                    debug!(?link, ?hash, %error, "rejecting blob fragment");
-                    return Err(error);
-                }
-            }
-            self.touch_session(link);
-        }
-        Ok(())
+        id: EntryHash,
+        signed: &SignedEntry,
+        blob: BlobRef,
+        origin: EntryOrigin,
+    ) -> bool {
+        self.0
+            .get_mut(&link)
+            .is_some_and(|fetcher| fetcher.insert(id, signed, blob, origin))
     }
 
-    /// Merges the entries that waited for a blob, whichever neighbour offered them.
-    fn complete_fetch(&mut self, hash: ValueHash, value: &Bytes) {
-        let mut entries = Vec::new();
-        for (link, peer) in &mut self.peers {
-            entries.extend(
-                peer.fetcher
-                    .take_waiting(&hash)
-                    .into_iter()
-                    .map(|entry| (*link, entry)),
-            );
+    pub(crate) fn has_next(&self, link: LinkId) -> bool {
+        self.0
+            .get(&link)
+            .is_some_and(|fetcher| !fetcher.unsent.is_empty())
+    }
+
+    pub(crate) fn next(&mut self, link: LinkId) -> Option<DataMessage> {
+        self.0.get_mut(&link)?.next()
+    }
+
+    pub(crate) fn wake_at(&self, now: Instant) -> Option<Instant> {
+        self.0
+            .values()
+            .filter_map(|fetcher| fetcher.wake_at(now))
+            .min()
+    }
+
+    /// Gives up on the neighbours whose blobs are overdue, and returns their entries. A later sync
+    /// session offers them again.
+    pub(crate) fn take_overdue(&mut self, now: Instant) -> Vec<(LinkId, SignedEntry, EntryOrigin)> {
+        let mut overdue = Vec::new();
+        for (link, fetcher) in &mut self.0 {
+            if fetcher.deadline.is_some_and(|deadline| deadline <= now) {
+                debug!(?link, entries = fetcher.len(), "blob requests timed out");
+                let entries = core::mem::take(fetcher).waiting.into_values();
+                overdue.extend(entries.map(|(signed, origin)| (*link, signed, origin)));
+            }
         }
-        for (link, (signed, origin)) in entries {
-            let result = self.receive_entry(link, &signed, Some(value), origin);
-            self.blame(link, result);
+        overdue
+    }
+
+    /// Requests queued blobs from each neighbour, and skips those that another one is sending
+    ///
+    pub(crate) fn fill_windows(&mut self, now: Instant) {
+        let busy = self
+            .0
+            .iter()
+            .filter(|(_, fetcher)| !fetcher.queue.is_empty() || !fetcher.skipped.is_empty());
+        for link in busy.map(|(link, _)| *link).collect::<Vec<_>>() {
+            if let Some(fetcher) = self.0.get_mut(&link) {
+                fetcher.request_skipped(now);
+            }
+            while let Some(blob) = self.0.get_mut(&link).and_then(BlobFetcher::pop_queued) {
+                let is_requested = self
+                    .0
+                    .values()
+                    .any(|fetcher| fetcher.requested.contains_key(&blob.hash));
+                match self.0.get_mut(&link) {
+                    Some(fetcher) if is_requested => fetcher.skipped.push_back((now, blob)),
+                    Some(fetcher) => fetcher.request(now, blob),
+                    None => {}
+                }
+            }
         }
-        self.complete_repair(hash, value);
+    }
+
+    pub(crate) fn handle_fragment(
+        &mut self,
+        now: Instant,
+        link: LinkId,
+        fragment: &BlobFragment,
+    ) -> Result<FragmentOutcome, DataMessageError> {
+        match self.0.get_mut(&link) {
+            Some(fetcher) => fetcher.handle_fragment(now, fragment),
+            None => Ok(FragmentOutcome::Ignored),
+        }
+    }
+
+    /// Removes and returns the entries that wait for the blob `hash`, whichever neighbour offered
+    /// them.
+    pub(crate) fn take_waiting(
+        &mut self,
+        hash: &ValueHash,
+    ) -> Vec<(LinkId, SignedEntry, EntryOrigin)> {
+        let mut waiting = Vec::new();
+        for (link, fetcher) in &mut self.0 {
+            let entries = fetcher.take_waiting(hash).into_iter();
+            waiting.extend(entries.map(|(signed, origin)| (*link, signed, origin)));
+        }
+        waiting
     }
 }

@@ -16,12 +16,11 @@ use core::time::Duration;
 
 use bytes::Bytes;
 
-pub(super) use self::fetch::BlobFetcher;
+pub(super) use self::fetch::{BlobFetchers, FragmentOutcome};
 pub(super) use self::serve::BlobServer;
 use super::message::DataMessage;
-use super::receive::EntryOrigin;
-use super::{DataAction, DataEvent, Replica};
-use crate::ids::LinkId;
+use super::outbox::DataOutbox;
+use super::{DataAction, DataEvent};
 use crate::macros::debug;
 use crate::protocol::data::entry::BlobRef;
 use crate::protocol::data::{SignedEntry, ValueHash};
@@ -178,154 +177,133 @@ impl BlobIndex {
             .map(|(at, _)| *at)
             .filter(|at| *at > now)
     }
-}
 
-impl Replica {
-    /// Reconciles the blobs found in storage with the restored entries. Deletes the blobs that
-    /// nothing refers to, and discards the entries whose blob is missing.
-    pub(super) fn restore_blobs(&mut self, RestoredBlobs(mut found): RestoredBlobs) {
+    /// Indexes the `found` blobs that are `referenced`, and deletes the others. Returns the
+    /// referenced blobs that storage has lost.
+    pub(super) fn restore<'a>(
+        &mut self,
+        RestoredBlobs(mut found): RestoredBlobs,
+        referenced: impl Iterator<Item = &'a ValueHash>,
+        out: &mut DataOutbox,
+    ) -> BTreeSet<ValueHash> {
         let mut lost = BTreeSet::new();
-        for &hash in self.store.blob_refs.iter() {
+        for &hash in referenced {
             match found.remove(&hash.0[..KEY_HASH_LEN]) {
-                Some(length) => self.blobs.insert(BlobRef { hash, length }),
+                Some(length) => self.insert(BlobRef { hash, length }),
                 None => lost.insert(hash),
             };
-        }
-        if !lost.is_empty() {
-            debug!(
-                blobs = lost.len(),
-                "discarding entries whose blobs are not in storage"
-            );
-            self.store.discard_blobs(|hash| lost.contains(hash));
         }
         for (prefix, length) in found {
             // The rest of the hash is unknown, and is not part of the key.
             let mut hash = ValueHash([0; 32]);
             hash.0[..KEY_HASH_LEN].copy_from_slice(&prefix);
-            self.persist(storage_key(BlobRef { hash, length }), Bytes::new());
+            out.persist(storage_key(BlobRef { hash, length }), Bytes::new());
         }
+        lost
     }
 
     /// Persists `value`, which has been verified against `blob`, unless it is already stored.
     ///
     /// Call this before draining the store, so that the blob is written before its entry and a
     /// crash cannot leave the entry without it.
-    pub(super) fn store_blob(&mut self, blob: BlobRef, value: &Bytes) {
-        if self.blobs.insert(blob) {
-            self.persist(storage_key(blob), value.clone());
+    pub(super) fn store(&mut self, blob: BlobRef, value: &Bytes, out: &mut DataOutbox) {
+        if self.insert(blob) {
+            out.persist(storage_key(blob), value.clone());
         }
     }
 
-    fn delete_blob(&mut self, hash: &ValueHash) {
-        if let Some(length) = self.blobs.stored.remove(hash) {
-            self.blobs.stored_bytes -= u64::from(length);
-            self.persist(
-                storage_key(BlobRef {
-                    hash: *hash,
-                    length,
-                }),
-                Bytes::new(),
-            );
+    fn delete(&mut self, hash: ValueHash, out: &mut DataOutbox) {
+        if let Some(length) = self.stored.remove(&hash) {
+            self.stored_bytes -= u64::from(length);
+            out.persist(storage_key(BlobRef { hash, length }), Bytes::new());
         }
     }
 
-    /// Deletes the unreferenced blobs that have expired, and as many more as it takes to bring the
-    /// rest down to half the size of the referenced ones.
-    pub(super) fn collect_blobs(&mut self) {
-        let now = self.now.instant;
-        while let Some(hash) = self.store.blob_refs.pop_released() {
-            if let Some(blob) = self.blobs.get(&hash) {
-                self.blobs.garbage.push_back((now + GARBAGE_LIFETIME, blob));
-                self.blobs.garbage_bytes += u64::from(blob.length);
-            }
+    /// Schedules the deletion of a blob that has lost its last reference.
+    pub(super) fn release(&mut self, now: Instant, hash: &ValueHash) {
+        if let Some(blob) = self.get(hash) {
+            self.garbage.push_back((now + GARBAGE_LIFETIME, blob));
+            self.garbage_bytes += u64::from(blob.length);
         }
-        while let Some(&(expires_at, blob)) = self.blobs.garbage.front() {
-            let live_bytes = self
-                .blobs
-                .stored_bytes
-                .saturating_sub(self.blobs.garbage_bytes);
-            let fits = self.blobs.garbage_bytes <= MIN_GARBAGE_BYTES.max(live_bytes / 2);
+    }
+
+    /// Deletes the released blobs that have expired, and as many more as it takes to bring the rest
+    /// down to half the size of the referenced ones.
+    pub(super) fn collect(
+        &mut self,
+        now: Instant,
+        is_referenced: impl Fn(&ValueHash) -> bool,
+        out: &mut DataOutbox,
+    ) {
+        while let Some(&(expires_at, blob)) = self.garbage.front() {
+            let live_bytes = self.stored_bytes.saturating_sub(self.garbage_bytes);
+            let fits = self.garbage_bytes <= MIN_GARBAGE_BYTES.max(live_bytes / 2);
             // A host may reorder a read with later writes, so a blob outlives the reads of it.
-            if (fits && expires_at > now) || self.blobs.loading.contains_key(&storage_key(blob)) {
+            if (fits && expires_at > now) || self.loading.contains_key(&storage_key(blob)) {
                 break;
             }
-            self.blobs.garbage.pop_front();
-            self.blobs.garbage_bytes -= u64::from(blob.length);
+            self.garbage.pop_front();
+            self.garbage_bytes -= u64::from(blob.length);
             // A later write may have stored the same value again.
-            if !self.store.blob_refs.contains(&blob.hash) {
-                self.delete_blob(&blob.hash);
+            if !is_referenced(&blob.hash) {
+                self.delete(blob.hash, out);
             }
         }
     }
 
     /// Asks the host to read a stored blob, unless a read is already in progress.
-    fn load_from_storage(&mut self, blob: BlobRef) {
+    pub(super) fn load(&mut self, blob: BlobRef, out: &mut DataOutbox) {
         let key = storage_key(blob);
-        if self.blobs.loading.insert(key.clone(), blob.hash).is_none() {
-            self.outbox.push_back(DataAction::LoadBlob { key });
+        if self.loading.insert(key.clone(), blob.hash).is_none() {
+            out.push(DataAction::LoadBlob { key });
         }
     }
 
     /// Loads a blob for the application, which receives it as [`DataEvent::Blob`].
-    pub(super) fn load_for_application(&mut self, hash: ValueHash) {
-        match self.blobs.get(&hash) {
+    pub(super) fn load_for_application(&mut self, hash: ValueHash, out: &mut DataOutbox) {
+        match self.get(&hash) {
             Some(blob) => {
-                self.blobs.awaited.insert(hash);
-                self.load_from_storage(blob);
+                self.awaited.insert(hash);
+                self.load(blob, out);
             }
-            None => self.notify(DataEvent::Blob { hash, value: None }),
+            None => out.notify(DataEvent::Blob { hash, value: None }),
         }
     }
 
-    /// Verifies a blob that the host has read from storage, and passes it to the application and
-    /// the neighbours that requested it.
-    pub(super) fn accept_loaded_blob(&mut self, key: &Bytes, value: Option<Bytes>) {
-        let Some(hash) = self.blobs.loading.remove(key) else {
-            return;
-        };
+    /// Verifies a blob that the host has read. Passes it to the application if that is waiting, or
+    /// deletes it if it is corrupted.
+    ///
+    /// Returns the blob's hash with its value if that is intact, or `None` if the read was not
+    /// requested.
+    pub(super) fn handle_loaded(
+        &mut self,
+        key: &Bytes,
+        value: Option<Bytes>,
+        out: &mut DataOutbox,
+    ) -> Option<(ValueHash, Option<Bytes>)> {
+        let hash = self.loading.remove(key)?;
         let value = value.filter(|value| *blake3::hash(value).as_bytes() == hash.0);
-        for peer in self.peers.values_mut() {
-            peer.server.handle_loaded(&hash, value.as_ref());
-        }
-        let is_awaited = self.blobs.awaited.remove(&hash);
+        let is_awaited = self.awaited.remove(&hash);
         if value.is_none() {
             debug!(?key, "stored blob is missing or corrupted");
-            self.notify(DataEvent::BlobCorrupted { hash });
+            out.notify(DataEvent::BlobCorrupted { hash });
             if is_awaited {
-                self.blobs.repairing.insert(hash);
+                self.repairing.insert(hash);
             }
-            self.repair_blob(hash);
+            self.delete(hash, out);
         } else if is_awaited {
-            self.notify(DataEvent::Blob { hash, value });
+            out.notify(DataEvent::Blob {
+                hash,
+                value: value.clone(),
+            });
         }
-    }
-
-    /// Takes the entries of a blob that storage has lost out of the store, and requests the blob
-    /// from the neighbours.
-    fn repair_blob(&mut self, hash: ValueHash) {
-        self.delete_blob(&hash);
-        if !self.store.blob_refs.contains(&hash) {
-            return;
-        }
-        let links: Vec<LinkId> = self
-            .peers
-            .iter()
-            .filter(|(_, peer)| peer.summary.is_some())
-            .map(|(link, _)| *link)
-            .collect();
-        for signed in self.store.discard_blobs(|lost| *lost == hash) {
-            for link in &links {
-                // An entry that cannot wait for its blob is left to the next sync session.
-                let _ = self.receive_entry(*link, &signed, None, EntryOrigin::Repair);
-            }
-        }
-        self.mark_unsynchronised();
+        Some((hash, value))
     }
 
     /// Passes a fetched blob to the application if it is waiting for the blob to be repaired.
-    fn complete_repair(&mut self, hash: ValueHash, value: &Bytes) {
-        if self.blobs.repairing.remove(&hash) {
-            self.notify(DataEvent::Blob {
+    pub(super) fn complete_repair(&mut self, hash: ValueHash, value: &Bytes, out: &mut DataOutbox) {
+        if self.repairing.remove(&hash) {
+            out.notify(DataEvent::Blob {
                 hash,
                 value: Some(value.clone()),
             });
@@ -334,19 +312,20 @@ impl Replica {
 
     /// Ends the application's wait for the lost blobs that no neighbour is being asked for any
     /// more.
-    pub(super) fn abandon_repairs(&mut self) {
-        let is_wanted =
-            |hash: &ValueHash| self.peers.values().any(|peer| peer.fetcher.is_wanted(hash));
+    pub(super) fn abandon_repairs(
+        &mut self,
+        is_wanted: impl Fn(&ValueHash) -> bool,
+        out: &mut DataOutbox,
+    ) {
         let abandoned: Vec<ValueHash> = self
-            .blobs
             .repairing
             .iter()
             .copied()
             .filter(|hash| !is_wanted(hash))
             .collect();
         for hash in abandoned {
-            self.blobs.repairing.remove(&hash);
-            self.load_for_application(hash);
+            self.repairing.remove(&hash);
+            self.load_for_application(hash, out);
         }
     }
 }

@@ -10,14 +10,11 @@ use bytes::Bytes;
 
 use super::BlobIndex;
 use super::fetch::MAX_REQUESTED_BLOBS;
-use crate::ids::LinkId;
-use crate::macros::debug;
 use crate::protocol::data::ValueHash;
 use crate::protocol::data::entry::BlobRef;
 use crate::protocol::data::replica::message::{
     BlobFragment, DataMessage, MAX_FRAGMENTS_PER_MESSAGE, MAX_PAYLOAD_LEN,
 };
-use crate::protocol::data::replica::{DataMessageError, Replica};
 
 /// Maximum number of a neighbour's queued blob requests, twice what an honest neighbour
 /// has outstanding.
@@ -43,9 +40,18 @@ pub(in crate::protocol::data::replica) struct BlobServer {
 }
 
 impl BlobServer {
+    /// Queues requests for blobs. Returns `false` if they exceed the neighbour's window.
+    pub(crate) fn enqueue(&mut self, hashes: Vec<ValueHash>) -> bool {
+        let fits = self.requests.len() + hashes.len() <= MAX_QUEUED_REQUESTS;
+        if fits {
+            self.requests.extend(hashes);
+        }
+        fits
+    }
+
     /// Returns the next requested blob to read from storage, or `None` if there is none or enough
     /// has been read ahead.
-    fn next_to_load(&mut self, index: &BlobIndex) -> Option<BlobRef> {
+    pub(crate) fn next_to_load(&mut self, index: &BlobIndex) -> Option<BlobRef> {
         while self.buffered < READ_AHEAD_BYTES {
             let hash = self.requests.pop_front()?;
             let Some(blob) = index.get(&hash) else {
@@ -62,7 +68,7 @@ impl BlobServer {
 
     /// Queues the response for a blob that was read from storage, if the neighbour requested it.
     /// `value` is `None` if the read failed.
-    pub(super) fn handle_loaded(&mut self, hash: &ValueHash, value: Option<&Bytes>) {
+    pub(crate) fn handle_loaded(&mut self, hash: &ValueHash, value: Option<&Bytes>) {
         if let Some(length) = self.loading.remove(hash) {
             self.buffered -= length;
             self.push(*hash, value.cloned().unwrap_or_default());
@@ -103,34 +109,5 @@ impl BlobServer {
             }
         }
         (!fragments.is_empty()).then_some(DataMessage::Blobs(fragments))
-    }
-}
-
-impl Replica {
-    /// Queues a neighbour's requests for blobs.
-    pub(in crate::protocol::data::replica) fn handle_blob_request(
-        &mut self,
-        link: LinkId,
-        hashes: Vec<ValueHash>,
-    ) -> Result<(), DataMessageError> {
-        let Some(peer) = self.peers.get_mut(&link) else {
-            return Ok(());
-        };
-        if peer.server.requests.len() + hashes.len() > MAX_QUEUED_REQUESTS {
-            debug!(?link, "dropping blob request: neighbour exceeds its window");
-            return Err(DataMessageError::Dropped);
-        }
-        peer.server.requests.extend(hashes);
-        self.read_ahead(link);
-        Ok(())
-    }
-
-    /// Asks the host to read the next blobs that the neighbour on `link` has requested.
-    pub(in crate::protocol::data::replica) fn read_ahead(&mut self, link: LinkId) {
-        while let Some(peer) = self.peers.get_mut(&link)
-            && let Some(blob) = peer.server.next_to_load(&self.blobs)
-        {
-            self.load_from_storage(blob);
-        }
     }
 }

@@ -211,7 +211,7 @@ fn latest_merkle_root_query_is_deduplicated_however_old() {
     sim.run_for(600 * SECOND);
     let (now, link) = (sim.clock(1), link_to(&sim, 1, 0));
     let replica = sim.replica(1);
-    let query = *replica.query_router.newest(&identity(0).id()).unwrap();
+    let query = replica.queries.own_query().unwrap();
     let result = replica.handle_message(now, link, DataMessage::RootQuery(query));
     assert_eq!(result, Ok(()));
     assert_eq!(replica.next_message(now.instant, link), None);
@@ -246,7 +246,7 @@ fn stall_session(sim: &mut ReplicaSim, link: LinkId) -> Duration {
     });
     let start = sim.net.now();
     // A response that matches no request keeps the session from timing out for inactivity.
-    while sim.replica(0).peers.get(&link).unwrap().aborted_sessions == 0
+    while sim.replica(0).neighbours.aborted_sessions(link) == 0
         && sim.net.now() - start < 3_600 * SECOND
     {
         let response = DataMessage::SyncResponse(vec![0, 0, 0, 0, 1, 0, 0, 0, 0].into());

@@ -37,8 +37,9 @@ fn sync_session_does_not_time_out_merely_because_link_is_slow() {
     sim.link(0, 1);
     while sim.replica(1).status().entries < 2_000 {
         sim.run_for(SECOND);
-        for peer in sim.replica(0).peers.values() {
-            assert_eq!(peer.aborted_sessions, 0);
+        let replica = sim.replica(0);
+        for link in replica.peers.keys() {
+            assert_eq!(replica.neighbours.aborted_sessions(*link), 0);
         }
         assert!(sim.net.now() < 300 * SECOND, "{}", sim.describe());
     }

@@ -9,4 +9,7 @@ mod network;
 mod policy;
 mod randomized;
 
+use alloc::boxed::Box;
+
 use super::*;
+use crate::protocol::data::SignedEntry;

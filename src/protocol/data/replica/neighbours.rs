@@ -1,0 +1,388 @@
+//! The roots that neighbours announce in STATUS messages, and the sync sessions that are scheduled
+//! if they differ from the local one.
+
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use super::events::ReplicaDivergence;
+use super::message::DataMessage;
+use super::root_query::RootSummary;
+use crate::identity::BotId;
+use crate::ids::LinkId;
+use crate::protocol::data::sync::SyncOutcome;
+use crate::protocol::data::{Root, TreeKey};
+use crate::time::Instant;
+
+/// Interval at which a changed Merkle root is announced to the neighbours.
+const STATUS_INTERVAL: Duration = Duration::from_secs(60);
+/// Delay before announcing the Merkle root after a bulk merge, so that one STATUS message covers
+/// many entries.
+const STATUS_DEBOUNCE: Duration = Duration::from_millis(200);
+/// How long this bot waits for a neighbour to start a sync session when it is the neighbour's turn
+/// to initiate one.
+const INITIATOR_WAIT: Duration = Duration::from_secs(5);
+/// Additional wait for each entry that a neighbour which is catching up lacks. It may be
+/// fetching them from another bot.
+const CATCH_UP_WAIT_PER_ENTRY: Duration = Duration::from_millis(1);
+/// Maximum number of missing entries for which [`CATCH_UP_WAIT_PER_ENTRY`] is granted.
+const MAX_CATCH_UP_ENTRIES: u64 = 600_000;
+/// Minimum interval between the sync sessions that one neighbour's Merkle root announcements
+/// trigger.
+const MIN_SESSION_INTERVAL: Duration = Duration::from_secs(5);
+/// Base of the backoff after sync sessions that neither delivered entries nor made the replicas
+/// equal. It is doubled for each such session, including the first, up to
+/// [`MAX_SESSION_BACKOFF`].
+const SESSION_BACKOFF: Duration = Duration::from_secs(20);
+const MAX_SESSION_BACKOFF: Duration = Duration::from_secs(3_600);
+/// Time for which a neighbour's Merkle root must differ from the local one before
+/// [`DataEvent::Diverged`] is emitted.
+const DIVERGENCE_REPORT_DELAY: Duration = Duration::from_secs(300);
+/// Time without sync traffic after which a neighbour is assumed to have finished its session.
+const SESSION_IDLE_TIME: Duration = Duration::from_secs(2);
+
+#[derive(Debug)]
+struct DataNeighbour {
+    id: BotId,
+    /// The neighbour's latest STATUS. It is `None` for a neighbour that does not replicate data.
+    summary: Option<RootSummary>,
+    /// The root that this bot last announced to the neighbour.
+    announced_root: Option<Root>,
+    /// When to start a session because the roots differ.
+    sync_at: Option<Instant>,
+    /// When this bot last started a session with the neighbour.
+    last_session_at: Option<Instant>,
+    /// When the neighbour last showed that it is running, or about to run, a session with this bot.
+    served_at: Option<Instant>,
+    diverged_since: Option<Instant>,
+    is_divergence_reported: bool,
+    has_other_quota: bool,
+    /// Number of consecutive sessions that neither delivered entries nor made the replicas equal.
+    unproductive_sessions: u32,
+    /// Number of consecutive sessions that were aborted.
+    aborted_sessions: u32,
+    /// The first entry from the neighbour that was not accepted since the latest session started.
+    first_rejected: Option<TreeKey>,
+}
+
+impl DataNeighbour {
+    fn is_being_served(&self, now: Instant) -> bool {
+        self.served_at
+            .is_some_and(|at| now.since(at) < SESSION_IDLE_TIME)
+    }
+
+    /// Returns `true` if this bot should not start a session now, because the neighbour has fewer
+    /// entries and is running one itself. `local` is this bot's entry count and id.
+    fn has_precedence(&self, now: Instant, local: (u64, BotId)) -> bool {
+        self.diverged_since.is_some()
+            && self.is_being_served(now)
+            && self
+                .summary
+                .is_some_and(|summary| (summary.entries, self.id) < local)
+    }
+}
+
+/// A neighbour with which this bot could start a sync session now.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct SyncCandidate {
+    pub(super) link: LinkId,
+    pub(super) id: BotId,
+    pub(super) summary: RootSummary,
+    pub(super) aborted_sessions: u32,
+}
+
+/// What this bot knows about the replicas of its neighbours.
+#[derive(Debug)]
+pub(super) struct DataNeighbours {
+    local_id: BotId,
+    links: BTreeMap<LinkId, DataNeighbour>,
+    /// When the local root is next announced, if it has changed.
+    announce_at: Instant,
+}
+
+impl DataNeighbours {
+    pub(super) const fn new(now: Instant, local_id: BotId) -> Self {
+        Self {
+            local_id,
+            links: BTreeMap::new(),
+            announce_at: now,
+        }
+    }
+
+    pub(super) fn insert(&mut self, link: LinkId, id: BotId) {
+        let neighbour = DataNeighbour {
+            id,
+            summary: None,
+            announced_root: None,
+            sync_at: None,
+            last_session_at: None,
+            served_at: None,
+            diverged_since: None,
+            is_divergence_reported: false,
+            has_other_quota: false,
+            unproductive_sessions: 0,
+            aborted_sessions: 0,
+            first_rejected: None,
+        };
+        self.links.insert(link, neighbour);
+    }
+
+    pub(super) fn remove(&mut self, link: LinkId) {
+        self.links.remove(&link);
+    }
+
+    pub(super) fn id(&self, link: LinkId) -> Option<BotId> {
+        self.links.get(&link).map(|neighbour| neighbour.id)
+    }
+
+    pub(super) fn summary(&self, link: LinkId) -> Option<RootSummary> {
+        self.links.get(&link)?.summary
+    }
+
+    /// Iterates over the neighbours that have announced a root, and thus replicate data.
+    pub(super) fn replicas(&self) -> impl Iterator<Item = (LinkId, BotId)> {
+        let replicas = self
+            .links
+            .iter()
+            .filter(|(_, neighbour)| neighbour.summary.is_some());
+        replicas.map(|(link, neighbour)| (*link, neighbour.id))
+    }
+
+    pub(super) fn has_replica(&self) -> bool {
+        self.replicas().next().is_some()
+    }
+
+    // ---- Announcing the local root ----
+
+    pub(super) const fn announce_at(&self) -> Instant {
+        self.announce_at
+    }
+
+    pub(super) fn announce_soon(&mut self, now: Instant) {
+        self.announce_at = self.announce_at.min(now + STATUS_DEBOUNCE);
+    }
+
+    /// Schedules the next announcement, and returns the links on which `root` is news.
+    pub(super) fn begin_announcement(&mut self, now: Instant, root: Option<Root>) -> Vec<LinkId> {
+        self.announce_at = now + STATUS_INTERVAL;
+        let outdated = self
+            .links
+            .iter()
+            .filter(|(_, neighbour)| neighbour.announced_root != root);
+        outdated.map(|(link, _)| *link).collect()
+    }
+
+    pub(super) fn set_announced(&mut self, link: LinkId, root: Option<Root>) {
+        if let Some(neighbour) = self.links.get_mut(&link) {
+            neighbour.announced_root = root;
+        }
+    }
+
+    // ---- Announcements of neighbours ----
+
+    /// Notes that a neighbour has another quota. Returns its id the first time.
+    pub(super) fn set_other_quota(&mut self, link: LinkId) -> Option<BotId> {
+        let neighbour = self.links.get_mut(&link)?;
+        (!core::mem::replace(&mut neighbour.has_other_quota, true)).then_some(neighbour.id)
+    }
+
+    pub(super) fn has_other_quota(&self, link: LinkId) -> bool {
+        self.links
+            .get(&link)
+            .is_some_and(|neighbour| neighbour.has_other_quota)
+    }
+
+    /// Handles a STATUS whose root equals the local one.
+    pub(super) fn handle_match(&mut self, link: LinkId, summary: RootSummary) {
+        if let Some(neighbour) = self.links.get_mut(&link) {
+            neighbour.summary = Some(summary);
+            neighbour.sync_at = None;
+            neighbour.diverged_since = None;
+            neighbour.is_divergence_reported = false;
+            neighbour.unproductive_sessions = 0;
+        }
+    }
+
+    /// Handles a STATUS whose root differs, by scheduling a session. `is_behind` says whether
+    /// the neighbour is catching up.
+    ///
+    /// Returns `true` if the neighbour should be sent a STATUS in return.
+    pub(super) fn handle_mismatch(
+        &mut self,
+        now: Instant,
+        link: LinkId,
+        summary: RootSummary,
+        is_behind: bool,
+        local_entries: u64,
+    ) -> bool {
+        let Some(neighbour) = self.links.get_mut(&link) else {
+            return false;
+        };
+        let is_first = neighbour.summary.replace(summary).is_none();
+        neighbour.diverged_since.get_or_insert(now);
+        if is_first && !summary.is_synchronised {
+            // The neighbour's first request is about to arrive.
+            neighbour.served_at = Some(now);
+        }
+        let lacking = local_entries
+            .saturating_sub(summary.entries)
+            .min(MAX_CATCH_UP_ENTRIES);
+        let delay = match neighbour.unproductive_sessions {
+            // a neighbour that is behind initiates. Otherwise the smaller id does.
+            0 if is_behind => 2 * INITIATOR_WAIT + CATCH_UP_WAIT_PER_ENTRY * lacking as u32,
+            0 if self.local_id < neighbour.id => Duration::ZERO,
+            0 => INITIATOR_WAIT,
+            // Ten doublings exceed the maximum, and keep the shift in range.
+            attempts => SESSION_BACKOFF
+                .saturating_mul(1 << attempts.min(10))
+                .min(MAX_SESSION_BACKOFF),
+        };
+        // Rate-limit sessions, so that a stream of changing roots cannot keep this bot busy.
+        let sync_at = neighbour
+            .last_session_at
+            .map_or(now, |last| last + MIN_SESSION_INTERVAL)
+            .max(now + delay);
+        neighbour.sync_at = Some(
+            neighbour
+                .sync_at
+                .map_or(sync_at, |before| before.min(sync_at)),
+        );
+        // the neighbour may be unaware of the difference. On a new link it has just been
+        // sent STATUS.
+        delay == INITIATOR_WAIT && !is_first
+    }
+
+    /// Returns a neighbour whose root keeps differing and that has not been reported yet.
+    pub(super) fn pop_divergence(
+        &mut self,
+        now: Instant,
+        local_root: impl FnOnce() -> Root,
+    ) -> Option<ReplicaDivergence> {
+        let (neighbour, remote_root) = self.links.values_mut().find_map(|neighbour| {
+            let is_due = !neighbour.is_divergence_reported
+                && neighbour.unproductive_sessions > 1
+                && now.since(neighbour.diverged_since?) >= DIVERGENCE_REPORT_DELAY;
+            let root = neighbour.summary?.root?;
+            is_due.then_some((neighbour, root))
+        })?;
+        neighbour.is_divergence_reported = true;
+        Some(ReplicaDivergence {
+            peer: neighbour.id,
+            local_root: local_root(),
+            remote_root,
+            first_rejected: neighbour.first_rejected,
+        })
+    }
+
+    // ---- Sessions that neighbours initiate ----
+
+    pub(super) fn on_sync_request(&mut self, now: Instant, link: LinkId) {
+        if let Some(neighbour) = self.links.get_mut(&link) {
+            neighbour.served_at = Some(now);
+        }
+    }
+
+    pub(super) fn on_message_sent(&mut self, now: Instant, link: LinkId, message: &DataMessage) {
+        // A session's blobs can take long after its last request, but blobs alone are not a
+        // session.
+        let is_session = match message {
+            DataMessage::SyncResponse(_) => true,
+            DataMessage::Blobs(_) => self.is_being_served(now, link),
+            _ => false,
+        };
+        if is_session && let Some(neighbour) = self.links.get_mut(&link) {
+            neighbour.served_at = Some(now);
+        }
+    }
+
+    pub(super) fn is_being_served(&self, now: Instant, link: LinkId) -> bool {
+        self.links
+            .get(&link)
+            .is_some_and(|neighbour| neighbour.is_being_served(now))
+    }
+
+    /// Returns `true` if a neighbour with fewer entries is running a session with this bot.
+    pub(super) fn is_any_catching_up(&self, now: Instant, local_entries: u64) -> bool {
+        let local = (local_entries, self.local_id);
+        self.links
+            .values()
+            .any(|neighbour| neighbour.has_precedence(now, local))
+    }
+
+    // ---- Sessions that this bot initiates ----
+
+    pub(super) fn candidates(&self, now: Instant, local_entries: u64) -> Vec<SyncCandidate> {
+        let local = (local_entries, self.local_id);
+        self.links
+            .iter()
+            .filter(|(_, neighbour)| !neighbour.has_precedence(now, local))
+            .filter_map(|(link, neighbour)| {
+                Some(SyncCandidate {
+                    link: *link,
+                    id: neighbour.id,
+                    summary: neighbour.summary?,
+                    aborted_sessions: neighbour.aborted_sessions,
+                })
+            })
+            .collect()
+    }
+
+    pub(super) fn next_session_at(&self) -> Option<Instant> {
+        self.links
+            .values()
+            .filter_map(|neighbour| neighbour.sync_at)
+            .min()
+    }
+
+    /// Returns the link whose scheduled session is most overdue, unless it has to be postponed.
+    pub(super) fn due_session(&mut self, now: Instant, local_entries: u64) -> Option<LinkId> {
+        let (link, neighbour) = self
+            .links
+            .iter_mut()
+            .filter(|(_, neighbour)| neighbour.sync_at.is_some_and(|at| at <= now))
+            .min_by_key(|(_, neighbour)| neighbour.sync_at)?;
+        if neighbour.has_precedence(now, (local_entries, self.local_id)) {
+            neighbour.sync_at = Some(now + INITIATOR_WAIT);
+            return None;
+        }
+        Some(*link)
+    }
+
+    pub(super) fn on_session_started(&mut self, now: Instant, link: LinkId) {
+        if let Some(neighbour) = self.links.get_mut(&link) {
+            neighbour.sync_at = None;
+            neighbour.last_session_at = Some(now);
+            neighbour.first_rejected = None;
+        }
+    }
+
+    pub(super) fn on_entry_rejected(&mut self, link: LinkId, key: impl FnOnce() -> TreeKey) {
+        if let Some(neighbour) = self.links.get_mut(&link) {
+            neighbour.first_rejected.get_or_insert_with(key);
+        }
+    }
+
+    pub(super) fn on_session_ended(&mut self, link: LinkId, outcome: SyncOutcome, accepted: u64) {
+        let Some(neighbour) = self.links.get_mut(&link) else {
+            return;
+        };
+        let streak = |count: u32, continues| {
+            if continues {
+                count.saturating_add(1)
+            } else {
+                0
+            }
+        };
+        let was_unproductive = accepted == 0 && outcome != SyncOutcome::Converged;
+        neighbour.unproductive_sessions = streak(neighbour.unproductive_sessions, was_unproductive);
+        neighbour.aborted_sessions =
+            streak(neighbour.aborted_sessions, outcome == SyncOutcome::Aborted);
+    }
+}
+
+#[cfg(test)]
+impl DataNeighbours {
+    pub(super) fn aborted_sessions(&self, link: LinkId) -> u32 {
+        self.links[&link].aborted_sessions
+    }
+}
