@@ -23,6 +23,7 @@ use interbot::internal::protocol::membership::consensus::{
     BlockProposal, ConsensusMessage, ConsensusVote, Statement, VoteKind,
 };
 use interbot::internal::protocol::membership::*;
+use interbot::internal::wire::Codec;
 use interbot::{BotId, Identity, Instant, LinkId, Now, UnixMillis};
 use interbot_fuzz::crypto::HashCrypto;
 use libfuzzer_sys::fuzz_target;

@@ -10,6 +10,7 @@ use bytes::{Bytes, BytesMut};
 use interbot::crypto::CryptoProvider;
 use interbot::internal::protocol::membership::*;
 use interbot::internal::storage;
+use interbot::internal::wire::Codec;
 use interbot::internal::wire::FixedReader;
 use interbot::{CommunityId, Instant, Now, UnixMillis};
 use interbot_fuzz::crypto::{AcceptAllCrypto, HashCrypto};

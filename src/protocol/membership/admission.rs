@@ -8,7 +8,7 @@ use core::time::Duration;
 
 use super::block::BlockId;
 use super::codec::{
-    MAX_NAME_LEN, MAX_REASON_LEN, Signature, is_valid_key, is_valid_text, struct_codec, with_domain,
+    MAX_NAME_LEN, MAX_REASON_LEN, Signature, is_valid_key, is_valid_text, with_domain,
 };
 use super::governance::InvalidTransaction;
 use super::invitation::{InviteError, MAX_OPEN_INVITATIONS, TokenHash};
@@ -19,6 +19,7 @@ use super::transaction::{Change, MemberRole};
 use crate::crypto::{CryptoProvider, Signer};
 use crate::identity::BotId;
 use crate::time::{Instant, Now, UnixMillis};
+use crate::wire::struct_codec;
 
 /// The number of voting periods for which an inviter pursues a join request that has not been
 /// proposed, and remembers one that was rejected.

@@ -6,9 +6,10 @@
 use alloc::string::String;
 use core::fmt;
 
-use super::codec::{MAX_NAME_LEN, MAX_REASON_LEN, sanitise_text, struct_codec};
+use super::codec::{MAX_NAME_LEN, MAX_REASON_LEN, sanitise_text};
 use super::invitation::Invitation;
 use super::message::JoinStatus;
+use crate::wire::struct_codec;
 
 /// The state of this bot's application for membership.
 ///

@@ -7,12 +7,13 @@ use core::str::FromStr;
 
 use bech32::Hrp;
 
-use super::codec::{Codec, enum_codec, struct_codec, with_domain};
+use super::codec::with_domain;
 use super::text::{self, ParseCodeError};
 use super::transaction::{QuorumSignatures, Transaction};
 use crate::crypto::sha256;
 use crate::identity::BotId;
 use crate::ids::hash_id;
+use crate::wire::{Codec, enum_codec, struct_codec};
 
 /// Maximum length of an encoded block in bytes, without its certificate (M-21).
 pub const MAX_BLOCK_LEN: usize = 8 * 1024;

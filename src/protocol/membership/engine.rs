@@ -14,7 +14,6 @@ use bytes::Bytes;
 
 use super::admission::{ForwardedRequests, Invitations, JoinRequest, SignedJoinRequest};
 use super::block::{Checkpoint, CommittedBlock};
-use super::codec::struct_codec;
 use super::consensus::{ConsensusMessage, Driver, DriverOutput, timeout_factor};
 use super::events::{MembershipAction, MembershipEvent};
 use super::evidence::Evidence;
@@ -38,6 +37,7 @@ use crate::macros::{debug, warn};
 use crate::protocol::writes::AfterWrite;
 use crate::storage::RestoreError;
 use crate::time::{Instant, Now};
+use crate::wire::struct_codec;
 
 /// How long a bot must have been in contact with a quorum before it signs, unless it has heard from
 /// every validator (M-33).

@@ -3,14 +3,14 @@
 use alloc::vec::Vec;
 
 use super::block::{Checkpoint, CommittedBlock};
-#[cfg(feature = "serde")]
-use super::codec::Codec;
-use super::codec::{Signature, struct_codec};
+use super::codec::Signature;
 use super::consensus::Statement;
 use super::ledger::{Ledger, is_certified};
 use crate::crypto::CryptoProvider;
 use crate::identity::BotId;
 use crate::ids::serde_as_encoded;
+#[cfg(feature = "serde")]
+use crate::wire::{Codec, struct_codec};
 
 /// Two conflicting consensus messages that one voter signed at the same height.
 ///

@@ -6,14 +6,13 @@ use alloc::vec::Vec;
 
 use super::block::{BlockId, Checkpoint};
 use super::codec::{
-    Codec, MAX_NAME_LEN, MAX_REASON_LEN, Signature, is_valid_key, is_valid_text, struct_codec,
-    with_domain,
+    MAX_NAME_LEN, MAX_REASON_LEN, Signature, is_valid_key, is_valid_text, with_domain,
 };
 use super::rules::{InvalidRules, MAX_VOTERS, Rules};
 use crate::crypto::{CryptoProvider, Signer, sha256};
 use crate::identity::{BotId, CommunityId, Identity};
 use crate::ids::serde_as_encoded;
-use crate::wire::DecodeError;
+use crate::wire::{Codec, DecodeError, struct_codec};
 
 /// The contents of a [`Genesis`], before the founders have signed it.
 ///

@@ -11,7 +11,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::block::{Block, BlockBody, Checkpoint, MAX_BLOCK_LEN};
-use super::codec::{Codec, MAX_NAME_LEN, MAX_REASON_LEN, is_valid_key, is_valid_text};
+use super::codec::{MAX_NAME_LEN, MAX_REASON_LEN, is_valid_key, is_valid_text};
 use super::events::{MembershipEvent, StatusCause};
 use super::rules::{InvalidRules, MAX_MEMBERS, MAX_VOTERS, Rules};
 use super::state::{
@@ -24,6 +24,7 @@ use super::transaction::{
 use crate::crypto::CryptoProvider;
 use crate::identity::BotId;
 use crate::time::UnixMillis;
+use crate::wire::Codec;
 
 /// Maximum number of proposals per author in the state, including void ones (M-10).
 pub const MAX_PROPOSALS_PER_AUTHOR: usize = 4;

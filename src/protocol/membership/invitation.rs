@@ -12,7 +12,6 @@ use subtle::ConstantTimeEq;
 use zeroize::Zeroizing;
 
 use super::block::Checkpoint;
-use super::codec::{Codec, struct_codec};
 use super::text::{self, ParseCodeError};
 use super::transaction::MemberRole;
 use crate::crypto::sha256;
@@ -20,7 +19,7 @@ use crate::identity::{BotId, CommunityId};
 use crate::ids::hash_id;
 use crate::time::UnixMillis;
 use crate::util::address_list::AddressList;
-use crate::wire::{DecodeError, FixedReader};
+use crate::wire::{Codec, DecodeError, FixedReader, struct_codec};
 
 /// The Bech32m prefix of an invitation's text form.
 const PREFIX: Hrp = Hrp::parse_unchecked("ibot");

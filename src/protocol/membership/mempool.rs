@@ -7,7 +7,7 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 use super::block::{Block, BlockBody, MAX_BLOCK_LEN};
-use super::codec::{Codec, Signature};
+use super::codec::Signature;
 use super::governance::Execution;
 use super::message::GossipItem;
 use super::state::MembershipState;
@@ -15,6 +15,7 @@ use super::transaction::{
     Attestation, Observation, Operation, QuorumSignatures, SignedOperation, Transaction,
 };
 use crate::identity::BotId;
+use crate::wire::Codec;
 
 /// The kind and subject of an operation. Each author has at most one operation per slot.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

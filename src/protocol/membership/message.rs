@@ -7,7 +7,7 @@ use bytes::{Bytes, BytesMut};
 
 use super::admission::SignedJoinRequest;
 use super::block::{BlockId, Checkpoint};
-use super::codec::{Codec, MAX_NAME_LEN, MAX_REASON_LEN, enum_codec, is_valid_text, with_domain};
+use super::codec::{MAX_NAME_LEN, MAX_REASON_LEN, is_valid_text, with_domain};
 use super::consensus::ConsensusMessage;
 use super::genesis::InvalidGenesis;
 use super::governance::{InvalidBlock, InvalidTransaction};
@@ -18,7 +18,7 @@ use crate::ids::hash_id;
 use crate::wire::number::block_sync::{BLOCKS, GET_BLOCKS, STATUS};
 use crate::wire::number::join::{JOIN, JOIN_STATUS};
 use crate::wire::number::membership_gossip::{CREDIT, HAVE, ITEMS, WANT};
-use crate::wire::{CborError, CborReader, CborWriter, DecodeError};
+use crate::wire::{CborError, CborReader, CborWriter, Codec, DecodeError, enum_codec};
 
 /// Maximum number of item ids in a HAVE or WANT message (M-36, M-37).
 pub const MAX_IDS_PER_MESSAGE: usize = 256;

@@ -62,7 +62,7 @@ pub use block::{
     Block, BlockBody, BlockId, Certificate, Checkpoint, CommittedBlock, MAX_BLOCK_LEN,
 };
 pub use bootstrap::Bootstrap;
-pub use codec::{Codec, MAX_NAME_LEN, MAX_REASON_LEN, Signature};
+pub use codec::{MAX_NAME_LEN, MAX_REASON_LEN, Signature};
 use engine::{Engine, LocalKey, Reconciliation};
 pub use events::{MembershipAction, MembershipError, MembershipEvent, StatusCause};
 pub use evidence::Evidence;
@@ -104,6 +104,7 @@ use crate::ids::LinkId;
 use crate::macros::{redacted_debug, trace};
 use crate::storage::RestoreError;
 use crate::time::{Instant, Now, UnixMillis};
+use crate::wire::Codec;
 
 /// The minimum interval between two offers to a peer, per validator (M-36). The number of votes
 /// grows with the validators, and so does the gain from offering several at once.

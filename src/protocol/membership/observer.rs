@@ -9,12 +9,12 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::codec::struct_codec;
 use super::events::MembershipEvent;
 use super::state::{MemberStatus, MembershipState};
 use super::transaction::{Change, Observation};
 use crate::identity::BotId;
 use crate::time::Instant;
+use crate::wire::struct_codec;
 
 /// The number of ticks per voting period. With the default period, a tick is one hour.
 const TICKS_PER_PERIOD: u32 = 168;

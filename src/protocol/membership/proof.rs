@@ -3,14 +3,13 @@
 use alloc::vec::Vec;
 
 use super::block::{Checkpoint, CommittedBlock};
-use super::codec::Codec;
 use super::genesis::{Genesis, InvalidGenesis};
 use super::governance::InvalidBlock;
 use super::ledger::Ledger;
 use super::state::Decision;
 use crate::crypto::CryptoProvider;
 use crate::identity::CommunityId;
-use crate::wire::{DecodeError, FixedReader};
+use crate::wire::{Codec, DecodeError, FixedReader};
 
 /// The first bytes of a proof file.
 const MAGIC: &[u8; 17] = b"interbot proof 2\0";

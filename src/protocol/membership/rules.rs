@@ -3,8 +3,8 @@
 use core::ops::RangeInclusive;
 use core::time::Duration;
 
-use super::codec::{enum_codec, struct_codec};
 use crate::time::UnixMillis;
+use crate::wire::{enum_codec, struct_codec};
 
 /// Maximum number of voters in a community, including those who have yet to take up their vote.
 ///

@@ -21,7 +21,6 @@ use bytes::Bytes;
 
 use super::applicant::Application;
 use super::block::{BlockId, Checkpoint, CommittedBlock};
-use super::codec::Codec;
 use super::consensus::ConsensusMessage;
 use super::engine::LocalState;
 use super::events::{MembershipAction, MembershipEvent};
@@ -29,6 +28,7 @@ use super::genesis::Genesis;
 use crate::identity::{BotId, CommunityId};
 use crate::protocol::writes::WriteSequence;
 use crate::storage::{self, ItemError, RestoreError};
+use crate::wire::Codec;
 
 pub(super) const GENESIS_KEY: &[u8] = b"membership/genesis";
 pub(super) const ANCHOR_KEY: &[u8] = b"membership/anchor";

@@ -6,12 +6,12 @@
 use alloc::vec::Vec;
 
 use super::block::Block;
-use super::codec::struct_codec;
 use super::events::{MembershipError, MembershipEvent};
 use super::governance::{InvalidTransaction, MAX_PROPOSALS_PER_AUTHOR};
 use super::state::MembershipState;
 use super::transaction::{Change, Choice, Operation, ProposalId, Transaction};
 use crate::identity::BotId;
+use crate::wire::struct_codec;
 
 /// Identifies a proposal, vote, withdrawal or departure that this bot has submitted.
 ///

@@ -13,7 +13,6 @@ use bytes::Bytes;
 
 use super::Membership;
 use super::block::{Checkpoint, CommittedBlock};
-use super::codec::Codec;
 use super::events::MembershipEvent;
 use super::evidence::Evidence;
 use super::genesis::Genesis;
@@ -25,6 +24,7 @@ use crate::identity::BotId;
 use crate::ids::LinkId;
 use crate::macros::debug;
 use crate::time::{Instant, Now};
+use crate::wire::Codec;
 
 /// The time after which the next blocks are requested from another peer (M-44).
 const SYNC_TIMEOUT: Duration = Duration::from_secs(2);

@@ -8,12 +8,13 @@ use core::fmt;
 use core::str::FromStr;
 
 use super::block::BlockId;
-use super::codec::{Signature, enum_codec, struct_codec, with_domain};
+use super::codec::{Signature, with_domain};
 use super::rules::Rules;
 use crate::crypto::{CryptoProvider, Signer, sha256};
 use crate::identity::BotId;
 use crate::ids::hash_id;
 use crate::time::UnixMillis;
+use crate::wire::{enum_codec, struct_codec};
 
 /// The position of a validator among the current validators in key order, counted from 0.
 pub type ValidatorIndex = u16;

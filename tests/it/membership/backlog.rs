@@ -9,10 +9,10 @@ use std::sync::Arc;
 use interbot::crypto::{Aead, CipherSuite, CryptoProvider, Ephemeral, Signer};
 use interbot::internal::protocol::membership::consensus::{Statement, VoteKind};
 use interbot::internal::protocol::membership::{
-    Attestation, Block, BlockBody, Certificate, Codec, CommittedBlock, GossipItem, GossipLane,
-    ItemId, Ledger, MembershipMessage, MembershipState, OFFER_WINDOW, Observation,
-    QuorumSignatures, Rules,
+    Attestation, Block, BlockBody, Certificate, CommittedBlock, GossipItem, GossipLane, ItemId,
+    Ledger, MembershipMessage, MembershipState, OFFER_WINDOW, Observation, QuorumSignatures, Rules,
 };
+use interbot::internal::wire::Codec;
 use interbot::sim::InsecureCrypto;
 use zeroize::Zeroizing;
 

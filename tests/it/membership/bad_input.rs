@@ -8,6 +8,7 @@ use bytes::{Bytes, BytesMut};
 use interbot::crypto::RustCrypto;
 use interbot::internal::protocol::membership::consensus::VoteKind;
 use interbot::internal::protocol::membership::*;
+use interbot::internal::wire::Codec;
 use interbot::{Identity, RestoreError};
 use interbot_testkit::vectors::{committed, unhex};
 

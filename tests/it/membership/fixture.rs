@@ -12,6 +12,7 @@ use interbot::internal::protocol::membership::consensus::{
 };
 use interbot::internal::protocol::membership::*;
 use interbot::internal::storage;
+use interbot::internal::wire::Codec;
 use interbot::{BotId, Identity, Instant, LinkId, Now, RestoreError, UnixMillis};
 
 /// The wall-clock time at which a [`Subject`] starts.

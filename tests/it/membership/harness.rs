@@ -22,12 +22,13 @@ use interbot::internal::protocol::membership::consensus::{
     BlockProposal, ConsensusMessage, ConsensusVote, RoundStep, Statement, VoteKind,
 };
 use interbot::internal::protocol::membership::{
-    Block, BlockBody, BlockId, Bootstrap, Change, Checkpoint, Choice, Codec, Genesis, GossipItem,
+    Block, BlockBody, BlockId, Bootstrap, Change, Checkpoint, Choice, Genesis, GossipItem,
     GossipLane, ItemId, Ledger, LinkAccess, MAX_IDS_PER_MESSAGE, MAX_PAYLOAD_LEN, MemberRole,
     Membership, MembershipAction, MembershipEvent, MembershipMessage, MembershipState,
     MembershipViolation, Operation, ProposalId, Rules, Signature, SignedOperation, Transaction,
     ValidatorIndex,
 };
+use interbot::internal::wire::Codec;
 use interbot::sim::InsecureCrypto;
 use interbot::{BotId, Identity, Instant, LinkId, Now, UnixMillis};
 pub(super) use interbot_testkit::network::Simulation;

@@ -6,9 +6,10 @@
 use alloc::vec::Vec;
 
 use super::super::block::{Block, BlockId};
-use super::super::codec::{Signature, enum_codec, struct_codec, with_domain};
+use super::super::codec::{Signature, with_domain};
 use super::super::transaction::{QuorumSignatures, ValidatorIndex};
 use super::tendermint::{RoundStep, VoteKind};
+use crate::wire::{enum_codec, struct_codec};
 
 enum_codec!(RoundStep { 0 => Propose, 1 => Prevote, 2 => Precommit });
 enum_codec!(VoteKind { 1 => Prevote, 2 => Precommit });

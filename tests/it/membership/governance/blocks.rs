@@ -4,9 +4,10 @@ use interbot::internal::protocol::membership::Choice::Yes;
 use interbot::internal::protocol::membership::MemberStatus::{Learner, Validator};
 use interbot::internal::protocol::membership::consensus::{Statement, VoteKind};
 use interbot::internal::protocol::membership::{
-    Block, BlockBody, BlockId, Certificate, Checkpoint, Codec, CommittedBlock, Departure,
-    InvalidBlock, InvalidTransaction, MemberRole, Operation, ProposalOutcome, governance,
+    Block, BlockBody, BlockId, Certificate, Checkpoint, CommittedBlock, Departure, InvalidBlock,
+    InvalidTransaction, MemberRole, Operation, ProposalOutcome, governance,
 };
+use interbot::internal::wire::Codec;
 use interbot::sim::InsecureCrypto;
 
 use super::chain::{Chain, admit, key, remove, set_role, signatures};

@@ -2,9 +2,10 @@
 
 use interbot::internal::protocol::membership::Choice::Yes;
 use interbot::internal::protocol::membership::{
-    BlockBody, BlockId, Checkpoint, Codec, CommittedBlock, Decision, InvalidBlock, InvalidGenesis,
+    BlockBody, BlockId, Checkpoint, CommittedBlock, Decision, InvalidBlock, InvalidGenesis,
     InvalidProof, InvalidTransaction, Proof, ProposalOutcome,
 };
+use interbot::internal::wire::Codec;
 use interbot::sim::InsecureCrypto;
 
 use super::chain::{Chain, admit, key, remove};

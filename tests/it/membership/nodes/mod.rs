@@ -17,12 +17,12 @@ use interbot::bytes::BytesMut;
 use interbot::api::{self, ErrorKind, InvitedRole, Json, Method, ProposedChange};
 use interbot::internal::node::Event;
 use interbot::internal::protocol::data::{Namespace, Value};
-use interbot::internal::protocol::membership::Codec;
 use interbot::internal::protocol::membership::{
     Change, Checkpoint, Choice, Genesis, GossipItem, Health, Invitation, JoinState, Ledger,
     MemberRole, MemberStatus, MembershipEvent, MembershipMessage, MembershipState, NextStep,
     ProposalId, ProposalOutcome, Rules,
 };
+use interbot::internal::wire::Codec;
 use interbot::sim::{Attack, BotRef, InsecureCrypto, Network, RestartOutcome};
 use interbot::{BotId, Instant, Monitor, Node, Options, Start, UnixMillis};
 

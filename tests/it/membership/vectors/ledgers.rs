@@ -8,6 +8,7 @@ use interbot::internal::protocol::membership::Choice::{No, Yes};
 use interbot::internal::protocol::membership::MemberRole::{Learner, Voter};
 use interbot::internal::protocol::membership::consensus::{Statement, VoteKind};
 use interbot::internal::protocol::membership::*;
+use interbot::internal::wire::Codec;
 use interbot::{BotId, UnixMillis};
 use interbot_testkit::vectors::{changed, check, hex, with};
 use serde_json::{Value, json};

@@ -5,6 +5,7 @@ use bytes::{Bytes, BytesMut};
 use ciborium::Value as Cbor;
 use interbot::UnixMillis;
 use interbot::internal::protocol::membership::*;
+use interbot::internal::wire::Codec;
 use interbot_testkit::vectors::{check, hex, unhex, with};
 use serde_json::{Value, json};
 

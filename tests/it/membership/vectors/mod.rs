@@ -12,7 +12,7 @@ mod proofs;
 use curve25519_dalek::constants::EIGHT_TORSION;
 use curve25519_dalek::edwards::CompressedEdwardsY;
 use interbot::BotId;
-use interbot::internal::protocol::membership::Codec;
+use interbot::internal::wire::Codec;
 
 use super::fixture::key;
 
