@@ -16,6 +16,7 @@ use bytes::Bytes;
 
 use crate::crypto::sha256;
 use crate::identity::BotId;
+use crate::wire::Codec;
 
 /// The version of the storage format that this library writes. A host must not modify stored state
 /// that was written in a newer format.
@@ -120,6 +121,15 @@ pub fn decode_item(local_id: &BotId, key: &[u8], value: &Bytes) -> Result<Bytes,
         return Ok(value.slice(HEADER_LEN..contents.len()));
     }
     Err(item_bot_id(contents).map_or(ItemError::Corrupted, ItemError::WrongIdentity))
+}
+
+/// Decodes a value that [`encode_item`] has made from the encoding of a `T`.
+pub(crate) fn decode_item_as<T: Codec>(
+    local_id: &BotId,
+    key: &[u8],
+    value: &Bytes,
+) -> Result<T, ItemError> {
+    T::decode_exact(&decode_item(local_id, key, value)?).map_err(|_| ItemError::Corrupted)
 }
 
 /// Returns `true` if `item` is intact, and was written in a newer format than this library's.

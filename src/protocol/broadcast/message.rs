@@ -14,7 +14,7 @@ use crate::macros::redacted_debug;
 use crate::time::UnixMillis;
 use crate::wire::number::envelope::ENVELOPE;
 use crate::wire::number::post::POST;
-use crate::wire::{CborError, CborReader, CborWriter, MessageKind};
+use crate::wire::{CborError, CborReader, CborWriter, Codec, MessageKind, struct_codec};
 
 /// Maximum size of a post's body in bytes (63 KiB).
 ///
@@ -59,11 +59,30 @@ impl fmt::Debug for PostId {
 /// An application message that its author has signed and broadcast to all members.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Post {
-    id: PostId,
-    /// The encoded post. Its payload is `author ‖ incarnation ‖ seq ‖ index ‖ time ‖ topic length ‖
-    /// topic ‖ body`.
+    header: PostHeader,
+    /// The encoded post. Its payload is the header, the topic and the body.
     signed: SignedMessage,
 }
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct PostHeader {
+    id: PostId,
+    index: u32,
+    time: UnixMillis,
+    topic_len: u8,
+}
+
+struct_codec!(PostHeader {
+    id,
+    index,
+    time,
+    topic_len
+});
+struct_codec!(PostId {
+    author,
+    incarnation,
+    seq
+});
 
 impl Post {
     /// Encodes and signs a post. `topic` must not exceed [`MAX_TOPIC_LEN`] bytes.
@@ -76,17 +95,16 @@ impl Post {
         community: &CommunityId,
         signer: &dyn Signer,
     ) -> Self {
-        let mut bytes = Vec::with_capacity(POST_KIND.header_len + topic.len() + body.len());
-        bytes.extend_from_slice(id.author.as_bytes());
-        bytes.extend_from_slice(&id.incarnation.to_be_bytes());
-        bytes.extend_from_slice(&id.seq.to_be_bytes());
-        bytes.extend_from_slice(&index.to_be_bytes());
-        bytes.extend_from_slice(&time.0.to_be_bytes());
-        bytes.push(u8::try_from(topic.len()).unwrap_or(u8::MAX));
-        bytes.extend_from_slice(topic.as_bytes());
-        bytes.extend_from_slice(body);
-        Self {
+        let topic_len = u8::try_from(topic.len()).unwrap_or(u8::MAX);
+        let header = PostHeader {
             id,
+            index,
+            time,
+            topic_len,
+        };
+        let bytes = [&header.encoded(), topic.as_bytes(), body].concat();
+        Self {
+            header,
             signed: SignedMessage::new(&POST_KIND, &bytes, community, signer),
         }
     }
@@ -99,14 +117,10 @@ impl Post {
     #[doc(hidden)]
     pub fn decode(message: &Bytes) -> Result<Self, CborError> {
         let signed = SignedMessage::decode(&POST_KIND, message)?;
-        let number = |offset| u64::from_be_bytes(signed.bytes_at(offset));
-        let id = PostId {
-            author: signed.author(),
-            incarnation: number(32),
-            seq: number(40),
+        let post = Self {
+            header: signed.header(),
+            signed,
         };
-        let post = Self { id, signed };
-        // P-2
         if post.try_topic().is_none() || post.body().len() > MAX_POST_BODY {
             return Err(CborError::OutOfRange);
         }
@@ -123,7 +137,7 @@ impl Post {
     /// Returns the unique id of the post.
     #[must_use]
     pub const fn id(&self) -> PostId {
-        self.id
+        self.header.id
     }
 
     /// Returns the application payload of the post, at most [`MAX_POST_BODY`] bytes.
@@ -144,18 +158,18 @@ impl Post {
 
     /// Returns the reading of the author's wall clock when it signed the post.
     #[must_use]
-    pub fn time(&self) -> UnixMillis {
-        UnixMillis(u64::from_be_bytes(self.signed.bytes_at(52)))
+    pub const fn time(&self) -> UnixMillis {
+        self.header.time
     }
 
     /// Returns the number of the post among those of its author's incarnation, starting at 1.
     pub(super) fn index(&self) -> u32 {
-        u32::from_be_bytes(self.signed.bytes_at(48))
+        self.header.index
     }
 
     /// Returns the topic, or `None` if it is truncated, too long or not UTF-8.
     fn try_topic(&self) -> Option<&str> {
-        let [len] = self.signed.bytes_at(60).map(usize::from);
+        let len = usize::from(self.header.topic_len);
         let topic = self.signed.payload()[POST_KIND.header_len..].get(..len)?;
         core::str::from_utf8(topic)
             .ok()
@@ -180,7 +194,7 @@ impl Post {
     }
 }
 
-redacted_debug!(Post: id);
+redacted_debug!(Post: id());
 serde_as_encoded!(Post, Self::message, |bytes| Self::decode(&bytes));
 
 /// Maximum size of an envelope's body in bytes (17 KiB), enough for the largest command message.
@@ -210,10 +224,25 @@ pub struct EnvelopeSeq {
     pub count: u32,
 }
 
+struct EnvelopeHeader {
+    author: BotId,
+    seq: EnvelopeSeq,
+    /// The recipient's id, or zeros for all members.
+    recipient: [u8; 32],
+}
+
+struct_codec!(EnvelopeHeader {
+    author,
+    seq,
+    recipient
+});
+struct_codec!(EnvelopeSeq {
+    incarnation,
+    head_seq,
+    count
+});
+
 /// A signed wrapper that carries a command message or claims to one member or to all members.
-///
-/// The payload is `author ‖ incarnation ‖ head_seq ‖ count ‖ recipient ‖ body`, with a `recipient`
-/// of zeros for all members.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Envelope(SignedMessage);
 
@@ -230,17 +259,12 @@ impl Envelope {
         community: &CommunityId,
         signer: &dyn Signer,
     ) -> Self {
-        let mut bytes = Vec::with_capacity(ENVELOPE_KIND.header_len + body.len());
-        bytes.extend_from_slice(author.as_bytes());
-        bytes.extend_from_slice(&envelope_seq.incarnation.to_be_bytes());
-        bytes.extend_from_slice(&envelope_seq.head_seq.to_be_bytes());
-        bytes.extend_from_slice(&envelope_seq.count.to_be_bytes());
-        bytes.extend_from_slice(
-            recipient
-                .as_ref()
-                .map_or(&[0; 32], |recipient| recipient.as_bytes()),
-        );
-        bytes.extend_from_slice(body);
+        let header = EnvelopeHeader {
+            author,
+            seq: envelope_seq,
+            recipient: recipient.map_or([0; 32], |recipient| *recipient.as_bytes()),
+        };
+        let bytes = [&header.encoded(), body].concat();
         Self(SignedMessage::new(
             &ENVELOPE_KIND,
             &bytes,
@@ -258,18 +282,13 @@ impl Envelope {
     /// Returns the sequence number of the envelope.
     #[must_use]
     pub fn seq(&self) -> EnvelopeSeq {
-        let number = |offset| u32::from_be_bytes(self.0.bytes_at(offset));
-        EnvelopeSeq {
-            incarnation: u64::from_be_bytes(self.0.bytes_at(32)),
-            head_seq: number(40),
-            count: number(44),
-        }
+        self.0.header::<EnvelopeHeader>().seq
     }
 
     /// Returns the member to which the envelope is addressed, or `None` if it is for all members.
     #[must_use]
     pub fn recipient(&self) -> Option<BotId> {
-        Some(self.0.bytes_at(48))
+        Some(self.0.header::<EnvelopeHeader>().recipient)
             .filter(|recipient| *recipient != [0; 32])
             .map(BotId::from_bytes_unchecked)
     }
@@ -394,15 +413,14 @@ impl SignedMessage {
         &self.message
     }
 
-    /// Returns `N` bytes of the fixed header of a signed broadcast message, starting at `offset`.
-    fn bytes_at<const N: usize>(&self, offset: usize) -> [u8; N] {
-        *self.payload()[offset..]
-            .first_chunk()
-            .expect("payload contains a complete header")
+    /// Decodes the header of the payload, or a prefix of it.
+    fn header<H: Codec>(&self) -> H {
+        let (header, _) = H::decode_prefix(self.payload()).expect("the header is complete");
+        header
     }
 
     fn author(&self) -> BotId {
-        BotId::from_bytes_unchecked(self.bytes_at(0))
+        self.header()
     }
 
     fn body(&self, kind: &SignedKind) -> Bytes {

@@ -11,8 +11,7 @@ use super::message::PostId;
 use super::sequencer::PostCounter;
 use crate::identity::BotId;
 use crate::storage::{self, ItemError};
-use crate::time::UnixMillis;
-use crate::wire::{DecodeError, FixedReader};
+use crate::wire::{Codec, struct_codec};
 
 /// Storage key of the local [`PostCounter`].
 const COUNTER_KEY: &[u8] = b"posts/counter";
@@ -26,52 +25,33 @@ pub(super) const SHUTDOWN_KEY: &[u8] = b"posts/shutdown";
 /// The key and value of a storage item.
 pub(super) type KeyValue = (Bytes, Bytes);
 
-/// Encodes the local post counter as a storage item with the body `incarnation ‖ next_seq`.
-pub(super) fn counter_item(local_id: &BotId, counter: PostCounter) -> KeyValue {
-    let body = [
-        counter.incarnation.to_be_bytes(),
-        counter.next_seq.to_be_bytes(),
-    ]
-    .concat();
-    (
-        Bytes::from_static(COUNTER_KEY),
-        storage::encode_item(local_id, COUNTER_KEY, &body),
-    )
-}
+struct_codec!(PostCounter {
+    incarnation,
+    next_seq
+});
+struct_codec!(Shutdown { at, horizon_age_ms });
 
-/// Encodes the id of an author's last accepted post as a storage item with the body
-/// `author ‖ incarnation ‖ seq`.
-pub(super) fn cursor_item(local_id: &BotId, last: PostId) -> KeyValue {
-    let author = last.author.as_bytes();
-    let key = storage::item_key(CURSOR_PREFIX, &author[..16]);
-    let body = [
-        author,
-        &last.incarnation.to_be_bytes()[..],
-        &last.seq.to_be_bytes(),
-    ]
-    .concat();
-    let value = storage::encode_item(local_id, &key, &body);
+fn item(local_id: &BotId, key: Bytes, body: &impl Codec) -> KeyValue {
+    let value = storage::encode_item(local_id, &key, &body.encoded());
     (key, value)
 }
 
-/// Encodes a graceful shutdown as a storage item with the body `at ‖ horizon_age_ms`.
-pub(super) fn shutdown_item(local_id: &BotId, shutdown: Shutdown) -> KeyValue {
-    let body = [shutdown.at.0, shutdown.horizon_age_ms].map(u64::to_be_bytes);
-    (
-        Bytes::from_static(SHUTDOWN_KEY),
-        storage::encode_item(local_id, SHUTDOWN_KEY, body.as_flattened()),
-    )
+pub(super) fn counter_item(local_id: &BotId, counter: PostCounter) -> KeyValue {
+    item(local_id, Bytes::from_static(COUNTER_KEY), &counter)
 }
 
-/// Decodes the value of the item that [`shutdown_item`] wrote, or returns `None` if it is
-/// corrupted.
+pub(super) fn cursor_item(local_id: &BotId, last: PostId) -> KeyValue {
+    let key = storage::item_key(CURSOR_PREFIX, &last.author.as_bytes()[..16]);
+    item(local_id, key, &last)
+}
+
+pub(super) fn shutdown_item(local_id: &BotId, shutdown: Shutdown) -> KeyValue {
+    item(local_id, Bytes::from_static(SHUTDOWN_KEY), &shutdown)
+}
+
+/// Decodes the value of a [`shutdown_item`], or returns `None` if it is corrupted.
 pub(super) fn read_shutdown(local_id: &BotId, value: &Bytes) -> Option<Shutdown> {
-    let body = storage::decode_item(local_id, SHUTDOWN_KEY, value).ok()?;
-    let mut r = FixedReader::new(&body);
-    Some(Shutdown {
-        at: UnixMillis(r.u64().ok()?),
-        horizon_age_ms: r.u64().ok()?,
-    })
+    storage::decode_item_as(local_id, SHUTDOWN_KEY, value).ok()
 }
 
 /// The key of a storage item that could not be restored, and the cause of the failure.
@@ -88,48 +68,19 @@ pub(super) fn read(
     let (mut counter, mut cursors) = (None, DeliveryCursors::default());
     for (key, value) in items {
         let bad = |reason| (String::from_utf8_lossy(&key).into_owned(), reason);
-        let corrupted = |DecodeError| bad(ItemError::Corrupted);
-        let is_counter = key == COUNTER_KEY;
-        if !is_counter && !key.starts_with(CURSOR_PREFIX.as_bytes()) {
-            continue;
-        }
-        let body = storage::decode_item(local_id, &key, &value).map_err(bad)?;
-        if is_counter {
-            counter = Some(read_counter(&body).map_err(corrupted)?);
-        } else {
-            cursors.advance(read_cursor(&body).map_err(corrupted)?);
+        if key == COUNTER_KEY {
+            let stored: PostCounter =
+                storage::decode_item_as(local_id, &key, &value).map_err(bad)?;
+            // Sequence numbers start at 1 and cannot realistically reach 2^63.
+            if !(1..1 << 63).contains(&stored.next_seq) {
+                return Err(bad(ItemError::Corrupted));
+            }
+            counter = Some(stored);
+        } else if key.starts_with(CURSOR_PREFIX.as_bytes()) {
+            cursors.advance(storage::decode_item_as(local_id, &key, &value).map_err(bad)?);
         }
     }
     Ok((counter, cursors))
-}
-
-fn read_counter(body: &[u8]) -> Result<PostCounter, DecodeError> {
-    let mut r = FixedReader::new(body);
-    let (incarnation, next_seq) = (r.u64()?, r.u64()?);
-    r.end()?;
-    // Sequence numbers start at 1 and cannot realistically reach 2^63.
-    if (1..1 << 63).contains(&next_seq) {
-        Ok(PostCounter {
-            incarnation,
-            next_seq,
-        })
-    } else {
-        Err(DecodeError)
-    }
-}
-
-fn read_cursor(body: &[u8]) -> Result<PostId, DecodeError> {
-    let mut r = FixedReader::new(body);
-    // The id was validated before it was stored and the checksum is intact. Validating the curve
-    // point again would dominate the startup time.
-    let author = BotId::from_bytes_unchecked(*r.array()?);
-    let last = PostId {
-        author,
-        incarnation: r.u64()?,
-        seq: r.u64()?,
-    };
-    r.end()?;
-    Ok(last)
 }
 
 #[cfg(test)]

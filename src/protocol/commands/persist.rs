@@ -1,9 +1,5 @@
 //! Persistence of the deduplication table for incoming command calls. It stores one item per call,
 //! and for each caller the latest expiry time among the calls evicted from the table.
-//!
-//! The body of a call item is the caller's id (32 bytes), the call id (16), the creation and expiry
-//! times (8 each, big-endian), the status code (1) and the status detail. The body of a horizon
-//! item is the horizon (8, big-endian) and the caller's id (32).
 
 use alloc::vec::Vec;
 
@@ -16,13 +12,37 @@ use crate::crypto::sha256;
 use crate::identity::BotId;
 use crate::storage;
 use crate::time::UnixMillis;
-use crate::wire::{DecodeError, FixedReader};
+use crate::wire::{Codec, DecodeError, struct_codec};
 
 /// The key prefix of the storage items that hold incoming command calls, for deduplication.
 const CALL_PREFIX: &str = "command/call/";
 /// The key prefix of the storage items that hold each caller's horizon: the latest expiry time
 /// among its calls that were evicted from the deduplication table.
 const HORIZON_PREFIX: &str = "command/horizon/";
+
+/// The start of a call's storage item. The detail of the status follows.
+struct StoredCall {
+    caller: BotId,
+    call: CallId,
+    created_at: UnixMillis,
+    expires_at: UnixMillis,
+    status_code: u8,
+}
+
+struct StoredHorizon {
+    horizon: UnixMillis,
+    caller: BotId,
+}
+
+struct_codec!(StoredCall {
+    caller,
+    call,
+    created_at,
+    expires_at,
+    status_code
+});
+struct_codec!(StoredHorizon { horizon, caller });
+struct_codec!(CallId { 0 });
 
 /// Builds a storage key of at most 64 bytes from `prefix` and a truncated hash of `parts`.
 fn hashed_key(prefix: &str, parts: &[&[u8]]) -> Bytes {
@@ -46,15 +66,19 @@ impl Commands {
     /// Loads one storage item into the deduplication table. Fails if the item is corrupted.
     pub(super) fn restore_item(&mut self, key: &Bytes, value: &Bytes) -> Result<(), DecodeError> {
         let body = storage::decode_item(&self.local_id, key, value).map_err(|_| DecodeError)?;
-        let mut reader = FixedReader::new(&body);
         if key.starts_with(CALL_PREFIX.as_bytes()) {
-            let caller = BotId::from_bytes_unchecked(*reader.array()?);
-            let call = CallId(*reader.array()?);
-            let created_at = UnixMillis(reader.u64()?);
-            let expires_at = UnixMillis(reader.u64()?);
-            let code = reader.u8()?;
-            let detail = Bytes::copy_from_slice(reader.rest());
-            let mut status = CallStatus::from_parts(code, detail).ok_or(DecodeError)?;
+            let (
+                StoredCall {
+                    caller,
+                    call,
+                    created_at,
+                    expires_at,
+                    status_code,
+                },
+                detail,
+            ) = StoredCall::decode_prefix(&body)?;
+            let mut status = CallStatus::from_parts(status_code, Bytes::copy_from_slice(detail))
+                .ok_or(DecodeError)?;
             if !status.is_final() {
                 // K-1: the command may have started before the bot stopped, so it must not rerun.
                 status = CallStatus::Interrupted;
@@ -66,9 +90,7 @@ impl Commands {
             };
             self.dedup.insert(caller, call, entry);
         } else {
-            let horizon = UnixMillis(reader.u64()?);
-            let caller = BotId::from_bytes_unchecked(*reader.array()?);
-            reader.end()?;
+            let StoredHorizon { horizon, caller } = StoredHorizon::decode_exact(&body)?;
             self.dedup.raise_horizon(caller, horizon);
         }
         Ok(())
@@ -76,16 +98,15 @@ impl Commands {
 
     /// Inserts or replaces the entry of a call in the deduplication table, and persists it.
     pub(super) fn store_call(&mut self, caller: BotId, call: CallId, entry: DedupEntry) {
-        let (code, detail) = entry.status.to_parts();
-        let body = [
-            &caller.as_bytes()[..],
-            &call.0,
-            &entry.created_at.0.to_be_bytes(),
-            &entry.expires_at.0.to_be_bytes(),
-            &[code],
-            detail,
-        ]
-        .concat();
+        let (status_code, detail) = entry.status.to_parts();
+        let stored = StoredCall {
+            caller,
+            call,
+            created_at: entry.created_at,
+            expires_at: entry.expires_at,
+            status_code,
+        };
+        let body = [&stored.encoded()[..], detail].concat();
         let key = call_key(&caller, &call);
         // If the caller reuses the id of an evicted call, the deletion of the old item may still be
         // queued. It must not delete the new item.
@@ -99,7 +120,11 @@ impl Commands {
     pub(super) fn persist_evictions(&mut self, evictions: Vec<Eviction>) {
         for eviction in evictions {
             let caller = eviction.caller;
-            let body = [&eviction.horizon.0.to_be_bytes()[..], caller.as_bytes()].concat();
+            let body = StoredHorizon {
+                horizon: eviction.horizon,
+                caller,
+            }
+            .encoded();
             self.persist_item(horizon_key(&caller), &body);
             // K-2: delete a call only after the horizon that covers it is durable.
             for call in eviction.calls {

@@ -12,7 +12,7 @@ use crate::crypto::{CryptoProvider, Signer, sha256};
 use crate::identity::{BotId, CommunityId};
 use crate::ids::serde_as_encoded;
 use crate::time::UnixMillis;
-use crate::wire::{DecodeError, FixedReader};
+use crate::wire::{Codec, DecodeError, FixedReader, struct_codec};
 
 /// Maximum length of a key in the replicated key-value store, in bytes.
 pub const MAX_KEY_LEN: usize = 128;
@@ -87,6 +87,7 @@ impl Value {
     }
 
     /// Returns the hash and the declared length of the blob, or `None` if the value is inline.
+    #[cfg(test)]
     pub(super) const fn blob(&self) -> Option<BlobRef> {
         match *self {
             Self::Inline(_) => None,
@@ -112,24 +113,33 @@ pub(super) struct CounterShard {
     pub(super) total: i64,
 }
 
-impl CounterShard {
-    /// Decodes a shard, or returns `None` if `bytes` is not 16 bytes long.
-    pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
-        let (id, total) = bytes.split_first_chunk()?;
-        Some(Self {
-            id: u64::from_be_bytes(*id),
-            total: i64::from_be_bytes(total.try_into().ok()?),
-        })
-    }
+struct_codec!(CounterShard { id, total });
+struct_codec!(BlobRef { length, hash });
 
+impl CounterShard {
     pub(super) fn to_value(self) -> Value {
-        Value::Inline(
-            [self.id.to_be_bytes(), self.total.to_be_bytes()]
-                .concat()
-                .into(),
-        )
+        Value::Inline(self.encoded().into())
     }
 }
+
+/// The fields with which every entry starts. The namespace, the key and the value follow.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct EntryHeader {
+    flags: u8,
+    author: BotId,
+    version: EntryVersion,
+    since: EntryVersion,
+    /// Unix milliseconds, or 0 if the entry never expires.
+    expiry: u64,
+}
+
+struct_codec!(EntryHeader {
+    flags,
+    author,
+    version,
+    since,
+    expiry
+});
 
 /// Returns the [size](SignedEntry::size) of an entry with these fields. `value` is `None` for a
 /// tombstone.
@@ -166,11 +176,14 @@ impl UnsignedEntry<'_> {
             Some(Value::Blob { .. }) => FLAG_BLOB,
             None => FLAG_TOMBSTONE,
         };
-        out.push(flags);
-        out.extend(self.author.as_bytes());
-        out.extend(self.version.0.to_be_bytes());
-        out.extend(self.since.0.to_be_bytes());
-        out.extend(self.expiry.map_or(0, |expiry| expiry.0).to_be_bytes());
+        let header = EntryHeader {
+            flags,
+            author: self.author,
+            version: self.version,
+            since: self.since,
+            expiry: self.expiry.map_or(0, |expiry| expiry.0),
+        };
+        header.encode(&mut out);
         out.extend(self.namespace.header());
         out.extend(self.namespace.name_bytes());
         out.push(u8::try_from(self.key.len()).expect("key length was validated"));
@@ -180,10 +193,7 @@ impl UnsignedEntry<'_> {
                 out.extend(u16::try_from(bytes.len()).unwrap_or(u16::MAX).to_be_bytes());
                 out.extend(bytes);
             }
-            Some(Value::Blob { length, hash }) => {
-                out.extend(length.to_be_bytes());
-                out.extend(hash.0);
-            }
+            Some(&Value::Blob { length, hash }) => BlobRef { hash, length }.encode(&mut out),
             None => {}
         }
         let signature = signer.sign(&[ENTRY_DOMAIN, community.as_bytes(), &out].concat());
@@ -232,10 +242,13 @@ impl SignedEntry {
     /// the entry's length in bytes.
     fn validate_first(bytes: &[u8]) -> Result<usize, DecodeError> {
         let mut r = FixedReader::new(bytes);
-        let flags = r.u8()?;
-        r.bytes(32)?;
-        let (version, since) = (r.u64()?, r.u64()?);
-        let expiry = r.u64()?;
+        let EntryHeader {
+            flags,
+            version,
+            since,
+            expiry,
+            ..
+        } = EntryHeader::decode(&mut r)?;
         let (kind, name_length) = (r.u8()?, r.u8()?);
         let namespace = Namespace::decode(kind, r.bytes(name_length.into())?).ok_or(DecodeError)?;
         let key_length = r.u8()?;
@@ -248,8 +261,7 @@ impl SignedEntry {
         }
         match flags {
             FLAG_BLOB => {
-                let length = r.u32()? as usize;
-                r.bytes(32)?;
+                let length = BlobRef::decode(&mut r)?.length as usize;
                 if !(MAX_INLINE_LEN + 1..=MAX_VALUE_LEN).contains(&length) {
                     return Err(DecodeError);
                 }
@@ -257,7 +269,8 @@ impl SignedEntry {
             FLAG_INLINE => {
                 let length = r.u16()?.into();
                 let value = r.bytes(length)?;
-                if length > MAX_INLINE_LEN || (is_counter && CounterShard::decode(value).is_none())
+                if length > MAX_INLINE_LEN
+                    || (is_counter && CounterShard::decode_exact(value).is_err())
                 {
                     return Err(DecodeError);
                 }
@@ -283,13 +296,13 @@ impl SignedEntry {
     /// Returns the id of the bot that wrote and signed this key-value entry.
     #[must_use]
     pub fn author(&self) -> BotId {
-        BotId::from_bytes_unchecked(self.array(1))
+        self.header().author
     }
 
     /// Returns the hybrid logical clock timestamp at which the entry was signed.
     #[must_use]
     pub fn version(&self) -> EntryVersion {
-        EntryVersion(u64::from_be_bytes(self.array(33)))
+        self.header().version
     }
 
     /// Returns the timestamp at which the value was first written, even if the entry was re-signed
@@ -299,13 +312,13 @@ impl SignedEntry {
     /// signed the same content again before collecting garbage (E-8).
     #[must_use]
     pub fn since(&self) -> EntryVersion {
-        EntryVersion(u64::from_be_bytes(self.array(41)))
+        self.header().since
     }
 
     /// Returns the time from which the entry reads as deleted, or `None` if it never expires.
     #[must_use]
     pub fn expiry(&self) -> Option<UnixMillis> {
-        let millis = u64::from_be_bytes(self.array(49));
+        let millis = self.header().expiry;
         (millis > 0).then_some(UnixMillis(millis))
     }
 
@@ -325,32 +338,19 @@ impl SignedEntry {
     /// Returns the entry's value, or `None` if the entry is a tombstone.
     #[must_use]
     pub fn value(&self) -> Option<Value> {
-        match self.0[0] {
-            FLAG_BLOB => {
-                let (length, hash) = self
-                    .value_field()
-                    .split_first_chunk()
-                    .expect("entry format was validated when decoding");
-                let hash = *hash
-                    .first_chunk()
-                    .expect("entry format was validated when decoding");
-                Some(Value::Blob {
-                    length: u32::from_be_bytes(*length),
-                    hash: ValueHash(hash),
-                })
-            }
-            _ => Some(Value::Inline(Bytes::copy_from_slice(self.inline_value()?))),
+        match self.blob() {
+            Some(BlobRef { hash, length }) => Some(Value::Blob { length, hash }),
+            None => Some(Value::Inline(Bytes::copy_from_slice(self.inline_value()?))),
         }
     }
 
     /// Returns the hash and the declared length of the entry's blob, or `None` if the entry has an
     /// inline value or is a tombstone.
     pub(super) fn blob(&self) -> Option<BlobRef> {
-        if self.0[0] == FLAG_BLOB {
-            self.value()?.blob()
-        } else {
-            None
-        }
+        (self.header().flags == FLAG_BLOB).then(|| {
+            BlobRef::decode_exact(self.value_field())
+                .expect("entry format was validated when decoding")
+        })
     }
 
     /// Returns the SHA-256 hash of the [signed bytes](Self::signed_bytes), which identifies the
@@ -367,8 +367,15 @@ impl SignedEntry {
     /// Returns `true` if the signature is the author's and was made for `community`.
     #[must_use]
     pub fn verify(&self, community: &CommunityId, crypto: &dyn CryptoProvider) -> bool {
-        let signature = self.array(self.0.len() - SIGNATURE_LEN);
-        crypto.verify(&self.array(1), &self.signed_bytes(community), &signature)
+        let signature = self
+            .0
+            .last_chunk()
+            .expect("an entry ends with its signature");
+        crypto.verify(
+            self.author().as_bytes(),
+            &self.signed_bytes(community),
+            signature,
+        )
     }
 
     /// Returns the message that the signature covers, for verification with external tools.
@@ -400,7 +407,7 @@ impl SignedEntry {
 
     /// Returns the entry's value if it is inline, and otherwise `None`.
     pub(super) fn inline_value(&self) -> Option<&[u8]> {
-        (self.0[0] == FLAG_INLINE).then(|| &self.value_field()[2..])
+        (self.header().flags == FLAG_INLINE).then(|| &self.value_field()[2..])
     }
 
     /// Returns the shard that a counter entry holds, or `None` for any other entry.
@@ -408,7 +415,7 @@ impl SignedEntry {
         if self.0[FIXED_FIELDS_LEN - 1] != MergeKind::Counter as u8 {
             return None;
         }
-        CounterShard::decode(self.inline_value()?)
+        CounterShard::decode_exact(self.inline_value()?).ok()
     }
 
     /// Returns the number of bytes that the entry counts towards its author's quota: the lengths of
@@ -419,12 +426,15 @@ impl SignedEntry {
 
     /// Returns `true` if this entry differs from `old` only in its version and signature (E-8).
     pub(super) fn is_renewal_of(&self, old: &Self) -> bool {
-        self.0[..33] == old.0[..33] && self.unsigned()[41..] == old.unsigned()[41..]
+        let ((header, content), (old_header, old_content)) =
+            (self.split_header(), old.split_header());
+        let version = old_header.version;
+        EntryHeader { version, ..header } == old_header && content == old_content
     }
 
     /// Returns `true` if the entry is a tombstone, which marks its key as deleted.
     pub(super) fn is_tombstone(&self) -> bool {
-        self.0[0] == FLAG_TOMBSTONE
+        self.header().flags == FLAG_TOMBSTONE
     }
 
     /// Returns `true` if the entry is a tombstone or has expired at `now`.
@@ -443,11 +453,13 @@ impl SignedEntry {
         &self.0[..self.0.len() - SIGNATURE_LEN]
     }
 
-    /// Returns the `N` bytes at `offset` in the encoded key-value entry. Decoding has already
-    /// checked that they exist.
-    fn array<const N: usize>(&self, offset: usize) -> [u8; N] {
-        *self.0[offset..]
-            .first_chunk()
+    fn header(&self) -> EntryHeader {
+        self.split_header().0
+    }
+
+    /// Returns the header, and the bytes between it and the signature.
+    fn split_header(&self) -> (EntryHeader, &[u8]) {
+        EntryHeader::decode_prefix(self.unsigned())
             .expect("entry format was validated when decoding")
     }
 }

@@ -4,6 +4,7 @@ use core::fmt;
 
 use crate::ids::hash_id;
 use crate::time::UnixMillis;
+use crate::wire::struct_codec;
 
 hash_id! {
     /// The 32-byte key of an entry in the Merkle tree.
@@ -28,6 +29,9 @@ hash_id! {
 /// The high 48 bits are Unix time in milliseconds, and the low 16 bits are a logical counter.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct EntryVersion(pub u64);
+
+struct_codec!(EntryVersion { 0 });
+struct_codec!(ValueHash { 0 });
 
 impl EntryVersion {
     /// Returns the smallest hybrid logical clock timestamp in the millisecond `time`, with counter

@@ -16,6 +16,7 @@ use crate::identity::BotId;
 use crate::macros::{debug, warn};
 use crate::storage;
 use crate::time::{Instant, Now, UnixMillis};
+use crate::wire::{Codec, struct_codec};
 
 /// Interval at which an unchanged HEAD is published again, before ± 10 % of jitter (H-3.2).
 const REFRESH_INTERVAL: Duration = Duration::from_secs(300);
@@ -33,9 +34,6 @@ const ROLLBACK_DETECTION_PERIOD: Duration = Duration::from_secs(130);
 /// Maximum number of tracked ranges of status report versions that this bot believes it never
 /// signed, for detecting a storage rollback. Each restart without a connection adds a range.
 const MAX_UNKNOWN_RANGES: usize = 4;
-/// Length in bytes of a stored [`HeadVersion`]: 8 for the incarnation and 4 for the sequence
-/// number.
-const VERSION_LEN: usize = 12;
 
 /// Number of random low bits in an incarnation number (H-2.1).
 const RANDOM_BITS: u32 = 22;
@@ -47,6 +45,21 @@ fn next_incarnation(wall: UnixMillis, previous: u64, random: &mut Random) -> u64
     let millis = wall.0.max((previous >> RANDOM_BITS) + 1);
     millis.saturating_mul(1 << RANDOM_BITS) | random.below(1 << RANDOM_BITS)
 }
+
+/// What a bot remembers of its own HEADs across a restart (H-13).
+#[derive(Default)]
+struct StoredHead {
+    version: HeadVersion,
+    unknown_ranges: Vec<Range<HeadVersion>>,
+    rollback_detected: bool,
+}
+
+struct_codec!(StoredHead {
+    version,
+    unknown_ranges,
+    rollback_detected
+});
+struct_codec!(Range<HeadVersion> { start, end });
 
 /// The state of this bot's own status report (HEAD): its contents, version and publication
 /// schedule, and the check for a rollback of the stored state.
@@ -90,32 +103,15 @@ pub(super) struct LocalHead {
 impl LocalHead {
     /// Creates the state of this bot's own status report (HEAD), with an incarnation number above
     /// the one saved in `stored`. An unreadable storage item counts as absent.
-    ///
-    /// The item holds the last signed version, then the start and end of each range of versions
-    /// that the bot never signed, then one extra byte if a storage rollback was detected.
     pub(super) fn new(id: &BotId, now: Now, stored: Option<&Bytes>, random: &mut Random) -> Self {
-        let body =
-            stored.and_then(|value| storage::decode_item(id, Heads::STORAGE_KEY, value).ok());
-        let rollback_detected = body
-            .as_ref()
-            .is_some_and(|body| body.len() % VERSION_LEN == 1);
-        let mut versions = body
-            .iter()
-            .flat_map(|body| body.chunks_exact(VERSION_LEN))
-            .map(|bytes| {
-                let (incarnation, seq) = bytes.split_at(8);
-                HeadVersion {
-                    incarnation: u64::from_be_bytes(
-                        incarnation.try_into().expect("slice has 8 bytes"),
-                    ),
-                    seq: u32::from_be_bytes(seq.try_into().expect("slice has 4 bytes")),
-                }
-            });
-        let previous = versions.next();
-        let mut unknown_ranges = Vec::new();
-        while let (Some(start), Some(end)) = (versions.next(), versions.next()) {
-            unknown_ranges.push(start..end);
-        }
+        let stored: Option<StoredHead> =
+            stored.and_then(|value| storage::decode_item_as(id, Heads::STORAGE_KEY, value).ok());
+        let previous = stored.as_ref().map(|stored| stored.version);
+        let StoredHead {
+            mut unknown_ranges,
+            rollback_detected,
+            ..
+        } = stored.unwrap_or_default();
         // Keep the oldest ranges, because a rollback precedes the restarts that follow it.
         unknown_ranges.truncate(MAX_UNKNOWN_RANGES - 1);
         let last_incarnation = previous.map_or(0, |previous| previous.incarnation);
@@ -199,22 +195,12 @@ impl Heads {
     /// Asks the host to persist the version of this bot's latest status report (HEAD), along with
     /// the state needed to detect a storage rollback.
     fn persist_version(&mut self) {
-        let mut body = Vec::new();
-        let unknown_ranges = self
-            .local
-            .unknown_ranges
-            .iter()
-            .flat_map(|range| [range.start, range.end]);
-        for HeadVersion { incarnation, seq } in
-            core::iter::once(self.local.version).chain(unknown_ranges)
-        {
-            body.extend(incarnation.to_be_bytes());
-            body.extend(seq.to_be_bytes());
-        }
-        if self.local.rollback_detected {
-            body.push(1);
-        }
-        let value = storage::encode_item(&self.local_id, Self::STORAGE_KEY, &body);
+        let stored = StoredHead {
+            version: self.local.version,
+            unknown_ranges: self.local.unknown_ranges.clone(),
+            rollback_detected: self.local.rollback_detected,
+        };
+        let value = storage::encode_item(&self.local_id, Self::STORAGE_KEY, &stored.encoded());
         self.outbox.push_back(HeadAction::Persist {
             write: self.writes.issue(),
             key: Bytes::from_static(Self::STORAGE_KEY),

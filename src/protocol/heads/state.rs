@@ -8,7 +8,7 @@ use super::info::BotInfoHash;
 use crate::crypto::{CryptoProvider, Signer, sha256};
 use crate::identity::{BotId, CommunityId};
 use crate::time::UnixMillis;
-use crate::wire::{DecodeError, FixedReader};
+use crate::wire::{Codec, struct_codec};
 
 /// Length of an encoded HEAD in bytes, including its signature.
 pub const HEAD_LEN: usize = 150;
@@ -80,6 +80,32 @@ pub struct HeadState {
     pub last_post: u64,
 }
 
+/// The part of a HEAD that its signature covers.
+struct HeadBody {
+    author: BotId,
+    version: HeadVersion,
+    epoch: Epoch,
+    info_hash: BotInfoHash,
+    time_secs: u32,
+    capabilities: u8,
+    free_slots: u8,
+    last_post: u64,
+}
+
+struct_codec!(HeadBody {
+    author,
+    version,
+    epoch,
+    info_hash,
+    time_secs,
+    capabilities,
+    free_slots,
+    last_post
+});
+struct_codec!(HeadVersion { incarnation, seq });
+struct_codec!(Epoch { height, id });
+struct_codec!(BotInfoHash { 0 });
+
 /// A member's signed, versioned status report, which gossip spreads to all members.
 #[derive(Clone, Copy, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
@@ -98,17 +124,17 @@ impl Head {
         community: &CommunityId,
         signer: &dyn Signer,
     ) -> Self {
-        let mut body = Vec::with_capacity(HEAD_LEN);
-        body.extend_from_slice(author.as_bytes());
-        body.extend_from_slice(&version.incarnation.to_be_bytes());
-        body.extend_from_slice(&version.seq.to_be_bytes());
-        body.extend_from_slice(&state.epoch.height.to_be_bytes());
-        body.extend_from_slice(&state.epoch.id);
-        body.extend_from_slice(&state.info_hash.0);
-        let time_secs = u32::try_from(time.0 / 1000).unwrap_or(u32::MAX);
-        body.extend_from_slice(&time_secs.to_be_bytes());
-        body.extend_from_slice(&[state.capabilities, state.free_slots]);
-        body.extend_from_slice(&state.last_post.to_be_bytes());
+        let mut body = HeadBody {
+            author,
+            version,
+            epoch: state.epoch,
+            info_hash: state.info_hash,
+            time_secs: u32::try_from(time.0 / 1000).unwrap_or(u32::MAX),
+            capabilities: state.capabilities,
+            free_slots: state.free_slots,
+            last_post: state.last_post,
+        }
+        .encoded();
         let signature = signer.sign(&signed_bytes(community, &body));
         body.extend_from_slice(&signature);
         Self {
@@ -144,17 +170,20 @@ impl Head {
     /// Returns the status that the HEAD reports.
     #[must_use]
     pub fn state(&self) -> HeadState {
-        self.decode_body()
-            .expect("any body of the fixed length decodes")
-            .0
+        let body = self.decode_body();
+        HeadState {
+            epoch: body.epoch,
+            info_hash: body.info_hash,
+            capabilities: body.capabilities,
+            free_slots: body.free_slots,
+            last_post: body.last_post,
+        }
     }
 
     /// Returns when the HEAD was signed, by the author's wall clock, truncated to whole seconds.
     #[must_use]
     pub fn time(&self) -> UnixMillis {
-        self.decode_body()
-            .expect("any body of the fixed length decodes")
-            .1
+        UnixMillis(u64::from(self.decode_body().time_secs) * 1000)
     }
 
     /// Returns the wire encoding of the HEAD.
@@ -169,25 +198,8 @@ impl Head {
         &self.bytes[..BODY_LEN]
     }
 
-    /// Decodes the member status and the signing time from an encoded status report (HEAD).
-    fn decode_body(&self) -> Result<(HeadState, UnixMillis), DecodeError> {
-        let mut r = FixedReader::new(&self.bytes[AUTHOR_LEN + 12..BODY_LEN]);
-        let epoch = Epoch {
-            height: r.u32()?,
-            id: *r.array()?,
-        };
-        let info_hash = BotInfoHash(*r.array()?);
-        let time = UnixMillis(u64::from(r.u32()?) * 1000);
-        let (capabilities, free_slots) = (r.u8()?, r.u8()?);
-        let state = HeadState {
-            epoch,
-            info_hash,
-            capabilities,
-            free_slots,
-            last_post: r.u64()?,
-        };
-        r.end()?;
-        Ok((state, time))
+    fn decode_body(&self) -> HeadBody {
+        HeadBody::decode_exact(self.body()).expect("any body of the fixed length decodes")
     }
 }
 
@@ -215,14 +227,7 @@ impl RawHead {
     /// Returns the version field of the encoded HEAD.
     #[must_use]
     pub fn version(&self) -> HeadVersion {
-        let bytes_at =
-            |offset: usize| core::array::from_fn::<u8, 4, _>(|byte| self.0[offset + byte]);
-        let incarnation = u64::from(u32::from_be_bytes(bytes_at(AUTHOR_LEN))) << 32
-            | u64::from(u32::from_be_bytes(bytes_at(AUTHOR_LEN + 4)));
-        HeadVersion {
-            incarnation,
-            seq: u32::from_be_bytes(bytes_at(AUTHOR_LEN + 8)),
-        }
+        self.into_head().decode_body().version
     }
 
     /// Returns the claimed author of the encoded HEAD. It is a valid key only if it is a member's.

@@ -27,7 +27,7 @@ use super::events::{MembershipAction, MembershipEvent};
 use super::genesis::Genesis;
 use crate::identity::{BotId, CommunityId};
 use crate::protocol::writes::WriteSequence;
-use crate::storage::{self, ItemError, RestoreError};
+use crate::storage::{self, RestoreError};
 use crate::wire::Codec;
 
 pub(super) const GENESIS_KEY: &[u8] = b"membership/genesis";
@@ -249,8 +249,7 @@ struct StoredItem<'a> {
 impl StoredItem<'_> {
     /// Decodes an item without which the bot must not start.
     fn essential<T: Codec>(&self) -> Result<T, RestoreError> {
-        storage::decode_item(self.local, self.key, self.value)
-            .and_then(|body| T::decode_exact(&body).map_err(|_| ItemError::Corrupted))
+        storage::decode_item_as(self.local, self.key, self.value)
             .map_err(|error| RestoreError::of(self.key, error))
     }
 

@@ -10,7 +10,7 @@ use crate::protocol::data::{Quota, ValueHash};
 use crate::wire::number::data::{
     BLOB_REQUEST, BLOBS, ENTRY, QUOTA, ROOT_QUERY, ROOT_REPORT, STATUS, SYNC_REQUEST, SYNC_RESPONSE,
 };
-use crate::wire::{CborError, CborReader, CborWriter, DecodeError, FixedReader};
+use crate::wire::{CborError, CborReader, CborWriter, Codec};
 
 /// Maximum length of an encoded data replication message (16 KiB). It keeps a large value on a slow
 /// link from delaying broadcast posts for long.
@@ -78,13 +78,13 @@ impl DataMessage {
         let mut r = CborReader::new(bytes);
         let (items, kind) = (r.array()?, r.uint()?);
         let message = match (kind, items) {
-            (STATUS, 2) => Self::Status(decode_fixed(r.bytes()?, RootSummary::decode)?),
+            (STATUS, 2) => Self::Status(decode_fixed(r.bytes()?)?),
             (ENTRY, 3) => Self::Entry {
                 signed: bytes.slice_ref(r.bytes()?),
                 value: bytes.slice_ref(r.bytes()?),
             },
-            (ROOT_QUERY, 2) => Self::RootQuery(decode_fixed(r.bytes()?, RootQuery::decode)?),
-            (ROOT_REPORT, 2) => Self::RootReport(decode_fixed(r.bytes()?, RootReport::decode)?),
+            (ROOT_QUERY, 2) => Self::RootQuery(decode_fixed(r.bytes()?)?),
+            (ROOT_REPORT, 2) => Self::RootReport(decode_fixed(r.bytes()?)?),
             (SYNC_REQUEST, 2) => Self::SyncRequest(bytes.slice_ref(read_sync_message(&mut r)?)),
             (SYNC_RESPONSE, 2) => Self::SyncResponse(bytes.slice_ref(read_sync_message(&mut r)?)),
             (QUOTA, 3) => Self::Quota(Quota::new(r.uint()?, r.uint()?)),
@@ -100,10 +100,10 @@ impl DataMessage {
     pub fn encode(&self, out: &mut BytesMut) {
         let mut w = CborWriter(out);
         match self {
-            Self::Status(summary) => w.array(2).uint(STATUS).bytes(&summary.to_bytes()),
+            Self::Status(summary) => w.array(2).uint(STATUS).bytes(&summary.encoded()),
             Self::Entry { signed, value } => w.array(3).uint(ENTRY).bytes(signed).bytes(value),
-            Self::RootQuery(query) => w.array(2).uint(ROOT_QUERY).bytes(&query.to_bytes()),
-            Self::RootReport(report) => w.array(2).uint(ROOT_REPORT).bytes(&report.to_bytes()),
+            Self::RootQuery(query) => w.array(2).uint(ROOT_QUERY).bytes(&query.encoded()),
+            Self::RootReport(report) => w.array(2).uint(ROOT_REPORT).bytes(&report.encoded()),
             Self::SyncRequest(request) => w.array(2).uint(SYNC_REQUEST).bytes(request),
             Self::SyncResponse(response) => w.array(2).uint(SYNC_RESPONSE).bytes(response),
             Self::Quota(quota) => w
@@ -128,15 +128,9 @@ impl DataMessage {
     }
 }
 
-/// Decodes a fixed-layout structure that must fill `bytes` exactly.
-fn decode_fixed<T>(
-    bytes: &[u8],
-    read: impl FnOnce(&mut FixedReader<'_>) -> Result<T, DecodeError>,
-) -> Result<T, CborError> {
-    let mut r = FixedReader::new(bytes);
-    let value = read(&mut r).map_err(|_| CborError::OutOfRange)?;
-    r.end().map_err(|_| CborError::OutOfRange)?;
-    Ok(value)
+/// Decodes a fixed layout that must fill `bytes` exactly.
+fn decode_fixed<T: Codec>(bytes: &[u8]) -> Result<T, CborError> {
+    T::decode_exact(bytes).map_err(|_| CborError::OutOfRange)
 }
 
 /// Reads the byte string of a sync request or response, and checks its length.

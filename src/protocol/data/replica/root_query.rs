@@ -8,7 +8,7 @@ use crate::identity::{BotId, CommunityId};
 use crate::ids::hash_id;
 use crate::protocol::data::{EntryVersion, Root};
 use crate::time::UnixMillis;
-use crate::wire::{DecodeError, FixedReader};
+use crate::wire::{Codec, DecodeError, FixedReader, struct_codec};
 
 const ROOT_QUERY_DOMAIN: &[u8] = b"interbot root query 1\0";
 const ROOT_REPORT_DOMAIN: &[u8] = b"interbot root report 1\0";
@@ -40,45 +40,71 @@ pub struct RootSummary {
     pub has_newer_entries: bool,
 }
 
-impl RootSummary {
-    pub(super) fn to_bytes(self) -> Vec<u8> {
-        let mut flags = 0;
-        if self.is_synchronised {
-            flags |= IS_SYNCHRONISED;
-        }
-        if self.root.is_some() {
-            flags |= HAS_ROOT;
-        }
-        if self.has_newer_entries {
-            flags |= HAS_NEWER_ENTRIES;
-        }
-        let mut out = alloc::vec![flags];
-        out.extend(self.root.map_or([0; 32], |root| root.0));
-        out.extend(self.cutoff.0.to_be_bytes());
-        out.extend(self.entries.to_be_bytes());
-        out.extend(self.newest.0.to_be_bytes());
-        out
+/// The layout of a [`RootSummary`].
+struct EncodedSummary {
+    flags: u8,
+    /// Zeros unless [`HAS_ROOT`] is set.
+    root: [u8; 32],
+    cutoff: EntryVersion,
+    entries: u64,
+    newest: EntryVersion,
+}
+
+struct_codec!(EncodedSummary {
+    flags,
+    root,
+    cutoff,
+    entries,
+    newest
+});
+
+impl Codec for RootSummary {
+    fn encode(&self, out: &mut Vec<u8>) {
+        let flag = |is_set, bit| if is_set { bit } else { 0 };
+        let encoded = EncodedSummary {
+            flags: flag(self.is_synchronised, IS_SYNCHRONISED)
+                | flag(self.root.is_some(), HAS_ROOT)
+                | flag(self.has_newer_entries, HAS_NEWER_ENTRIES),
+            root: self.root.map_or([0; 32], |root| root.0),
+            cutoff: self.cutoff,
+            entries: self.entries,
+            newest: self.newest,
+        };
+        encoded.encode(out);
     }
 
-    /// Decodes a replica's Merkle root summary, rejecting non-canonical encodings.
-    pub(super) fn decode(r: &mut FixedReader<'_>) -> Result<Self, DecodeError> {
-        let (flags, root) = (r.u8()?, *r.array()?);
-        let summary = Self {
-            root: (flags & HAS_ROOT != 0).then_some(Root(root)),
-            cutoff: EntryVersion(r.u64()?),
-            entries: r.u64()?,
-            newest: EntryVersion(r.u64()?),
+    fn decode(reader: &mut FixedReader<'_>) -> Result<Self, DecodeError> {
+        let EncodedSummary {
+            flags,
+            root,
+            cutoff,
+            entries,
+            newest,
+        } = EncodedSummary::decode(reader)?;
+        let has_root = flags & HAS_ROOT != 0;
+        // a summary has only one encoding.
+        if flags > IS_SYNCHRONISED | HAS_ROOT | HAS_NEWER_ENTRIES || (!has_root && root != [0; 32])
+        {
+            return Err(DecodeError);
+        }
+        Ok(Self {
+            cutoff,
+            root: has_root.then_some(Root(root)),
+            entries,
+            newest,
             is_synchronised: flags & IS_SYNCHRONISED != 0,
             has_newer_entries: flags & HAS_NEWER_ENTRIES != 0,
-        };
-        let is_canonical = flags <= IS_SYNCHRONISED | HAS_ROOT | HAS_NEWER_ENTRIES
-            && (summary.root.is_some() || root == [0; 32]);
-        if is_canonical {
-            Ok(summary)
-        } else {
-            Err(DecodeError)
-        }
+        })
     }
+}
+
+/// Returns the bytes that the signature at the end of `message` covers.
+fn signed_bytes(domain: &[u8], community: &CommunityId, message: &impl Codec) -> Vec<u8> {
+    let encoded = message.encoded();
+    let (body, _) = encoded
+        .split_last_chunk::<64>()
+        .expect("the message ends with a signature");
+    [domain, community.as_bytes(), body].concat()
 }
 
 hash_id! {
@@ -102,6 +128,15 @@ pub struct RootQuery {
     signature: [u8; 64],
 }
 
+struct_codec!(RootQuery {
+    requester,
+    timestamp,
+    cutoff,
+    nonce,
+    signature
+});
+struct_codec!(RootQueryId { 0 });
+
 impl RootQuery {
     pub(super) fn new(
         community: &CommunityId,
@@ -123,7 +158,7 @@ impl RootQuery {
     }
 
     pub(super) fn id(&self) -> RootQueryId {
-        let hash = sha256(&[ROOT_QUERY_DOMAIN, &self.to_bytes()]);
+        let hash = sha256(&[ROOT_QUERY_DOMAIN, &self.encoded()]);
         RootQueryId(
             *hash
                 .first_chunk()
@@ -139,33 +174,8 @@ impl RootQuery {
         )
     }
 
-    fn body(&self) -> Vec<u8> {
-        let (timestamp, cutoff) = (self.timestamp.0.to_be_bytes(), self.cutoff.0.to_be_bytes());
-        [
-            &self.requester.as_bytes()[..],
-            &timestamp,
-            &cutoff,
-            &self.nonce,
-        ]
-        .concat()
-    }
-
-    pub(super) fn to_bytes(self) -> Vec<u8> {
-        [&self.body()[..], &self.signature].concat()
-    }
-
-    pub(super) fn decode(r: &mut FixedReader<'_>) -> Result<Self, DecodeError> {
-        Ok(Self {
-            requester: BotId::from_bytes_unchecked(*r.array()?),
-            timestamp: UnixMillis(r.u64()?),
-            cutoff: EntryVersion(r.u64()?),
-            nonce: *r.array()?,
-            signature: *r.array()?,
-        })
-    }
-
     fn signed_bytes(&self, community: &CommunityId) -> Vec<u8> {
-        [ROOT_QUERY_DOMAIN, community.as_bytes(), &self.body()].concat()
+        signed_bytes(ROOT_QUERY_DOMAIN, community, self)
     }
 }
 
@@ -182,6 +192,13 @@ pub struct RootReport {
     pub summary: RootSummary,
     signature: [u8; 64],
 }
+
+struct_codec!(RootReport {
+    query,
+    member,
+    summary,
+    signature
+});
 
 impl RootReport {
     pub(super) fn new(
@@ -209,29 +226,7 @@ impl RootReport {
         )
     }
 
-    fn body(&self) -> Vec<u8> {
-        [
-            &self.query.0[..],
-            self.member.as_bytes(),
-            &self.summary.to_bytes(),
-        ]
-        .concat()
-    }
-
-    pub(super) fn to_bytes(self) -> Vec<u8> {
-        [&self.body()[..], &self.signature].concat()
-    }
-
-    pub(super) fn decode(r: &mut FixedReader<'_>) -> Result<Self, DecodeError> {
-        Ok(Self {
-            query: RootQueryId(*r.array()?),
-            member: BotId::from_bytes_unchecked(*r.array()?),
-            summary: RootSummary::decode(r)?,
-            signature: *r.array()?,
-        })
-    }
-
     fn signed_bytes(&self, community: &CommunityId) -> Vec<u8> {
-        [ROOT_REPORT_DOMAIN, community.as_bytes(), &self.body()].concat()
+        signed_bytes(ROOT_REPORT_DOMAIN, community, self)
     }
 }

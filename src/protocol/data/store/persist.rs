@@ -19,7 +19,7 @@ use crate::protocol::data::tree::{Tree, TreeEntry};
 use crate::protocol::data::{EntryHash, SignedEntry, TreeKey, ValueHash};
 use crate::storage;
 use crate::time::UnixMillis;
-use crate::wire::{DecodeError, FixedReader};
+use crate::wire::{Codec, DecodeError, FixedReader, struct_codec};
 
 const ENTRY_PREFIX: &str = "data/entry/";
 const DEFERRED_PREFIX: &str = "data/deferred/";
@@ -27,6 +27,19 @@ const HISTORY_PREFIX: &str = "data/history/";
 
 /// The result of restoring a storage item: the hash of the blob that it refers to, if any.
 type Restored = Result<Option<ValueHash>, DecodeError>;
+
+/// What precedes the entry in an item of the history.
+struct RetiredHeader {
+    received_at: UnixMillis,
+    retired_at: UnixMillis,
+    is_excluded: bool,
+}
+
+struct_codec!(RetiredHeader {
+    received_at,
+    retired_at,
+    is_excluded
+});
 
 /// The entries of the Merkle tree that have been decoded, but not indexed.
 #[derive(Default)]
@@ -101,7 +114,7 @@ impl EntryStore {
     }
 
     fn restore_entry(&mut self, mut r: FixedReader<'_>, entries: &mut RestoredEntries) -> Restored {
-        let received_at = UnixMillis(r.u64()?);
+        let received_at = UnixMillis::decode(&mut r)?;
         let signed = read_entry(r)?;
         let (entry, blob) = (self.tree_entry(&signed), blob_hash(&signed));
         self.observe(&signed.author(), entry.version);
@@ -135,8 +148,11 @@ impl EntryStore {
     }
 
     fn restore_retired(&mut self, mut r: FixedReader<'_>) -> Restored {
-        let (received_at, retired_at) = (UnixMillis(r.u64()?), UnixMillis(r.u64()?));
-        let is_excluded = r.bool()?;
+        let RetiredHeader {
+            received_at,
+            retired_at,
+            is_excluded,
+        } = RetiredHeader::decode(&mut r)?;
         let signed = read_entry(r)?;
         let (hash, blob) = (signed.hash(&self.community), blob_hash(&signed));
         self.history.insert(RetiredEntry {
@@ -198,13 +214,17 @@ impl EntryStore {
     }
 
     /// Writes a storage item that consists of `header` and the entry `signed`.
-    fn persist_signed(&mut self, key: Bytes, header: &[u8], signed: &SignedEntry) {
-        self.persist(key, &[header, signed.bytes()].concat(), blob_hash(signed));
+    fn persist_signed(&mut self, key: Bytes, header: &impl Codec, signed: &SignedEntry) {
+        self.persist(
+            key,
+            &[&header.encoded()[..], signed.bytes()].concat(),
+            blob_hash(signed),
+        );
     }
 
     pub(super) fn persist_entry(&mut self, tree_key: &TreeKey, stored: &StoredEntry) {
         let key = storage_key(ENTRY_PREFIX, &tree_key.0);
-        self.persist_signed(key, &stored.received_at.0.to_be_bytes(), &stored.signed);
+        self.persist_signed(key, &stored.received_at, &stored.signed);
     }
 
     pub(super) fn unpersist_entry(&mut self, tree_key: &TreeKey) {
@@ -212,10 +232,11 @@ impl EntryStore {
     }
 
     pub(super) fn persist_retired(&mut self, retired: &RetiredEntry) {
-        let mut header = [retired.received_at.0, retired.retired_at.0]
-            .map(u64::to_be_bytes)
-            .concat();
-        header.push(retired.is_excluded.into());
+        let header = RetiredHeader {
+            received_at: retired.received_at,
+            retired_at: retired.retired_at,
+            is_excluded: retired.is_excluded,
+        };
         self.persist_signed(
             storage_key(HISTORY_PREFIX, &retired.hash.0),
             &header,
@@ -229,7 +250,7 @@ impl EntryStore {
 
     pub(super) fn persist_deferred(&mut self, (_, _, hash): &DeferredId, deferred: &DeferredEntry) {
         let key = storage_key(DEFERRED_PREFIX, &hash.0);
-        self.persist_signed(key, &[deferred.is_superseded.into()], &deferred.signed);
+        self.persist_signed(key, &deferred.is_superseded, &deferred.signed);
     }
 
     pub(super) fn unpersist_deferred(&mut self, (_, _, hash): &DeferredId) {

@@ -12,6 +12,7 @@ use crate::protocol::data::entry::{
 };
 use crate::protocol::data::{EntryVersion, MergeKind, Namespace, TreeKey};
 use crate::time::UnixMillis;
+use crate::wire::Codec;
 
 /// The contents of an entry that this bot is about to sign.
 #[derive(Clone, Debug)]
@@ -358,7 +359,7 @@ impl EntryStore {
     /// Returns the tree key of the entry that `write` creates or replaces.
     fn own_tree_key(&self, write: &LocalWrite<'_>) -> TreeKey {
         let shard = match &write.value {
-            Some(Value::Inline(bytes)) => CounterShard::decode(bytes),
+            Some(Value::Inline(bytes)) => CounterShard::decode_exact(bytes).ok(),
             _ => None,
         };
         let shard = shard.map_or(0, |shard| shard.id);

@@ -6,7 +6,7 @@ use super::network::*;
 use super::*;
 use crate::crypto::InsecureCrypto;
 use crate::protocol::data::{EntryVersion, Quota, Root, TreeKeyHasher};
-use crate::wire::FixedReader;
+use crate::wire::{Codec, FixedReader};
 
 const SECOND: Duration = Duration::from_secs(1);
 const SYNC_TIMEOUT: Duration = Duration::from_secs(90);
@@ -187,7 +187,7 @@ fn merkle_root_query_is_verified_and_forwarded_once() {
     let wall = now.wall.0;
     let dropped = (Err(DataMessageError::Dropped), 0);
 
-    let mut forged = query(wall, 1).to_bytes();
+    let mut forged = query(wall, 1).encoded();
     forged[50] ^= 1;
     let invalid = (Err(DataMessageError::InvalidSignature), 0);
     assert_eq!(receive(decode(&forged)), invalid);
@@ -196,7 +196,7 @@ fn merkle_root_query_is_verified_and_forwarded_once() {
     assert_eq!(receive(query(wall - 1, 2)), (Ok(()), 0), "superseded");
     assert_eq!(receive(query(wall + 1, 3)), (Ok(()), 1));
     assert_eq!(receive(query(wall + 2, 4)), dropped, "rate limited");
-    let mut from_non_member = query(wall + 3, 5).to_bytes();
+    let mut from_non_member = query(wall + 3, 5).encoded();
     from_non_member[..32].copy_from_slice(identity(99).id().as_bytes());
     assert_eq!(receive(decode(&from_non_member)), dropped, "non-member");
 }

@@ -12,7 +12,7 @@ use crate::protocol::data::entry::UnsignedEntry;
 use crate::protocol::data::replica::query_routing::is_sampled;
 use crate::protocol::data::store::MergeOutcome;
 use crate::protocol::data::{EntryVersion, Quota, Root, sync};
-use crate::wire::{CborWriter, FixedReader};
+use crate::wire::{CborWriter, Codec, FixedReader};
 
 const WALL: u64 = 1_760_000_000_000;
 
@@ -331,13 +331,13 @@ fn summary_json(summary: &RootSummary) -> Json {
 fn summary_vectors() -> Vec<Json> {
     let vectors = summaries().map(|(name, summary)| {
         assert_eq!(
-            RootSummary::decode(&mut FixedReader::new(&summary.to_bytes())),
+            RootSummary::decode(&mut FixedReader::new(&summary.encoded())),
             Ok(summary),
             "{name}"
         );
         json!({
             "name": name,
-            "summary": hex(&summary.to_bytes()),
+            "summary": hex(&summary.encoded()),
             "fields": summary_json(&summary),
         })
     });
@@ -360,7 +360,7 @@ fn root_query_vectors() -> Vec<Json> {
             "timestamp": query.timestamp.0,
             "cutoff": query.cutoff.0,
             "nonce": hex(&query.nonce),
-            "query": hex(&query.to_bytes()),
+            "query": hex(&query.encoded()),
             "id": hex(&query.id().0),
             "sampled": sampled,
         })
@@ -407,10 +407,10 @@ fn refused_messages() -> Vec<(&'static str, Vec<u8>)> {
     let non_member_report = root_report(9, root_query(2, WALL, 2).id(), summary);
     let mut corrupted_upload = upload_request(&inline_entry()).to_vec();
     corrupted_upload[9] ^= 1;
-    let with_flags = |flags: u8| raw(41, &[&with(&summary.to_bytes(), 0, &[flags])]);
+    let with_flags = |flags: u8| raw(41, &[&with(&summary.encoded(), 0, &[flags])]);
     vec![
         ("missing array item", raw(47, &[])),
-        ("extra array item", raw(41, &[&summary.to_bytes(), &[]])),
+        ("extra array item", raw(41, &[&summary.encoded(), &[]])),
         ("trailing byte", [example("root query"), vec![0]].concat()),
         (
             "non-minimal integer encoding",
@@ -469,19 +469,19 @@ fn refused_messages() -> Vec<(&'static str, Vec<u8>)> {
         ),
         (
             "root query of a non-member",
-            raw(43, &[&root_query(9, WALL, 1).to_bytes()]),
+            raw(43, &[&root_query(9, WALL, 1).encoded()]),
         ),
         (
             "superseded root query",
-            raw(43, &[&root_query(2, WALL - 1, 3).to_bytes()]),
+            raw(43, &[&root_query(2, WALL - 1, 3).encoded()]),
         ),
         (
             "root report of a non-member",
-            raw(44, &[&non_member_report.to_bytes()]),
+            raw(44, &[&non_member_report.encoded()]),
         ),
         (
             "root report for an unknown query",
-            raw(44, &[&unsolicited_report.to_bytes()]),
+            raw(44, &[&unsolicited_report.encoded()]),
         ),
         ("unsolicited blob fragment", example("blob fragment")),
     ]
