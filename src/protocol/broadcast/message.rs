@@ -4,7 +4,7 @@
 use alloc::vec::Vec;
 use core::fmt;
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{Bytes, BytesMut};
 
 use super::plumtree::MessageId;
 use crate::crypto::{CryptoProvider, Signer};
@@ -443,29 +443,17 @@ impl SignedMessage {
     }
 
     /// Returns `true` if the message carries a valid signature of its author.
-    ///
-    /// The signed bytes of a short message are assembled on the stack to avoid an allocation.
     fn verify(
         &self,
         kind: &SignedKind,
         community: &CommunityId,
         crypto: &dyn CryptoProvider,
     ) -> bool {
-        let parts = [kind.domain, community.as_bytes(), self.payload()];
-        let length: usize = parts.iter().map(|part| part.len()).sum();
-        let mut buffer = [0; 512];
-        let Some(signed) = buffer.get_mut(..length) else {
-            return crypto.verify(
-                self.author().as_bytes(),
-                &self.signed_bytes(kind, community),
-                self.signature(),
-            );
-        };
-        let mut rest = &mut *signed;
-        for part in parts {
-            rest.put_slice(part);
-        }
-        crypto.verify(self.author().as_bytes(), signed, self.signature())
+        crypto.verify(
+            self.author().as_bytes(),
+            &self.signed_bytes(kind, community),
+            self.signature(),
+        )
     }
 
     fn payload(&self) -> &[u8] {

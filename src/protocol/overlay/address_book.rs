@@ -147,7 +147,6 @@ impl AddressBook {
             return;
         }
         if self.entries.len() < MAX_ENTRIES {
-            self.entries.reserve_exact(1);
             self.entries.push(AddressEntry::new(new, origin));
         } else {
             let may_evict = |entry: &AddressEntry| {

@@ -299,7 +299,6 @@ impl Overlay {
             self.discovery
                 .schedule_next(self.now, is_probing, &mut self.random);
         }
-        self.links.reserve_exact(1);
         self.links.push(OverlayLink {
             link,
             peer,

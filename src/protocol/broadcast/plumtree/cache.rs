@@ -28,6 +28,9 @@ pub(super) const MAX_CACHE_BYTES: usize = 4 << 20;
 pub(crate) const MAX_CACHE_ENTRIES: usize = MAX_CACHE_BYTES / 256;
 
 /// A set of peers, stored as a bit mask of their slots in [`PeerSlots`](super::peer::PeerSlots).
+///
+/// Every cached message has one. A `BTreeSet` would take more memory than a short post does, and
+/// more with each peer: see the test `overhead_per_message_does_not_grow_with_the_peers`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct PeerSet(u128);
 
@@ -236,5 +239,33 @@ impl MessageCache {
     fn position(&self, message_id: MessageId) -> Option<usize> {
         let position = self.positions.get(&message_id)?;
         Some(position.wrapping_sub(self.evicted))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn overhead_per_message_does_not_grow_with_the_peers() {
+        let mut cache = MessageCache::default();
+        let memory = allocation_counter::measure(|| {
+            for number in 0..MAX_CACHE_ENTRIES {
+                let mut signature = [0; 64];
+                signature[..8].copy_from_slice(&(number as u64).to_be_bytes());
+                let mut holders = PeerSet::default();
+                for slot in 0..20 {
+                    holders.insert(PeerSet::single(slot));
+                }
+                cache.insert(
+                    Instant::ZERO,
+                    MessageId::from_signature(&signature),
+                    Bytes::new(),
+                    holders,
+                );
+            }
+        });
+        let per_message = memory.bytes_current / cache.entries.len() as i64;
+        assert!(per_message <= 128, "{per_message}");
     }
 }

@@ -122,8 +122,7 @@ type PathMap = BTreeMap<Box<[u8]>, EntrySlot>;
 /// The entries of one author. Its garbage collection marker counts towards no usage.
 #[derive(Default)]
 struct AuthorEntries {
-    /// The version of each entry, and the first four bytes of its tree key.
-    by_version: BTreeSet<(EntryVersion, u32, EntrySlot)>,
+    by_version: BTreeSet<(EntryVersion, TreeKey)>,
     total: QuotaUsage,
     visible: QuotaUsage,
     marker: Option<Marker>,
@@ -133,8 +132,7 @@ pub(super) struct EntryIndex {
     pub(super) hasher: TreeKeyHasher,
     slots: Vec<Option<StoredEntry>>,
     free: Vec<EntrySlot>,
-    /// The first four bytes of each entry's tree key. The rest is recomputed when needed.
-    by_tree_key: BTreeSet<(u32, EntrySlot)>,
+    by_tree_key: BTreeMap<TreeKey, EntrySlot>,
     visible: PathMap,
     hidden: PathMap,
     by_expiry: BTreeSet<(UnixMillis, EntrySlot)>,
@@ -149,7 +147,7 @@ impl EntryIndex {
             hasher,
             slots: Vec::new(),
             free: Vec::new(),
-            by_tree_key: BTreeSet::new(),
+            by_tree_key: BTreeMap::new(),
             visible: BTreeMap::new(),
             hidden: BTreeMap::new(),
             by_expiry: BTreeSet::new(),
@@ -171,15 +169,12 @@ impl EntryIndex {
     ) {
         self.slots = entries.into_iter().map(Some).collect();
         self.slots.shrink_to_fit();
-        self.by_tree_key = tree_keys
-            .map(|tree_key| key_prefix(&tree_key))
-            .zip(0..)
-            .collect();
+        self.by_tree_key = tree_keys.zip(0..).collect();
         let mut versions = BTreeMap::<BotId, Vec<_>>::new();
         let mut paths: Vec<(Box<[u8]>, EntrySlot)> = Vec::with_capacity(self.slots.len());
         // The entries that may be hidden, or may hide others.
         let mut contested = Vec::new();
-        for &(prefix, slot) in &self.by_tree_key {
+        for (&tree_key, &slot) in &self.by_tree_key {
             let Some(StoredEntry { signed, .. }) = &self.slots[slot as usize] else {
                 continue;
             };
@@ -196,7 +191,7 @@ impl EntryIndex {
             versions
                 .entry(signed.author())
                 .or_default()
-                .push((signed.version(), prefix, slot));
+                .push((signed.version(), tree_key));
             paths.push((entry_path(signed).into(), slot));
             self.by_expiry
                 .extend(signed.expiry().map(|expiry| (expiry, slot)));
@@ -229,14 +224,12 @@ impl EntryIndex {
             EntrySlot::try_from(self.slots.len() - 1).expect("slot count fits in a u32")
         });
         let signed = &stored.signed;
-        self.by_tree_key.insert((key_prefix(tree_key), slot));
+        self.by_tree_key.insert(*tree_key, slot);
         let author = self.authors.entry(signed.author()).or_default();
         if signed.namespace() == Namespace::GC {
             author.marker = Marker::decode(signed);
         } else {
-            author
-                .by_version
-                .insert((signed.version(), key_prefix(tree_key), slot));
+            author.by_version.insert((signed.version(), *tree_key));
             author.total = author.total + QuotaUsage::of(signed);
             author.visible = author.visible + QuotaUsage::of(signed);
             self.visible.insert(entry_path(signed).into(), slot);
@@ -260,14 +253,12 @@ impl EntryIndex {
         let stored = self.slots[slot as usize].take()?;
         let signed = &stored.signed;
         self.free.push(slot);
-        self.by_tree_key.remove(&(key_prefix(tree_key), slot));
+        self.by_tree_key.remove(tree_key);
         let author = self.authors.get_mut(&signed.author())?;
         if signed.namespace() == Namespace::GC {
             author.marker = None;
         } else {
-            author
-                .by_version
-                .remove(&(signed.version(), key_prefix(tree_key), slot));
+            author.by_version.remove(&(signed.version(), *tree_key));
             author.total = author.total - QuotaUsage::of(signed);
             let path = entry_path(signed);
             if self.visible.remove(&path[..]).is_some() {
@@ -378,13 +369,7 @@ impl EntryIndex {
     }
 
     fn slot(&self, tree_key: &TreeKey) -> Option<EntrySlot> {
-        let prefix = key_prefix(tree_key);
-        let candidates = self
-            .by_tree_key
-            .range((prefix, 0)..=(prefix, EntrySlot::MAX));
-        candidates
-            .map(|(_, slot)| *slot)
-            .find(|slot| self.hasher.tree_key_of(self.signed(*slot)) == *tree_key)
+        self.by_tree_key.get(tree_key).copied()
     }
 
     pub(super) fn find_stored(&self, tree_key: &TreeKey) -> Option<&StoredEntry> {
@@ -397,7 +382,7 @@ impl EntryIndex {
 
     /// Iterates over all entries, including garbage collection markers.
     pub(super) fn iter(&self) -> impl Iterator<Item = &SignedEntry> {
-        self.by_tree_key.iter().map(|(_, slot)| self.signed(*slot))
+        self.by_tree_key.values().map(|slot| self.signed(*slot))
     }
 
     /// Iterates over the entries, visible or hidden, whose paths start with `path`.
@@ -426,18 +411,9 @@ impl EntryIndex {
     /// Iterates over `author`'s entries except its marker, sorted by version and then by tree key.
     pub(super) fn by_author(&self, author: &BotId) -> impl Iterator<Item = &SignedEntry> + use<'_> {
         let entries = self.authors.get(author).into_iter();
-        let mut entries = entries.flat_map(|author| &author.by_version).peekable();
-        let runs = core::iter::from_fn(move || {
-            let first = entries.next()?;
-            let mut run = Vec::from([self.signed(first.2)]);
-            while let Some(next) = entries.next_if(|next| (next.0, next.1) == (first.0, first.1)) {
-                run.push(self.signed(next.2));
-            }
-            // Slot numbers differ between replicas, so they must not break ties.
-            run.sort_by_cached_key(|signed| self.hasher.tree_key_of(signed));
-            Some(run)
-        });
-        runs.flatten()
+        entries
+            .flat_map(|author| &author.by_version)
+            .map(|(_, tree_key)| self.signed(self.by_tree_key[tree_key]))
     }
 
     /// Returns the version of `author`'s newest entry other than its marker, or 0 if it has none.
@@ -521,8 +497,4 @@ fn slots_between<'a>(
     let bounds = (Bound::Included(start), Bound::Included(end));
     let range = (start <= end).then(|| map.range::<[u8], _>(bounds));
     range.unwrap_or_default().map(|(_, slot)| *slot)
-}
-
-fn key_prefix(tree_key: &TreeKey) -> u32 {
-    u32::from_be_bytes([tree_key.0[0], tree_key.0[1], tree_key.0[2], tree_key.0[3]])
 }

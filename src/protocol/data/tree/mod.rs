@@ -10,7 +10,6 @@
 //! The entry point is [`Tree`]. Rules T-1 to T-8 of the [specification](crate::manual::data) define
 //! the hashes byte by byte, so other implementations can compute the same roots.
 
-mod compact_vec;
 mod entry;
 mod hash;
 mod sketch;
@@ -40,13 +39,13 @@ use trie::Trie;
 ///
 /// Hashes are computed lazily, which is why [`root`](Self::root) takes `&mut self`. With n entries,
 /// one change followed by `root` rehashes one bucket and about log₂(n / 11) branches. A batch of
-/// changes shares most of that work. An entry uses about 85 bytes of memory.
+/// changes shares most of that work. An entry uses 85 to 120 bytes of memory.
 ///
 /// # Adversarial keys
 ///
 /// Keys should be outputs of a keyed hash, so that peers cannot choose them. Chosen keys do not
 /// affect correctness or the depth of other keys, but can lengthen their own paths to 256 branches
-/// and use up to 1,300 bytes per entry.
+/// and use up to 2,100 bytes per entry.
 ///
 /// # Examples
 ///
@@ -91,8 +90,8 @@ impl Tree {
 
     /// Builds a tree from entries in any order. If several have the same key, the newest is kept.
     ///
-    /// This is several times faster than repeated [`insert`](Self::insert), and reuses the vector's
-    /// allocation. `seed` is as for [`new`](Self::new).
+    /// This is several times faster than repeated [`insert`](Self::insert). `seed` is as for
+    /// [`new`](Self::new).
     #[must_use]
     pub fn build(seed: [u8; 32], mut entries: Vec<TreeEntry>) -> Self {
         entries.sort_unstable();
@@ -100,14 +99,14 @@ impl Tree {
         let mut sketch = SketchCache::new(&seed);
         sketch.rebuild(entries.iter(), entries.len());
         Self {
-            trie: Trie::build(entries),
+            trie: Trie::build(&entries, 0),
             sketch,
         }
     }
 
     /// Inserts `entry`, unless the tree has an equal or newer entry for its key.
     pub fn insert(&mut self, entry: TreeEntry) -> Insertion {
-        let insertion = self.trie.insert(entry);
+        let insertion = self.trie.insert(entry, 0);
         match &insertion {
             Insertion::New => self.update_sketch(None, Some(&entry)),
             Insertion::Replaced(old) => self.update_sketch(Some(old), Some(&entry)),
@@ -121,7 +120,7 @@ impl Tree {
     /// This leaves no tombstone, so a sync session with a tree that still has the entry restores
     /// it.
     pub fn remove(&mut self, key: &TreeKey) -> Option<TreeEntry> {
-        let old = self.trie.remove(key)?;
+        let old = self.trie.remove(key, 0)?;
         self.update_sketch(Some(&old), None);
         Some(old)
     }
@@ -183,7 +182,7 @@ impl Tree {
     /// Returns the entry for `key`, or `None` if there is none.
     #[must_use]
     pub fn get(&self, key: &TreeKey) -> Option<TreeEntry> {
-        self.trie.get(key).copied()
+        self.trie.get(key, 0).copied()
     }
 
     /// Iterates over all entries in ascending key order.

@@ -4,8 +4,8 @@
 use alloc::vec::Vec;
 
 use super::entry::{Prefix, TreeChange, TreeEntry, key_bit};
-use super::hash::{MAX_BUCKET_LEN, SubtreeHash};
-use super::trie::{NodeId, Trie};
+use super::hash::{BranchHasher, MAX_BUCKET_LEN, SubtreeHash};
+use super::trie::Trie;
 
 /// A Merkle subtree as it would be after some changes, computed without modifying the tree.
 struct SpeculativeSubtree {
@@ -41,9 +41,7 @@ impl Trie {
         changes: &[TreeChange],
     ) -> SubtreeHash {
         match self.covering_node(prefix) {
-            (node, cover) if cover == *prefix => {
-                self.subtree_after(node, prefix.bits(), changes).hash
-            }
+            (node, cover) if cover == *prefix => node.subtree_after(prefix.bits(), changes).hash,
             _ => SubtreeHash::from_sorted(
                 &apply_changes(self.iter_prefix(prefix), changes),
                 prefix.bits(),
@@ -51,22 +49,17 @@ impl Trie {
         }
     }
 
-    fn subtree_after(
-        &self,
-        node: NodeId,
-        depth: u16,
-        changes: &[TreeChange],
-    ) -> SpeculativeSubtree {
-        let Some(children) = self.children(node) else {
-            return SpeculativeSubtree::new(apply_changes(self.entries(node), changes), depth);
+    fn subtree_after(&self, depth: u16, changes: &[TreeChange]) -> SpeculativeSubtree {
+        let Some(children) = self.children() else {
+            return SpeculativeSubtree::new(apply_changes(self.entries(), changes), depth);
         };
-        let mut hasher = self.branch_hasher(children);
+        let mut hasher = BranchHasher::new(&children.each_ref().map(Self::hash));
         let (left, right) =
             changes.split_at(changes.partition_point(|change| !key_bit(change.key(), depth)));
-        let changed = |child, changes: &[TreeChange]| {
-            (!changes.is_empty()).then(|| self.subtree_after(child, depth + 1, changes))
+        let changed = |child: &Self, changes: &[TreeChange]| {
+            (!changes.is_empty()).then(|| child.subtree_after(depth + 1, changes))
         };
-        let subtrees = [changed(children[0], left), changed(children[1], right)];
+        let subtrees = [changed(&children[0], left), changed(&children[1], right)];
         for (side, subtree) in subtrees.iter().enumerate() {
             if let Some(subtree) = subtree {
                 hasher.set(side, &subtree.hash);
@@ -78,14 +71,13 @@ impl Trie {
                 bucket: Vec::new(),
             };
         }
-        let entries =
-            children
-                .into_iter()
-                .zip(subtrees)
-                .flat_map(|(child, subtree)| match subtree {
-                    Some(subtree) => subtree.bucket,
-                    None => self.entries(child).copied().collect(),
-                });
+        let entries = children
+            .iter()
+            .zip(subtrees)
+            .flat_map(|(child, subtree)| match subtree {
+                Some(subtree) => subtree.bucket,
+                None => child.entries().copied().collect(),
+            });
         SpeculativeSubtree::new(entries.collect(), depth)
     }
 }

@@ -1,279 +1,177 @@
 //! The binary trie: branches, leaf buckets and lazily computed hashes.
 //!
 //! A subtree is a bucket if it has at most [`MAX_BUCKET_LEN`] entries and a branch otherwise, so
-//! each set of entries has exactly one shape (T-2). A change marks the hashes on its path as stale,
-//! and [`Trie::refresh`] recomputes them. Nodes live in arenas and refer to each other by index.
+//! each set of entries has exactly one shape (T-2). A change clears the hashes on its path, and
+//! [`Trie::refresh`] recomputes them. Recursion is bounded by the 256 bits of a key.
 
+use alloc::boxed::Box;
 use alloc::vec;
 use alloc::vec::Vec;
 
 use super::super::TreeKey;
-use super::compact_vec::CompactVec;
 use super::entry::{Insertion, Prefix, TreeEntry, key_bit};
-use super::hash::{BranchHasher, MAX_BUCKET_LEN, SubtreeHash};
+use super::hash::{MAX_BUCKET_LEN, SubtreeHash};
 
-/// Identifies a node of the Merkle trie by the index of its parent branch and by whether it is the
-/// left or the right child.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct NodeId(u32);
-
-impl NodeId {
-    /// The root node of the trie. It is stored as the left child of branch 0, which exists only for
-    /// this purpose.
-    pub(super) const ROOT: Self = Self(0);
-
-    const fn new(branch: u32, right: bool) -> Self {
-        Self(branch << 1 | right as u32)
-    }
-
-    const fn branch(self) -> u32 {
-        self.0 >> 1
-    }
-
-    const fn side(self) -> usize {
-        (self.0 & 1) as usize
-    }
-}
-
-/// A node of the trie: empty, a bucket or a branch.
-///
-/// Key lookups read only these nodes. The Merkle hashes are stored separately, so that the nodes
-/// for a million entries take 1.5 MB and stay in the CPU cache.
-#[derive(Clone, Copy)]
-struct TrieNode {
-    /// Arena index of the node's branch or leaf bucket, combined with the flag bits [`STALE`] and
-    /// [`BRANCH`]. Zero for an empty node.
-    tagged_index: u32,
-    count: u32,
-}
-
-/// Flag bit for a Merkle trie node whose hash is out of date and must be recomputed.
-const STALE: u32 = 1 << 31;
-/// Flag bit for a trie node that is an inner branch instead of a leaf bucket.
-const BRANCH: u32 = 1 << 30;
-
-impl TrieNode {
-    const EMPTY: Self = Self {
-        tagged_index: 0,
-        count: 0,
-    };
-
-    const fn is_stale(self) -> bool {
-        self.tagged_index & STALE != 0
-    }
-
-    const fn branch(self) -> Option<u32> {
-        if self.tagged_index & BRANCH == 0 {
-            None
-        } else {
-            Some(self.tagged_index & !(STALE | BRANCH))
-        }
-    }
-
-    const fn bucket(self) -> u32 {
-        self.tagged_index & !STALE
-    }
-}
-
-/// The hashes of a branch's two children, aligned to one cache line.
-#[derive(Clone, Copy)]
-#[repr(align(64))]
-struct ChildHashes([SubtreeHash; 2]);
-
-/// A leaf of the trie: indices into [`Trie::entries`] in key order. The node's `count` determines
-/// how many are in use.
-type Bucket = [u32; MAX_BUCKET_LEN];
-
-/// The position in the Merkle trie at which a key is stored or would be inserted.
-struct KeyPosition {
-    node: NodeId,
-    depth: u16,
-    /// The key's position in its leaf bucket: the number of entries there with smaller keys.
-    bucket_index: usize,
-    /// Index of the key's entry in [`Trie::entries`], if it is present.
-    slot: Option<u32>,
+/// A subtree. A `depth` argument is the number of branches above it, and is 0 for the root.
+#[derive(Clone)]
+pub(super) struct Trie {
+    /// `None` if the subtree has changed since it was last hashed.
+    hash: Option<SubtreeHash>,
+    node: TrieNode,
 }
 
 #[derive(Clone)]
-pub(super) struct Trie {
-    branches: CompactVec<[TrieNode; 2]>,
-    /// The Merkle hashes of each branch's two children, at the same index as the branch in
-    /// `branches`.
-    hashes: CompactVec<ChildHashes>,
-    free_branches: Vec<u32>,
-    buckets: CompactVec<Bucket>,
-    free_buckets: Vec<u32>,
-    /// All entries of the trie, densely packed in arbitrary order. Leaf buckets refer to them by
-    /// index.
-    entries: CompactVec<TreeEntry>,
+enum TrieNode {
+    /// Entries in ascending order of key.
+    Bucket(Vec<TreeEntry>),
+    Branch {
+        len: usize,
+        children: Box<[Trie; 2]>,
+    },
+}
+
+/// Returns the index of the child of a branch at `depth` that covers `key`.
+fn side(key: &TreeKey, depth: u16) -> usize {
+    usize::from(key_bit(key, depth))
+}
+
+fn search(bucket: &[TreeEntry], key: &TreeKey) -> Result<usize, usize> {
+    bucket.binary_search_by(|entry| entry.key.cmp(key))
 }
 
 impl Trie {
-    /// Builds a trie from entries whose keys are strictly ascending.
-    pub(super) fn build(entries: Vec<TreeEntry>) -> Self {
-        let count = u32::try_from(entries.len()).expect("entry count fits in a u32");
-        let mut trie = Self {
-            branches: CompactVec::from(vec![[TrieNode::EMPTY; 2]]),
-            hashes: CompactVec::from(vec![ChildHashes([SubtreeHash::EMPTY; 2])]),
-            free_branches: Vec::new(),
-            buckets: CompactVec::new(),
-            free_buckets: Vec::new(),
-            entries: CompactVec::from(entries),
+    /// Builds a subtree from entries whose keys are strictly ascending.
+    pub(super) fn build(entries: &[TreeEntry], depth: u16) -> Self {
+        let node = if entries.len() <= MAX_BUCKET_LEN {
+            TrieNode::Bucket(entries.to_vec())
+        } else {
+            let split = entries.partition_point(|entry| !key_bit(&entry.key, depth));
+            let halves = [&entries[..split], &entries[split..]];
+            TrieNode::Branch {
+                len: entries.len(),
+                children: Box::new(halves.map(|half| Self::build(half, depth + 1))),
+            }
         };
-        trie.build_subtree(NodeId::ROOT, 0, &(0..count).collect::<Vec<_>>());
-        trie
-    }
-
-    /// Returns the number of allocated branches, including those on the free list.
-    #[cfg(test)]
-    pub(super) fn branches(&self) -> usize {
-        self.branches.len()
+        Self { hash: None, node }
     }
 
     pub(super) fn len(&self) -> usize {
-        self.entries.len()
+        match &self.node {
+            TrieNode::Bucket(entries) => entries.len(),
+            TrieNode::Branch { len, .. } => *len,
+        }
     }
 
-    pub(super) fn get(&self, key: &TreeKey) -> Option<&TreeEntry> {
-        self.find(key).slot.map(|slot| &self.entries[slot])
+    pub(super) fn get(&self, key: &TreeKey, depth: u16) -> Option<&TreeEntry> {
+        match &self.node {
+            TrieNode::Bucket(entries) => search(entries, key).ok().map(|index| &entries[index]),
+            TrieNode::Branch { children, .. } => children[side(key, depth)].get(key, depth + 1),
+        }
     }
 
-    pub(super) fn insert(&mut self, entry: TreeEntry) -> Insertion {
-        let KeyPosition {
-            node: id,
-            depth,
-            bucket_index,
-            slot,
-        } = self.find(&entry.key);
-        if let Some(slot) = slot {
-            let old = self.entries[slot];
-            if !entry.is_newer(&old) {
-                return Insertion::Unchanged;
+    pub(super) fn insert(&mut self, entry: TreeEntry, depth: u16) -> Insertion {
+        let insertion = match &mut self.node {
+            TrieNode::Branch { len, children } => {
+                let insertion = children[side(&entry.key, depth)].insert(entry, depth + 1);
+                *len += usize::from(insertion == Insertion::New);
+                insertion
             }
-            self.entries[slot] = entry;
-            self.invalidate_path(&entry.key, depth + 1, |count| count);
-            return Insertion::Replaced(old);
+            TrieNode::Bucket(entries) => match search(entries, &entry.key) {
+                Ok(index) if entry.is_newer(&entries[index]) => {
+                    Insertion::Replaced(core::mem::replace(&mut entries[index], entry))
+                }
+                Ok(_) => Insertion::Unchanged,
+                Err(index) => {
+                    entries.insert(index, entry);
+                    if entries.len() > MAX_BUCKET_LEN {
+                        *self = Self::build(entries, depth);
+                    }
+                    Insertion::New
+                }
+            },
+        };
+        if insertion != Insertion::Unchanged {
+            self.hash = None;
         }
-        let slot = self.entries.push(entry);
-        let node = self.node(id);
-        let count = node.count as usize;
-        if count > 0 && count < MAX_BUCKET_LEN {
-            let bucket = &mut self.buckets[node.bucket()];
-            bucket.copy_within(bucket_index..count, bucket_index + 1);
-            bucket[bucket_index] = slot;
-            self.invalidate_path(&entry.key, depth + 1, |count| count + 1);
-        } else {
-            let mut slots = Vec::with_capacity(MAX_BUCKET_LEN + 1);
-            slots.extend(self.slots(node));
-            slots.insert(bucket_index, slot);
-            self.rebuild_subtree(id, depth, &slots);
-            self.invalidate_path(&entry.key, depth, |count| count + 1);
-        }
-        Insertion::New
+        insertion
     }
 
-    pub(super) fn remove(&mut self, key: &TreeKey) -> Option<TreeEntry> {
-        let slot = self.find(key).slot?;
-        // Rebuild the highest subtree that fits in a bucket after the removal.
-        let (mut id, mut depth) = (NodeId::ROOT, 0);
-        while let Some(branch) = self.node(id).branch()
-            && self.node(id).count as usize > MAX_BUCKET_LEN + 1
-        {
-            id = NodeId::new(branch, key_bit(key, depth));
-            depth += 1;
-        }
-        let slots: Vec<u32> = self.walk(id).filter(|other| *other != slot).collect();
-        self.rebuild_subtree(id, depth, &slots);
-        self.invalidate_path(key, depth, |count| count - 1);
-
-        // Keep the entries dense by moving the last one into the freed slot.
-        let old = self.entries[slot];
-        let last = self.entries.len() as u32 - 1;
-        if slot != last {
-            let moved = self.entries[last];
-            let position = self.find(&moved.key);
-            let bucket = self.node(position.node).bucket();
-            self.buckets[bucket][position.bucket_index] = slot;
-            self.entries[slot] = moved;
-        }
-        self.entries.pop();
+    pub(super) fn remove(&mut self, key: &TreeKey, depth: u16) -> Option<TreeEntry> {
+        let old = match &mut self.node {
+            TrieNode::Bucket(entries) => {
+                let index = search(entries, key).ok()?;
+                entries.remove(index)
+            }
+            TrieNode::Branch { len, children } => {
+                let old = children[side(key, depth)].remove(key, depth + 1)?;
+                *len -= 1;
+                if *len <= MAX_BUCKET_LEN {
+                    self.node = TrieNode::Bucket(self.entries().copied().collect());
+                }
+                old
+            }
+        };
+        self.hash = None;
         Some(old)
     }
 
-    /// Recomputes the Merkle hashes of all trie nodes that have changed since they were last
-    /// hashed.
-    pub(super) fn refresh(&mut self) {
-        let root = self.node(NodeId::ROOT);
-        if root.is_stale() {
-            self.refresh_node(0, 0, root);
+    /// Recomputes the hashes that changes have cleared, and returns that of this subtree.
+    pub(super) fn refresh(&mut self) -> SubtreeHash {
+        *self.hash.get_or_insert_with(|| match &mut self.node {
+            TrieNode::Bucket(entries) => SubtreeHash::from_bucket(entries.iter()),
+            TrieNode::Branch { children, .. } => {
+                let [left, right] = children.each_mut().map(Self::refresh);
+                SubtreeHash::from_children(&left, &right)
+            }
+        })
+    }
+
+    /// Returns the hash of this subtree, which must have been [refreshed](Self::refresh).
+    pub(super) fn hash(&self) -> SubtreeHash {
+        self.hash.expect("the trie has been refreshed")
+    }
+
+    pub(super) fn children(&self) -> Option<&[Self; 2]> {
+        match &self.node {
+            TrieNode::Bucket(_) => None,
+            TrieNode::Branch { children, .. } => Some(children),
         }
     }
 
-    fn refresh_node(&mut self, branch: u32, side: usize, node: TrieNode) -> SubtreeHash {
-        let hash = match node.branch() {
-            Some(branch) => self.refresh_branch(branch),
-            None => {
-                SubtreeHash::from_bucket(self.slots(node).iter().map(|slot| &self.entries[*slot]))
+    /// Iterates over the entries in key order.
+    pub(super) fn entries(&self) -> impl Iterator<Item = &TreeEntry> + use<'_> {
+        let mut stack = vec![self];
+        let buckets = core::iter::from_fn(move || {
+            loop {
+                match &stack.pop()?.node {
+                    TrieNode::Bucket(entries) => return Some(entries),
+                    TrieNode::Branch { children, .. } => stack.extend(children.iter().rev()),
+                }
             }
-        };
-        self.branches[branch][side].tagged_index &= !STALE;
-        self.hashes[branch].0[side] = hash;
-        hash
+        });
+        buckets.flatten()
     }
 
-    /// Recomputes the stale hashes below a branch and returns its hash. The recursion is at most
-    /// 256 levels deep.
-    fn refresh_branch(&mut self, branch: u32) -> SubtreeHash {
-        // Load the child hashes before recursing, so that the memory access overlaps with the
-        // descent.
-        let mut hasher = BranchHasher::new(&self.hashes[branch].0);
-        for (side, node) in self.branches[branch].into_iter().enumerate() {
-            if node.is_stale() {
-                hasher.set(side, &self.refresh_node(branch, side, node));
-            }
-        }
-        hasher.finish()
-    }
+    // ---- Methods of the root ----
 
-    /// Returns the hash of the Merkle subtree at `prefix`. All outdated hashes must have been
-    /// recomputed with `refresh` first.
+    /// Returns the hash of the entries under `prefix`. The trie must have been refreshed.
     pub(super) fn subtree_hash(&self, prefix: &Prefix) -> SubtreeHash {
         match self.covering_node(prefix) {
-            (id, cover) if cover == *prefix => self.node_hash(id),
+            (node, cover) if cover == *prefix => node.hash(),
             _ => SubtreeHash::from_bucket(self.iter_prefix(prefix)),
         }
     }
 
-    pub(super) fn node_hash(&self, id: NodeId) -> SubtreeHash {
-        self.hashes[id.branch()].0[id.side()]
-    }
-
-    /// Returns a hasher for a Merkle trie branch, loaded with the hashes of its two children. Those
-    /// hashes must be up to date.
-    pub(super) fn branch_hasher(&self, children: [NodeId; 2]) -> BranchHasher {
-        BranchHasher::new(&self.hashes[children[0].branch()].0)
-    }
-
-    pub(super) fn children(&self, id: NodeId) -> Option<[NodeId; 2]> {
-        let branch = self.node(id).branch()?;
-        Some([NodeId::new(branch, false), NodeId::new(branch, true)])
-    }
-
-    /// Iterates over the entries below a node in key order.
-    pub(super) fn entries(&self, id: NodeId) -> impl Iterator<Item = &TreeEntry> + use<'_> {
-        self.walk(id).map(|slot| &self.entries[slot])
-    }
-
-    /// Returns the deepest node whose subtree includes all of `prefix`, and that node's own prefix.
-    pub(super) fn covering_node(&self, prefix: &Prefix) -> (NodeId, Prefix) {
-        let mut id = NodeId::ROOT;
+    /// Returns the deepest subtree that includes all of `prefix`, and its own prefix.
+    pub(super) fn covering_node(&self, prefix: &Prefix) -> (&Self, Prefix) {
+        let mut node = self;
         for depth in 0..prefix.bits() {
-            let Some(branch) = self.node(id).branch() else {
-                return (id, Prefix::new(prefix.first(), depth));
+            let Some(children) = node.children() else {
+                return (node, Prefix::new(prefix.first(), depth));
             };
-            id = NodeId::new(branch, key_bit(prefix.first(), depth));
+            node = &children[side(prefix.first(), depth)];
         }
-        (id, *prefix)
+        (node, *prefix)
     }
 
     /// Iterates over the entries whose keys start with `prefix`, in key order.
@@ -282,130 +180,8 @@ impl Trie {
         prefix: &Prefix,
     ) -> impl Iterator<Item = &TreeEntry> + use<'_> {
         let prefix = *prefix;
-        self.entries(self.covering_node(&prefix).0)
+        let (node, _) = self.covering_node(&prefix);
+        node.entries()
             .filter(move |entry| prefix.contains(&entry.key))
-    }
-
-    /// Iterates over the indices of the entries below a node, in key order.
-    fn walk(&self, id: NodeId) -> impl Iterator<Item = u32> + use<'_> {
-        let mut stack = vec![id];
-        let buckets = core::iter::from_fn(move || {
-            let mut id = stack.pop()?;
-            while let Some([left, right]) = self.children(id) {
-                stack.push(right);
-                id = left;
-            }
-            Some(self.slots(self.node(id)))
-        });
-        buckets.flatten().copied()
-    }
-
-    /// Descends the trie to the leaf bucket for `key`, and returns the position at which the key is
-    /// stored or would be inserted.
-    fn find(&self, key: &TreeKey) -> KeyPosition {
-        let (mut id, mut depth) = (NodeId::ROOT, 0);
-        while let Some(branch) = self.node(id).branch() {
-            id = NodeId::new(branch, key_bit(key, depth));
-            depth += 1;
-        }
-        let slots = self.slots(self.node(id));
-        let bucket_index = slots
-            .iter()
-            .filter(|slot| self.entries[**slot].key < *key)
-            .count();
-        let slot = slots
-            .get(bucket_index)
-            .copied()
-            .filter(|slot| self.entries[*slot].key == *key);
-        KeyPosition {
-            node: id,
-            depth,
-            bucket_index,
-            slot,
-        }
-    }
-
-    fn slots(&self, node: TrieNode) -> &[u32] {
-        match node.count {
-            0 => &[],
-            count => &self.buckets[node.bucket()][..count as usize],
-        }
-    }
-
-    fn node(&self, id: NodeId) -> TrieNode {
-        self.branches[id.branch()][id.side()]
-    }
-
-    fn node_mut(&mut self, id: NodeId) -> &mut TrieNode {
-        &mut self.branches[id.branch()][id.side()]
-    }
-
-    /// Marks the hashes of the top `levels` trie nodes on the path to `key` as outdated, and
-    /// applies `change` to each node's entry count.
-    fn invalidate_path(&mut self, key: &TreeKey, levels: u16, change: impl Fn(u32) -> u32) {
-        let mut id = NodeId::ROOT;
-        for depth in 0..levels {
-            let node = self.node_mut(id);
-            node.count = change(node.count);
-            node.tagged_index |= STALE;
-            if let Some(branch) = node.branch() {
-                id = NodeId::new(branch, key_bit(key, depth));
-            }
-        }
-    }
-
-    fn rebuild_subtree(&mut self, id: NodeId, depth: u16, slots: &[u32]) {
-        self.free_subtree(id);
-        self.build_subtree(id, depth, slots);
-    }
-
-    /// Builds the subtree at a trie node from `slots`, the indices of its entries in key order.
-    /// Does not free the node's previous children.
-    fn build_subtree(&mut self, id: NodeId, depth: u16, slots: &[u32]) {
-        let mut stack = vec![(id, depth, slots)];
-        while let Some((id, depth, slots)) = stack.pop() {
-            let tagged_index = if slots.is_empty() {
-                self.hashes[id.branch()].0[id.side()] = SubtreeHash::EMPTY;
-                0
-            } else if slots.len() <= MAX_BUCKET_LEN {
-                let mut bucket = [0; MAX_BUCKET_LEN];
-                bucket[..slots.len()].copy_from_slice(slots);
-                let index = self
-                    .free_buckets
-                    .pop()
-                    .unwrap_or_else(|| self.buckets.push(bucket));
-                self.buckets[index] = bucket;
-                STALE | index
-            } else {
-                let branch = self.free_branches.pop().unwrap_or_else(|| {
-                    self.hashes.push(ChildHashes([SubtreeHash::EMPTY; 2]));
-                    self.branches.push([TrieNode::EMPTY; 2])
-                });
-                let (left, right) = slots.split_at(
-                    slots.partition_point(|slot| !key_bit(&self.entries[*slot].key, depth)),
-                );
-                stack.push((NodeId::new(branch, true), depth + 1, right));
-                stack.push((NodeId::new(branch, false), depth + 1, left));
-                STALE | BRANCH | branch
-            };
-            *self.node_mut(id) = TrieNode {
-                tagged_index,
-                count: slots.len() as u32,
-            };
-        }
-    }
-
-    /// Returns the branches and buckets of a subtree to the free lists.
-    fn free_subtree(&mut self, id: NodeId) {
-        let mut stack = vec![id];
-        while let Some(id) = stack.pop() {
-            let node = core::mem::replace(self.node_mut(id), TrieNode::EMPTY);
-            if let Some(branch) = node.branch() {
-                stack.extend([NodeId::new(branch, false), NodeId::new(branch, true)]);
-                self.free_branches.push(branch);
-            } else if node.count > 0 {
-                self.free_buckets.push(node.bucket());
-            }
-        }
     }
 }

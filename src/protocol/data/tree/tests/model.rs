@@ -160,10 +160,7 @@ fn check(tree: &mut Tree, model: &Model) {
         if cover == prefix {
             // T-2: a subtree is a branch exactly if it exceeds a bucket. Also check one level below
             // each bucket.
-            assert_eq!(
-                tree.trie.children(node).is_some(),
-                contained.len() > MAX_BUCKET_LEN
-            );
+            assert_eq!(node.children().is_some(), contained.len() > MAX_BUCKET_LEN);
             prefixes.extend(prefix.children().into_iter().flatten());
         }
     }

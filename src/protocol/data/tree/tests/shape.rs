@@ -1,5 +1,7 @@
 //! Tests that the Merkle trie has a canonical shape and copes with adversarially chosen keys.
 
+use allocation_counter::measure;
+
 use super::*;
 
 /// Returns `base` with one bit flipped, so that the two keys have a common prefix of `shared` bits.
@@ -20,9 +22,7 @@ fn depth(tree: &Tree, key: &TreeKey) -> u16 {
 }
 
 fn is_bucket(tree: &Tree, prefix: &Prefix) -> bool {
-    tree.trie
-        .children(tree.trie.covering_node(prefix).0)
-        .is_none()
+    tree.trie.covering_node(prefix).0.children().is_none()
 }
 
 #[test]
@@ -74,24 +74,23 @@ fn merkle_trie_memory_stays_bounded_for_adversarially_chosen_keys() {
             })
         })
         .collect();
-    let max = 256 * flood.len() / 17 + 1;
     let mut tree = Tree::build(SEED, entries(1_000..2_000));
-    let (root, before) = (tree.root(), tree.trie.branches());
-    for _ in 0..3 {
+    let root = tree.root();
+    let flooded = measure(|| {
         for entry in &flood {
-            tree.insert(*entry);
+            tree.trie.insert(*entry, 0);
         }
-        assert!(
-            (max * 9 / 10..=max).contains(&(tree.trie.branches() - before)),
-            "{}",
-            tree.trie.branches()
-        );
-        // The next iteration must reuse the freed branches.
+    });
+    let per_entry = flooded.bytes_current / flood.len() as i64;
+    assert!((1_000..=2_100).contains(&per_entry), "{per_entry}");
+    let cleared = measure(|| {
         for entry in &flood {
-            tree.remove(&entry.key);
+            tree.trie.remove(&entry.key, 0);
         }
-        assert_eq!(tree.root(), root);
-    }
+    });
+    let retained = flooded.bytes_current + cleared.bytes_current;
+    assert!(retained < flooded.bytes_current / 20, "{retained}");
+    assert_eq!(tree.root(), root);
 }
 
 #[test]
@@ -309,17 +308,18 @@ fn subtree_hash_rejects_unsorted_duplicate_or_out_of_prefix_entries() {
 }
 
 #[test]
-fn compact_vec_releases_memory_on_pop() {
-    let mut items = super::super::compact_vec::CompactVec::new();
-    let pushed: Vec<u32> = (0..5_000).map(|item| items.push(item)).collect();
-    assert_eq!(pushed, (0..5_000).collect::<Vec<_>>());
-    assert!((0..5_000).all(|number| items[number] == number));
-    items[4_000] = 7;
-    assert_eq!((items.len(), items[4_000]), (5_000, 7));
-    assert!(items.capacity() < 5_000 * 9 / 8 + 5, "{}", items.capacity());
-    let popped: Vec<u32> = core::iter::from_fn(|| items.pop()).collect();
-    assert_eq!((popped.len(), popped[999], items.len()), (5_000, 7, 0));
-    assert!(items.capacity() <= 16, "{}", items.capacity());
+fn trie_uses_at_most_120_bytes_per_entry() {
+    let all = entries(0..100_000);
+    let (mut built, mut grown) = (None, Trie::build(&[], 0));
+    let ordered = sorted(all.clone());
+    let at_start = measure(|| built = Some(Trie::build(&ordered, 0)));
+    let by_insertion = measure(|| {
+        for entry in &all {
+            grown.insert(*entry, 0);
+        }
+    });
+    let per_entry = [at_start, by_insertion].map(|memory| memory.bytes_current / 100_000);
+    assert!(per_entry.iter().all(|bytes| *bytes <= 120), "{per_entry:?}");
 }
 
 #[test]
