@@ -181,7 +181,7 @@ impl Bot {
             }
             Action::Respond { result, .. } => self.on_response(result.expect("no request fails")),
             Action::Deliver { event, .. } => self.on_event(event),
-            Action::Notify(_) | Action::Stopped => {}
+            Action::Stopped => {}
         }
     }
 

@@ -112,7 +112,6 @@ pub(crate) fn run(
                     subscription,
                     event,
                 } => driver.deliver(subscription, event),
-                Action::Notify(_) => {}
                 Action::Stopped => break 'running,
             }
         };

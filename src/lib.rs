@@ -199,8 +199,8 @@ pub use bytes;
 pub use identity::{BotId, CommunityId, IdError, Identity};
 pub use ids::LinkId;
 pub use node::{
-    Action, Config, DialAddress, Direction, Input, Limits, LinkPath, Monitor, Node, Options,
-    Output, PersistId, Start, StorageItem,
+    Action, DialAddress, Direction, Input, Limits, LinkPath, Monitor, Node, Options, Output,
+    PersistId, Start, StorageItem,
 };
 pub use protocol::broadcast::{MAX_POST_BODY, MAX_TOPIC_LEN};
 pub use time::{Instant, Now, UnixMillis};
@@ -212,35 +212,6 @@ pub use wire::DecodeError;
 pub use {
     link::ChannelBinding,
     membership::{Genesis, Invitation},
-};
-
-// The hidden variants of `Input`, `Action::Notify` and the conversions into `api::Error` mention
-// protocol types. Here and in the topic modules, those types are therefore hidden instead of
-// private.
-#[doc(hidden)]
-pub use {
-    node::{AcceptError, DialError, Event, OutputQueueFull, PublishError, RestoreError, Settings},
-    protocol::broadcast::{Post, PostId},
-    protocol::claims::ClaimError,
-};
-
-#[doc(hidden)]
-pub use {
-    node::{LinkInfo, Roster, Stats},
-    protocol::broadcast::BroadcastStats,
-};
-
-#[doc(hidden)]
-pub use {
-    commands::{
-        CallRequest, CallStatus, CallTarget, CommandEvent, CommandName, CommandScope,
-        HandlerResult, Principal,
-    },
-    data::{DataEvent, MergeKind, Namespace, Quota, StoreEvent, SyncState},
-    heads::{BotInfo, HeadEvent},
-    link::{CloseCode, CloseReason},
-    membership::{Change, Choice, JoinState, MembershipEvent},
-    overlay::OverlayConfig,
 };
 
 /// The types that most applications need: `use interbot::prelude::*`.
@@ -263,8 +234,7 @@ pub mod commands {
     #[doc(hidden)]
     pub use crate::protocol::commands::{
         CallError, CallId, CallRequest, CallStatus, CallTarget, CommandEvent, CommandName,
-        CommandScope, HandlerResult, InvalidCommandName, Invocation, InvocationId, Principal,
-        RespondError, ShortText,
+        HandlerResult, InvalidCommandName, Invocation, InvocationId, RespondError, ShortText,
     };
 }
 

@@ -5,8 +5,8 @@
 #[macro_export]
 macro_rules! __redacted_debug {
     ($name:ident: $($shown:ident $(($($none:tt)*))?),+) => {
-        impl core::fmt::Debug for $name {
-            fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
+        impl ::core::fmt::Debug for $name {
+            fn fmt(&self, f: &mut ::core::fmt::Formatter<'_>) -> ::core::fmt::Result {
                 let mut shown = f.debug_struct(stringify!($name));
                 $(shown.field(stringify!($shown), &self.$shown $(($($none)*))?);)+
                 shown.finish_non_exhaustive()

@@ -147,7 +147,7 @@ pub(crate) fn is_from_newer_version(StorageItem { key, value }: &StorageItem) ->
 
 /// Prefix of the storage keys of blobs, the values of shared data that are longer than 1 KiB.
 ///
-/// [`Node::restore`](crate::Node::restore) needs only the keys of these items. To save memory, a
+/// [`Node::open`](crate::Node::open) needs only the keys of these items. To save memory, a
 /// host may pass any non-empty value in place of the stored one.
 pub const BLOB_PREFIX: &str = "data/blob/";
 

@@ -11,11 +11,8 @@ use std::alloc::System;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::{Bytes, BytesMut};
-use interbot::internal::protocol::commands::{
-    CallId, CallTarget, CommandAction, CommandMessage, CommandScope, Commands, Cookie,
-    HandlerResult, InvocationId, Principal, ShortText,
-};
-use interbot::{BotId, CallRequest, CommandEvent, CommandName, Identity, Instant, Now, UnixMillis};
+use interbot::internal::protocol::commands::{CallId, CallTarget, CommandAction, CommandMessage, Commands, Cookie, HandlerResult, InvocationId, ShortText, CallRequest, CommandEvent, CommandName};
+use interbot::{BotId, Identity, Instant, Now, UnixMillis};
 use libfuzzer_sys::fuzz_target;
 use stats_alloc::{INSTRUMENTED_SYSTEM, Region, StatsAlloc};
 
@@ -63,7 +60,6 @@ impl Harness {
         self.bot.set_members(self.now, self.members);
         let say = CommandName::new("say").expect("valid command name");
         self.bot.register_command(say.clone(), "test command");
-        self.bot.grant(Principal::AnyMember, CommandScope::All);
         for member in &self.members[1..] {
             self.bot.set_remote_commands(*member, [say.clone()]);
         }

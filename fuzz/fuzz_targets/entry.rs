@@ -12,8 +12,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use interbot::crypto::{Aead, CipherSuite, CryptoProvider, Ephemeral, RustCrypto, Signer};
 use interbot::internal::protocol::data::store::{EntryStore, MergeOutcome, StoreAction};
-use interbot::internal::protocol::data::{DataPolicy, MergeKind, Quota, SignedEntry, Value};
-use interbot::{BotId, CommunityId, Identity, Namespace, UnixMillis};
+use interbot::internal::protocol::data::{DataPolicy, MergeKind, Quota, SignedEntry, Value, Namespace};
+use interbot::{BotId, CommunityId, Identity, UnixMillis};
 use libfuzzer_sys::fuzz_target;
 use zeroize::Zeroizing;
 

@@ -20,7 +20,8 @@ use interbot::internal::protocol::broadcast::{
 };
 use interbot::internal::protocol::heads::{Epoch, HeadAction, HeadMessage, HeadVersion, Heads};
 use interbot::internal::protocol::overlay::{Overlay, OverlayAction, OverlayMessage, Topology};
-use interbot::{BotId, CommunityId, Identity, Instant, LinkId, Now, OverlayConfig, UnixMillis};
+use interbot::{BotId, CommunityId, Identity, Instant, LinkId, Now, UnixMillis};
+use interbot::overlay::OverlayConfig;
 use libfuzzer_sys::fuzz_target;
 use stats_alloc::{INSTRUMENTED_SYSTEM, Region, StatsAlloc};
 

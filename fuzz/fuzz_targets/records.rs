@@ -12,7 +12,8 @@ use interbot::internal::protocol::link::{
     ChallengeCache, KEY_LIFETIME, Link, LinkKind, LinkStep, LinkTimeouts, MAX_MESSAGE_LEN,
     PeerError, Side,
 };
-use interbot::{ChannelBinding, CloseCode, CloseReason, Instant};
+use interbot::{ChannelBinding, Instant};
+use interbot::link::{CloseCode, CloseReason};
 use interbot_fuzz::edit::{Edit, apply};
 use interbot_fuzz::keys::{HandshakeOptions, LOW_MEMBER, NODE, handshake_config, id};
 use interbot_fuzz::monitor::{Admission, MonitoredLink};

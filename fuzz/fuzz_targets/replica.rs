@@ -16,12 +16,9 @@ use bytes::{Bytes, BytesMut};
 use interbot::crypto::CryptoProvider;
 use interbot::internal::protocol::data::replica::{DataMessageError, SyncState};
 use interbot::internal::protocol::data::store::EntryStore;
-use interbot::internal::protocol::data::{
-    DataAction, DataMessage, DataPolicy, EntryVersion, Quota, Replica, SignedEntry, TreeEntry,
-    TreeKeyHasher, Value, sync,
-};
+use interbot::internal::protocol::data::{DataAction, DataMessage, DataPolicy, EntryVersion, Quota, Replica, SignedEntry, TreeEntry, TreeKeyHasher, Value, sync, Namespace};
 use interbot::internal::wire::CborWriter;
-use interbot::{BotId, Instant, LinkId, Namespace, Now, UnixMillis};
+use interbot::{BotId, Instant, LinkId, Now, UnixMillis};
 use interbot_fuzz::crypto::HashCrypto;
 use interbot_fuzz::keys::{HIGH_MEMBER, LOW_MEMBER, NODE, NON_MEMBER, community, id, identity};
 use interbot_fuzz::sync::response_to;

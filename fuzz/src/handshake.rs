@@ -10,7 +10,8 @@ use std::time::Duration;
 
 use arbitrary::Arbitrary;
 use interbot::internal::protocol::link::{ChallengeCache, Link, LinkKind, LinkTimeouts, Side};
-use interbot::{ChannelBinding, CloseCode, Instant};
+use interbot::{ChannelBinding, Instant};
+use interbot::link::CloseCode;
 
 use crate::edit::{Edit, apply};
 use crate::keys::{

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use interbot::internal::protocol::link::{Link, LinkStep, Side};
-use interbot::{CloseCode, CloseReason, Instant};
+use interbot::Instant;
+use interbot::link::{CloseCode, CloseReason};
 
 /// A server's decision about an incoming handshake.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

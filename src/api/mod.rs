@@ -62,6 +62,7 @@ mod rules;
 #[cfg(feature = "schemars")]
 mod schema;
 mod status;
+pub(crate) mod text;
 
 pub use data::*;
 pub use error::{Error, ErrorKind};

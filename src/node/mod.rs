@@ -1,110 +1,67 @@
-//! [`Node`], the sans-IO state machine of one bot, with its configuration, inputs and outputs.
+//! [`Node`], the sans-IO state machine of one bot, with its options, inputs and outputs.
 //!
 //! A host opens a [`Node`], passes it inputs and requests, and executes the [`Action`]s that
 //! [`Node::poll`] returns. The [host guide](crate::manual::host) lists the host's obligations.
 //!
-//! # Source layout
+//! # Structure
 //!
-//! | file | content |
-//! | --- | --- |
-//! | `options.rs`, `open.rs` | [`Options`], and the decision whether to create, join or resume |
-//! | `requests/` | The requests of the [`api`](crate::api) |
-//! | `config.rs`, `start.rs` | [`Config`], and the construction of a node from it and from stored state |
-//! | `io.rs` | [`Input`], [`Output`], [`Action`] and [`Event`] |
-//! | `links.rs` | Accepting, dialling, admitting peers, and reading from links |
-//! | `addresses.rs` | The choice of the addresses at which a peer is dialled |
-//! | `restricted.rs` | Links with applicants and former members |
-//! | `consensus_links.rs`, `voter_addresses.rs` | Links with the validators that bypass the overlay, and their addresses |
-//! | `flow_control.rs` | Backpressure, link timers, and closing links |
-//! | `router.rs` | Passes messages to the state machines and executes their actions |
-//! | `propagate.rs` | Passes state, such as the member list, from one state machine to another |
-//! | `drain.rs` | The loop that runs the router, the output queue, writes and deadlines |
-//! | `machines/` | The synchronous methods of each state machine, and a guide to adding one |
+//! Each struct owns one concern, and borrows the others for the duration of a call.
 //!
-//! # Life of an inbound post
+//! ```text
+//! Node              mod.rs        the entry points, and the loop that runs the two halves
+//! ├── Requests      requests/     the application's requests and subscriptions
+//! └── Core          core/         the router, which connects everything below
+//!     ├── Links     links/        who is dialled and admitted, and what a link may carry
+//!     ├── Machines  machines.rs   the protocol state machines and the member list
+//!     ├── Settings  settings.rs   what the owner has configured, in storage
+//!     └── Outbox    outbox.rs     actions for the host, events for `Requests`, ids of writes
+//! ```
 //!
-//! From the stream to storage:
-//!
-//! 1. [`Node::handle_bytes`] passes the bytes to their link. `Link::step` reassembles a frame,
-//!    decrypts it and returns the message inside.
-//! 2. `on_message` in `links.rs` charges the link's rate limit and reads the message kind.
-//! 3. `dispatch_message` in `router.rs` decodes the post and calls `Broadcast::handle_post`, which
-//!    verifies it, forwards it with Plumtree and puts it in the author's reorder buffer.
-//! 4. `settle` in `drain.rs`, which ends every input, calls `Broadcast::persist_cursors`. The host
-//!    receives an [`Action::Persist`] with the author's delivery cursor.
-//!
-//! From storage to the application:
-//!
-//! 1. [`Node::handle_persisted`] notifies the broadcast state machine, which releases the post.
-//! 2. `on_broadcast_action` in `router.rs` queues an [`Event::Post`].
-//! 3. `handle_event` in `requests/events.rs` queues an [`Action::Deliver`] for each subscription to
-//!    the post's topic, and [`Node::poll`] returns it.
-//!
-//! Because the cursor is durable before the post is delivered, no post is delivered twice, even
-//! after a crash (rule P-7 of the [wire protocol](crate::manual::protocol)).
+//! `Requests` calls `Core`, which answers only with events. The
+//! [architecture](crate::manual::architecture) follows a put, a post and a vote through the code.
 
-// Declared first, so that the constructors lead the documentation of `Node`.
+// Declared first, so that the constructor leads the documentation of `Node`.
 mod open;
 
-mod addresses;
-mod config;
-mod consensus_links;
-mod drain;
-mod flow_control;
+mod core;
+mod event;
+mod inspect;
 mod io;
 mod links;
 mod machines;
+mod members;
 mod monitor;
 mod options;
-mod propagate;
+mod outbox;
 mod requests;
-mod restricted;
-mod router;
-mod start;
+mod settings;
 #[cfg(all(test, feature = "sim"))]
 mod tests;
-mod voter_addresses;
 
 use alloc::boxed::Box;
-use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use zeroize::Zeroizing;
-
-pub use crate::ids::LinkId;
-pub use crate::protocol::broadcast::PublishError;
-pub use crate::protocol::link_table::{
-    AcceptError, DialError, Limits, LinkInfo, LinkPath, OutputQueueFull,
-};
-pub use crate::storage::{RestoreError, StorageItem};
-use addresses::DialHistory;
-pub use config::Config;
-use consensus_links::ConsensusTimers;
-use drain::{Outbox, PendingWork};
-pub use io::{Action, DialAddress, Event, Input, Output, PersistId, Stats};
-use machines::{MachineId, Machines};
+pub use event::Event;
+pub use inspect::{Roster, Stats};
+pub use io::{Action, DialAddress, Input, Output, PersistId};
 pub use monitor::{Direction, Monitor};
 pub use options::{Options, Start};
-use requests::Requests;
-pub use requests::Roster;
-pub use requests::Settings;
-use voter_addresses::VoterAddresses;
 
-use crate::crypto::{HpkeSealer, Random};
-use crate::identity::{BotId, CommunityId};
+use self::core::Core;
+use self::requests::Requests;
+use crate::api::{self, Request, RequestId};
+use crate::identity::BotId;
+pub use crate::ids::LinkId;
 use crate::macros::redacted_debug;
-use crate::protocol::data::mailbox::Mailbox;
-use crate::protocol::heads::{BotInfo, HeadVersion};
-use crate::protocol::link::{Capabilities, ChallengeCache, CloseCode, HandshakeConfig};
-use crate::protocol::link_table::LinkTable;
-use crate::protocol::overlay::Contact;
-use crate::time::{Instant, Now, UnixMillis, WallClock};
-use crate::util::token_bucket::TokenBucket;
+use crate::protocol::link::ChannelBinding;
+pub use crate::protocol::link_table::{Limits, LinkInfo, LinkPath};
+pub use crate::storage::StorageItem;
+use crate::time::Now;
 
-/// The difference in milliseconds between the host's wall clock and the node's extrapolation above
-/// which the node adopts the former. That runs all timers, so jitter must not trigger it.
-const MAX_WALL_CLOCK_ERROR_MS: u64 = 100;
+/// Maximum number of steps for one input or message. It is never reached normally, and guards
+/// against state machines that trigger each other forever.
+const MAX_STEPS: usize = 1 << 20;
 
 /// The state of one bot: its links, broadcast, HEAD gossip, overlay, membership, shared data,
 /// commands and claims.
@@ -186,193 +143,242 @@ const MAX_WALL_CLOCK_ERROR_MS: u64 = 100;
 ///
 /// The [crate documentation](crate) connects two nodes.
 pub struct Node {
-    /// The identity key and the parameters that this bot presents in handshakes.
-    handshake_config: Arc<HandshakeConfig>,
-    community: CommunityId,
-    limits: Limits,
-    /// The ids of the community's current members. If a ledger decides membership, the set is empty
-    /// while this bot is not a member itself.
-    members: Arc<BTreeSet<BotId>>,
-    /// The latest monotonic time that the host has passed to the node.
-    now: Instant,
-    wall_clock: WallClock,
-    random: Random,
-    links: LinkTable,
-    /// What earlier dials have shown about the addresses of each peer (N-9).
-    dial_history: BTreeMap<BotId, DialHistory>,
-    /// Limits the rate of inbound handshakes (L-17).
-    handshake_limiter: TokenBucket,
-    /// The random handshake challenges that this bot recently sent to any server, kept to avoid
-    /// reusing one (L-24).
-    sent_challenges: ChallengeCache,
-    /// The random handshake challenges that each member recently sent to this bot, kept to detect
-    /// reuse (L-24).
-    received_challenges: BTreeMap<BotId, ChallengeCache>,
-    /// The secret key with which received handshake challenges are hashed before they are cached.
-    challenge_cache_key: Zeroizing<[u8; 32]>,
-    /// Encrypts the calls and direct messages for one member.
-    sealer: HpkeSealer,
-    /// The index of the direct messages for this bot.
-    mailbox: Mailbox,
-    machines: Machines,
+    core: Box<Core>,
     requests: Box<Requests>,
-    work: PendingWork,
-    outbox: Outbox,
-    /// The id of the latest storage write that the node has requested with [`Action::Persist`].
-    last_persist_id: u64,
-    /// The id of the latest storage write that the host has confirmed.
-    last_durable_id: u64,
-    completed_handshakes: u64,
-    /// `true` if a `publish` call has failed with `Busy`, and the node has yet to emit
-    /// [`Event::PublishReady`] to signal that it can be retried.
-    publish_refused: bool,
-    /// Peers that refused a link because they do not consider this bot a member. This bot asks
-    /// them for a restricted link, on which the two synchronise their ledgers.
-    rejected_by: BTreeSet<BotId>,
-    /// The version of each member's latest HEAD at the time when its link with this bot was last
-    /// lost. The member counts as offline until a newer HEAD arrives.
-    departed: BTreeMap<BotId, HeadVersion>,
-    /// The inviter or checkpoint source with which this bot keeps a restricted link.
-    restricted_target: Option<BotId>,
-    /// The members that this bot dials while it is applying, if its inviter is unreachable. The
-    /// first is the next to try.
-    fallbacks: VecDeque<Contact>,
-    consensus_timers: ConsensusTimers,
-    voter_addresses: VoterAddresses,
-    /// The metadata (version, addresses, features) that this bot advertises, as supplied by the
-    /// host and before the names of registered commands are added.
-    info: BotInfo,
     monitors: Vec<Arc<dyn Monitor>>,
 }
 
+redacted_debug!(Node: id(), stats());
+
 impl Node {
-    /// Shuts the node down gracefully.
-    ///
-    /// The node pushes its recent posts to all neighbours as far as the send windows allow,
-    /// persists its address book, closes every link with [`CloseCode::GoingAway`] and stops
-    /// dialling. Poll until the node is idle before dropping it. The next start needs only the
-    /// stored state. If it follows within five minutes, the bot receives the posts of the last two
-    /// minutes that it missed.
-    ///
-    /// To avoid losing recent posts and blobs, first wait a few seconds for
-    /// [`pending_posts`](Self::pending_posts) and [`pending_blobs`](Self::pending_blobs) to reach
-    /// 0.
-    #[doc(hidden)]
-    pub fn shut_down(&mut self, now: Instant) {
-        let now = self.begin_input(now, |_| Input::ShutDown);
-        self.close_down(now);
-        self.settle(now);
-    }
-
-    /// Implements [`Node::shut_down`], except for the final run of the state machines.
-    fn close_down(&mut self, now: Instant) {
-        if self.has_stopped() {
-            return;
-        }
-        self.begin_closing();
-        self.work.is_shutting_down = true;
-        self.links.targets.clear();
-        let clocks = self.clocks(now);
-        if let Some(membership) = &mut self.machines.membership {
-            membership.shut_down(clocks);
-        }
-        self.machines.claims.shut_down(clocks);
-        // S-2: push own posts over lazy links too, because this bot cannot answer a GRAFT later.
-        self.machines.broadcast.flush_own_posts();
-        self.machines.heads.report_last_post(self.clocks(now));
-        self.drain(now);
-        // Remove the overlay, which would otherwise dial replacements for the links closed below.
-        if let Some(overlay) = self.machines.overlay.take()
-            && let Some((key, value)) = overlay.into_storage_item()
-        {
-            self.persist(key, value);
-        }
-        let all: Vec<LinkId> = self.links.ids().collect();
-        for id in all {
-            self.close_link(now, id, CloseCode::GoingAway);
-        }
-        let clocks = self.clocks(now);
-        let Machines {
-            broadcast, heads, ..
-        } = &mut self.machines;
-        broadcast.persist_shutdown(clocks, heads.is_previous_run_confirmed());
-    }
-
-    /// Sets the wall clock, which timestamps shared data and limits invitations.
-    ///
-    /// Between two calls, the node advances the wall clock by the elapsed monotonic time. Call this
-    /// method about once a minute, and immediately after the system clock was set or the computer
-    /// was suspended.
-    #[doc(hidden)]
-    pub fn set_wall_clock(&mut self, now: Instant, wall: UnixMillis) {
-        let now = self.begin_input(now, |_| Input::SetWallClock(wall));
-        let previous = self.wall_clock.at(now);
-        self.wall_clock = WallClock {
-            sampled_at: now,
-            sample: wall,
-        };
-        let clocks = self.clocks(now);
-        self.machines.heads.handle_clock_set(clocks, previous);
-        for &id in MachineId::ALL {
-            self.dispatch_timeout(self.clocks(now), id);
-        }
-        self.settle(now);
-    }
-
-    /// Adopts the host's wall clock if it has been set since the node last read it.
-    fn follow_wall_clock(&mut self, now: Now) {
-        let error = self.wall_clock.at(now.instant).0.abs_diff(now.wall.0);
-        // An outdated reading says nothing about the present.
-        if error > MAX_WALL_CLOCK_ERROR_MS && now.instant >= self.now && !self.has_stopped() {
-            self.set_wall_clock(now.instant, now.wall);
-        }
-    }
-
     /// Returns this bot's id, which is its public identity key.
     #[must_use]
     pub fn id(&self) -> BotId {
-        self.handshake_config.id()
+        self.core.id()
     }
 
-    /// Returns the node's traffic counters since its start.
-    #[must_use]
-    #[doc(hidden)]
-    pub fn stats(&self) -> Stats {
-        Stats {
-            broadcast: self.machines.broadcast.stats(),
-            sent_bytes: self.links.sent_bytes,
-            received_bytes: self.links.received_bytes,
-            handshakes: self.completed_handshakes,
-        }
-    }
-
-    /// Advances the node's monotonic clock to `now`, unless that would move it backwards, and
-    /// returns the resulting time.
+    /// Reports that something has happened to a stream, to storage or to a timer.
     ///
-    /// The clock never decreases. It also stays below the maximum `Instant`, so that a deadline
-    /// which saturated there never fires.
-    fn advance_clock(&mut self, now: Instant) -> Instant {
-        self.now = self.now.max(now).min(Instant::from_nanos(u64::MAX - 1));
-        // Keep the ages that `Node::heads` reports current.
-        self.machines.heads.advance_time(self.clocks(self.now));
-        self.now
-    }
-
-    /// Returns `true` if this bot is configured not to accept inbound links.
-    fn is_client_only(&self) -> bool {
-        let capabilities = self.handshake_config.params().capabilities;
-        capabilities.contains(Capabilities::CLIENT_ONLY)
-    }
-
-    /// Returns an error if [`Limits::max_queued_outputs`] outputs are queued because the host has
-    /// not polled them.
-    fn check_output_capacity(&self) -> Result<(), OutputQueueFull> {
-        if self.outbox.len() < self.limits.max_queued_outputs {
-            Ok(())
-        } else {
-            Err(OutputQueueFull)
+    /// The node processes the input at once. [Poll](Self::poll) it afterwards, or after a batch of
+    /// inputs. An input that refers to a closed link or an unknown write is ignored.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Busy`](api::ErrorKind::Busy) for [`Input::Bytes`], without consuming anything, if
+    /// 65,536 actions have not been polled. Poll until the node is idle, then pass the same bytes
+    /// again.
+    pub fn handle(&mut self, now: Now, input: Input) -> Result<(), api::Error> {
+        self.begin_input(now, &input);
+        match input {
+            Input::Dialled(link, binding) => self.core.handle_dialled(link, binding),
+            Input::Bytes(link, bytes) => self.read(link, &bytes)?,
+            Input::Written(link, bytes) => {
+                // Room in the send window matters only if messages or a shutdown wait for it.
+                if !self.core.handle_written(link, bytes) && !self.requests.is_draining() {
+                    return Ok(());
+                }
+            }
+            Input::Disconnected(link) => self.core.handle_stream_end(link, None),
+            Input::Failed(link, cause) => self.core.handle_stream_end(link, Some(cause)),
+            Input::Unsupported(link, cause) => self.core.handle_unsupported(link, cause),
+            Input::Path(link, path) => self.core.handle_path(link, path),
+            Input::Persisted(id) => self.core.handle_persisted(id),
+            Input::Loaded(key, value) => self.core.handle_loaded(&key, value),
+            Input::Timeout | Input::ShutDown if self.requests.has_stopped() => {}
+            Input::Timeout => {
+                self.core.handle_timeout();
+                self.requests.handle_timeout(&mut self.core);
+            }
+            Input::ShutDown => self.close_down(),
+            Input::Warning(warning) => self.requests.announce_warning(&mut self.core, warning),
+            Input::Accepted(binding) => _ = self.core.accept(binding)?,
+            Input::Request(request) => _ = self.requests.start(&mut self.core, *request),
         }
+        self.settle();
+        Ok(())
+    }
+
+    /// Reports that a peer has opened a stream to this bot, and returns the id of the new link.
+    ///
+    /// `binding` ties the handshake to the stream's TLS session. Pass [`ChannelBinding::None`] for
+    /// a stream without TLS. If too many handshakes are pending, the node closes the oldest.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the node has stopped, is configured to accept no links, or has not been
+    /// polled for too long. The host must then close the stream.
+    pub fn accept(&mut self, now: Now, binding: ChannelBinding) -> Result<LinkId, api::Error> {
+        self.begin_input(now, &Input::Accepted(binding));
+        let link = self.core.accept(binding)?;
+        self.settle();
+        Ok(link)
+    }
+
+    /// Starts to execute a request of the application, and returns its id.
+    ///
+    /// The node answers the request exactly once, with an [`Action::Respond`] that carries this id.
+    /// That includes requests that are invalid, are cancelled, or arrive after the node has
+    /// stopped. The [`api`] module describes all requests.
+    ///
+    /// At most 65,536 requests can be unanswered, and at most 16,384 subscriptions can be open.
+    /// Further ones fail with [`Busy`](api::ErrorKind::Busy).
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use interbot::{Identity, Instant, Node, Now, UnixMillis};
+    /// use interbot::api::{self, Method};
+    /// use interbot::{Action, Input, Output};
+    /// # let now = Now { instant: Instant::ZERO, wall: UnixMillis(1_700_000_000_000) };
+    /// # let mut options = interbot::Options::default();
+    /// # options.start = interbot::Start::Create { rules: Default::default(), description: "".into() };
+    /// # let mut node = Node::open(options, &Identity::from_seed([1; 32]), [2; 32], now, [])?;
+    ///
+    /// let increment = api::Increment { namespace: "karma".into(), key: "rust".into(), amount: 2 };
+    /// let request = node.request(now, increment);
+    ///
+    /// let mut total = None;
+    /// while let Output::Do(action) = node.poll() {
+    ///     match action {
+    ///         // A real host writes the item to disk first.
+    ///         Action::Persist { id, .. } => node.handle(now, Input::Persisted(id))?,
+    ///         Action::Respond { id, result } if id == request => {
+    ///             total = api::Increment::output(result?);
+    ///         }
+    ///         _ => {}
+    ///     }
+    /// }
+    /// assert_eq!(total, Some(2));
+    /// # Ok::<(), api::Error>(())
+    /// ```
+    pub fn request(&mut self, now: Now, request: impl Into<Request>) -> RequestId {
+        let request = request.into();
+        for monitor in &self.monitors {
+            monitor.on_input(now, &Input::Request(Box::new(request.clone())));
+        }
+        self.advance_clocks(now);
+        let id = self.requests.start(&mut self.core, request);
+        self.settle();
+        id
+    }
+
+    /// Returns the next action for the host, or [`Output::Idle`] with the next deadline if there is
+    /// none.
+    ///
+    /// Call this method after every input or batch of inputs, until it returns [`Output::Idle`].
+    /// The node's other methods may be called between two polls.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use interbot::{Action, Instant, Node, Output};
+    ///
+    /// /// Returns the time until which the host can wait for I/O.
+    /// fn drain(node: &mut Node, mut execute: impl FnMut(Action)) -> Option<Instant> {
+    ///     loop {
+    ///         match node.poll() {
+    ///             Output::Do(action) => execute(action),
+    ///             Output::Idle { wake_at } => return wake_at,
+    ///         }
+    ///     }
+    /// }
+    /// ```
+    pub fn poll(&mut self) -> Output {
+        let output = match self.core.poll_action() {
+            Some(action) => Output::Do(action),
+            None if self.requests.has_stopped() => Output::Idle { wake_at: None },
+            None => {
+                let deadlines = [self.core.wake_at(), self.requests.wake_at()];
+                Output::Idle {
+                    wake_at: deadlines.into_iter().flatten().min(),
+                }
+            }
+        };
+        for monitor in &self.monitors {
+            monitor.on_output(&output);
+        }
+        output
+    }
+
+    /// Sends `message` on every open link without looking at it, as a Byzantine member might.
+    #[cfg(feature = "arbitrary")]
+    pub(crate) fn send_unchecked(&mut self, now: crate::time::Instant, message: bytes::Bytes) {
+        self.core.advance_time(now);
+        self.core.send_unchecked(message);
+        self.settle();
+    }
+
+    fn begin_input(&mut self, now: Now, input: &Input) {
+        for monitor in &self.monitors {
+            monitor.on_input(now, input);
+        }
+        self.advance_clocks(now);
+    }
+
+    fn advance_clocks(&mut self, now: Now) {
+        self.core.advance_time(now.instant);
+        if !self.requests.has_stopped() && self.core.follow_wall_clock(now) {
+            self.settle();
+        }
+    }
+
+    fn read(&mut self, link: LinkId, mut bytes: &[u8]) -> Result<(), api::Error> {
+        self.core.admit_bytes(link, bytes.len())?;
+        while self.core.read_next(link, &mut bytes) {
+            // A message takes effect before the next is read, because it may remove the peer.
+            self.drain(&mut 0);
+        }
+        Ok(())
+    }
+
+    /// Completes an input, by running everything until nothing has work left.
+    fn settle(&mut self) {
+        let mut steps = 0;
+        while self.drain(&mut steps) && self.core.update_flow_control() {}
+        // P-7: one write covers all posts that this input brought.
+        if self.core.persist_cursors() {
+            self.drain(&mut steps);
+        }
+        if self.requests.must_close(&self.core) {
+            self.close_down();
+            return self.settle();
+        }
+        self.requests.complete_stop(&mut self.core);
+    }
+
+    /// Runs the state machines and the requests until both are idle. Returns `false` if `steps`
+    /// reached [`MAX_STEPS`] first.
+    fn drain(&mut self, steps: &mut usize) -> bool {
+        self.core.set_deferred(false);
+        while *steps < MAX_STEPS {
+            *steps += 1;
+            if let Some(event) = self.core.poll_event() {
+                for monitor in &self.monitors {
+                    monitor.on_event(&event);
+                }
+                self.requests.handle_event(&mut self.core, event);
+            } else if !self.core.step() && !self.requests.advance(&mut self.core) {
+                return true;
+            }
+        }
+        invariant!(false, "state machines trigger each other without end");
+        self.core.set_deferred(true);
+        false
+    }
+
+    /// Sends what can still be sent, and closes all links.
+    fn close_down(&mut self) {
+        self.requests.begin_closing(&mut self.core);
+        self.core.begin_shutdown();
+        self.drain(&mut 0);
+        self.core.close_all_links();
     }
 }
 
-redacted_debug!(Node: id(), stats());
+impl Drop for Node {
+    fn drop(&mut self) {
+        for monitor in &self.monitors {
+            monitor.on_drop();
+        }
+    }
+}

@@ -4,12 +4,13 @@ use core::fmt;
 
 use bytes::Bytes;
 
-use super::io::{Event, Input, Output};
-use super::{Node, Options};
+#[cfg(doc)]
+use super::Node;
+use super::{Event, Input, Options, Output};
 use crate::identity::{BotId, Identity};
 use crate::ids::LinkId;
 use crate::storage::StorageItem;
-use crate::time::{Instant, Now};
+use crate::time::Now;
 
 /// An observer of all inputs, outputs and messages of a [`Node`], in the order in which they occur.
 ///
@@ -29,7 +30,7 @@ use crate::time::{Instant, Now};
 /// struct RequestCounter(AtomicUsize);
 ///
 /// impl Monitor for RequestCounter {
-///     fn on_input(&self, _now: Instant, input: &Input) {
+///     fn on_input(&self, _now: Now, input: &Input) {
 ///         if let Input::Request(_) = input {
 ///             self.0.fetch_add(1, Ordering::Relaxed);
 ///         }
@@ -58,9 +59,8 @@ pub trait Monitor: fmt::Debug + Send + Sync {
     ) {
     }
 
-    /// Called before the node processes an input. If the node is going to ignore or reject received
-    /// bytes, [`Input::Bytes`] is reported with an empty payload.
-    fn on_input(&self, _now: Instant, _input: &Input) {}
+    /// Called before the node processes an input.
+    fn on_input(&self, _now: Now, _input: &Input) {}
 
     /// Called with each event of the protocol state machines. Exempt from semantic versioning.
     #[doc(hidden)]
@@ -83,14 +83,6 @@ pub trait Monitor: fmt::Debug + Send + Sync {
 
     /// Called when the node is dropped.
     fn on_drop(&self) {}
-}
-
-impl Drop for Node {
-    fn drop(&mut self) {
-        for monitor in &self.monitors {
-            monitor.on_drop();
-        }
-    }
 }
 
 /// The direction of a message, from the local bot's point of view.

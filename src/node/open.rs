@@ -1,21 +1,63 @@
 //! Decides from the options and the stored state how a node starts.
 
+use alloc::boxed::Box;
 use alloc::string::String;
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use bytes::Bytes;
 use zeroize::Zeroizing;
 
-use super::config::default_crypto;
-use super::requests::{Settings, check_address, check_advertised};
-use super::{Config, Input, Node, Options, Start};
-use crate::api::{Error, ErrorKind, Warning, WarningKind};
+use super::core::Core;
+use super::requests::{Requests, check_address, check_advertised};
+use super::settings::Settings;
+use super::{Node, Options, Start};
+use crate::api::text::Notice;
+use crate::api::{Error, ErrorKind};
 use crate::crypto::{CryptoProvider, Random};
 use crate::identity::{BotId, CommunityId, Identity};
-use crate::protocol::heads::BotInfo;
-use crate::protocol::membership::{Genesis, Membership, StoredCommunity};
-use crate::storage::{self, ItemError, RestoreError, StorageItem};
-use crate::time::{Now, UnixMillis};
+use crate::protocol::membership::{Bootstrap, Genesis, Membership, StoredCommunity};
+use crate::storage::{self, ItemError, RestoreError, StorageItem, StoredState};
+use crate::time::Now;
+
+/// The resources from which the parts of a node are restored.
+pub(super) struct StartContext<'a> {
+    pub(super) identity: &'a Identity,
+    pub(super) community: CommunityId,
+    pub(super) crypto: Arc<dyn CryptoProvider>,
+    pub(super) now: Now,
+    /// The storage items that no part has taken yet.
+    pub(super) stored: StoredState,
+    /// The keys of corrupted items without which the node can start.
+    pub(super) corrupted_keys: Vec<String>,
+    seed: &'a [u8; 32],
+}
+
+impl StartContext<'_> {
+    /// Derives an independent generator from the host's seed.
+    pub(super) fn random(&self, purpose: &str) -> Random {
+        Random::derive(self.seed, purpose)
+    }
+
+    pub(super) fn seed(&self, purpose: &str) -> [u8; 32] {
+        *self.random(purpose).secret()
+    }
+}
+
+/// The community that a node starts in.
+enum ChosenCommunity {
+    Fixed(CommunityId),
+    Voted(Bootstrap),
+}
+
+impl ChosenCommunity {
+    fn id(&self) -> CommunityId {
+        match self {
+            Self::Fixed(community) => *community,
+            Self::Voted(bootstrap) => bootstrap.community(),
+        }
+    }
+}
 
 /// What the stored state says about a bot's community.
 struct StoredStart {
@@ -52,73 +94,82 @@ impl StoredStart {
     fn joined_community(&self) -> Option<CommunityId> {
         match self.voted {
             Some(StoredCommunity::Ledger(community)) => Some(community),
-            _ => self.settings.fixed_community,
+            _ => self.settings.fixed_community(),
         }
     }
 
-    /// Returns the configuration that resumes the stored community, or `None` if there is none.
-    fn resume(&self, wall: UnixMillis) -> Result<Option<Config>, Error> {
-        Ok(match (self.settings.fixed_community, self.voted) {
-            (Some(community), _) => Some(Config::new(community, self.settings.fixed_ids(), wall)),
+    /// Returns the stored community, or `None` if there is none.
+    fn resume(&self) -> Result<Option<ChosenCommunity>, Error> {
+        Ok(match (self.settings.fixed_community(), self.voted) {
+            (Some(community), _) => Some(ChosenCommunity::Fixed(community)),
             (
                 None,
                 Some(StoredCommunity::Ledger(community) | StoredCommunity::Application(community)),
-            ) => Some(Config::from_storage(community, wall)),
+            ) => Some(ChosenCommunity::Voted(Bootstrap::Storage(community))),
             (None, None) if self.are_settings_corrupted => {
-                return Err(Error::new(
-                    ErrorKind::StorageCorrupted,
-                    "the stored member list is damaged",
-                )
-                .with_hint("start once with the community's name and members"));
+                let message = "the stored member list is damaged";
+                return Err(Error::new(ErrorKind::StorageCorrupted, message)
+                    .with_hint("start once with the community's name and members"));
             }
             (None, None) => None,
         })
     }
 
-    /// Returns the configuration for `start`, and updates the settings accordingly.
-    fn configure(
+    /// Returns the community that `start` asks for, and updates the settings accordingly.
+    fn choose(
         &mut self,
         start: Start,
         identity: &Identity,
         nonce: [u8; 16],
         crypto: &dyn CryptoProvider,
-        wall: UnixMillis,
-    ) -> Result<Config, Error> {
-        let config = match start {
-            Start::Resume => return Ok(self.resume(wall)?.ok_or(RestoreError::NoLedger)?),
+    ) -> Result<ChosenCommunity, Error> {
+        let chosen = match start {
+            Start::Resume => return Ok(self.resume()?.ok_or(RestoreError::NoLedger)?),
             Start::Create { rules, description } => {
-                if let Some(config) = self.resume(wall)? {
-                    return Ok(config);
+                if let Some(stored) = self.resume()? {
+                    return Ok(stored);
                 }
-                let founders = [(identity, self.settings.name.as_str())];
+                let founders = [(identity, self.settings.name())];
                 let genesis = Genesis::create(rules, nonce, &description, &founders, crypto)?;
-                Config::from_genesis(genesis, wall)
+                ChosenCommunity::Voted(Bootstrap::Genesis(Box::new(genesis)))
             }
-            Start::Genesis(genesis) => Config::from_genesis(*genesis, wall),
+            Start::Genesis(genesis) => ChosenCommunity::Voted(Bootstrap::Genesis(genesis)),
             Start::Join { invitation, reason } => {
                 for address in invitation.addresses() {
                     self.settings.add_peer(invitation.inviter(), address.into());
                 }
-                Config::from_invitation(*invitation, &self.settings.name, &reason, wall)
+                let name = self.settings.name().into();
+                ChosenCommunity::Voted(Bootstrap::Invitation {
+                    invitation,
+                    name,
+                    reason,
+                })
             }
             Start::Fixed { community, members } => {
                 self.settings.set_fixed_members(identity.id(), members)?;
-                Config::new(
-                    CommunityId::from_name(&community),
-                    self.settings.fixed_ids(),
-                    wall,
-                )
+                ChosenCommunity::Fixed(CommunityId::from_name(&community))
             }
         };
         if self
             .joined_community()
-            .is_some_and(|stored| stored != config.community)
+            .is_some_and(|stored| stored != chosen.id())
         {
             return Err(RestoreError::WrongCommunity.into());
         }
-        self.settings.fixed_community = config.membership.is_none().then_some(config.community);
-        Ok(config)
+        if let ChosenCommunity::Fixed(community) = chosen {
+            self.settings.set_fixed_community(community);
+        }
+        Ok(chosen)
     }
+}
+
+/// Returns the crypto provider that a node uses unless the host supplies another.
+fn default_crypto() -> Arc<dyn CryptoProvider> {
+    #[cfg(feature = "std")]
+    let provider = crate::crypto::CachingRustCrypto::default();
+    #[cfg(not(feature = "std"))]
+    let provider = crate::crypto::RustCrypto;
+    Arc::new(provider)
 }
 
 impl Node {
@@ -183,7 +234,7 @@ impl Node {
     fn open_with(
         options: Options,
         identity: &Identity,
-        seed: &Zeroizing<[u8; 32]>,
+        seed: &[u8; 32],
         now: Now,
         mut items: Vec<StorageItem>,
     ) -> Result<Self, Error> {
@@ -197,48 +248,49 @@ impl Node {
         }
         let mut stored = StoredStart::read(&identity.id(), &items)?;
         if !options.name.is_empty() {
-            stored.settings.name = options.name;
+            stored.settings.set_name(options.name.clone());
         }
-        let crypto = options.crypto.unwrap_or_else(default_crypto);
+        let crypto = options.crypto.clone().unwrap_or_else(default_crypto);
         let mut nonce = [0; 16];
         Random::derive(seed, "genesis nonce").fill(&mut nonce);
-        let mut config = stored
-            .configure(options.start, identity, nonce, &*crypto, now.wall)?
-            .with_info(&BotInfo::new(options.software, options.addresses))?
-            .with_data(options.quota)
-            .with_overlay(options.overlay);
-        config.crypto = crypto;
-        config.limits = options.limits;
-        config.command_limits = options.command_limits;
-        config.prefer_aes = options.prefer_aes;
-        config.capabilities = options.capabilities;
-        if matches!(stored.voted, Some(StoredCommunity::Application(other)) if other != config.community)
-        {
+        let chosen = stored.choose(options.start.clone(), identity, nonce, &*crypto)?;
+        let community = chosen.id();
+        if matches!(stored.voted, Some(StoredCommunity::Application(other)) if other != community) {
             items.retain(|item| !item.key.starts_with(Membership::STORAGE_PREFIX));
         }
         // An address that is new in the options is more current than what the overlay has stored.
-        let mut new_peers: Vec<(BotId, String)> = options.peers;
+        let mut new_peers = options.peers.clone();
         new_peers.retain(|(peer, address)| stored.settings.add_peer(*peer, address.clone()));
 
         let is_restart = !items.is_empty();
-        let mut node = Self::restore(config, identity, **seed, now.instant, items)?;
-        node.apply_settings(now.instant, stored.settings);
-        if is_restart {
-            node.allow_offline_start(now.instant);
+        let start = StartContext {
+            identity,
+            community,
+            crypto,
+            now,
+            stored: items.into_iter().collect(),
+            corrupted_keys: Vec::new(),
+            seed,
+        };
+        let bootstrap = match chosen {
+            ChosenCommunity::Fixed(_) => None,
+            ChosenCommunity::Voted(bootstrap) => Some(bootstrap),
+        };
+        let mut core = Core::restore(&options, bootstrap, stored.settings, start)?;
+        for (peer, address) in new_peers.iter().rev() {
+            core.add_owner_contact(*peer, address);
         }
-        for (peer, address) in new_peers.into_iter().rev() {
-            node.add_peer_address(now.instant, peer, address);
-        }
+        let mut node = Self {
+            requests: Requests::new(&core, is_restart),
+            core,
+            monitors: options.monitors,
+        };
+        node.settle();
+        node.core.save_settings();
         if stored.are_settings_corrupted {
-            let message = "The stored addresses of other members were damaged. Check the disk.";
-            let warning = Warning {
-                kind: WarningKind::StorageCorrupted,
-                member: None,
-                message: message.into(),
-            };
-            node.handle(now, Input::Warning(warning))?;
+            let warning = Notice::DamagedSettings.into();
+            node.requests.announce_warning(&mut node.core, warning);
         }
-        node.monitors = options.monitors;
         Ok(node)
     }
 }

@@ -2,10 +2,16 @@
 
 use curve25519_dalek::constants::{ED25519_BASEPOINT_POINT, EIGHT_TORSION};
 
+use zeroize::Zeroizing;
+
 use super::*;
 use crate::crypto::{Aead, CipherSuite, CryptoProvider, Ephemeral, RustCrypto, Signer};
 use crate::identity::{CommunityId, Identity};
-use crate::protocol::link::{ChannelBinding, Link, LinkKind, LinkStep, LinkTimeouts, PeerParams};
+use crate::protocol::link::{
+    ChallengeCache, CloseCode, CloseReason, HandshakeConfig, Link, LinkKind, LinkStep,
+    LinkTimeouts, PeerParams,
+};
+use crate::time::{Instant, UnixMillis};
 
 /// Accepts every signature.
 #[derive(Debug)]
@@ -29,7 +35,16 @@ impl CryptoProvider for SkipVerification {
     }
 }
 
-/// Test helper: connects with the key `non_member` to a node whose signature checks always succeed,
+#[derive(Debug, Default)]
+struct Events(std::sync::Mutex<Vec<Event>>);
+
+impl Monitor for Events {
+    fn on_event(&self, event: &Event) {
+        self.0.lock().expect("not poisoned").push(event.clone());
+    }
+}
+
+/// Connects with the key `non_member` to a node whose signature checks always succeed,
 /// and returns the peer id that the node reports when it refuses the link.
 fn reported_peer_after_refusal(non_member: BotId) -> Option<BotId> {
     let (identity, community, now) = (
@@ -37,11 +52,23 @@ fn reported_peer_after_refusal(non_member: BotId) -> Option<BotId> {
         CommunityId::from_name("x"),
         Instant::ZERO,
     );
-    let mut config = Config::new(community, [identity.id()], UnixMillis(1_700_000_000_000));
-    config.crypto = Arc::new(SkipVerification);
-    let mut node = Node::new(config, &identity, [2; 32], now);
+    let events = Arc::new(Events::default());
+    let options = Options {
+        start: Start::Fixed {
+            community: "x".into(),
+            members: Vec::new(),
+        },
+        crypto: Some(Arc::new(SkipVerification)),
+        monitors: alloc::vec![events.clone()],
+        ..Options::default()
+    };
+    let clocks = Now {
+        instant: now,
+        wall: UnixMillis(1_700_000_000_000),
+    };
+    let mut node = Node::open(options, &identity, [2; 32], clocks, []).expect("valid options");
     let id = node
-        .handle_accepted(now, ChannelBinding::None)
+        .accept(clocks, ChannelBinding::None)
         .expect("a handshake slot is free");
     let handshake_config = HandshakeConfig::new(
         Arc::new(RustCrypto),
@@ -65,25 +92,20 @@ fn reported_peer_after_refusal(non_member: BotId) -> Option<BotId> {
         LinkTimeouts::default(),
     );
     for _ in 0..2 {
-        node.handle_bytes(now, id, &link.take_output())
+        node.handle(clocks, Input::Bytes(id, link.take_output()))
             .expect("the output queue has room");
         while let Output::Do(action) = node.poll() {
-            match action {
-                Action::Send { bytes, .. } => {
-                    assert!(!matches!(link.step(now, &mut &bytes[..]), LinkStep::Open))
-                }
-                Action::Notify(Event::LinkDown { peer, reason, .. }) => {
-                    assert_eq!(
-                        reason,
-                        crate::protocol::link::CloseReason::Local(CloseCode::UnknownMember)
-                    );
-                    return peer;
-                }
-                _ => {}
+            if let Action::Send { bytes, .. } = action {
+                assert!(!matches!(link.step(now, &mut &bytes[..]), LinkStep::Open));
             }
         }
     }
-    panic!("the link was not closed");
+    let events = events.0.lock().expect("not poisoned");
+    let Some(Event::LinkDown { peer, reason, .. }) = events.last() else {
+        panic!("the link was not closed");
+    };
+    assert_eq!(*reason, CloseReason::Local(CloseCode::UnknownMember));
+    *peer
 }
 
 #[test]

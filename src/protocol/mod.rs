@@ -2,7 +2,7 @@
 //! commands and claims.
 //!
 //! Each state machine is sans-IO and can be used and tested on its own. They never call each other;
-//! the router in `node/router.rs` connects them. `node/machines/README.md` explains how to add one.
+//! the router in `node/core/router.rs` connects them.
 //!
 //! # Conventions
 //!

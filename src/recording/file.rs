@@ -14,7 +14,7 @@ use crate::crypto::sha256;
 use crate::identity::BotId;
 use crate::macros::redacted_debug;
 use crate::node::{Action, Input, Output};
-use crate::time::Instant;
+use crate::time::Now;
 
 /// The magic string that identifies a file as a flight recording of a node.
 const MAGIC: &str = "interbot recording";
@@ -23,7 +23,7 @@ const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// An item that follows the arguments of `Node::open`.
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) enum Entry {
-    Input(Instant, Input),
+    Input(Now, Input),
     /// The [summary](summarise) of an output.
     Output(String),
 }

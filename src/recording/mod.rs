@@ -49,7 +49,7 @@ pub use replay::{Divergence, Replay, ReplayOutcome, ReplayStep};
 
 use crate::identity::Identity;
 use crate::node::{Input, Monitor, Options, Output, StorageItem};
-use crate::time::{Instant, Now};
+use crate::time::Now;
 
 /// The reason why a [`Recorder`] has stopped. The node keeps running without it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -127,7 +127,7 @@ impl Monitor for Recorder {
         self.write(|writer| file::write_header(writer, &arguments));
     }
 
-    fn on_input(&self, now: Instant, input: &Input) {
+    fn on_input(&self, now: Now, input: &Input) {
         self.write(|writer| {
             file::write_item(writer, &Entry::Input(now, input.clone()))?;
             // An input that crashes the node must be in the file.

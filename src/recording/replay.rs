@@ -204,9 +204,9 @@ impl Replay {
         let Entry::Input(now, input) = self.entries.pop_front()? else {
             return None;
         };
-        let step = self.begin_step(now, describe(&input));
+        let step = self.begin_step(now.instant, describe(&input));
         // If the recorded node refused the input and this one does not, their outputs will differ.
-        let _ = self.node.as_mut()?.apply(now, input);
+        let _ = self.node.as_mut()?.handle(now, input);
         Some(step)
     }
 

@@ -717,7 +717,7 @@ fn tree_parent_that_withholds_posts_is_penalized_and_replaced() {
         );
         let adversaries = [9, 10].map(|index| Network::identity_of(index).id());
         let mut penalized = 0;
-        for overlay in net.bots().take(9).filter_map(|bot| net.node(bot).overlay()) {
+        for overlay in net.bots().take(9).map(|bot| net.node(bot).overlay()) {
             assert!(
                 overlay.penalized().all(|peer| adversaries.contains(&peer)),
                 "an honest bot was penalized"

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Instant;
 
-use interbot::Quota;
+use interbot::data::Quota;
 use interbot::prelude::*;
 use interbot_host::Builder;
 

@@ -1,15 +1,14 @@
-//! Completes responses and events with the large values (blobs) that are kept in storage.
+//! Completes responses and events with the blobs that are kept in storage.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use super::Reply;
+use super::RequestContext;
 use crate::api::{Error, ErrorKind, Json, RequestId, Response};
-use crate::node::Node;
+use crate::node::core::Core;
 use crate::protocol::data::{Value, ValueHash};
-use crate::time::Instant;
 
 /// For each value of a response or event, in order: the hash of its blob if it is still missing.
 #[derive(Clone, Default)]
@@ -74,88 +73,78 @@ fn values_of(response: &mut Response) -> Vec<&mut Json> {
     }
 }
 
-/// The blobs that are being loaded for reads and watches.
+/// The reads and watches that have asked for each blob. Some may have ended since.
 #[derive(Default)]
-pub(super) struct BlobLoads {
-    responses: BTreeMap<RequestId, (Response, MissingBlobs)>,
-    /// The reads and watches that have asked for each blob. Some may have ended since.
-    waiters: BTreeMap<ValueHash, BTreeSet<RequestId>>,
-}
+pub(super) struct BlobLoads(BTreeMap<ValueHash, BTreeSet<RequestId>>);
 
 impl BlobLoads {
-    pub(super) fn remove(&mut self, id: RequestId) {
-        self.responses.remove(&id);
+    pub(super) fn load(&mut self, core: &mut Core, id: RequestId, hash: ValueHash) {
+        let (now, waiters) = (core.now(), self.0.entry(hash).or_default());
+        if waiters.is_empty() {
+            core.replica().load_blob(now, hash);
+        }
+        waiters.insert(id);
     }
 
-    /// Returns the number of reads that wait for blobs.
-    pub(super) fn reads(&self) -> usize {
-        self.responses.len()
+    pub(super) fn take_waiters(&mut self, hash: ValueHash) -> BTreeSet<RequestId> {
+        self.0.remove(&hash).unwrap_or_default()
     }
 }
 
-impl Node {
+/// The responses to reads that wait for blobs.
+#[derive(Default)]
+pub(super) struct IncompleteReads(BTreeMap<RequestId, (Response, MissingBlobs)>);
+
+impl IncompleteReads {
+    pub(super) fn len(&self) -> usize {
+        self.0.len()
+    }
+
+    pub(super) fn remove(&mut self, id: RequestId) {
+        self.0.remove(&id);
+    }
+
     /// Answers a read with `response` once the `missing` blobs have been loaded into it.
-    pub(super) fn reply_with_blobs(
+    pub(super) fn finish_with_blobs(
         &mut self,
-        now: Instant,
+        cx: &mut RequestContext<'_>,
+        loads: &mut BlobLoads,
         id: RequestId,
         response: Response,
         missing: MissingBlobs,
-    ) -> Reply {
+    ) {
         if missing.is_empty() {
-            return Reply::Now(response);
+            return cx.finish(id, Ok(response));
         }
         for hash in missing.iter() {
-            self.load_blob_for(now, id, hash);
+            loads.load(cx.core, id, hash);
         }
-        self.requests
-            .blobs
-            .responses
-            .insert(id, (response, missing));
-        Reply::Later
+        self.0.insert(id, (response, missing));
     }
 
-    /// Starts to load a blob for the read or watch `id`.
-    pub(super) fn load_blob_for(&mut self, now: Instant, id: RequestId, hash: ValueHash) {
-        let waiters = self.requests.blobs.waiters.entry(hash).or_default();
-        let is_loading = !waiters.is_empty();
-        waiters.insert(id);
-        if !is_loading {
-            self.with_replica(now, |replica, now| replica.load_blob(now, hash));
-        }
-    }
-
-    /// Passes a loaded blob to the reads and watches that wait for it. `blob` is `None` if neither
-    /// storage nor a neighbour has it.
-    pub(super) fn handle_blob(&mut self, now: Instant, hash: ValueHash, blob: Option<&Bytes>) {
-        for id in self
-            .requests
-            .blobs
-            .waiters
-            .remove(&hash)
-            .unwrap_or_default()
-        {
-            let Some((mut response, mut missing)) = self.requests.blobs.responses.remove(&id)
-            else {
-                self.complete_watch_events(now, id, hash, blob);
-                continue;
-            };
-            let Some(blob) = blob else {
-                let message = "a stored value is damaged, and no connected member has a copy";
-                let error = Error::new(ErrorKind::Unavailable, message)
-                    .with_hint("the value returns when a member that has it is online");
-                self.finish(id, Err(error));
-                continue;
-            };
-            missing.fill(values_of(&mut response), hash, blob);
-            if missing.is_empty() {
-                self.finish(id, Ok(response));
-            } else {
-                self.requests
-                    .blobs
-                    .responses
-                    .insert(id, (response, missing));
-            }
+    /// Passes a blob to `id`, if that is a read. `blob` is `None` if neither storage nor a
+    /// neighbour has it.
+    pub(super) fn handle_blob(
+        &mut self,
+        cx: &mut RequestContext<'_>,
+        id: RequestId,
+        hash: ValueHash,
+        blob: Option<&Bytes>,
+    ) {
+        let Some((mut response, mut missing)) = self.0.remove(&id) else {
+            return;
+        };
+        let Some(blob) = blob else {
+            let message = "a stored value is damaged, and no connected member has a copy";
+            let error = Error::new(ErrorKind::Unavailable, message)
+                .with_hint("the value returns when a member that has it is online");
+            return cx.finish(id, Err(error));
+        };
+        missing.fill(values_of(&mut response), hash, blob);
+        if missing.is_empty() {
+            cx.finish(id, Ok(response));
+        } else {
+            self.0.insert(id, (response, missing));
         }
     }
 }

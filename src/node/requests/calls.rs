@@ -1,23 +1,188 @@
 //! Outgoing command calls.
 
+use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::subscriptions::Subscription;
-use super::{Awaited, Reply};
+use super::{Handlers, Reply, RequestContext};
 use crate::api::{self, Error, ErrorKind, Json, RequestId, Response};
 use crate::identity::BotId;
-use crate::node::Node;
+use crate::node::core::Core;
 use crate::protocol::commands::{
     CallError, CallId, CallRequest, CallStatus, CallTarget, CommandName, MAX_CALL_TIMEOUT_MS,
     MAX_PAYLOAD,
 };
-use crate::time::Instant;
 
 /// How long a call waits for results by default, in milliseconds.
 pub(super) const DEFAULT_CALL_TIMEOUT_MS: u64 = 30_000;
+
+/// The calls of other members' commands that have not ended.
+#[derive(Default)]
+pub(super) struct Calls(BTreeMap<CallId, PendingCall>);
+
+struct PendingCall {
+    request: RequestId,
+    command: String,
+    /// `true` for a call to all members, whose results are the events of a subscription.
+    is_to_all: bool,
+    /// The latest final status of a call to one member.
+    last: Option<(BotId, CallStatus)>,
+}
+
+impl Calls {
+    pub(super) fn call(
+        &mut self,
+        cx: &mut RequestContext<'_>,
+        handlers: &mut Handlers,
+        id: RequestId,
+        params: api::Call,
+    ) -> Result<Reply, Error> {
+        let api::Call {
+            command,
+            arguments,
+            member,
+            timeout_ms,
+        } = params;
+        let mut request = call_request(CallTarget::Any, &command, arguments, timeout_ms)?;
+        cx.require_membership()?;
+        let callee = member.map(|member| cx.core.members().find(&member));
+        match callee.transpose()? {
+            Some(callee) if callee != cx.core.id() => request.target = CallTarget::One(callee),
+            None if is_offered_remotely(cx.core, &command) => {}
+            None if !is_offered(cx.core, &command) => {
+                let message = format!("no member has registered the command `{command}`");
+                return Err(Error::new(ErrorKind::UnknownCommand, message)
+                    .with_hint("check its name, and that a member which offers it is online"));
+            }
+            _ => return handlers.call_locally(cx, id, request),
+        }
+        self.start(cx.core, id, request)?;
+        Ok(Reply::Later)
+    }
+
+    pub(super) fn call_all(
+        &mut self,
+        cx: &mut RequestContext<'_>,
+        id: RequestId,
+        params: api::CallAll,
+    ) -> Result<Reply, Error> {
+        let request = call_request(
+            CallTarget::All,
+            &params.command,
+            params.arguments,
+            params.timeout_ms,
+        )?;
+        cx.require_membership()?;
+        let has_callees = match self.start(cx.core, id, request) {
+            Ok(()) => true,
+            Err(CallError::NoTarget) => false,
+            Err(error) => return Err(error.into()),
+        };
+        cx.open_subscription(id, Response::CallAll(()));
+        if !has_callees {
+            cx.end_subscription(id);
+        }
+        Ok(Reply::Later)
+    }
+
+    fn start(
+        &mut self,
+        core: &mut Core,
+        id: RequestId,
+        request: CallRequest,
+    ) -> Result<(), CallError> {
+        let pending = PendingCall {
+            request: id,
+            command: request.name.as_str().into(),
+            is_to_all: request.target == CallTarget::All,
+            last: None,
+        };
+        let now = core.now();
+        self.0.insert(core.commands().call(now, request)?, pending);
+        Ok(())
+    }
+
+    pub(super) fn remove(&mut self, id: RequestId) {
+        self.0.retain(|_, pending| pending.request != id);
+    }
+
+    pub(super) fn handle_status(
+        &mut self,
+        cx: &mut RequestContext<'_>,
+        call: CallId,
+        from: BotId,
+        status: CallStatus,
+    ) {
+        let Some(pending) = self.0.get_mut(&call).filter(|_| status.is_final()) else {
+            return;
+        };
+        if !pending.is_to_all {
+            // K-4: if this callee has declined, another one may still run the command.
+            pending.last = Some((from, status));
+        } else if status != CallStatus::UnknownCommand {
+            pending.deliver_result(cx, from, Some(status));
+        }
+    }
+
+    /// `unfinished` are the callees that have reported no final status.
+    pub(super) fn handle_end(
+        &mut self,
+        cx: &mut RequestContext<'_>,
+        call: CallId,
+        unfinished: Vec<(BotId, Option<CallStatus>)>,
+    ) {
+        let Some(pending) = self.0.remove(&call) else {
+            return;
+        };
+        if pending.is_to_all {
+            for (callee, status) in unfinished {
+                let machines = cx.core.machines();
+                let may_offer = machines.heads.info(&callee).is_none()
+                    || machines
+                        .commands
+                        .has_remote_command(&callee, &pending.command);
+                if status.is_some() || may_offer {
+                    pending.deliver_result(cx, callee, status);
+                }
+            }
+            return cx.end_subscription(pending.request);
+        }
+        let last = pending.last.map(|(from, status)| (from, Some(status)));
+        let furthest = unfinished
+            .into_iter()
+            .max_by_key(|(_, status)| status.is_some());
+        let (callee, status) = furthest.or(last).unwrap_or((cx.core.id(), None));
+        cx.finish(
+            pending.request,
+            call_reply(&pending.command, cx.named(callee), status),
+        );
+    }
+}
+
+impl PendingCall {
+    fn deliver_result(
+        &self,
+        cx: &mut RequestContext<'_>,
+        callee: BotId,
+        status: Option<CallStatus>,
+    ) {
+        let from = cx.named(callee);
+        let (result, error) = match call_result(&self.command, &from, status) {
+            Ok(result) => (result, None),
+            Err(error) => (Json::NULL, Some(error)),
+        };
+        cx.deliver(
+            self.request,
+            api::Event::CallResult {
+                from,
+                result,
+                error,
+            },
+        );
+    }
+}
 
 /// Validates the parameters that calls to one and to all members have in common.
 fn call_request(
@@ -38,190 +203,33 @@ fn call_request(
     Ok(request)
 }
 
-impl Node {
-    /// Returns `true` if another member is known to have registered `command`.
-    fn is_offered_remotely(&self, command: &str) -> bool {
-        let commands = &self.machines.commands;
-        let mut others = self.members.iter().filter(|member| **member != self.id());
-        others.any(|member| commands.has_remote_command(member, command))
-    }
+fn is_offered_remotely(core: &Core, command: &str) -> bool {
+    let machines = core.machines();
+    let mut others = machines
+        .members()
+        .iter()
+        .filter(|member| **member != core.id());
+    others.any(|member| machines.commands.has_remote_command(member, command))
+}
 
-    /// Returns `true` if any member, including this bot, is known to have registered `command`.
-    pub(super) fn is_offered(&self, command: &str) -> bool {
-        self.requests.handlers.contains(command) || self.is_offered_remotely(command)
-    }
+/// Returns `true` if any member, including this bot, is known to have registered `command`.
+pub(super) fn is_offered(core: &Core, command: &str) -> bool {
+    let mut own = core.machines().commands.registered_commands();
+    own.any(|(name, _)| name.as_str() == command) || is_offered_remotely(core, command)
+}
 
-    pub(super) fn on_call(
-        &mut self,
-        now: Instant,
-        id: RequestId,
-        params: api::Call,
-    ) -> Result<Reply, Error> {
-        let api::Call {
-            command,
-            arguments,
-            member,
-            timeout_ms,
-        } = params;
-        let mut request = call_request(CallTarget::Any, &command, arguments, timeout_ms)?;
-        self.require_membership()?;
-        let callee = member.map(|member| self.find_member(&member)).transpose()?;
-        match callee {
-            Some(callee) if callee != self.id() => request.target = CallTarget::One(callee),
-            None if self.is_offered_remotely(&command) => {}
-            None if !self.is_offered(&command) => {
-                let message = format!("no member has registered the command `{command}`");
-                return Err(Error::new(ErrorKind::UnknownCommand, message)
-                    .with_hint("check its name, and that a member which offers it is online"));
-            }
-            _ => return self.call_locally(now, id, request),
-        }
-        let call = self.machines.commands.call(self.clocks(now), request)?;
-        Ok(self.wait_for(
-            id,
-            Awaited::Call {
-                call,
-                command,
-                status: None,
-            },
-            None,
-        ))
-    }
-
-    pub(super) fn on_call_all(
-        &mut self,
-        now: Instant,
-        id: RequestId,
-        params: api::CallAll,
-    ) -> Result<Reply, Error> {
-        let api::CallAll {
-            command,
-            arguments,
-            timeout_ms,
-        } = params;
-        let request = call_request(CallTarget::All, &command, arguments, timeout_ms)?;
-        self.require_membership()?;
-        let call = match self.machines.commands.call(self.clocks(now), request) {
-            Err(CallError::NoTarget) => None,
-            call => Some(call?),
-        };
-        self.open_subscription(id, Response::CallAll(()), Subscription::CallAll);
-        let Some(call) = call else {
-            self.end_subscription(id);
-            return Ok(Reply::Later);
-        };
-        Ok(self.wait_for(
-            id,
-            Awaited::Call {
-                call,
-                command,
-                status: None,
-            },
-            None,
-        ))
-    }
-
-    /// Returns the request that made `call` and the name of its command, unless it has ended.
-    fn find_call(&self, call: CallId) -> Option<(RequestId, String)> {
-        self.requests
-            .awaited
-            .iter()
-            .find_map(|(id, awaited)| match awaited {
-                Awaited::Call {
-                    call: other,
-                    command,
-                    ..
-                } if *other == call => Some((*id, command.clone())),
-                _ => None,
-            })
-    }
-
-    pub(super) fn handle_call_status(&mut self, call: CallId, from: BotId, status: CallStatus) {
-        let Some((id, command)) = self.find_call(call).filter(|_| status.is_final()) else {
-            return;
-        };
-        if self.requests.subscriptions.contains_key(&id) {
-            if status != CallStatus::UnknownCommand {
-                self.deliver_call_result(id, &command, from, Some(status));
-            }
-        } else if let Some(Awaited::Call { status: last, .. }) = self.requests.awaited.get_mut(&id)
-        {
-            // K-4: if this callee has declined, another one may still run the command.
-            *last = Some((from, status));
-        }
-    }
-
-    /// Handles the end of a call. `unfinished` are the callees that have reported no final status.
-    pub(super) fn handle_call_end(
-        &mut self,
-        call: CallId,
-        unfinished: Vec<(BotId, Option<CallStatus>)>,
-    ) {
-        let Some((id, command)) = self.find_call(call) else {
-            return;
-        };
-        if self.requests.subscriptions.contains_key(&id) {
-            for (callee, status) in unfinished {
-                let may_offer = self.machines.heads.info(&callee).is_none()
-                    || self.machines.commands.has_remote_command(&callee, &command);
-                if status.is_some() || may_offer {
-                    self.deliver_call_result(id, &command, callee, status);
-                }
-            }
-            return self.end_subscription(id);
-        }
-        let last = match self.requests.awaited.remove(&id) {
-            Some(Awaited::Call { status, .. }) => status.map(|(from, status)| (from, Some(status))),
-            _ => None,
-        };
-        let furthest = unfinished
-            .into_iter()
-            .max_by_key(|(_, status)| status.is_some());
-        let (callee, status) = furthest.or(last).unwrap_or((self.id(), None));
-        self.finish_call(id, &command, callee, status);
-    }
-
-    /// Answers a call to one member with the last status that `callee` has reported.
-    pub(super) fn finish_call(
-        &mut self,
-        id: RequestId,
-        command: &str,
-        callee: BotId,
-        status: Option<CallStatus>,
-    ) {
-        let from = self.named(callee);
-        let result = call_result(command, &from, status);
-        self.finish(
-            id,
-            result.map(|result| Response::Call(api::CallReply { from, result })),
-        );
-    }
-
-    fn deliver_call_result(
-        &mut self,
-        id: RequestId,
-        command: &str,
-        callee: BotId,
-        status: Option<CallStatus>,
-    ) {
-        let from = self.named(callee);
-        let (result, error) = match call_result(command, &from, status) {
-            Ok(result) => (result, None),
-            Err(error) => (Json::NULL, Some(error)),
-        };
-        self.deliver(
-            id,
-            api::Event::CallResult {
-                from,
-                result,
-                error,
-            },
-        );
-    }
+/// Returns the answer to a call to one member.
+pub(super) fn call_reply(
+    command: &str,
+    from: api::NamedBot,
+    status: Option<CallStatus>,
+) -> Result<Response, Error> {
+    let result = call_result(command, &from, status)?;
+    Ok(Response::Call(api::CallReply { from, result }))
 }
 
 /// Converts the last status that a callee has reported, if any, into the result of the call.
-pub(super) fn call_result(
+fn call_result(
     command: &str,
     callee: &api::NamedBot,
     status: Option<CallStatus>,

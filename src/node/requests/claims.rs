@@ -1,67 +1,54 @@
-//! Claims on tasks. A claim lasts as long as its subscription.
+//! Claims on tasks. A claim's ticket is the id of its request, and it lasts as long as the
+//! subscription.
 
 use core::time::Duration;
 
-use super::Reply;
-use super::subscriptions::Subscription;
+use super::{Reply, RequestContext};
 use crate::api::{self, Error, RequestId, Response};
-use crate::node::Node;
+use crate::node::core::Core;
 use crate::protocol::claims::{ClaimUpdate, TaskId, Ticket};
-use crate::time::Instant;
 
-impl Node {
-    pub(super) fn on_claim(
-        &mut self,
-        now: Instant,
-        id: RequestId,
-        params: &api::Claim,
-    ) -> Result<Reply, Error> {
-        self.require_membership()?;
-        let (clocks, task) = (self.clocks(now), TaskId::new(&params.group, &params.key));
-        let lease = Duration::from_millis(params.lease_ms);
-        self.machines
-            .claims
-            .claim(clocks, task, Ticket(id.0), lease)?;
-        // The subscription starts before the response, so that cancelling withdraws the bid.
-        self.requests.subscriptions.insert(id, Subscription::Claim);
-        Ok(Reply::Later)
-    }
+pub(super) fn claim(
+    cx: &mut RequestContext<'_>,
+    id: RequestId,
+    params: &api::Claim,
+) -> Result<Reply, Error> {
+    cx.require_membership()?;
+    let (now, task) = (cx.core.now(), TaskId::new(&params.group, &params.key));
+    let lease = Duration::from_millis(params.lease_ms);
+    cx.core.claims().claim(now, task, Ticket(id.0), lease)?;
+    Ok(Reply::Later)
+}
 
-    pub(super) fn on_complete_claim(
-        &mut self,
-        now: Instant,
-        params: &api::CompleteClaim,
-    ) -> Result<Reply, Error> {
-        let (clocks, task) = (self.clocks(now), TaskId::new(&params.group, &params.key));
-        let retention = params
-            .retention_ms
-            .map_or(api::CompleteClaim::DEFAULT_RETENTION, Duration::from_millis);
-        self.machines.claims.finish(clocks, task, retention)?;
-        Ok(Reply::Now(Response::CompleteClaim(())))
-    }
+pub(super) fn complete(core: &mut Core, params: &api::CompleteClaim) -> Result<Reply, Error> {
+    let (now, task) = (core.now(), TaskId::new(&params.group, &params.key));
+    let retention = params
+        .retention_ms
+        .map_or(api::CompleteClaim::DEFAULT_RETENTION, Duration::from_millis);
+    core.claims().finish(now, task, retention)?;
+    Ok(Reply::Now(Response::CompleteClaim(())))
+}
 
-    /// Passes the task of the claim `id` to the next claimant, unless the claim has ended.
-    pub(super) fn release_claim(&mut self, id: RequestId) {
-        let clocks = self.clocks(self.now);
-        self.machines.claims.release(clocks, Ticket(id.0));
-    }
+/// Withdraws the bid or passes on the task, if `id` is a claim that has not ended.
+pub(super) fn release(core: &mut Core, id: RequestId) {
+    let now = core.now();
+    core.claims().release(now, Ticket(id.0));
+}
 
-    /// Turns a change of a claim into the response or the last events of its subscription.
-    pub(in crate::node) fn on_claim_update(&mut self, ticket: Ticket, update: ClaimUpdate) {
-        let id = RequestId(ticket.0);
-        match update {
-            ClaimUpdate::Won => return self.finish(id, Ok(Response::Claim(true))),
-            ClaimUpdate::AlreadyDone => self.finish(id, Ok(Response::Claim(false))),
-            ClaimUpdate::Aborted => {
-                let error = self
-                    .require_membership()
-                    .err()
-                    .unwrap_or_else(Error::stopped);
-                self.finish(id, Err(error));
-            }
-            ClaimUpdate::Lost => self.deliver(id, api::Event::ClaimLost),
-            ClaimUpdate::Finished => {}
+pub(super) fn handle_update(cx: &mut RequestContext<'_>, ticket: Ticket, update: ClaimUpdate) {
+    let id = RequestId(ticket.0);
+    match update {
+        ClaimUpdate::Won => {
+            cx.open_subscription(id, Response::Claim(true));
+            return;
         }
-        self.end_subscription(id);
+        ClaimUpdate::AlreadyDone => _ = cx.open_subscription(id, Response::Claim(false)),
+        ClaimUpdate::Aborted => {
+            let error = cx.require_membership().err().unwrap_or_else(Error::stopped);
+            cx.finish(id, Err(error));
+        }
+        ClaimUpdate::Lost => cx.deliver(id, api::Event::ClaimLost),
+        ClaimUpdate::Finished => {}
     }
+    cx.end_subscription(id);
 }

@@ -1,96 +1,121 @@
-//! Selects the handler of each request.
+//! Passes each request to its family.
 
 use core::time::Duration;
 
-use super::Reply;
-use crate::api::{Error, Request, RequestId, Response};
-use crate::node::Node;
-use crate::time::Instant;
+use super::{
+    Reply, RequestContext, Requests, claims, members, peers, posts, proposals, read, status, write,
+};
+use crate::api::{Error, ErrorKind, Request, RequestId, Response};
+use crate::node::core::Core;
 
-impl Node {
+impl Requests {
     /// Executes a pending request, and answers it unless it has to wait.
-    pub(super) fn execute_and_answer(&mut self, now: Instant, id: RequestId, request: Request) {
-        match self.execute(now, id, request) {
-            Ok(Reply::Now(response)) => self.finish(id, Ok(response)),
-            Ok(Reply::Durable(response)) => self.finish_when_durable(id, response),
+    pub(super) fn execute_and_answer(&mut self, core: &mut Core, id: RequestId, request: Request) {
+        let reply = self.execute(core, id, request);
+        let cx = &mut RequestContext::new(core, &mut self.replies, &mut self.feed);
+        match reply {
+            Ok(Reply::Now(response)) => cx.finish(id, Ok(response)),
+            Ok(Reply::Durable(response)) => cx.finish_when_durable(id, response),
+            Ok(Reply::Incomplete(response, missing)) => {
+                self.reads
+                    .finish_with_blobs(cx, &mut self.blob_loads, id, response, missing);
+            }
             Ok(Reply::Later) => {}
-            Err(error) => self.finish(id, Err(error)),
+            Err(error) => cx.finish(id, Err(error)),
         }
     }
 
-    fn execute(&mut self, now: Instant, id: RequestId, request: Request) -> Result<Reply, Error> {
+    fn execute(
+        &mut self,
+        core: &mut Core,
+        id: RequestId,
+        request: Request,
+    ) -> Result<Reply, Error> {
+        let cx = &mut RequestContext::new(core, &mut self.replies, &mut self.feed);
         let answer = |response| Ok(Reply::Now(response));
         match request {
-            Request::Ready(params) => Ok(self.on_ready(now, id, &params)),
-            Request::GetStatus(_) => answer(Response::GetStatus(self.status(now))),
-            Request::GetMetrics(_) => answer(Response::GetMetrics(self.metrics(now))),
-            Request::ListPeers(_) => answer(Response::ListPeers(self.peers(now))),
-            Request::Connect(params) => self.on_connect_request(now, id, params),
-            Request::Disconnect(params) => self.on_disconnect(now, &params),
-            Request::SetAddresses(params) => self.on_set_addresses(now, params),
-            Request::Events(_) => Ok(self.on_events(now, id)),
-            Request::GetTime(_) => answer(Response::GetTime(self.clocks(now))),
+            Request::Ready(params) => Ok(self.readiness.wait(cx, id, &params)),
+            Request::GetStatus(_) => {
+                let status = status::status(cx, &self.readiness, &self.recoveries, self.started_at);
+                answer(Response::GetStatus(status))
+            }
+            Request::GetMetrics(_) => {
+                let status = status::status(cx, &self.readiness, &self.recoveries, self.started_at);
+                answer(Response::GetMetrics(status::metrics(
+                    cx,
+                    &status,
+                    self.handlers.running(),
+                )))
+            }
+            Request::ListPeers(_) => answer(Response::ListPeers(peers::list(cx.core))),
+            Request::Connect(params) => self.connects.connect(cx, id, params),
+            Request::Disconnect(params) => self.connects.disconnect(cx, &params),
+            Request::SetAddresses(params) => peers::set_addresses(cx.core, params),
+            Request::Events(_) => Ok(cx.subscribe_to_feed(id)),
+            Request::GetTime(_) => answer(Response::GetTime(cx.core.now())),
             Request::Sleep(params) => {
-                let deadline = now + Duration::from_millis(params.duration_ms);
-                self.requests.sleeps.set(id, Some(deadline));
-                Ok(Reply::Later)
+                let deadline = cx.now() + Duration::from_millis(params.duration_ms);
+                Ok(self.sleeps.wait(id, (), Some(deadline)))
             }
-            Request::Cancel(params) => Ok(self.on_cancel(now, id, params.request)),
-            Request::Stop(_) => Ok(self.on_stop(now, id)),
+            Request::Cancel(params) => {
+                if params.request != id {
+                    self.handlers.abandon_invocations(cx, params.request);
+                    let error = Error::new(ErrorKind::Cancelled, "the request was cancelled");
+                    self.abort(core, params.request, error);
+                }
+                answer(Response::Cancel(()))
+            }
+            Request::Stop(_) => Ok(self.stop.request(cx.now(), id)),
 
-            Request::Get(params) => self.on_get(now, id, &params),
-            Request::Put(params) => self.on_put(now, params),
-            Request::PutBatch(params) => self.on_put_batch(now, params),
-            Request::Delete(params) => self.on_delete(now, &params),
-            Request::Scan(params) => self.on_scan(now, id, &params),
-            Request::History(params) => self.on_history(now, id, &params),
-            Request::Watch(params) => self.on_watch(id, params),
-            Request::Increment(params) => self.on_increment(now, &params),
-            Request::GetCounter(params) => self.on_get_counter(&params),
-            Request::ScanCounters(params) => self.on_scan_counters(&params),
-            Request::GetEndorsed(params) => self.on_get_endorsed(now, id, &params),
-            Request::ScanEndorsed(params) => self.on_scan_endorsed(now, id, &params),
-            Request::WatchEndorsed(params) => self.on_watch_endorsed(now, id, params),
-            Request::ListNamespaces(_) => self.on_list_namespaces(),
+            Request::Get(params) => read::get(cx.core, &params),
+            Request::Put(params) => write::put(cx, params),
+            Request::PutBatch(params) => write::put_batch(cx, params),
+            Request::Delete(params) => write::delete(cx, &params),
+            Request::Scan(params) => read::scan(cx.core, &params),
+            Request::History(params) => read::history(cx.core, &params),
+            Request::Watch(params) => self.watches.watch(cx, id, params),
+            Request::Increment(params) => write::increment(cx, &params),
+            Request::GetCounter(params) => read::get_counter(cx.core, &params),
+            Request::ScanCounters(params) => read::scan_counters(cx.core, &params),
+            Request::GetEndorsed(params) => read::get_endorsed(cx.core, &params),
+            Request::ScanEndorsed(params) => read::scan_endorsed(cx.core, &params),
+            Request::WatchEndorsed(params) => self.watches.watch_endorsed(cx, id, params),
+            Request::ListNamespaces(_) => read::list_namespaces(cx.core),
 
-            Request::Publish(params) => self.on_publish(now, &params),
-            Request::Subscribe(params) => self.on_subscribe(id, params),
-            Request::RegisterCommand(params) => self.on_register_command(now, id, params),
-            Request::UnregisterCommand(params) => Ok(self.on_unregister_command(&params)),
-            Request::Respond(params) => self.on_respond(now, params),
-            Request::Call(params) => self.on_call(now, id, params),
-            Request::CallAll(params) => self.on_call_all(now, id, params),
-            Request::SendMessage(params) => self.on_send(now, &params),
-            Request::Inbox(_) => self.on_inbox(now, id),
-            Request::Acknowledge(params) => self.on_acknowledge(now, &params),
-            Request::Claim(params) => self.on_claim(now, id, &params),
-            Request::CompleteClaim(params) => self.on_complete_claim(now, &params),
+            Request::Publish(params) => posts::publish(cx, &params),
+            Request::Subscribe(params) => self.topics.subscribe(cx, id, params),
+            Request::RegisterCommand(params) => self.handlers.register(cx, id, params),
+            Request::UnregisterCommand(params) => Ok(self.handlers.unregister(cx, &params)),
+            Request::Respond(params) => self.handlers.respond(cx, params),
+            Request::Call(params) => self.calls.call(cx, &mut self.handlers, id, params),
+            Request::CallAll(params) => self.calls.call_all(cx, id, params),
+            Request::SendMessage(params) => self.inboxes.send(cx, &params),
+            Request::Inbox(_) => Ok(self.inboxes.subscribe(cx, id)),
+            Request::Acknowledge(params) => self.inboxes.acknowledge(cx, &params),
+            Request::Claim(params) => claims::claim(cx, id, &params),
+            Request::CompleteClaim(params) => claims::complete(cx.core, &params),
 
-            Request::ListMembers(_) => answer(Response::ListMembers(self.list_members())),
+            Request::ListMembers(_) => answer(Response::ListMembers(members::list(cx.core))),
             Request::GetMember(params) => {
-                let member = self.find_member(&params.member)?;
-                answer(Response::GetMember(self.describe_member(member)))
+                let member = cx.core.members().find(&params.member)?;
+                answer(Response::GetMember(members::describe(cx.core, member)))
             }
-            Request::SetMembers(params) => self.on_set_members(now, params),
-            Request::GetHealth(_) => answer(Response::GetHealth(self.describe_health()?)),
-            Request::GetRules(_) => {
-                answer(Response::GetRules(*self.voted_ledger()?.state().rules()))
-            }
-            Request::Invite(params) => self.on_invite(now, &params),
-            Request::ListJoinRequests(_) => self.on_list_join_requests(),
-            Request::ListProposals(params) => self.on_list_proposals(&params),
-            Request::GetProposal(params) => answer(Response::GetProposal(
-                self.lookup_proposal(&params.proposal)?,
-            )),
-            Request::Propose(params) => self.on_propose(now, id, params),
-            Request::Vote(params) => self.on_vote(now, id, &params),
-            Request::Withdraw(params) => self.on_withdraw(now, id, &params),
-            Request::Resign(_) => self.on_resign(now, id),
-            Request::Leave(_) => self.on_leave(now, id),
-            Request::GetProof(params) => self.on_get_proof(&params),
-            Request::PrepareRecovery(params) => self.on_prepare_recovery(now, &params),
-            Request::FetchCheckpoint(params) => self.on_fetch_checkpoint(now, id, &params),
-            Request::ConfirmCheckpoint(params) => self.on_confirm_checkpoint(now, id, &params),
+            Request::SetMembers(params) => members::set(cx, params),
+            Request::GetHealth(_) => answer(Response::GetHealth(members::health(cx)?)),
+            Request::GetRules(_) => answer(Response::GetRules(*cx.ledger()?.state().rules())),
+            Request::Invite(params) => members::invite(cx, &params),
+            Request::ListJoinRequests(_) => members::list_join_requests(cx),
+            Request::ListProposals(params) => proposals::list(cx, &params),
+            Request::GetProposal(params) => proposals::get(cx, &params),
+            Request::Propose(params) => self.voting.propose(cx, &self.readiness, id, params),
+            Request::Vote(params) => self.voting.vote(cx, &self.readiness, id, &params),
+            Request::Withdraw(params) => self.voting.withdraw(cx, &self.readiness, id, &params),
+            Request::Resign(_) => self.voting.resign(cx, &self.readiness, id),
+            Request::Leave(_) => self.voting.leave(cx, &self.readiness, id),
+            Request::GetProof(params) => proposals::get_proof(cx, &params),
+            Request::PrepareRecovery(params) => self.recoveries.prepare(cx, &params),
+            Request::FetchCheckpoint(params) => self.recoveries.fetch(cx, id, &params),
+            Request::ConfirmCheckpoint(params) => self.recoveries.confirm(cx, id, &params),
         }
     }
 }

@@ -37,13 +37,13 @@ classify! {
 
     IdError {
         IdError::InvalidLength { .. } => InvalidArgument: "copy it again in full",
-        IdError::InvalidChecksum { .. } => InvalidArgument: "it was probably mistyped, so copy it again",
+        IdError::InvalidChecksum { .. } => InvalidArgument:
+            "it was probably mistyped, so copy it again",
         IdError::WeakKey => InvalidArgument: "no correct bot has such a key, so do not admit it",
         _ => InvalidArgument,
     }
 
     WriteError {
-        WriteError::Disabled => InvalidState,
         WriteError::WrongMergeKind
         | WriteError::InvalidKey
         | WriteError::AlreadyExpired
@@ -62,7 +62,6 @@ classify! {
     PublishError {
         PublishError::TooLong(_) => TooLarge,
         PublishError::TopicTooLong(_) => InvalidArgument,
-        PublishError::Busy => Busy,
     }
 
     CallError {
@@ -91,8 +90,6 @@ classify! {
 
     DialError {
         DialError::SelfConnection | DialError::InvalidAddress => InvalidArgument,
-        DialError::NotAMember(_) => NotFound,
-        DialError::OutputQueueFull(_) => Busy,
         DialError::TooManyTargets(_) => Busy: "disconnect from another member first",
     }
 
@@ -106,7 +103,8 @@ classify! {
         InvalidTransaction::InvalidText
         | InvalidTransaction::InvalidKey
         | InvalidTransaction::InvalidRules(_) => InvalidArgument,
-        InvalidTransaction::TooFewValidators => InvalidState: "admit or promote another voter first",
+        InvalidTransaction::TooFewValidators => InvalidState:
+            "admit or promote another voter first",
         _ => InvalidState,
     }
 

@@ -6,27 +6,29 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use super::subscriptions::Subscription;
-use super::{Reply, invalid_argument};
+use super::{Reply, RequestContext, invalid_argument};
 use crate::api::{self, Error, ErrorKind, Json, RequestId, Response};
 use crate::crypto::{HPKE_OVERHEAD, SealPurpose};
 use crate::identity::BotId;
 use crate::macros::debug;
-use crate::node::Node;
-use crate::protocol::data::mailbox::MailId;
+use crate::node::core::Core;
+use crate::protocol::data::mailbox::{MailId, Mailbox};
 use crate::protocol::data::replica::SyncState;
-use crate::protocol::data::store::{StoreEvent, WriteError};
+use crate::protocol::data::store::StoreEvent;
 use crate::protocol::data::{DataEvent, MAX_VALUE_LEN, Namespace, Value, ValueHash};
-use crate::time::{Instant, UnixMillis};
+use crate::time::UnixMillis;
 
 /// How long a message is kept unless the request says otherwise: 7 days.
 const DEFAULT_TTL_MS: u64 = 7 * 24 * 60 * 60 * 1000;
 /// Maximum length of a message's body in bytes, such that its ciphertext fits into one value.
 const MAX_BODY_LEN: usize = MAX_VALUE_LEN - HPKE_OVERHEAD;
 
-/// The subscriptions to this bot's direct messages.
-#[derive(Default)]
+/// The result of loading a blob: its hash, and its contents unless they are lost.
+type LoadedBlob<'a> = (ValueHash, Option<&'a Bytes>);
+
+/// This bot's direct messages, and the subscriptions to them.
 pub(super) struct Inboxes {
+    mailbox: Mailbox,
     /// For each subscription and sender, the unacknowledged messages that it has been given.
     delivered: BTreeMap<RequestId, BTreeMap<BotId, BTreeSet<MailId>>>,
     /// The blob that the next message of each sender waits for. Its later messages wait too.
@@ -34,18 +36,17 @@ pub(super) struct Inboxes {
 }
 
 impl Inboxes {
-    pub(super) fn unsubscribe(&mut self, id: RequestId) {
-        self.delivered.remove(&id);
+    pub(super) fn new(local_id: BotId) -> Self {
+        Self {
+            mailbox: Mailbox::new(local_id),
+            delivered: BTreeMap::new(),
+            loading: BTreeMap::new(),
+        }
     }
-}
 
-/// The result of loading a blob: its hash, and its contents unless they are lost.
-type LoadedBlob<'a> = (ValueHash, Option<&'a Bytes>);
-
-impl Node {
-    pub(super) fn on_send(
+    pub(super) fn send(
         &mut self,
-        now: Instant,
+        cx: &mut RequestContext<'_>,
         params: &api::SendMessage,
     ) -> Result<Reply, Error> {
         let body = params.body.as_bytes();
@@ -56,126 +57,114 @@ impl Node {
             );
             return Err(Error::new(ErrorKind::TooLarge, message));
         }
-        self.require_membership()?;
-        let (clocks, recipient) = (self.clocks(now), self.find_member(&params.to)?);
-        let id = self.mailbox.next_id(clocks, recipient, self.random.u64());
+        cx.require_membership()?;
+        let (now, recipient) = (cx.core.now(), cx.core.members().find(&params.to)?);
+        let id = self.mailbox.next_id(now, recipient, cx.core.random().u64());
         let key = id.key();
-        let sealed = self
-            .sealer
-            .seal(SealPurpose::DirectMessage(&key), recipient.as_bytes(), body);
+        let purpose = SealPurpose::DirectMessage(&key);
+        let sealed = cx.core.sealer().seal(purpose, recipient.as_bytes(), body);
         let sealed = sealed.ok_or_else(|| invalid_argument("the recipient's key is invalid"))?;
-        let expiry = UnixMillis(
-            clocks
-                .wall
-                .0
-                .saturating_add(params.ttl_ms.unwrap_or(DEFAULT_TTL_MS)),
-        );
-        self.write_data(now, |replica, now| {
-            replica.put(now, Namespace::MAIL, &key, sealed.into(), Some(expiry))
-        })?;
-        Ok(Reply::Durable(Response::SendMessage(
-            id.reversed(self.id()).key(),
-        )))
+        let ttl = params.ttl_ms.unwrap_or(DEFAULT_TTL_MS);
+        let expiry = Some(UnixMillis(now.wall.0.saturating_add(ttl)));
+        cx.core
+            .replica()
+            .put(now, Namespace::MAIL, &key, sealed.into(), expiry)?;
+        let id = id.reversed(cx.core.id());
+        Ok(Reply::Durable(Response::SendMessage(id.key())))
     }
 
-    pub(super) fn on_inbox(&mut self, now: Instant, id: RequestId) -> Result<Reply, Error> {
-        self.store()?;
-        self.requests.inboxes.delivered.insert(id, BTreeMap::new());
-        self.open_subscription(id, Response::Inbox(()), Subscription::Inbox);
-        self.deliver_all_messages(now);
-        Ok(Reply::Later)
+    pub(super) fn subscribe(&mut self, cx: &mut RequestContext<'_>, id: RequestId) -> Reply {
+        self.delivered.insert(id, BTreeMap::new());
+        cx.open_subscription(id, Response::Inbox(()));
+        self.deliver_all(cx);
+        Reply::Later
     }
 
-    pub(super) fn on_acknowledge(
+    pub(super) fn remove(&mut self, id: RequestId) {
+        self.delivered.remove(&id);
+    }
+
+    pub(super) fn acknowledge(
         &mut self,
-        now: Instant,
+        cx: &mut RequestContext<'_>,
         params: &api::Acknowledge,
     ) -> Result<Reply, Error> {
         let id = MailId::parse(&params.message).ok_or_else(|| {
             invalid_argument("invalid message id").with_hint("use the id from the `message` event")
         })?;
-        self.require_membership()?;
-        self.acknowledge(now, id)?;
+        cx.require_membership()?;
+        self.mailbox
+            .acknowledge(cx.core.now(), cx.core.replica(), id)?;
         Ok(Reply::Durable(Response::Acknowledge(())))
     }
 
-    fn acknowledge(&mut self, now: Instant, id: MailId) -> Result<(), WriteError> {
-        let clocks = self.clocks(now);
-        let replica = self.machines.data.as_mut().ok_or(WriteError::Disabled)?;
-        self.mailbox.acknowledge(clocks, replica, id)
-    }
-
-    /// Updates the mailbox after an event of the shared data, and delivers the messages that have
-    /// become available.
-    pub(super) fn update_mailbox(&mut self, now: Instant, event: &DataEvent) {
-        let clocks = self.clocks(now);
-        let Some(replica) = &mut self.machines.data else {
-            return;
-        };
+    /// Updates the mailbox, and delivers the messages that have become available.
+    pub(super) fn handle_event(&mut self, cx: &mut RequestContext<'_>, event: &DataEvent) {
+        let now = cx.core.now();
         match event {
             DataEvent::State(SyncState::Synchronised { .. }) => {
-                let has_opened = self.mailbox.open(clocks, replica);
+                let has_opened = self.mailbox.open(now, cx.core.replica());
                 if has_opened {
-                    self.deliver_all_messages(now);
+                    self.deliver_all(cx);
                 }
             }
             DataEvent::Store(StoreEvent::Changed(change)) if change.namespace.is_reserved() => {
-                if let Some(sender) = self.mailbox.handle_change(clocks, replica, change) {
-                    self.deliver_messages(now, sender, None);
+                if let Some(sender) = self.mailbox.handle_change(now, cx.core.replica(), change) {
+                    self.deliver_from(cx, sender, None);
                 }
             }
             DataEvent::Blob { hash, value } => {
-                let loading = &mut self.requests.inboxes.loading;
-                let waiting = loading.iter().filter(|(_, awaited)| *awaited == hash);
+                let waiting = self.loading.iter().filter(|(_, awaited)| *awaited == hash);
                 for sender in waiting.map(|(sender, _)| *sender).collect::<Vec<_>>() {
-                    self.requests.inboxes.loading.remove(&sender);
-                    self.deliver_messages(now, sender, Some((*hash, value.as_ref())));
+                    self.loading.remove(&sender);
+                    self.deliver_from(cx, sender, Some((*hash, value.as_ref())));
                 }
             }
             _ => {}
         }
     }
 
-    fn deliver_all_messages(&mut self, now: Instant) {
+    fn deliver_all(&mut self, cx: &mut RequestContext<'_>) {
         for sender in self.mailbox.senders().collect::<Vec<_>>() {
-            self.deliver_messages(now, sender, None);
+            self.deliver_from(cx, sender, None);
         }
     }
 
     /// Gives each subscription the messages of `sender` that it lacks, in order, up to the first
     /// one whose blob has to be loaded.
-    fn deliver_messages(&mut self, now: Instant, sender: BotId, loaded: Option<LoadedBlob<'_>>) {
-        let inboxes = &mut self.requests.inboxes;
+    fn deliver_from(
+        &mut self,
+        cx: &mut RequestContext<'_>,
+        sender: BotId,
+        loaded: Option<LoadedBlob<'_>>,
+    ) {
         let mut missing: BTreeMap<MailId, Vec<RequestId>> = BTreeMap::new();
-        for (subscription, senders) in &mut inboxes.delivered {
+        for (subscription, senders) in &mut self.delivered {
             let delivered = senders.entry(sender).or_default();
             delivered.retain(|id| self.mailbox.is_unacknowledged(*id));
-            for id in self
-                .mailbox
-                .deliverable(sender)
-                .filter(|id| !delivered.contains(id))
-            {
+            let deliverable = self.mailbox.deliverable(sender);
+            for id in deliverable.filter(|id| !delivered.contains(id)) {
                 missing.entry(id).or_default().push(*subscription);
             }
         }
-        if inboxes.loading.contains_key(&sender) {
+        if self.loading.contains_key(&sender) {
             return;
         }
         for (id, subscriptions) in missing {
-            let message = match self.read_message(now, id, loaded) {
+            let message = match self.read_message(cx.core, id, loaded) {
                 Ok(message) => message,
                 Err(hash) => {
-                    self.requests.inboxes.loading.insert(sender, hash);
-                    self.with_replica(now, |replica, now| replica.load_blob(now, hash));
-                    return;
+                    self.loading.insert(sender, hash);
+                    let now = cx.core.now();
+                    return cx.core.replica().load_blob(now, hash);
                 }
             };
             for subscription in subscriptions {
-                if let Some(senders) = self.requests.inboxes.delivered.get_mut(&subscription) {
+                if let Some(senders) = self.delivered.get_mut(&subscription) {
                     senders.entry(sender).or_default().insert(id);
                 }
                 if let Some(message) = &message {
-                    self.deliver(subscription, api::Event::Message(message.clone()));
+                    cx.deliver(subscription, api::Event::Message(message.clone()));
                 }
             }
         }
@@ -189,13 +178,12 @@ impl Node {
     /// Returns the hash of the message's blob if that has to be loaded first.
     fn read_message(
         &mut self,
-        now: Instant,
+        core: &mut Core,
         id: MailId,
         loaded: Option<LoadedBlob<'_>>,
     ) -> Result<Option<api::Message>, ValueHash> {
-        let (clocks, replica) = (self.clocks(now), self.machines.data.as_ref());
-        let Some(entry) = replica.and_then(|replica| self.mailbox.message(clocks, replica, id))
-        else {
+        let now = core.now();
+        let Some(entry) = self.mailbox.message(now, &core.machines().data, id) else {
             return Ok(None);
         };
         let sealed = match (entry.value(), loaded) {
@@ -210,15 +198,15 @@ impl Node {
             return Ok(None);
         };
         let purpose = SealPurpose::DirectMessage(entry.key());
-        let Some(body) = self.sealer.open(purpose, id.peer.as_bytes(), &sealed) else {
-            //
-            let result = self.acknowledge(now, id);
+        let Some(body) = core.sealer().open(purpose, id.peer.as_bytes(), &sealed) else {
+            // it will never decrypt, and would otherwise occupy the sender's quota.
+            let result = self.mailbox.acknowledge(now, core.replica(), id);
             debug!(%id, ?result, "acknowledging direct message that does not decrypt");
             return Ok(None);
         };
         Ok(Some(api::Message {
             id: id.key(),
-            from: self.named(id.peer),
+            from: core.members().named(id.peer),
             body: Json::from_raw(body),
             sent_at: entry.since().time(),
         }))

@@ -1,177 +1,104 @@
-//! Descriptions of proposals, with the names that the ledger knows.
+//! Looking up proposals.
 
 use alloc::format;
-use alloc::string::String;
+use alloc::vec::Vec;
 
-use super::millis;
-use super::text::{format_time, label, rule_changes};
-use crate::api::{self, Choice, MemberRole, NamedBot, ProposalOutcome, ProposalSubject};
-use crate::identity::BotId;
-use crate::node::Node;
-use crate::protocol::membership::{Change, Decision, Ledger, Proof, Proposal};
+use super::{Reply, RequestContext, invalid_argument, millis};
+use crate::api::{self, Error, ErrorKind, ProposalId, Response};
+use crate::node::core::Core;
+use crate::protocol::membership::{Decision, Ledger, Proposal};
 
-/// Returns the name under which `key` is a member, or was one last.
-pub(super) fn name_in_ledger<'a>(ledger: &'a Ledger, key: &BotId) -> Option<&'a str> {
-    if let Some(member) = ledger.state().member(key) {
-        return Some(&member.name);
-    }
-    let decisions = ledger.decisions().rev();
-    let mut passed = decisions.filter(|decision| decision.outcome == ProposalOutcome::Passed);
-    let admitted = passed.find_map(|decision| match &decision.proposal.change {
-        Change::SetRole {
-            key: other, name, ..
-        } if other == key && !name.is_empty() => Some(&name[..]),
-        _ => None,
-    });
-    let mut founders = ledger.genesis().draft().founders();
-    admitted.or_else(|| Some(founders.find(|(other, _)| other == key)?.1))
+/// The proposal that an owner has referred to.
+pub(super) struct FoundProposal<'a> {
+    pub(super) ledger: &'a Ledger,
+    pub(super) proposal: &'a Proposal,
+    /// `None` if the proposal is open.
+    pub(super) decision: Option<&'a Decision>,
+    /// `true` if the owner has given the full id, and not only the number.
+    pub(super) is_exact: bool,
 }
 
-const fn role_name(role: MemberRole) -> &'static str {
-    match role {
-        MemberRole::Learner => "learner",
-        MemberRole::Voter => "voter",
-    }
+/// Returns the open or closed proposal with the number or id `text`.
+pub(super) fn find<'a>(cx: &'a RequestContext<'_>, text: &str) -> Result<FoundProposal<'a>, Error> {
+    let (number, id) = parse_proposal(text)?;
+    let ledger = cx.ledger()?;
+    let decision = ledger.decision(number);
+    let proposal = decision
+        .map(|decision| &decision.proposal)
+        .or(ledger.state().proposal(number))
+        .filter(|proposal| id.is_none_or(|id| id == proposal.id))
+        .ok_or_else(|| Error::new(ErrorKind::NotFound, format!("there is no proposal {text}")))?;
+    Ok(FoundProposal {
+        ledger,
+        proposal,
+        decision,
+        is_exact: id.is_some(),
+    })
 }
 
-impl Ledger {
-    fn named(&self, id: BotId) -> NamedBot {
-        NamedBot {
-            id,
-            name: name_in_ledger(self, &id).unwrap_or_default().into(),
-        }
+/// Parses the number of a proposal, or its full id.
+fn parse_proposal(text: &str) -> Result<(u64, Option<ProposalId>), Error> {
+    if text.contains(':') {
+        let id: ProposalId = text.parse().map_err(invalid_argument)?;
+        return Ok((id.number, Some(id)));
     }
+    let number = text.strip_prefix('#').unwrap_or(text).parse();
+    let number =
+        number.map_err(|_| invalid_argument(format!("{text:?} is not a proposal number")))?;
+    Ok((number, None))
+}
 
-    /// Describes a proposal without what is specific to one bot. `decision` is `None` if the
-    /// proposal is open.
-    fn describe_proposal(&self, proposal: &Proposal, decision: Option<&Decision>) -> api::Proposal {
-        let state = self.state();
-        // M-18: only the votes of current voters count. A decision lists just those.
-        let voters = |choice| {
-            let votes = proposal.votes.iter();
-            votes
-                .filter(|(key, vote)| {
-                    vote.choice == choice && (decision.is_some() || state.is_voter(key))
-                })
-                .map(|(key, _)| self.named(*key))
-                .collect()
-        };
-        api::Proposal {
-            number: proposal.id.number,
-            id: proposal.id,
-            author: self.named(proposal.author),
-            change: self.proposal_subject(&proposal.change),
-            reason: proposal.reason.clone(),
-            yes: voters(Choice::Yes),
-            no: voters(Choice::No),
-            own_vote: None,
-            thresholds: decision.map_or(state.thresholds(), |decision| decision.tally.thresholds),
-            remaining_ms: None,
-            outcome: decision.map(|decision| decision.outcome),
-            height: decision.map_or(proposal.height, |decision| decision.height),
-            summary: match decision {
-                None => self.describe_change(&proposal.change),
-                Some(_) => self.describe_past_change(&proposal.change),
-            },
-        }
-    }
-
-    fn proposal_subject(&self, change: &Change) -> ProposalSubject {
-        match change {
-            Change::SetRole { key, role, name } => ProposalSubject::SetRole {
-                bot: if name.is_empty() {
-                    self.named(*key)
-                } else {
-                    NamedBot {
-                        id: *key,
-                        name: name.clone(),
-                    }
-                },
-                role: *role,
-            },
-            Change::Remove { key, cutoff } => ProposalSubject::Remove {
-                bot: self.named(*key),
-                cutoff_at: *cutoff,
-            },
-            Change::Amend(rules) => ProposalSubject::Amend { rules: *rules },
-        }
-    }
-
-    /// Describes what `change` would do now, as a phrase such as `admit bot1… as a voter`.
-    pub(super) fn describe_change(&self, change: &Change) -> String {
-        match self.proposal_subject(change) {
-            ProposalSubject::SetRole { bot, role } if self.state().member(&bot.id).is_none() => {
-                format!("admit {} as a {}", label(&bot), role_name(role))
-            }
-            ProposalSubject::SetRole { bot, role } if bot != self.named(bot.id) => {
-                format!(
-                    "make {} a {} named {:?}",
-                    label(&self.named(bot.id)),
-                    role_name(role),
-                    bot.name
-                )
-            }
-            ProposalSubject::Amend { rules } => {
-                format!(
-                    "amend the rules: {}",
-                    rule_changes(self.state().rules(), &rules)
-                )
-            }
-            _ => self.describe_past_change(change),
-        }
-    }
-
-    /// Describes `change` in a way that stays true after it has taken effect.
-    fn describe_past_change(&self, change: &Change) -> String {
-        match self.proposal_subject(change) {
-            ProposalSubject::SetRole { bot, role } => {
-                format!("make {} a {}", label(&bot), role_name(role))
-            }
-            ProposalSubject::Remove { bot, cutoff_at } => match cutoff_at.0 {
-                0 => format!("remove {} and void all its data", label(&bot)),
-                u64::MAX => format!("remove {} and keep all its data", label(&bot)),
-                _ => format!(
-                    "remove {}, keeping the data that it writes until {}",
-                    label(&bot),
-                    format_time(cutoff_at)
-                ),
-            },
-            ProposalSubject::Amend { rules } => {
-                let values = rules
-                    .values()
-                    .map(|(name, value)| format!("{name}={value}"));
-                format!("set the rules to {}", values.join(" "))
-            }
-        }
+/// Describes a proposal of this bot's `ledger`. `decision` is `None` if the proposal is open.
+pub(super) fn describe(
+    core: &Core,
+    ledger: &Ledger,
+    proposal: &Proposal,
+    decision: Option<&Decision>,
+) -> api::Proposal {
+    let membership = core.machines().membership.as_ref();
+    let remaining = membership
+        .and_then(|membership| membership.voting_time_left(core.now().instant, proposal.id.number))
+        .unwrap_or(ledger.state().rules().voting_period);
+    let pending = membership.and_then(|membership| membership.own_vote(proposal.id));
+    let committed = proposal.votes.get(&core.id()).map(|vote| vote.choice);
+    api::Proposal {
+        own_vote: pending.or(committed),
+        remaining_ms: decision.is_none().then(|| millis(remaining)),
+        ..api::text::describe_proposal(ledger, proposal, decision)
     }
 }
 
-impl Proof {
-    /// Returns the decided proposal, with the names of its author, subject and voters.
-    #[must_use]
-    pub fn proposal(&self) -> api::Proposal {
-        let decision = self.decision();
-        self.ledger()
-            .describe_proposal(&decision.proposal, Some(decision))
-    }
+pub(super) fn get(cx: &RequestContext<'_>, params: &api::GetProposal) -> Result<Reply, Error> {
+    let found = find(cx, &params.proposal)?;
+    let proposal = describe(cx.core, found.ledger, found.proposal, found.decision);
+    Ok(Reply::Now(Response::GetProposal(proposal)))
 }
 
-impl Node {
-    /// Describes a proposal of this bot's `ledger`. `decision` is `None` if the proposal is open.
-    pub(super) fn describe_proposal(
-        &self,
-        ledger: &Ledger,
-        proposal: &Proposal,
-        decision: Option<&Decision>,
-    ) -> api::Proposal {
-        let remaining = self
-            .voting_time_left(proposal.id.number)
-            .unwrap_or(ledger.state().rules().voting_period);
-        let committed = proposal.votes.get(&self.id()).map(|vote| vote.choice);
-        api::Proposal {
-            own_vote: self.own_vote(proposal.id).or(committed),
-            remaining_ms: decision.is_none().then(|| millis(remaining)),
-            ..ledger.describe_proposal(proposal, decision)
-        }
-    }
+pub(super) fn list(cx: &RequestContext<'_>, params: &api::ListProposals) -> Result<Reply, Error> {
+    let ledger = cx.ledger()?;
+    let open = ledger.state().proposals().map(|proposal| (proposal, None));
+    let closed = ledger
+        .decisions()
+        .filter(|_| params.include_closed)
+        .map(|decision| (&decision.proposal, Some(decision)));
+    let mut proposals: Vec<_> = open
+        .chain(closed)
+        .map(|(proposal, decision)| describe(cx.core, ledger, proposal, decision))
+        .collect();
+    proposals.sort_unstable_by_key(|proposal| proposal.number);
+    Ok(Reply::Now(Response::ListProposals(proposals)))
+}
+
+pub(super) fn get_proof(cx: &RequestContext<'_>, params: &api::GetProof) -> Result<Reply, Error> {
+    let found = find(cx, &params.proposal)?;
+    let number = found.proposal.id.number;
+    let Some(file) = found.ledger.proof(number) else {
+        let message = format!("proposal {number} is still open");
+        return Err(Error::new(ErrorKind::InvalidState, message));
+    };
+    Ok(Reply::Now(Response::GetProof(api::ProofFile {
+        hex: hex::encode(file),
+        community: hex::encode(cx.core.community().as_bytes()),
+        checkpoint: found.ledger.tip(),
+    })))
 }

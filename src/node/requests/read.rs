@@ -6,12 +6,11 @@ use alloc::vec::Vec;
 
 use super::blobs::MissingBlobs;
 use super::{Reply, invalid_argument};
-use crate::api::{self, Error, MergeKind, RequestId, Response};
+use crate::api::{self, Error, MergeKind, Response};
 use crate::identity::BotId;
-use crate::node::Node;
+use crate::node::core::Core;
 use crate::protocol::data::store::{ResolvedValue, ScanCursor, ValueSource, WriteError};
-use crate::protocol::data::{EntryStore, MAX_KEY_LEN, Namespace, is_valid_key};
-use crate::time::{Instant, UnixMillis};
+use crate::protocol::data::{MAX_KEY_LEN, Namespace, is_valid_key};
 
 /// Maximum number of items in a page.
 const MAX_PAGE_ITEMS: u32 = 1_000;
@@ -88,219 +87,186 @@ fn parse_cursor(kind: MergeKind, cursor: &str) -> Result<ScanCursor, Error> {
         .ok_or_else(|| invalid_argument("the cursor is not from a scan of this namespace"))
 }
 
-impl Node {
-    pub(super) fn store(&self) -> Result<&EntryStore, Error> {
-        Ok(self.data().ok_or(WriteError::Disabled)?)
-    }
+/// Returns whose value a request refers to: `author` or this bot in a per-author namespace, and
+/// `None` in any other.
+pub(super) fn value_author(
+    core: &Core,
+    namespace: Namespace,
+    author: Option<BotId>,
+) -> Option<BotId> {
+    (namespace.kind() == MergeKind::PerAuthor).then(|| author.unwrap_or(core.id()))
+}
 
-    /// Returns whose value a request refers to: `author` or this bot in a per-author namespace, and
-    /// `None` in any other.
-    pub(super) fn value_author(
-        &self,
-        namespace: Namespace,
-        author: Option<BotId>,
-    ) -> Option<BotId> {
-        (namespace.kind() == MergeKind::PerAuthor).then(|| author.unwrap_or(self.id()))
-    }
+/// Reads a key. `author` is the result of [`value_author`].
+fn read_entry(
+    core: &Core,
+    namespace: Namespace,
+    author: Option<BotId>,
+    key: &str,
+    missing: &mut MissingBlobs,
+) -> Option<api::Entry> {
+    let (store, wall) = (core.store(), core.now().wall);
+    let ResolvedValue { value, source } = store.get(wall, namespace, author.as_ref(), key)?;
+    let ValueSource::Member(writer, version) = source else {
+        return None;
+    };
+    Some(api::Entry {
+        key: key.into(),
+        value: missing.add(value),
+        author: core.members().named(writer),
+        written_at: version.time(),
+        expires_at: store.expiry(namespace, author.as_ref(), key),
+    })
+}
 
-    /// Reads a key. `author` is the result of [`Node::value_author`].
-    pub(super) fn read_entry(
-        &self,
-        wall: UnixMillis,
-        namespace: Namespace,
-        author: Option<BotId>,
-        key: &str,
-        missing: &mut MissingBlobs,
-    ) -> Option<api::Entry> {
-        let store = self.data()?;
-        let ResolvedValue { value, source } = store.get(wall, namespace, author.as_ref(), key)?;
-        let ValueSource::Member(writer, version) = source else {
-            return None;
-        };
-        Some(api::Entry {
-            key: key.into(),
+/// Describes the endorsed value `resolved` of a key.
+pub(super) fn endorsed_entry(
+    core: &Core,
+    namespace: Namespace,
+    key: &str,
+    resolved: ResolvedValue,
+    missing: &mut MissingBlobs,
+) -> api::EndorsedEntry {
+    let endorsers = core
+        .store()
+        .endorsements(core.now().wall, namespace, key)
+        .into_iter()
+        .filter(|signed| signed.value().as_ref() == Some(&resolved.value))
+        .map(|signed| core.members().named(signed.author()))
+        .collect();
+    api::EndorsedEntry {
+        key: key.into(),
+        value: missing.add(resolved.value),
+        endorsers,
+    }
+}
+
+pub(super) fn get(core: &Core, params: &api::Get) -> Result<Reply, Error> {
+    let namespace = value_namespace(params.kind, &params.namespace)?;
+    check_key(&params.key)?;
+    let author = value_author(core, namespace, params.author);
+    let mut missing = MissingBlobs::default();
+    let entry = read_entry(core, namespace, author, &params.key, &mut missing);
+    Ok(Reply::Incomplete(Response::Get(entry), missing))
+}
+
+pub(super) fn scan(core: &Core, params: &api::Scan) -> Result<Reply, Error> {
+    let namespace = value_namespace(params.kind, &params.namespace)?;
+    check_prefix(&params.prefix)?;
+    let after = params
+        .cursor
+        .as_ref()
+        .map(|cursor| parse_cursor(params.kind, cursor));
+    let (wall, mut missing) = (core.now().wall, MissingBlobs::default());
+    let (found, next) = take_page(
+        core.store()
+            .scan(wall, namespace, &params.prefix, after.transpose()?.as_ref()),
+        params.limit,
+        |item| item.value.length(),
+        |item| match item.author {
+            Some(author) => format!("{}{CURSOR_SEPARATOR}{author}", item.key),
+            None => item.key.into(),
+        },
+    )?;
+    let items = found
+        .iter()
+        .filter_map(|item| read_entry(core, namespace, item.author, item.key, &mut missing))
+        .collect();
+    Ok(Reply::Incomplete(
+        Response::Scan(api::Page { items, next }),
+        missing,
+    ))
+}
+
+pub(super) fn history(core: &Core, params: &api::History) -> Result<Reply, Error> {
+    let namespace = value_namespace(params.kind, &params.namespace)?;
+    check_key(&params.key)?;
+    let mut missing = MissingBlobs::default();
+    let mut history = core
+        .store()
+        .history(namespace, params.author.as_ref(), &params.key);
+    // E-8: a renewal repeats an earlier write.
+    history.dedup_by_key(|signed| (signed.author(), signed.since()));
+    let revisions = history.iter().map(|signed| {
+        let (author, written_at) = (core.members().named(signed.author()), signed.since().time());
+        let entry = signed.value().map(|value| api::Entry {
+            key: params.key.clone(),
             value: missing.add(value),
-            author: self.named(writer),
-            written_at: version.time(),
-            expires_at: store.expiry(namespace, author.as_ref(), key),
-        })
-    }
-
-    /// Describes the endorsed value `resolved` of a key.
-    pub(super) fn endorsed_entry(
-        &self,
-        wall: UnixMillis,
-        namespace: Namespace,
-        key: &str,
-        resolved: ResolvedValue,
-        missing: &mut MissingBlobs,
-    ) -> api::EndorsedEntry {
-        let endorsers = self
-            .data()
-            .into_iter()
-            .flat_map(|store| store.endorsements(wall, namespace, key))
-            .filter(|signed| signed.value().as_ref() == Some(&resolved.value))
-            .map(|signed| self.named(signed.author()))
-            .collect();
-        api::EndorsedEntry {
-            key: key.into(),
-            value: missing.add(resolved.value),
-            endorsers,
+            author: author.clone(),
+            written_at,
+            expires_at: signed.expiry(),
+        });
+        api::Revision {
+            author,
+            written_at,
+            entry,
         }
-    }
+    });
+    let response = Response::History(revisions.collect());
+    Ok(Reply::Incomplete(response, missing))
+}
 
-    pub(super) fn on_get(
-        &mut self,
-        now: Instant,
-        id: RequestId,
-        params: &api::Get,
-    ) -> Result<Reply, Error> {
-        let namespace = value_namespace(params.kind, &params.namespace)?;
-        check_key(&params.key)?;
-        self.store()?;
-        let author = self.value_author(namespace, params.author);
-        let (wall, mut missing) = (self.wall_clock.at(now), MissingBlobs::default());
-        let entry = self.read_entry(wall, namespace, author, &params.key, &mut missing);
-        Ok(self.reply_with_blobs(now, id, Response::Get(entry), missing))
-    }
+pub(super) fn get_counter(core: &Core, params: &api::GetCounter) -> Result<Reply, Error> {
+    let namespace = Namespace::new(MergeKind::Counter, &params.namespace)?;
+    check_key(&params.key)?;
+    let total = core.store().counter(namespace, &params.key);
+    Ok(Reply::Now(Response::GetCounter(total)))
+}
 
-    pub(super) fn on_scan(
-        &mut self,
-        now: Instant,
-        id: RequestId,
-        params: &api::Scan,
-    ) -> Result<Reply, Error> {
-        let namespace = value_namespace(params.kind, &params.namespace)?;
-        check_prefix(&params.prefix)?;
-        let after = params
-            .cursor
-            .as_ref()
-            .map(|cursor| parse_cursor(params.kind, cursor));
-        let (wall, mut missing) = (self.wall_clock.at(now), MissingBlobs::default());
-        let (found, next) = take_page(
-            self.store()?
-                .scan(wall, namespace, &params.prefix, after.transpose()?.as_ref()),
-            params.limit,
-            |item| item.value.length(),
-            |item| match item.author {
-                Some(author) => format!("{}{CURSOR_SEPARATOR}{author}", item.key),
-                None => item.key.into(),
-            },
-        )?;
-        let items = found
-            .iter()
-            .filter_map(|item| {
-                self.read_entry(wall, namespace, item.author, item.key, &mut missing)
-            })
-            .collect();
-        Ok(self.reply_with_blobs(now, id, Response::Scan(api::Page { items, next }), missing))
-    }
-
-    pub(super) fn on_history(
-        &mut self,
-        now: Instant,
-        id: RequestId,
-        params: &api::History,
-    ) -> Result<Reply, Error> {
-        let namespace = value_namespace(params.kind, &params.namespace)?;
-        check_key(&params.key)?;
-        let mut missing = MissingBlobs::default();
-        let mut history = self
-            .store()?
-            .history(namespace, params.author.as_ref(), &params.key);
-        // E-8: a renewal repeats an earlier write.
-        history.dedup_by_key(|signed| (signed.author(), signed.since()));
-        let revisions = history.iter().map(|signed| {
-            let (author, written_at) = (self.named(signed.author()), signed.since().time());
-            let entry = signed.value().map(|value| api::Entry {
-                key: params.key.clone(),
-                value: missing.add(value),
-                author: author.clone(),
-                written_at,
-                expires_at: signed.expiry(),
-            });
-            api::Revision {
-                author,
-                written_at,
-                entry,
-            }
+pub(super) fn scan_counters(core: &Core, params: &api::ScanCounters) -> Result<Reply, Error> {
+    let namespace = Namespace::new(MergeKind::Counter, &params.namespace)?;
+    check_prefix(&params.prefix)?;
+    let counters = core
+        .store()
+        .scan_counters(namespace, &params.prefix, params.cursor.as_deref())
+        .map(|(key, total)| api::CounterEntry {
+            key: key.into(),
+            total,
         });
-        let response = Response::History(revisions.collect());
-        Ok(self.reply_with_blobs(now, id, response, missing))
-    }
+    let (items, next) = take_page(counters, params.limit, |_| 0, |item| item.key.clone())?;
+    Ok(Reply::Now(Response::ScanCounters(api::Page {
+        items,
+        next,
+    })))
+}
 
-    pub(super) fn on_get_counter(&self, params: &api::GetCounter) -> Result<Reply, Error> {
-        let namespace = Namespace::new(MergeKind::Counter, &params.namespace)?;
-        check_key(&params.key)?;
-        let total = self.store()?.counter(namespace, &params.key);
-        Ok(Reply::Now(Response::GetCounter(total)))
-    }
+pub(super) fn get_endorsed(core: &Core, params: &api::GetEndorsed) -> Result<Reply, Error> {
+    let namespace = endorsed_namespace(&params.namespace, params.threshold)?;
+    check_key(&params.key)?;
+    let (wall, mut missing) = (core.now().wall, MissingBlobs::default());
+    let entry = core
+        .store()
+        .endorsed(wall, namespace, &params.key, params.threshold)
+        .map(|value| endorsed_entry(core, namespace, &params.key, value, &mut missing));
+    Ok(Reply::Incomplete(Response::GetEndorsed(entry), missing))
+}
 
-    pub(super) fn on_scan_counters(&self, params: &api::ScanCounters) -> Result<Reply, Error> {
-        let namespace = Namespace::new(MergeKind::Counter, &params.namespace)?;
-        check_prefix(&params.prefix)?;
-        let counters = self
-            .store()?
-            .scan_counters(namespace, &params.prefix, params.cursor.as_deref())
-            .map(|(key, total)| api::CounterEntry {
-                key: key.into(),
-                total,
-            });
-        let (items, next) = take_page(counters, params.limit, |_| 0, |item| item.key.clone())?;
-        Ok(Reply::Now(Response::ScanCounters(api::Page {
-            items,
-            next,
-        })))
-    }
+pub(super) fn scan_endorsed(core: &Core, params: &api::ScanEndorsed) -> Result<Reply, Error> {
+    let namespace = endorsed_namespace(&params.namespace, params.threshold)?;
+    check_prefix(&params.prefix)?;
+    let (wall, mut missing) = (core.now().wall, MissingBlobs::default());
+    let after = params.cursor.as_deref();
+    let (found, next) = take_page(
+        core.store()
+            .scan_endorsed(wall, namespace, &params.prefix, after, params.threshold),
+        params.limit,
+        |(_, resolved)| resolved.value.length(),
+        |(key, _)| String::from(*key),
+    )?;
+    let items = found
+        .into_iter()
+        .map(|(key, value)| endorsed_entry(core, namespace, key, value, &mut missing))
+        .collect();
+    let response = Response::ScanEndorsed(api::Page { items, next });
+    Ok(Reply::Incomplete(response, missing))
+}
 
-    pub(super) fn on_get_endorsed(
-        &mut self,
-        now: Instant,
-        id: RequestId,
-        params: &api::GetEndorsed,
-    ) -> Result<Reply, Error> {
-        let namespace = endorsed_namespace(&params.namespace, params.threshold)?;
-        check_key(&params.key)?;
-        let (wall, mut missing) = (self.wall_clock.at(now), MissingBlobs::default());
-        let entry = self
-            .store()?
-            .endorsed(wall, namespace, &params.key, params.threshold)
-            .map(|value| self.endorsed_entry(wall, namespace, &params.key, value, &mut missing));
-        Ok(self.reply_with_blobs(now, id, Response::GetEndorsed(entry), missing))
-    }
-
-    pub(super) fn on_scan_endorsed(
-        &mut self,
-        now: Instant,
-        id: RequestId,
-        params: &api::ScanEndorsed,
-    ) -> Result<Reply, Error> {
-        let namespace = endorsed_namespace(&params.namespace, params.threshold)?;
-        check_prefix(&params.prefix)?;
-        let (wall, mut missing) = (self.wall_clock.at(now), MissingBlobs::default());
-        let after = params.cursor.as_deref();
-        let (found, next) = take_page(
-            self.store()?
-                .scan_endorsed(wall, namespace, &params.prefix, after, params.threshold),
-            params.limit,
-            |(_, resolved)| resolved.value.length(),
-            |(key, _)| String::from(*key),
-        )?;
-        let items = found
-            .into_iter()
-            .map(|(key, value)| self.endorsed_entry(wall, namespace, key, value, &mut missing))
-            .collect();
-        let response = Response::ScanEndorsed(api::Page { items, next });
-        Ok(self.reply_with_blobs(now, id, response, missing))
-    }
-
-    pub(super) fn on_list_namespaces(&self) -> Result<Reply, Error> {
-        let mut namespaces: Vec<Namespace> = self.store()?.namespaces().collect();
-        namespaces.sort_unstable();
-        let infos = namespaces.iter().map(|namespace| api::NamespaceInfo {
-            namespace: namespace.name().into(),
-            kind: namespace.kind(),
-        });
-        Ok(Reply::Now(Response::ListNamespaces(infos.collect())))
-    }
+pub(super) fn list_namespaces(core: &Core) -> Result<Reply, Error> {
+    let mut namespaces: Vec<Namespace> = core.store().namespaces().collect();
+    namespaces.sort_unstable();
+    let infos = namespaces.iter().map(|namespace| api::NamespaceInfo {
+        namespace: namespace.name().into(),
+        kind: namespace.kind(),
+    });
+    Ok(Reply::Now(Response::ListNamespaces(infos.collect())))
 }

@@ -1,160 +1,195 @@
 //! Recovery from a lost quorum: preparing, fetching and confirming checkpoints (M-55).
 
-use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
+use alloc::format;
 use alloc::string::String;
 use core::time::Duration;
 
 use super::peers::check_address;
-use super::{Awaited, Reply, invalid_argument};
+use super::{Reply, RequestContext, Waiting, invalid_argument, timed_out};
+use crate::api::text::describe_preview;
 use crate::api::{self, Checkpoint, Error, ErrorKind, RequestId, Response};
 use crate::identity::BotId;
-use crate::node::Node;
+use crate::node::core::Core;
 use crate::protocol::membership::{CheckpointPreview, MembershipError};
 use crate::time::Instant;
 
 /// Upper bound on the download of a ledger. A download without progress fails after a minute.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 
-impl Node {
-    /// Describes a preview, and keeps it for the status of this bot's application.
-    fn adopt_preview(&mut self, preview: &CheckpointPreview) -> api::RecoveryPreview {
-        let described = api::RecoveryPreview {
-            checkpoint: preview.checkpoint,
-            dropped_blocks: preview.dropped_blocks,
-            added_blocks: preview.added_blocks,
-            voters: self.all_named(&preview.voters),
-            demoted: self.all_named(&preview.demoted),
-            removed: self.all_named(&preview.removed),
-            reinstated: self.all_named(&preview.reinstated),
-            admitted: self.all_named(&preview.admitted),
-            rules: preview.rules,
-            summary: self.describe_preview(preview),
-        };
-        self.requests.preview = Some(Box::new(described.clone()));
-        described
+#[derive(Default)]
+pub(super) struct Recoveries {
+    waiting: Waiting<Awaited>,
+    /// The latest preview, which waits for the owner's confirmation.
+    preview: Option<api::RecoveryPreview>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Awaited {
+    /// The download of the ledger that ends at this checkpoint.
+    Download(Checkpoint),
+    /// The preview that replaces an outdated one.
+    NewPreview,
+}
+
+impl Recoveries {
+    pub(super) const fn preview(&self) -> Option<&api::RecoveryPreview> {
+        self.preview.as_ref()
     }
 
-    pub(super) fn on_prepare_recovery(
+    fn adopt_preview(&mut self, core: &Core, preview: &CheckpointPreview) -> api::RecoveryPreview {
+        let rules = core
+            .machines()
+            .ledger()
+            .map(|ledger| ledger.state().rules());
+        let described = describe_preview(preview, rules, |id| core.members().named(id));
+        self.preview.insert(described).clone()
+    }
+
+    pub(super) fn prepare(
         &mut self,
-        now: Instant,
+        cx: &mut RequestContext<'_>,
         params: &api::PrepareRecovery,
     ) -> Result<Reply, Error> {
-        self.voted_ledger()?;
-        let voters = params
-            .voters
-            .iter()
-            .map(|voter| self.find_current_or_former_member(voter));
-        let voters = voters.collect::<Result<BTreeSet<BotId>, Error>>()?;
-        let preview = self.with_membership(now, |membership, _| {
-            membership.prepare_recovery(voters, params.height)
-        })?;
-        Ok(Reply::Now(Response::PrepareRecovery(
-            self.adopt_preview(&preview),
-        )))
+        cx.ledger()?;
+        let members = cx.core.members();
+        let voters = (params.voters.iter())
+            .map(|voter| members.find_current_or_former(voter))
+            .collect::<Result<BTreeSet<BotId>, Error>>()?;
+        let preview = cx
+            .core
+            .membership()?
+            .prepare_recovery(voters, params.height)?;
+        let preview = self.adopt_preview(cx.core, &preview);
+        Ok(Reply::Now(Response::PrepareRecovery(preview)))
     }
 
-    pub(super) fn on_fetch_checkpoint(
+    pub(super) fn fetch(
         &mut self,
-        now: Instant,
+        cx: &mut RequestContext<'_>,
         id: RequestId,
         params: &api::FetchCheckpoint,
     ) -> Result<Reply, Error> {
-        let checkpoint = params.checkpoint;
-        if self.voted_ledger()?.contains(checkpoint) {
+        let (now, checkpoint) = (cx.core.now(), params.checkpoint);
+        if cx.ledger()?.contains(checkpoint) {
             return Ok(Reply::Now(Response::FetchCheckpoint(None)));
         }
-        let source = params
-            .source
-            .as_ref()
-            .map(|source| self.parse_source(source))
+        let source = params.source.as_ref();
+        let source = source
+            .map(|source| parse_source(cx.core, source))
             .transpose()?;
-        self.with_membership(now, |membership, now| {
-            membership.fetch_checkpoint(now, checkpoint, source.clone())
-        })?;
+        cx.core
+            .membership()?
+            .fetch_checkpoint(now, checkpoint, source.clone())?;
         if let Some((peer, address)) = source {
-            self.requests.settings.add_peer(peer, address);
-            self.save_settings();
+            cx.core
+                .update_settings(|settings| _ = settings.add_peer(peer, address));
         }
         let is_replaced =
-            |event: &Awaited| matches!(event, Awaited::Checkpoint(other) if *other != checkpoint);
-        for replaced in self.requests.awaiting(is_replaced) {
+            |awaited: &Awaited| matches!(awaited, Awaited::Download(other) if *other != checkpoint);
+        for (replaced, _) in self.waiting.take_where(is_replaced) {
             let message = "the download was replaced by that of another checkpoint";
-            self.finish(replaced, Err(Error::new(ErrorKind::Cancelled, message)));
+            cx.finish(replaced, Err(Error::new(ErrorKind::Cancelled, message)));
         }
-        Ok(self.wait_for(
-            id,
-            Awaited::Checkpoint(checkpoint),
-            Some(now + FETCH_TIMEOUT),
-        ))
+        let deadline = Some(now.instant + FETCH_TIMEOUT);
+        Ok(self
+            .waiting
+            .wait(id, Awaited::Download(checkpoint), deadline))
     }
 
-    /// Parses `BOT@ADDRESS`. The bot may be one that this bot's ledger does not know.
-    fn parse_source(&self, source: &str) -> Result<(BotId, String), Error> {
-        let parts = source.split_once('@');
-        let (bot, address) =
-            parts.ok_or_else(|| invalid_argument("the source must have the form ID@ADDRESS"))?;
-        check_address(address)?;
-        let bot = bot
-            .parse()
-            .or_else(|_| self.find_current_or_former_member(bot))?;
-        Ok((bot, address.into()))
-    }
-
-    pub(super) fn on_confirm_checkpoint(
+    pub(super) fn confirm(
         &mut self,
-        now: Instant,
+        cx: &mut RequestContext<'_>,
         id: RequestId,
         params: &api::ConfirmCheckpoint,
     ) -> Result<Reply, Error> {
-        self.voted_ledger()?;
-        match self.with_membership(now, |membership, now| {
-            membership.confirm_checkpoint(now, params.checkpoint)
-        }) {
+        cx.ledger()?;
+        let now = cx.core.now();
+        match cx
+            .core
+            .membership()?
+            .confirm_checkpoint(now, params.checkpoint)
+        {
             Ok(()) => Ok(Reply::Durable(Response::ConfirmCheckpoint(()))),
             // The next confirmation succeeds, so the error must show the new preview.
             Err(MembershipError::PreviewOutdated) => {
-                Ok(self.wait_for(id, Awaited::NewPreview, Some(now + FETCH_TIMEOUT)))
+                let deadline = Some(now.instant + FETCH_TIMEOUT);
+                Ok(self.waiting.wait(id, Awaited::NewPreview, deadline))
             }
             Err(error) => Err(error.into()),
         }
     }
 
     /// Handles a downloaded or renewed preview.
-    pub(super) fn handle_preview(&mut self, preview: &CheckpointPreview) {
-        let preview = self.adopt_preview(preview);
-        for id in self
-            .requests
-            .awaiting(|event| matches!(event, Awaited::NewPreview))
-        {
-            let error = Error::from(MembershipError::PreviewOutdated).with_hint(alloc::format!(
-                "read the new preview, and confirm again if you agree. {}",
-                preview.summary.join(" ")
-            ));
-            self.finish(id, Err(error));
-        }
-        self.finish_fetches(preview.checkpoint, &Ok(Some(preview)));
-    }
-
-    pub(super) fn handle_checkpoint_unavailable(&mut self, checkpoint: Checkpoint) {
-        let error = Error::new(
-            ErrorKind::Unavailable,
-            "no reachable bot has that checkpoint",
-        )
-        .with_hint("name a bot that follows it as the source, in the form ID@ADDRESS");
-        self.finish_fetches(checkpoint, &Err(error));
-    }
-
-    /// Answers the requests that wait for the download of `checkpoint`.
-    pub(super) fn finish_fetches(
+    pub(super) fn handle_preview(
         &mut self,
+        cx: &mut RequestContext<'_>,
+        preview: &CheckpointPreview,
+    ) {
+        let preview = self.adopt_preview(cx.core, preview);
+        for (id, _) in self
+            .waiting
+            .take_where(|awaited| *awaited == Awaited::NewPreview)
+        {
+            let summary = preview.summary.join(" ");
+            let hint = format!("read the new preview, and confirm again if you agree. {summary}");
+            let error = Error::from(MembershipError::PreviewOutdated).with_hint(hint);
+            cx.finish(id, Err(error));
+        }
+        self.finish_downloads(cx, preview.checkpoint, &Ok(Some(preview)));
+    }
+
+    pub(super) fn handle_unavailable(
+        &mut self,
+        cx: &mut RequestContext<'_>,
+        checkpoint: Checkpoint,
+    ) {
+        let message = "no reachable bot has that checkpoint";
+        let error = Error::new(ErrorKind::Unavailable, message)
+            .with_hint("name a bot that follows it as the source, in the form ID@ADDRESS");
+        self.finish_downloads(cx, checkpoint, &Err(error));
+    }
+
+    pub(super) fn handle_adopted(&mut self, cx: &mut RequestContext<'_>, checkpoint: Checkpoint) {
+        self.finish_downloads(cx, checkpoint, &Ok(None));
+        self.preview = None;
+    }
+
+    fn finish_downloads(
+        &mut self,
+        cx: &mut RequestContext<'_>,
         checkpoint: Checkpoint,
         result: &Result<Option<api::RecoveryPreview>, Error>,
     ) {
-        let is_awaited =
-            |event: &Awaited| matches!(event, Awaited::Checkpoint(other) if *other == checkpoint);
-        for id in self.requests.awaiting(is_awaited) {
-            self.finish(id, result.clone().map(Response::FetchCheckpoint));
+        let download = Awaited::Download(checkpoint);
+        for (id, _) in self.waiting.take_where(|awaited| *awaited == download) {
+            cx.finish(id, result.clone().map(Response::FetchCheckpoint));
         }
     }
+
+    pub(super) fn remove(&mut self, id: RequestId) {
+        self.waiting.remove(id);
+    }
+
+    pub(super) fn wake_at(&self) -> Option<Instant> {
+        self.waiting.wake_at()
+    }
+
+    pub(super) fn handle_timeout(&mut self, cx: &mut RequestContext<'_>) {
+        for (id, _) in self.waiting.take_due(cx.now()) {
+            cx.finish(id, Err(timed_out("the checkpoint did not arrive in time")));
+        }
+    }
+}
+
+/// Parses `BOT@ADDRESS`. The bot may be one that this bot's ledger does not know.
+fn parse_source(core: &Core, source: &str) -> Result<(BotId, String), Error> {
+    let Some((bot, address)) = source.split_once('@') else {
+        return Err(invalid_argument("the source must have the form ID@ADDRESS"));
+    };
+    check_address(address)?;
+    let bot = bot
+        .parse()
+        .or_else(|_| core.members().find_current_or_former(bot))?;
+    Ok((bot, address.into()))
 }

@@ -6,13 +6,12 @@ use alloc::string::String;
 
 use bytes::Bytes;
 
-use super::read::{check_key, value_namespace};
-use super::{Reply, invalid_argument};
+use super::read::{check_key, value_author, value_namespace};
+use super::{Reply, RequestContext, invalid_argument};
 use crate::api::{self, Error, ErrorKind, Json, MergeKind, Response, WriteMode};
-use crate::node::Node;
 use crate::protocol::data::store::{EntryStore, WriteError};
-use crate::protocol::data::{MAX_VALUE_LEN, Namespace, Replica};
-use crate::time::{Instant, Now, UnixMillis};
+use crate::protocol::data::{MAX_VALUE_LEN, Namespace};
+use crate::time::UnixMillis;
 
 /// Maximum number of entries in a batch. The node does nothing else while it signs them.
 const MAX_BATCH_ENTRIES: usize = 1_000;
@@ -56,126 +55,110 @@ fn stored_bytes(namespace: Namespace, value: Json) -> Bytes {
     }
 }
 
-impl Node {
-    /// Runs a write on the replica of the shared data.
-    pub(super) fn write_data(
-        &mut self,
-        now: Instant,
-        write: impl FnOnce(&mut Replica, Now) -> Result<(), WriteError>,
-    ) -> Result<(), WriteError> {
-        self.with_replica(now, write)
-            .unwrap_or(Err(WriteError::Disabled))
-    }
-
-    pub(super) fn on_put(&mut self, now: Instant, params: api::Put) -> Result<Reply, Error> {
-        let namespace = value_namespace(params.kind, &params.namespace)?;
-        let wall = self.wall_clock.at(now);
-        let expiry = match (params.ttl_ms, params.expires_at) {
-            (Some(_), Some(_)) => {
-                return Err(invalid_argument(
-                    "`ttl_ms` and `expires_at` exclude each other",
-                ));
-            }
-            (Some(ttl), None) => Some(UnixMillis(wall.0.saturating_add(ttl))),
-            (None, expiry) => expiry,
-        };
-        self.require_membership()?;
-        self.write_data(now, |replica, now| {
-            replica.put(
-                now,
-                namespace,
-                &params.key,
-                stored_bytes(namespace, params.value),
-                expiry,
-            )
-        })?;
-        Ok(Reply::Durable(Response::Put(())))
-    }
-
-    pub(super) fn on_put_batch(
-        &mut self,
-        now: Instant,
-        params: api::PutBatch,
-    ) -> Result<Reply, Error> {
-        let namespace = Namespace::new(params.kind, &params.namespace)?;
-        if params.entries.len() > MAX_BATCH_ENTRIES {
-            let message = format!("a batch has at most {MAX_BATCH_ENTRIES} entries");
-            return Err(Error::new(ErrorKind::TooLarge, message));
+pub(super) fn put(cx: &mut RequestContext<'_>, params: api::Put) -> Result<Reply, Error> {
+    let namespace = value_namespace(params.kind, &params.namespace)?;
+    let now = cx.core.now();
+    let expiry = match (params.ttl_ms, params.expires_at) {
+        (Some(_), Some(_)) => {
+            return Err(invalid_argument(
+                "`ttl_ms` and `expires_at` exclude each other",
+            ));
         }
-        self.require_membership()?;
-        let wall = self.wall_clock.at(now);
-        let author = self.value_author(namespace, None);
-        let mut report = api::BatchReport::default();
-        // The keys that a dry run would have written so far.
-        let mut planned = BTreeSet::<String>::new();
-        for entry in params.entries {
-            let (store, key) = (self.store()?, &entry.key);
-            let exists = || {
-                planned.contains(key)
-                    || match params.kind {
-                        MergeKind::Counter => store.has_counter(namespace, key),
-                        _ => store.get(wall, namespace, author.as_ref(), key).is_some(),
-                    }
-            };
-            let is_skipped = match params.mode {
-                WriteMode::Overwrite => false,
-                WriteMode::SkipExisting => exists(),
-                WriteMode::SkipExistingAndDeleted => {
-                    exists() || !store.history(namespace, author.as_ref(), key).is_empty()
-                }
-            };
-            if is_skipped || entry.expires_at.is_some_and(|expiry| expiry <= wall) {
-                report.skipped.push(entry.key);
-                continue;
-            }
-            let result = BatchWrite::new(store, namespace, &entry).and_then(|write| {
-                if params.dry_run {
-                    planned.insert(key.clone());
-                    return Ok(());
-                }
-                let (expiry, written_at) = (entry.expires_at, entry.written_at);
-                Ok(self.write_data(now, |replica, now| match write {
-                    BatchWrite::Value(value) => {
-                        replica.put_dated(now, namespace, key, value, expiry, written_at)
-                    }
-                    BatchWrite::Increment(amount) => replica.increment(now, namespace, key, amount),
-                })?)
-            });
-            match result {
-                Ok(()) => report.written += 1,
-                Err(error) => report.rejected.push(api::RejectedEntry {
-                    key: entry.key,
-                    error,
-                }),
-            }
-        }
-        Ok(Reply::Durable(Response::PutBatch(report)))
-    }
+        (Some(ttl), None) => Some(UnixMillis(now.wall.0.saturating_add(ttl))),
+        (None, expiry) => expiry,
+    };
+    cx.require_membership()?;
+    let value = stored_bytes(namespace, params.value);
+    cx.core
+        .replica()
+        .put(now, namespace, &params.key, value, expiry)?;
+    Ok(Reply::Durable(Response::Put(())))
+}
 
-    pub(super) fn on_delete(&mut self, now: Instant, params: &api::Delete) -> Result<Reply, Error> {
-        let namespace = value_namespace(params.kind, &params.namespace)?;
-        self.require_membership()?;
-        let has_deleted = match self.write_data(now, |replica, now| {
-            replica.delete(now, namespace, &params.key)
-        }) {
-            Ok(()) => true,
-            Err(WriteError::NotFound) => false,
-            Err(error) => return Err(error.into()),
+pub(super) fn put_batch(
+    cx: &mut RequestContext<'_>,
+    params: api::PutBatch,
+) -> Result<Reply, Error> {
+    let namespace = Namespace::new(params.kind, &params.namespace)?;
+    if params.entries.len() > MAX_BATCH_ENTRIES {
+        let message = format!("a batch has at most {MAX_BATCH_ENTRIES} entries");
+        return Err(Error::new(ErrorKind::TooLarge, message));
+    }
+    cx.require_membership()?;
+    let now = cx.core.now();
+    let author = value_author(cx.core, namespace, None);
+    let mut report = api::BatchReport::default();
+    // The keys that a dry run would have written so far.
+    let mut planned = BTreeSet::<String>::new();
+    for entry in params.entries {
+        let (store, key) = (cx.core.store(), &entry.key);
+        let exists = || {
+            planned.contains(key)
+                || match params.kind {
+                    MergeKind::Counter => store.has_counter(namespace, key),
+                    _ => store
+                        .get(now.wall, namespace, author.as_ref(), key)
+                        .is_some(),
+                }
         };
-        Ok(Reply::Durable(Response::Delete(has_deleted)))
+        let is_skipped = match params.mode {
+            WriteMode::Overwrite => false,
+            WriteMode::SkipExisting => exists(),
+            WriteMode::SkipExistingAndDeleted => {
+                exists() || !store.history(namespace, author.as_ref(), key).is_empty()
+            }
+        };
+        if is_skipped || entry.expires_at.is_some_and(|expiry| expiry <= now.wall) {
+            report.skipped.push(entry.key);
+            continue;
+        }
+        let result = BatchWrite::new(store, namespace, &entry).and_then(|write| {
+            if params.dry_run {
+                planned.insert(key.clone());
+                return Ok(());
+            }
+            let (expiry, written_at) = (entry.expires_at, entry.written_at);
+            let replica = cx.core.replica();
+            Ok(match write {
+                BatchWrite::Value(value) => {
+                    replica.put_dated(now, namespace, key, value, expiry, written_at)
+                }
+                BatchWrite::Increment(amount) => replica.increment(now, namespace, key, amount),
+            }?)
+        });
+        match result {
+            Ok(()) => report.written += 1,
+            Err(error) => report.rejected.push(api::RejectedEntry {
+                key: entry.key,
+                error,
+            }),
+        }
     }
+    Ok(Reply::Durable(Response::PutBatch(report)))
+}
 
-    pub(super) fn on_increment(
-        &mut self,
-        now: Instant,
-        params: &api::Increment,
-    ) -> Result<Reply, Error> {
-        let namespace = Namespace::new(MergeKind::Counter, &params.namespace)?;
-        self.require_membership()?;
-        self.write_data(now, |replica, now| {
-            replica.increment(now, namespace, &params.key, params.amount)
-        })?;
-        let total = self.store()?.counter(namespace, &params.key);
-        Ok(Reply::Durable(Response::Increment(total)))
-    }
+pub(super) fn delete(cx: &mut RequestContext<'_>, params: &api::Delete) -> Result<Reply, Error> {
+    let namespace = value_namespace(params.kind, &params.namespace)?;
+    cx.require_membership()?;
+    let now = cx.core.now();
+    let has_deleted = match cx.core.replica().delete(now, namespace, &params.key) {
+        Ok(()) => true,
+        Err(WriteError::NotFound) => false,
+        Err(error) => return Err(error.into()),
+    };
+    Ok(Reply::Durable(Response::Delete(has_deleted)))
+}
+
+pub(super) fn increment(
+    cx: &mut RequestContext<'_>,
+    params: &api::Increment,
+) -> Result<Reply, Error> {
+    let namespace = Namespace::new(MergeKind::Counter, &params.namespace)?;
+    cx.require_membership()?;
+    let now = cx.core.now();
+    cx.core
+        .replica()
+        .increment(now, namespace, &params.key, params.amount)?;
+    let total = cx.core.store().counter(namespace, &params.key);
+    Ok(Reply::Durable(Response::Increment(total)))
 }

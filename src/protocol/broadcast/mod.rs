@@ -136,12 +136,6 @@ pub enum PublishError {
     /// The post's topic exceeds [`MAX_TOPIC_LEN`]. Holds the topic's length in bytes.
     #[error("topic of {0} bytes exceeds the limit of {MAX_TOPIC_LEN} bytes")]
     TopicTooLong(usize),
-    /// All links are congested, storage is lagging, or this bot has reached its rate limit for
-    /// posts.
-    ///
-    /// Retry after [`Event::PublishReady`](crate::Event::PublishReady).
-    #[error("cannot publish: backpressure from links, storage or the rate limit")]
-    Busy,
 }
 
 /// The rate limits that [`Broadcast`] applies to each author.

@@ -200,23 +200,3 @@ pub enum CallError {
     #[error("limit of 256 concurrent calls reached")]
     TooManyCalls,
 }
-
-/// The members to which permission to call commands is granted.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-pub enum Principal {
-    /// The permission applies to every current and future member.
-    AnyMember,
-    /// The permission applies only to the given member.
-    Member(BotId),
-}
-
-/// The commands that an access control grant allows a member to call.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-pub enum CommandScope {
-    /// The permission covers all registered commands, including those that are registered later.
-    All,
-    /// The permission covers only the command with the given name.
-    Named(CommandName),
-}

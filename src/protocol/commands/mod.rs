@@ -37,8 +37,8 @@ pub use client::MAX_CALLS;
 use client::OpenCall;
 use dedup::DedupTable;
 pub use events::{
-    CallError, CallRequest, CallTarget, CommandAction, CommandEvent, CommandScope, HandlerResult,
-    Invocation, InvocationId, Principal, RespondError,
+    CallError, CallRequest, CallTarget, CommandAction, CommandEvent, HandlerResult, Invocation,
+    InvocationId, RespondError,
 };
 pub use limits::CommandLimits;
 pub use message::{
@@ -84,7 +84,6 @@ const RETENTION_MS: u64 = 24 * 60 * 60 * 1000;
 ///
 /// let uptime = CommandName::new("uptime")?;
 /// bots[1].register_command(uptime.clone(), "how long the bot has been running");
-/// bots[1].grant(Principal::AnyMember, CommandScope::Named(uptime.clone()));
 /// let cbor_null = &[0xf6][..];
 /// let cbor_42 = &[0x18, 42][..];
 /// bots[0].call(now, CallRequest::new(CallTarget::One(ids[1]), uptime, cbor_null))?;
@@ -123,7 +122,6 @@ pub struct Commands {
     /// The commands that this bot serves, each with its help text.
     registered: BTreeMap<CommandName, ShortText>,
     /// The access control list for incoming calls.
-    grants: BTreeSet<(Principal, CommandScope)>,
     limits: CommandLimits,
     dedup: DedupTable,
     rate_limits: BTreeMap<BotId, RateLimits>,
@@ -155,7 +153,6 @@ impl Commands {
             members: BTreeSet::new(),
             remote_commands: BTreeMap::new(),
             registered: BTreeMap::new(),
-            grants: BTreeSet::new(),
             limits: CommandLimits::default(),
             dedup: DedupTable::default(),
             rate_limits: BTreeMap::new(),
@@ -208,15 +205,27 @@ impl Commands {
 
     /// Handles a message of the command protocol. The caller must have verified that `from` signed
     /// it for this community.
+    ///
+    /// A call is executed. Pass those that the owner does not allow to
+    /// [`handle_forbidden_call`](Self::handle_forbidden_call) instead.
     pub fn handle_message(&mut self, now: Now, from: BotId, message: CommandMessage) {
         self.update_clock(now);
         if self.admit_message(from) {
             match message {
-                CommandMessage::Call(call) => self.handle_call(from, call),
+                CommandMessage::Call(call) => self.handle_call(from, call, true),
                 CommandMessage::Ready { call, cookie } => self.handle_ready(from, call, cookie),
                 CommandMessage::Status { call, status } => self.handle_status(from, call, status),
                 CommandMessage::Query(call) => self.handle_query(from, call),
             }
+        }
+        self.process_due();
+    }
+
+    /// Handles a call whose command the owner does not let `from` run (K-5).
+    pub fn handle_forbidden_call(&mut self, now: Now, from: BotId, call: Call) {
+        self.update_clock(now);
+        if self.admit_message(from) {
+            self.handle_call(from, call, false);
         }
         self.process_due();
     }
@@ -312,8 +321,6 @@ impl Commands {
     }
 
     /// Registers a command with one line of help text.
-    ///
-    /// No member can call the command until access is [granted](Self::grant).
     pub fn register_command(&mut self, name: CommandName, help: &str) {
         self.registered.insert(name, ShortText::new(help));
     }
@@ -321,20 +328,6 @@ impl Commands {
     /// Unregisters a command. Later calls of it get [`CallStatus::UnknownCommand`].
     pub fn unregister_command(&mut self, name: &str) {
         self.registered.remove(name);
-    }
-
-    /// Allows `principal` to call the commands in `scope`.
-    ///
-    /// Grants are not persisted, and there are none at startup.
-    pub fn grant(&mut self, principal: Principal, scope: CommandScope) {
-        self.grants.insert((principal, scope));
-    }
-
-    /// Revokes a permission to call commands that was granted with the same arguments.
-    ///
-    /// This does not deny access: a member can still call a command that another grant covers.
-    pub fn revoke(&mut self, principal: Principal, scope: CommandScope) {
-        self.grants.remove(&(principal, scope));
     }
 
     /// Returns this bot's registered commands with their help texts, for advertising to members.

@@ -5,11 +5,9 @@ use core::time::Duration;
 use subtle::ConstantTimeEq as _;
 
 use super::dedup::DedupEntry;
-use super::events::{
-    CommandEvent, CommandScope, HandlerResult, Invocation, InvocationId, Principal, RespondError,
-};
+use super::events::{CommandEvent, HandlerResult, Invocation, InvocationId, RespondError};
 use super::message::{Call, CallId, CallStatus, CommandMessage, Cookie, MAX_PAYLOAD};
-use super::{CommandLimits, CommandName, Commands};
+use super::{CommandLimits, Commands};
 use crate::crypto::sha256;
 use crate::identity::BotId;
 use crate::macros::debug;
@@ -62,14 +60,14 @@ impl Commands {
     }
 
     /// Handles a CALL message, in which another member asks this bot to run a command.
-    pub(super) fn handle_call(&mut self, from: BotId, call: Call) {
+    pub(super) fn handle_call(&mut self, from: BotId, call: Call, is_allowed: bool) {
         if call.to.is_some_and(|to| to != self.local_id) {
             // K-8
             debug!(%from, "dropping CALL addressed to another bot");
         } else if self.dedup.get(&from, &call.id).is_some() {
             // K-1: a duplicate gets the stored status.
             self.send_stored_status(from, call.id);
-        } else if let Some(status) = self.handle_new_call(from, &call) {
+        } else if let Some(status) = self.handle_new_call(from, &call, is_allowed) {
             debug!(%from, command = %call.name, ?status, "rejecting CALL");
             self.send_status(from, call.id, status);
         }
@@ -81,7 +79,12 @@ impl Commands {
     /// Returns `None` if a response has been queued. Otherwise returns a status that is safe to
     /// send without persisting it, because it is not final or can be derived again from the stored
     /// state.
-    fn handle_new_call(&mut self, from: BotId, call: &Call) -> Option<CallStatus> {
+    fn handle_new_call(
+        &mut self,
+        from: BotId,
+        call: &Call,
+        is_allowed: bool,
+    ) -> Option<CallStatus> {
         // K-2: the call may have run and been evicted.
         if call.expires_at() <= self.dedup.horizon(&from) {
             return Some(CallStatus::Expired);
@@ -94,7 +97,7 @@ impl Commands {
         // without permission.
         let status = if !self.registered.contains_key(&call.name) {
             CallStatus::UnknownCommand
-        } else if !self.is_granted(from, &call.name) {
+        } else if !is_allowed {
             CallStatus::NotAllowed
         } else {
             CallStatus::Accepted
@@ -115,7 +118,7 @@ impl Commands {
             self.send(Some(from), ready);
             return None;
         }
-        // Denials are stored too, so that they stay true if a grant is added later.
+        // Denials are stored too, so that they stay true if the caller is allowed later.
         let entry = DedupEntry::new(call, status);
         let is_within_rate = self
             .rate_limits
@@ -151,17 +154,6 @@ impl Commands {
         };
         self.running.insert(invocation.id, invocation.deadline);
         self.notify(CommandEvent::Invocation(invocation));
-    }
-
-    /// Returns `true` if a grant allows `caller` to call the command `name`.
-    fn is_granted(&self, caller: BotId, name: &CommandName) -> bool {
-        [Principal::AnyMember, Principal::Member(caller)]
-            .into_iter()
-            .any(|principal| {
-                let named = CommandScope::Named(name.clone());
-                self.grants.contains(&(principal, CommandScope::All))
-                    || self.grants.contains(&(principal, named))
-            })
     }
 
     fn is_at_concurrency_limit(&self, caller: BotId) -> bool {

@@ -36,7 +36,8 @@ pub struct InvalidNamespace;
 /// # Examples
 ///
 /// ```
-/// use interbot::{MergeKind, Namespace};
+/// use interbot::api::MergeKind;
+/// use interbot::internal::protocol::data::Namespace;
 ///
 /// const FACTS: Namespace = Namespace::map("facts");
 /// assert_eq!(Namespace::new(MergeKind::LastWriterWins, "facts"), Ok(FACTS));

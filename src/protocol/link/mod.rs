@@ -514,11 +514,6 @@ impl Link {
         }
     }
 
-    /// Returns the id of the local bot.
-    pub(crate) fn local_id(&self) -> BotId {
-        self.config.id()
-    }
-
     /// Returns the authenticated peer, or `None` if the handshake has not authenticated it yet or
     /// the link is closed.
     ///

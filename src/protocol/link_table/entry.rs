@@ -18,18 +18,15 @@ use crate::protocol::link::{Link, Side};
 use crate::time::Instant;
 use crate::util::token_bucket::TokenBucket;
 
-/// Whether the transport connection (byte stream) under a link is still being opened or already
-/// exists.
+/// Whether the stream under a link exists yet.
 #[expect(
     clippy::large_enum_variant,
     reason = "almost all entries are connected, so boxing would only add an indirection"
 )]
 pub(crate) enum LinkStage {
-    /// The host is still opening the outbound transport connection. The attempt times out at
-    /// `until`.
+    /// The host is opening the stream, and has time `until` then.
     Dialling { until: Instant },
-    /// The transport connection exists. Holds the state machine of the encrypted link that runs
-    /// over it, whether or not its handshake has completed.
+    /// The stream exists. The handshake may not have completed.
     Connected(Link),
 }
 
@@ -182,8 +179,8 @@ impl LinkEntry {
         self.restricted.is_none() && self.purpose == LinkPurpose::General
     }
 
-    /// Returns `true` if this is a consensus link that has not been restricted. The link need not be
-    /// open.
+    /// Returns `true` if this is a consensus link that has not been restricted. The link need not
+    /// be open.
     pub(crate) fn is_consensus_link(&self) -> bool {
         self.restricted.is_none() && matches!(self.purpose, LinkPurpose::Consensus(_))
     }
@@ -201,12 +198,18 @@ impl LinkEntry {
         }
     }
 
+    /// Takes `tokens` from the rate limit, and pauses the link if that overdraws it (P-9).
+    pub(crate) fn charge(&mut self, now: Instant, tokens: usize) {
+        let tokens = u32::try_from(tokens).unwrap_or(u32::MAX);
+        self.rate_limited_until = self.rate_limit.consume(now, tokens);
+    }
+
     /// Sends a message if the send window allows, and otherwise queues it. Drops it if the link is
     /// not open.
-    pub(crate) fn enqueue(&mut self, now: Instant, bytes: Bytes) {
+    pub(crate) fn enqueue(&mut self, now: Instant, bytes: Bytes, receipt: Option<u64>) {
         match &mut self.stage {
             LinkStage::Connected(link) if link.is_open() => {
-                self.send_queue.enqueue(now, link, bytes);
+                self.send_queue.enqueue(now, link, bytes, receipt);
             }
             _ => trace!(
                 len = bytes.len(),

@@ -47,34 +47,22 @@ pub enum DialError {
     /// The node was asked to connect to its own bot id.
     #[error("cannot dial the local bot's own id")]
     SelfConnection,
-    /// The bot to dial is not a member of the community. Add it to the member list first.
-    #[error("cannot dial {0}: not a member")]
-    NotAMember(BotId),
     /// The address is empty, too long, or not printable ASCII without spaces.
     #[error("an address must have 1 to 255 printable ASCII characters, without spaces")]
     InvalidAddress,
-    /// The node's output queue is full. Poll the node until it is idle, then retry.
-    #[error(transparent)]
-    OutputQueueFull(#[from] OutputQueueFull),
-    /// The node already maintains connections to the maximum number of host-requested peers,
-    /// 64. Disconnect from one first.
+    /// The node already has the maximum number of dial targets.
     #[error("limit of {0} dial targets reached")]
     TooManyTargets(usize),
 }
 
 impl LinkTable {
-    /// Adds `peer` to the peers that the node must stay connected to. The node dials it now, and
-    /// again whenever the link is lost.
-    ///
-    /// If `peer` was already added, this updates its addresses and cancels any backoff. Otherwise
-    /// the call fails if `capacity`, the result of checking for room in the output queue, is an
-    /// error.
+    /// Makes `peer` a dial target. If it is one already, replaces its addresses and ends its
+    /// backoff.
     pub(crate) fn add_target(
         &mut self,
         now: Instant,
         peer: BotId,
         addresses: AddressList,
-        capacity: Result<(), OutputQueueFull>,
     ) -> Result<(), DialError> {
         if let Some(target) = self.targets.get_mut(&peer) {
             target.addresses = addresses;
@@ -83,7 +71,6 @@ impl LinkTable {
             }
             return Ok(());
         }
-        capacity?;
         if self.targets.len() >= MAX_DIAL_TARGETS {
             return Err(DialError::TooManyTargets(MAX_DIAL_TARGETS));
         }
@@ -98,8 +85,7 @@ impl LinkTable {
         Ok(())
     }
 
-    /// Adds an outbound link to `peer` to the connection table, before the host has opened the
-    /// transport connection for it.
+    /// Adds an outbound link whose stream the host has yet to open.
     pub(crate) fn dial(
         &mut self,
         now: Instant,
@@ -113,10 +99,8 @@ impl LinkTable {
         self.insert(LinkEntry::new(stage, Some(peer), limits, random, now))
     }
 
-    /// If the node must stay connected to the peer of link `id`, counts this link as that
-    /// connection, whichever side opened it, so that the peer is not redialled.
-    ///
-    /// A previous link to the peer can then close without causing a redial.
+    /// Lets the link `id` satisfy the dial target for its peer, so that a previous link can close
+    /// without causing a redial.
     pub(crate) fn bind_target(&mut self, id: LinkId) {
         let entry = self.get(id).filter(|entry| satisfies_target(entry));
         if let Some(target) = entry
@@ -134,7 +118,7 @@ impl LinkTable {
         let Some((old, _)) = peer.and_then(|peer| self.find_duplicate(new_link, peer)) else {
             return;
         };
-        if let Some(link) = self.touch(old).and_then(LinkEntry::link_mut) {
+        if let Some(link) = self.get_mut(old).and_then(LinkEntry::link_mut) {
             link.probe(now);
         }
     }
@@ -176,10 +160,9 @@ impl LinkTable {
         Some(bytes)
     }
 
-    /// Removes a closed link from the connection table, and schedules a redial if the node must
-    /// stay connected to that peer.
+    /// Removes a link, and schedules a redial if its peer is a dial target.
     ///
-    /// Returns the entry and whether a redial was scheduled, or `None` if the link is unknown.
+    /// Returns the entry and whether it has done so, or `None` if the link is unknown.
     pub(crate) fn remove_closed(
         &mut self,
         now: Instant,

@@ -1,4 +1,4 @@
-//! The connection table of a node.
+//! The link table of a node.
 //!
 //! It holds each link with its send queue and rate limit, and the peers to redial with exponential
 //! backoff. It implements sections 11.3, 11.4 and 14 of the
@@ -15,9 +15,8 @@ mod targets;
 mod tests;
 
 use alloc::boxed::Box;
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
-use core::ops::Range;
 
 pub(crate) use entry::{LinkEntry, LinkPurpose, LinkStage, RestrictedLink};
 pub use lifecycle::{AcceptError, DialError, OutputQueueFull};
@@ -34,7 +33,6 @@ use crate::util::timers::Deadlines;
 
 /// A snapshot of the state of one link of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
 pub struct LinkInfo {
     /// The id by which the node and its host refer to this connection.
@@ -54,31 +52,14 @@ pub struct LinkInfo {
     pub is_consensus: bool,
 }
 
-/// The links that were modified since the node last updated flow control.
-#[derive(Clone, Copy, Default)]
-enum Touched {
-    #[default]
-    None,
-    One(LinkId),
-    /// More than one link was modified. Flow control is then updated for all links, which is
-    /// harmless for unmodified ones.
-    All,
-}
-
-/// A node's connection table: all of its links, and the peers to which the host has asked it to
-/// stay connected.
-///
-/// The table tracks which links an input has modified, so that the node updates flow control and
-/// deadlines only for those.
+/// All links of a node, and the peers to which it stays connected.
 #[derive(Default)]
 pub(crate) struct LinkTable {
-    /// The links, sorted by id, which is their order of creation.
-    slots: Vec<(LinkId, Box<LinkEntry>)>,
+    /// Boxed, because a node of the map has room for eleven values.
+    links: BTreeMap<LinkId, Box<LinkEntry>>,
+    /// The links whose flow control and deadline have to be evaluated again.
+    dirty: BTreeSet<LinkId>,
     deadlines: Deadlines<LinkId>,
-    touched: Touched,
-    /// Whether storage writes were backlogged at the last flow control update
-    /// ([`Self::take_touched`]).
-    storage_backlogged: bool,
     /// The peers to which the host has asked the node to keep a link.
     pub(crate) targets: BTreeMap<BotId, DialTarget>,
     pub(crate) penalties: Penalties,
@@ -90,51 +71,46 @@ pub(crate) struct LinkTable {
 }
 
 impl LinkTable {
-    /// Adds a link and returns its new id.
     pub(crate) fn insert(&mut self, entry: LinkEntry) -> LinkId {
         self.last_id += 1;
         let id = LinkId(self.last_id);
-        self.slots.push((id, Box::new(entry)));
-        self.update_deadline(self.slots.len() - 1);
+        self.deadlines.set(id, entry.wake_at());
+        self.links.insert(id, Box::new(entry));
         id
     }
 
-    pub(crate) fn remove(&mut self, id: LinkId) -> Option<LinkEntry> {
-        let (_, entry) = self.slots.remove(self.index_of(id)?);
+    fn remove(&mut self, id: LinkId) -> Option<LinkEntry> {
         self.deadlines.set(id, None);
-        Some(*entry)
+        self.links.remove(&id).map(|entry| *entry)
     }
 
     pub(crate) fn get(&self, id: LinkId) -> Option<&LinkEntry> {
-        Some(&self.slots[self.index_of(id)?].1)
+        self.links.get(&id).map(Box::as_ref)
     }
 
-    /// Returns a link's entry for modification, and marks it for the next flow control update.
-    pub(crate) fn touch(&mut self, id: LinkId) -> Option<&mut LinkEntry> {
-        let index = self.index_of(id)?;
-        self.touched = match self.touched {
-            Touched::None => Touched::One(id),
-            Touched::One(other) if other == id => Touched::One(id),
-            _ => Touched::All,
-        };
-        Some(&mut self.slots[index].1)
-    }
-
-    /// Returns a link's entry for a modification that does not affect flow control or deadlines.
     pub(crate) fn get_mut(&mut self, id: LinkId) -> Option<&mut LinkEntry> {
-        let index = self.index_of(id)?;
-        Some(&mut self.slots[index].1)
+        let entry = self.links.get_mut(&id)?;
+        self.dirty.insert(id);
+        Some(entry)
     }
 
-    /// Returns the link at `index` in the connection table. The index must be one that
-    /// [`Self::take_touched`] returned for a flow control update.
-    pub(crate) fn entry_at(&mut self, index: usize) -> (LinkId, &mut LinkEntry) {
-        let (id, entry) = &mut self.slots[index];
-        (*id, entry)
-    }
-
+    /// Iterates in order of creation.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (LinkId, &LinkEntry)> {
-        self.slots.iter().map(|(id, entry)| (*id, &**entry))
+        self.links.iter().map(|(id, entry)| (*id, &**entry))
+    }
+
+    pub(crate) fn mark_all_dirty(&mut self) {
+        self.dirty.extend(self.links.keys());
+    }
+
+    /// Calls `update` for each link that may have changed, and then recomputes its deadline.
+    pub(crate) fn update_dirty(&mut self, mut update: impl FnMut(LinkId, &mut LinkEntry)) {
+        while let Some(id) = self.dirty.pop_first() {
+            if let Some(entry) = self.links.get_mut(&id) {
+                update(id, entry);
+                self.deadlines.set(id, entry.wake_at());
+            }
+        }
     }
 
     /// Collects the ids of the links that match `predicate`, so that the caller can modify the
@@ -153,40 +129,13 @@ impl LinkTable {
             .filter(|entry| entry.is_open() && entry.is_member_link())
     }
 
-    pub(crate) fn ids(&self) -> impl Iterator<Item = LinkId> {
-        self.slots.iter().map(|(id, _)| *id)
-    }
-
-    /// Returns the indices of the links that need a flow control update.
-    ///
-    /// These are the links modified since the last call, or all links if `storage_backlogged` has
-    /// changed.
-    pub(crate) fn take_touched(&mut self, storage_backlogged: bool) -> Range<usize> {
-        if self.storage_backlogged != storage_backlogged {
-            self.storage_backlogged = storage_backlogged;
-            self.touched = Touched::All;
-        }
-        match core::mem::take(&mut self.touched) {
-            Touched::None => 0..0,
-            Touched::One(id) => self.index_of(id).map_or(0..0, |index| index..index + 1),
-            Touched::All => 0..self.slots.len(),
-        }
-    }
-
-    /// Recomputes the deadline of the link at `index`.
-    pub(crate) fn update_deadline(&mut self, index: usize) {
-        let (id, entry) = &self.slots[index];
-        self.deadlines.set(*id, entry.wake_at());
-    }
-
     /// Returns the earliest link deadline or redial time, or `None` if there is none.
     pub(crate) fn wake_at(&self) -> Option<Instant> {
         let redials = self.targets.values().filter_map(DialTarget::dial_at);
         redials.chain(self.deadlines.earliest()).min()
     }
 
-    /// Returns the peers that the node must stay connected to and that are due to be redialled at
-    /// `now`.
+    /// Returns the dial targets whose backoff has elapsed.
     pub(crate) fn due_dials(&self, now: Instant) -> impl Iterator<Item = BotId> {
         let is_due = move |target: &DialTarget| target.dial_at().is_some_and(|at| at <= now);
         self.targets
@@ -208,8 +157,7 @@ impl LinkTable {
 
     /// Returns the number of inbound streams whose handshake has not completed.
     pub(crate) fn pending_handshakes(&self) -> usize {
-        self.slots
-            .iter()
+        self.iter()
             .filter(|(_, entry)| entry.is_pending_handshake())
             .count()
     }
@@ -219,17 +167,14 @@ impl LinkTable {
         let is_inbound = |entry: &LinkEntry| {
             entry.dialled.is_none() && entry.is_member_link() && entry.is_open()
         };
-        self.slots
-            .iter()
-            .filter(|(_, entry)| is_inbound(entry))
-            .count()
+        self.iter().filter(|(_, entry)| is_inbound(entry)).count()
     }
 
-    /// Selects the unfinished inbound handshake to evict when there are too many: the oldest in the
-    /// older half whose client has not sent a complete first message, or else the oldest overall.
+    /// Selects the pending handshake to evict: the oldest in the older half that has not sent
+    /// CONNECT, or else the oldest.
     ///
     /// The newer half is exempt, or stalled handshakes would make each new stream evict the
-    /// previous one before its first message can arrive.
+    /// previous one before its CONNECT can arrive.
     pub(crate) fn oldest_pending_handshake(&self) -> Option<LinkId> {
         let pending = || {
             self.iter()
@@ -253,9 +198,5 @@ impl LinkTable {
         self.iter()
             .find(|(id, entry)| *id != of && is_duplicate(entry))
             .map(|(id, entry)| (id, entry.side()))
-    }
-
-    fn index_of(&self, id: LinkId) -> Option<usize> {
-        self.slots.binary_search_by_key(&id, |(id, _)| *id).ok()
     }
 }

@@ -13,7 +13,6 @@ use super::limits::{
     QUEUE_HIGH_BYTES, QUEUE_LOW_BYTES, SEND_WINDOW_BYTES, STALL_MIN_BYTES, STALL_TIMEOUT,
 };
 use crate::crypto::Random;
-use crate::protocol::broadcast::Post;
 use crate::protocol::link::Link;
 use crate::time::Instant;
 use crate::wire::MessageKind;
@@ -22,18 +21,24 @@ use crate::wire::MessageKind;
 /// behind is disconnected (P-11).
 const MAX_BROADCAST_DELAY: Duration = Duration::from_secs(120);
 
+struct QueuedMessage {
+    bytes: Bytes,
+    /// A number that [`SendQueue::pop_receipt`] returns once the message has been written.
+    receipt: Option<u64>,
+}
+
 /// The queued messages and the flow control state of one link.
 pub(crate) struct SendQueue {
     /// Number of this link's bytes that were handed to the host for sending, and that the host has
     /// not yet reported as written.
     pub(crate) in_flight: usize,
     /// Plaintext messages other than broadcasts that wait for space in the send window.
-    queue: VecDeque<Bytes>,
+    queue: VecDeque<QueuedMessage>,
     /// Total size of the messages in `queue`, in bytes.
     pub(crate) queued_bytes: usize,
     /// Posts, envelopes and Plumtree messages that wait for space in the send window, each with the
     /// time at which it was queued. They share a lane because S-6 relies on their order.
-    broadcasts: VecDeque<(Instant, Bytes)>,
+    broadcasts: VecDeque<(Instant, QueuedMessage)>,
     /// Total size of the messages in `broadcasts`, in bytes.
     pub(crate) broadcast_bytes: usize,
     /// Bytes that `broadcasts` has sent in excess of `queue` while both had messages waiting.
@@ -62,9 +67,8 @@ pub(crate) struct SendQueue {
     pub(crate) more_to_send: bool,
     /// Total bytes written on this link.
     pub(crate) total_written: u64,
-    /// This bot's posts that are encrypted but not yet written to the stream. Each is a sequence
-    /// number and the stream offset at which the post ends.
-    own_posts: VecDeque<(u64, u64)>,
+    /// The receipts of encrypted messages, each with the stream offset at which its message ends.
+    receipts: VecDeque<(u64, u64)>,
 }
 
 impl SendQueue {
@@ -87,21 +91,28 @@ impl SendQueue {
             send_pending: false,
             more_to_send: false,
             total_written: 0,
-            own_posts: VecDeque::new(),
+            receipts: VecDeque::new(),
         }
     }
 
     /// Sends a message on `link` if the send window allows, and otherwise queues it.
-    pub(crate) fn enqueue(&mut self, now: Instant, link: &mut Link, bytes: Bytes) {
+    pub(crate) fn enqueue(
+        &mut self,
+        now: Instant,
+        link: &mut Link,
+        bytes: Bytes,
+        receipt: Option<u64>,
+    ) {
         if matches!(
             MessageKind::of(&bytes),
             Some(MessageKind::Post | MessageKind::Envelope | MessageKind::Plumtree)
         ) {
             self.broadcast_bytes += bytes.len();
-            self.broadcasts.push_back((now, bytes));
+            self.broadcasts
+                .push_back((now, QueuedMessage { bytes, receipt }));
         } else {
             self.queued_bytes += bytes.len();
-            self.queue.push_back(bytes);
+            self.queue.push_back(QueuedMessage { bytes, receipt });
         }
         self.fill_window(now, link);
         self.congested |= self.broadcast_bytes > QUEUE_HIGH_BYTES;
@@ -130,15 +141,14 @@ impl SendQueue {
         had_backlog
     }
 
-    /// Removes and returns the sequence number of this bot's next post that has been completely
-    /// written to the stream.
-    pub(crate) fn pop_written_post(&mut self) -> Option<u64> {
-        let (seq, _) = *self
-            .own_posts
+    /// Returns the next receipt whose message has been completely written to the stream.
+    pub(crate) fn pop_receipt(&mut self) -> Option<u64> {
+        let (receipt, _) = *self
+            .receipts
             .front()
             .filter(|(_, end)| *end <= self.total_written)?;
-        self.own_posts.pop_front();
-        Some(seq)
+        self.receipts.pop_front();
+        Some(receipt)
     }
 
     /// Returns `true` if the peer read too few bytes from the send queue during a whole stall
@@ -184,20 +194,20 @@ impl SendQueue {
 
     /// Removes the next message to send. While both lanes have messages, each gets half of the
     /// bytes (P-13).
-    fn pop(&mut self) -> Option<Bytes> {
+    fn pop(&mut self) -> Option<QueuedMessage> {
         if self.queue.is_empty() || self.broadcasts.is_empty() {
             self.broadcast_lead = 0;
         }
         if (self.broadcast_lead < 0 || self.queue.is_empty())
             && let Some((_, message)) = self.broadcasts.pop_front()
         {
-            self.broadcast_bytes -= message.len();
-            self.broadcast_lead += message.len().cast_signed();
+            self.broadcast_bytes -= message.bytes.len();
+            self.broadcast_lead += message.bytes.len().cast_signed();
             return Some(message);
         }
         let message = self.queue.pop_front()?;
-        self.queued_bytes -= message.len();
-        self.broadcast_lead -= message.len().cast_signed();
+        self.queued_bytes -= message.bytes.len();
+        self.broadcast_lead -= message.bytes.len().cast_signed();
         Some(message)
     }
 
@@ -207,19 +217,14 @@ impl SendQueue {
             let Some(message) = self.pop() else {
                 break;
             };
-            let was_sent = link.send(now, &message);
+            let was_sent = link.send(now, &message.bytes);
             invariant!(
                 was_sent,
                 "queued message is too long, or the link is not open"
             );
-            if let Ok(post) = Post::decode(&message)
-                && post.id().author == link.local_id()
-            {
-                // The post is written once everything up to the end of the output is.
-                self.own_posts.push_back((
-                    post.id().seq,
-                    self.total_written + (self.in_flight + link.output_len()) as u64,
-                ));
+            if let Some(receipt) = message.receipt {
+                let end = self.total_written + (self.in_flight + link.output_len()) as u64;
+                self.receipts.push_back((receipt, end));
             }
         }
         // P-10: congestion ends below the low watermark.

@@ -1,5 +1,4 @@
-//! The peers to which a node must stay connected, and the backoff for redialling them (rules L-57
-//! and L-58).
+//! Dial targets and their backoff (rules L-57 and L-58).
 
 use core::time::Duration;
 
@@ -28,7 +27,6 @@ pub(crate) struct DialTarget {
     pub(crate) not_before: Instant,
 }
 
-/// Whether a peer that the node must stay connected to has a link or is waiting to be dialled.
 pub(crate) enum DialState {
     /// The peer has no link, and will be dialled at this time.
     Waiting(Instant),
@@ -78,10 +76,8 @@ impl DialTarget {
         }
     }
 
-    /// Schedules a redial with backoff after losing the link to a peer that the node must stay
-    /// connected to. Returns the time of the redial.
-    ///
-    /// `open_for` is how long the link was open, or `None` if it never opened.
+    /// Schedules a redial with backoff, and returns its time. `open_for` is `None` if the lost link
+    /// never opened.
     pub(crate) fn schedule_retry(
         &mut self,
         now: Instant,

@@ -87,7 +87,7 @@ fn messages_beyond_send_window_queue_until_bytes_are_written() {
     let message = broadcast(10_000);
     let mut sent = 0;
     for n in 1..=20 {
-        send_queue.enqueue(at(0), &mut link, message.clone());
+        send_queue.enqueue(at(0), &mut link, message.clone(), None);
         // The host polls the output, but does not report it as written yet.
         let bytes = link.take_output().len();
         (sent, send_queue.in_flight) = (sent + bytes, send_queue.in_flight + bytes);
@@ -119,7 +119,7 @@ fn send_queue_stall_detection_forgives_one_late_timer() {
     let mut link = open_link();
     let mut send_queue = SendQueue::new(&mut random());
     for _ in 0..10 {
-        send_queue.enqueue(at(0), &mut link, Bytes::from(alloc::vec![7; 10_000]));
+        send_queue.enqueue(at(0), &mut link, Bytes::from(alloc::vec![7; 10_000]), None);
         send_queue.in_flight += link.take_output().len();
     }
     let first = send_queue.wake_at().expect("messages are queued");
@@ -145,7 +145,7 @@ fn backlog_of_broadcasts_leaves_half_of_the_link_to_other_messages() {
     let mut send_queue = SendQueue::new(&mut random());
     for message in [broadcast(4_000), Bytes::from(alloc::vec![7; 500])] {
         for _ in 0..400 {
-            send_queue.enqueue(at(0), &mut link, message.clone());
+            send_queue.enqueue(at(0), &mut link, message.clone(), None);
         }
     }
     let before = (send_queue.broadcast_bytes, send_queue.queued_bytes);

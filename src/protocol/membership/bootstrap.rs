@@ -9,8 +9,7 @@ use crate::identity::CommunityId;
 
 /// What a bot knows about its community before it has stored state.
 ///
-/// The constructors of [`Config`](crate::Config) set this. A stored ledger takes precedence over a
-/// genesis.
+/// A stored ledger takes precedence over a genesis.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Bootstrap {

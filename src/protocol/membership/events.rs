@@ -77,7 +77,7 @@ pub enum StatusCause {
 #[non_exhaustive]
 pub enum MembershipEvent {
     /// A proposal was opened. Show it to the owner, who can answer with
-    /// `Node::vote`.
+    /// `Membership::vote`.
     Proposed(Box<Proposal>),
     /// Only a seventh of a proposal's voting period remains, and this bot's owner has not voted.
     ///
@@ -122,7 +122,7 @@ pub enum MembershipEvent {
     },
     /// A learner has invited a bot, and asks the voters to propose its admission.
     ///
-    /// To agree, pass [`JoinRequest::change`] to `Node::propose`.
+    /// To agree, pass [`JoinRequest::change`] to `Membership::propose`.
     JoinRequested(Box<JoinRequest>),
     /// This bot's own application for membership has reached a new state.
     JoinProgress(JoinState),
@@ -130,10 +130,10 @@ pub enum MembershipEvent {
     Misbehaviour(Box<Evidence>),
     /// The ledger that ends at a checkpoint has been downloaded and verified. Show the preview to
     /// the owner, who can accept it with
-    /// `Node::confirm_checkpoint`.
+    /// `Membership::confirm_checkpoint`.
     CheckpointFetched(Box<CheckpointPreview>),
     /// No peer has supplied the ledger that ends at this checkpoint for a minute, so
-    /// `Node::fetch_checkpoint` has given up.
+    /// `Membership::fetch_checkpoint` has given up.
     CheckpointUnavailable(Checkpoint),
     /// This bot now follows the ledger that contains this checkpoint. Members and proposals may
     /// have changed without further events, so read them again.

@@ -141,17 +141,17 @@ impl GenesisDraft {
 /// ```
 /// use interbot::crypto::RustCrypto;
 /// use interbot::membership::{Genesis, Rules};
-/// use interbot::{Config, Identity, Instant, Node, UnixMillis};
+/// use interbot::{Identity, Options, Start};
 ///
 /// // A real host takes both seeds and the nonce from the system's random generator.
 /// let ann = Identity::from_seed([1; 32]);
 /// let founders = [(&ann, "ann")];
 /// let genesis = Genesis::create(Rules::default(), [2; 16], "#rust bots", &founders, &RustCrypto)?;
 ///
-/// let config = Config::from_genesis(genesis, UnixMillis(1_700_000_000_000));
-/// let node = Node::new(config, &ann, [3; 32], Instant::ZERO);
-/// let ledger = node.ledger().expect("membership is decided by vote");
-/// assert_eq!(ledger.state().validators(), [ann.id()]);
+/// assert_eq!(genesis.draft().founders().next(), Some((ann.id(), "ann")));
+///
+/// let mut options = Options::default();
+/// options.start = Start::Genesis(Box::new(genesis));
 /// # Ok::<(), interbot::membership::InvalidGenesis>(())
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq)]

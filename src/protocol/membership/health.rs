@@ -20,7 +20,7 @@ pub enum NextStep {
     /// Wait a few seconds, while this bot checks with its peers that its ledger is current.
     WaitForStartup,
     /// Get this many more validators online. If they are gone for good, recover the community with
-    /// `Node::prepare_recovery`.
+    /// `Membership::prepare_recovery`.
     StartValidators(usize),
     /// Ask a member for an invitation, because this bot is not a member.
     Rejoin,

@@ -74,7 +74,7 @@ hash_id! {
 
 struct_codec!(TokenHash { 0 });
 
-/// The settings of an invitation, for `Node::invite`.
+/// The settings of an invitation, for `Membership::invite`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
@@ -286,7 +286,7 @@ pub enum InviteError {
     /// The community has no room for another member with the requested role.
     #[error("the community has reached its maximum number of voters or members")]
     CommunityFull,
-    /// Too few validators are reachable to admit a bot; see `Node::health`.
+    /// Too few validators are reachable to admit a bot; see `Membership::health`.
     #[error("only {reachable} validators are reachable, and an admission needs {quorum}")]
     NoQuorum {
         /// The number of reachable validators.

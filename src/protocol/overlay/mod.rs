@@ -588,7 +588,7 @@ impl Overlay {
 
     /// Consumes the overlay at shutdown, and returns the address book's storage item if it has
     /// unsaved changes.
-    pub fn into_storage_item(self) -> Option<(Bytes, Bytes)> {
+    pub fn unsaved_item(&self) -> Option<(Bytes, Bytes)> {
         self.address_book.is_dirty.then(|| self.storage_item())
     }
 

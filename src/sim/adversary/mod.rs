@@ -723,7 +723,9 @@ impl Adversary {
             link: id,
             peer,
             reason,
+            detail: None,
             retry_at: None,
+            is_routine: false,
         });
         for target in &mut self.dial_targets {
             if target.link == Some(id) {

@@ -412,8 +412,8 @@ impl Monitor for Auditor {
         self.check(|seen| seen.check_start(self.slot, items));
     }
 
-    fn on_input(&self, now: Instant, input: &Input) {
-        self.check(|seen| seen.check_input(self.slot, now, input));
+    fn on_input(&self, now: Now, input: &Input) {
+        self.check(|seen| seen.check_input(self.slot, now.instant, input));
         if let Input::Persisted(_) = input {
             let due = self.audit.lock().take_due_snapshot(self.slot);
             if let Some((from, to)) = due {

@@ -13,7 +13,7 @@ use crate::api::{self, Error, Json, Request, RequestId};
 use crate::client::{Bot, Command};
 use crate::node::{Action, Input, Monitor, Node, Output};
 use crate::sim::{Sim, SimFailure};
-use crate::time::{Instant, Now};
+use crate::time::Now;
 
 /// Further steps of each phase are ignored.
 const MAX_STEPS: usize = 48;
@@ -155,7 +155,7 @@ async fn application(bot: Bot) -> Result<(), Error> {
 struct ResponseCounter(Mutex<(usize, BTreeSet<RequestId>)>);
 
 impl Monitor for ResponseCounter {
-    fn on_input(&self, _: Instant, input: &Input) {
+    fn on_input(&self, _: Now, input: &Input) {
         if let Input::Request(_) = input {
             self.0.lock().unwrap_or_else(PoisonError::into_inner).0 += 1;
         }

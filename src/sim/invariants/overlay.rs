@@ -51,11 +51,7 @@ pub(super) fn check_heads(net: &mut Network, subjects: &Subjects, bots: &[usize]
 
 /// Checks that `bots` form one tree. No request shows the tree, so this reads the overlay's state.
 pub(super) fn check_root(net: &Network, subjects: &Subjects, bots: &[usize]) -> Verdict {
-    let overlay = |bot: usize| {
-        net.node(BotRef(bot))
-            .overlay()
-            .expect("every bot has an overlay")
-    };
+    let overlay = |bot: usize| net.node(BotRef(bot)).overlay();
     let parent = |bot: &usize| {
         let parent = net.index_by_id.get(&overlay(*bot).parent()?).copied();
         parent.filter(|parent| bots.contains(parent))

@@ -14,7 +14,7 @@ use crate::protocol::broadcast::Post;
 use crate::protocol::membership::{BlockId, MembershipEvent, StatusCause};
 use crate::sim::observation::Observation;
 use crate::sim::{Attack, BotRef, Fault, Network, Sim};
-use crate::time::Instant;
+use crate::time::Now;
 
 const SECOND: Duration = Duration::from_secs(1);
 const ANN: usize = 0;
@@ -438,7 +438,7 @@ fn panic_of_a_node_is_found() {
     #[derive(Debug)]
     struct Bomb;
     impl Monitor for Bomb {
-        fn on_input(&self, _: Instant, input: &Input) {
+        fn on_input(&self, _: Now, input: &Input) {
             assert!(*input != Input::Timeout, "boom");
         }
     }

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use interbot::api::{self, ErrorKind, Event, LinkState};
-use interbot::overlay::Topology;
-use interbot::{Input, LinkPath, OverlayConfig, Start};
+use interbot::overlay::{OverlayConfig, Topology};
+use interbot::{Input, LinkPath, Start};
 
 use super::harness::*;
 

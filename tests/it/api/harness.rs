@@ -426,7 +426,7 @@ impl Hosts {
                 assert_eq!(host.subscriptions, BTreeSet::new());
                 host.has_stopped = true;
             }
-            Action::PauseReading { .. } | Action::ResumeReading { .. } | Action::Notify(_) => {}
+            Action::PauseReading { .. } | Action::ResumeReading { .. } => {}
         }
     }
 

@@ -1,9 +1,7 @@
 //! How a node decides to start, what it remembers, and what waits for its admission.
 
 use interbot::api::{self, ErrorKind, Event, JoinPhase, WarningKind};
-use interbot::{
-    CommunityId, Config, Input, Instant, Node, OverlayConfig, Start, StorageItem, UnixMillis,
-};
+use interbot::{Input, Instant, Node, Now, Start, UnixMillis};
 
 use super::harness::*;
 
@@ -348,29 +346,12 @@ fn warnings_wait_for_the_first_subscriber_within_a_limit() {
 
 #[test]
 fn default_overlay_with_advertised_address_has_free_slots() {
-    let info = interbot::BotInfo::new("", ["ann".to_string()]);
-    let config = Config::new(
-        CommunityId::from_name("test"),
-        [id(ANN)],
-        UnixMillis(1 << 40),
-    );
-    let config = config
-        .with_info(&info)
-        .expect("the info is short")
-        .with_overlay(OverlayConfig::default());
-    let node = Node::restore(
-        config,
-        &identity(ANN),
-        [1; 32],
-        Instant::ZERO,
-        Vec::<StorageItem>::new(),
-    );
-    assert_eq!(
-        node.expect("the node starts")
-            .overlay()
-            .map(|overlay| overlay.free_slots()),
-        Some(8)
-    );
+    let now = Now {
+        instant: Instant::ZERO,
+        wall: UnixMillis(1 << 40),
+    };
+    let node = Node::open(options(ANN, fixed(1)), &identity(ANN), [1; 32], now, []);
+    assert_eq!(node.expect("the node starts").overlay().free_slots(), 8);
 }
 
 #[test]

@@ -237,7 +237,7 @@ impl MemoryHost {
                 self.processes.remove(&slot).unwrap().driver.close(Ok(()));
             }
             // These streams have no buffer that a pause could fill.
-            Action::PauseReading { .. } | Action::ResumeReading { .. } | Action::Notify(_) => {}
+            Action::PauseReading { .. } | Action::ResumeReading { .. } => {}
         }
     }
 

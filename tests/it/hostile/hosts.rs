@@ -279,7 +279,7 @@ fn garbage_collecting_many_store_entries_fills_at_most_half_of_output_queue() {
         };
         node.call(T0, delete).expect("the key exists");
     }
-    let entries = |node: &Host| node.data().expect("shared data is enabled").len();
+    let entries = |node: &Host| node.data().len();
     assert_eq!(entries(&node), 3_000);
 
     let start = T0 + Duration::from_secs(31 * 24 * 3_600);

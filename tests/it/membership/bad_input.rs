@@ -5,11 +5,12 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use interbot::Identity;
 use interbot::crypto::RustCrypto;
 use interbot::internal::protocol::membership::consensus::VoteKind;
 use interbot::internal::protocol::membership::*;
+use interbot::internal::storage::RestoreError;
 use interbot::internal::wire::Codec;
-use interbot::{Identity, RestoreError};
 use interbot_testkit::vectors::{committed, unhex};
 
 use super::fixture::{Chain, START, Storage, Subject, apply_write, key, remove, set_role};

@@ -12,8 +12,9 @@ use interbot::internal::protocol::membership::consensus::{
 };
 use interbot::internal::protocol::membership::*;
 use interbot::internal::storage;
+use interbot::internal::storage::RestoreError;
 use interbot::internal::wire::Codec;
-use interbot::{BotId, Identity, Instant, LinkId, Now, RestoreError, UnixMillis};
+use interbot::{BotId, Identity, Instant, LinkId, Now, UnixMillis};
 
 /// The wall-clock time at which a [`Subject`] starts.
 pub(super) const START: UnixMillis = UnixMillis(1_800_000_000_000);

@@ -43,10 +43,7 @@ async fn acknowledge_all(bot: &Bot, messages: &[Message<String>]) {
 /// Returns the numbers of messages and of acknowledgements in the replica of the bot `index`.
 fn stored(sim: &Sim, index: usize) -> [usize; 2] {
     sim.with_network(|net| {
-        let store = net
-            .node(BotRef::from_index(index))
-            .data()
-            .expect("data is enabled");
+        let store = net.node(BotRef::from_index(index)).data();
         [Namespace::MAIL, Namespace::ACK]
             .map(|namespace| store.scan(UnixMillis(0), namespace, "", None).count())
     })
@@ -196,7 +193,7 @@ fn copied_ciphertext_and_malformed_entries_are_not_delivered() {
 
     let id = MailId::parse(&id).expect("the id is valid");
     let key = id.reversed(net.id(bob)).key();
-    let store = net.node(bob).data().expect("data is enabled");
+    let store = net.node(bob).data();
     let entry = store.get(UnixMillis(0), Namespace::MAIL, Some(&net.id(ann)), &key);
     let Value::Inline(sealed) = entry.expect("it is replicated").value else {
         panic!("a short message is inline");
@@ -209,7 +206,7 @@ fn copied_ciphertext_and_malformed_entries_are_not_delivered() {
         }
     }
     net.run_for(5 * SECOND);
-    let store = net.node(bob).data().expect("data is enabled");
+    let store = net.node(bob).data();
     assert_eq!(store.len(), 1 + 6);
 
     net.call(bob, api::Inbox {}).expect("the inbox opens");

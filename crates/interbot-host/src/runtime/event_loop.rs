@@ -359,7 +359,6 @@ impl EventLoop {
                 event,
             } => self.driver.deliver(subscription, event),
             Action::Stopped => self.is_stopped = true,
-            Action::Notify(_) => {}
         }
     }
 

@@ -45,11 +45,10 @@ fn bot(seed: u8) -> Commands {
     bot
 }
 
-/// Returns a test bot on which any member may call the command `say`.
+/// Returns a test bot that has registered the command `say`.
 fn server() -> Commands {
     let mut bot = bot(0);
     bot.register_command(name("say"), "help");
-    bot.grant(Principal::AnyMember, CommandScope::Named(name("say")));
     bot
 }
 

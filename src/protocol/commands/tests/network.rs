@@ -38,6 +38,8 @@ struct CommandSim {
     net: TestNetwork<Bytes>,
     bots: Vec<Bot>,
     history: History,
+    /// The commands that the owner of each bot currently does not allow.
+    forbidden: BTreeSet<(usize, CommandName)>,
 }
 
 fn bot_id(bot: usize) -> BotId {
@@ -67,7 +69,14 @@ impl Simulation for CommandSim {
             Input::Datagram { from, message } => {
                 let message = CommandMessage::decode(&message).unwrap();
                 let commands = &mut self.bots[bot].commands;
-                commands.handle_message(now, bot_id(from), message);
+                match message {
+                    CommandMessage::Call(call)
+                        if self.forbidden.contains(&(bot, call.name.clone())) =>
+                    {
+                        commands.handle_forbidden_call(now, bot_id(from), call)
+                    }
+                    message => commands.handle_message(now, bot_id(from), message),
+                }
             }
             Input::Persisted { write } => self.bots[bot].commands.handle_persisted(now, write),
             other => unreachable!("{other:?}"),
@@ -92,6 +101,7 @@ impl CommandSim {
             net: TestNetwork::new(BOTS, 0),
             bots: bots.collect(),
             history: History::default(),
+            forbidden: BTreeSet::new(),
         };
         sim.start_all();
         sim
@@ -116,8 +126,7 @@ impl CommandSim {
         commands.dedup.max_total_bytes = 35_000;
         commands.set_members(now, (0..BOTS).map(bot_id));
         for command in COMMANDS.map(name) {
-            commands.register_command(command.clone(), "help");
-            commands.grant(Principal::AnyMember, CommandScope::Named(command));
+            commands.register_command(command, "help");
         }
         for other in (0..BOTS).filter(|other| *other != bot) {
             commands.set_remote_commands(bot_id(other), COMMANDS.map(name));
@@ -162,12 +171,11 @@ impl CommandSim {
                 command,
                 is_granted,
             } => {
-                let commands = &mut self.bots[bot].commands;
-                let scope = CommandScope::Named(name(COMMANDS[command]));
+                let command = (bot, name(COMMANDS[command]));
                 if is_granted {
-                    commands.grant(Principal::AnyMember, scope);
+                    self.forbidden.remove(&command);
                 } else {
-                    commands.revoke(Principal::AnyMember, scope);
+                    self.forbidden.insert(command);
                 }
             }
             Step::SetRegistered {

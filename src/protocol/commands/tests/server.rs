@@ -126,48 +126,29 @@ fn restart_marks_running_command_as_interrupted_and_reports_corrupted_storage() 
 
 #[test]
 fn command_call_is_denied_without_permission() {
-    let mut bot = bot(0);
-    bot.register_command(name("say"), "help");
-    let mut number = 0;
-    let mut call_as = |bot: &mut Commands, from, command: &str| {
-        number += 1;
-        let actions = receive_call(
-            bot,
-            now(0),
-            from,
-            &Call {
-                name: name(command),
-                ..call(number)
-            },
-        );
+    let mut bot = server();
+    let mut forbidden = |from, number, command| {
+        let call = Call {
+            name: name(command),
+            ..call(number)
+        };
+        bot.handle_forbidden_call(now(0), id(from), call);
+        let actions = drain_and_persist(&mut bot, now(0));
         statuses(&actions).into_iter().cloned().collect::<Vec<_>>()
     };
-    assert_eq!(call_as(&mut bot, 1, "say"), [CallStatus::NotAllowed]);
-    assert_eq!(call_as(&mut bot, 5, "say"), [], "non-members are ignored");
-    bot.grant(Principal::Member(id(1)), CommandScope::All);
-    assert_eq!(call_as(&mut bot, 1, "say"), [CallStatus::Accepted]);
-    assert_eq!(call_as(&mut bot, 1, "sing"), [CallStatus::UnknownCommand]);
-    assert_eq!(call_as(&mut bot, 2, "say"), [CallStatus::NotAllowed]);
-    assert_eq!(
-        call_as(&mut bot, 2, "sing"),
-        [CallStatus::UnknownCommand],
-        "an unknown command takes precedence over a missing grant"
-    );
-    bot.grant(Principal::AnyMember, CommandScope::Named(name("say")));
-    bot.revoke(Principal::Member(id(1)), CommandScope::All);
-    assert_eq!(call_as(&mut bot, 2, "say"), [CallStatus::Accepted]);
-    assert_eq!(call_as(&mut bot, 1, "sing"), [CallStatus::UnknownCommand]);
+    assert_eq!(forbidden(1, 1, "say"), [CallStatus::NotAllowed]);
+    assert_eq!(forbidden(5, 2, "say"), [], "non-members are ignored");
+    assert_eq!(forbidden(1, 3, "sing"), [CallStatus::UnknownCommand]);
 }
 
 #[test]
 fn denied_call_stays_denied_after_later_grant() {
-    let mut bot = bot(0);
-    bot.register_command(name("say"), "");
+    let mut bot = server();
+    bot.handle_forbidden_call(now(0), id(1), call(1));
     assert_eq!(
-        statuses(&receive_call(&mut bot, now(0), 1, &call(1))),
+        statuses(&drain_and_persist(&mut bot, now(0))),
         [&CallStatus::NotAllowed]
     );
-    bot.grant(Principal::AnyMember, CommandScope::All);
     assert_eq!(
         statuses(&receive_call(&mut bot, now(0), 1, &call(1))),
         [&CallStatus::NotAllowed]

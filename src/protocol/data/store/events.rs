@@ -53,9 +53,6 @@ pub enum RejectReason {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum WriteError {
-    /// Shared data is not enabled. Use `Config::with_data`.
-    #[error("shared data is disabled")]
-    Disabled,
     /// The operation does not suit the namespace. Counters can only be incremented, and only
     /// counters can.
     #[error("operation does not match the namespace's merge kind")]

@@ -71,26 +71,6 @@ impl EntryStore {
     /// To read a page, [`take`](Iterator::take) some items, and pass the [cursor](ScanItem::cursor)
     /// of the last one as `after` to the next call. A cursor stays valid if the data changes. Each
     /// item costs logarithmic time, however many keys have been deleted.
-    ///
-    /// # Examples
-    ///
-    /// ```
-    /// # use interbot::{CommunityId, Config, Identity, Instant, Namespace, Node, Quota, UnixMillis};
-    /// # let identity = Identity::from_seed([1; 32]);
-    /// # let (now, wall_clock) = (Instant::ZERO, UnixMillis(1_700_000_000_000));
-    /// # let config = Config::new(CommunityId::from_name("example"), [identity.id()], wall_clock);
-    /// # let mut node = Node::new(config.with_data(Quota::default()), &identity, [2; 32], now);
-    /// const FACTS: Namespace = Namespace::map("facts");
-    /// for key in ["coffee", "tea/black", "tea/green", "tea/white"] {
-    ///     node.put(now, FACTS, key, "hot", None)?;
-    /// }
-    ///
-    /// let data = node.data().expect("shared data is enabled");
-    /// let page: Vec<_> = data.scan(wall_clock, FACTS, "tea/", None).take(2).collect();
-    /// let rest = data.scan(wall_clock, FACTS, "tea/", Some(&page[1].cursor()));
-    /// assert_eq!(rest.map(|item| item.key).collect::<Vec<_>>(), ["tea/white"]);
-    /// # Ok::<(), Box<dyn std::error::Error>>(())
-    /// ```
     pub fn scan(
         &self,
         now: UnixMillis,

@@ -65,7 +65,7 @@ impl Eclipse {
     fn has_honest_neighbours(&self) -> bool {
         self.honest
             .iter()
-            .filter_map(|index| self.community.node(*index).overlay())
+            .map(|index| self.community.node(*index).overlay())
             .flat_map(|overlay| overlay.iter())
             .any(|neighbour| neighbour.peer != id(self.attacker))
     }

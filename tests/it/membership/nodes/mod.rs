@@ -482,7 +482,7 @@ impl Community {
     fn get(&self, index: usize, key: &str) -> Option<String> {
         match self
             .node(index)
-            .data()?
+            .data()
             .get(self.wall_clock(), FACTS, None, key)?
             .value
         {

@@ -9,9 +9,9 @@ use alloc::vec::Vec;
 
 use bytes::{BufMut, Bytes};
 
-use super::Node;
-use super::start::StartContext;
+use super::LinkContext;
 use crate::identity::BotId;
+use crate::node::open::StartContext;
 use crate::protocol::heads::HeadVersion;
 use crate::storage;
 use crate::util::address_list::AddressList;
@@ -38,15 +38,14 @@ impl VoterAddresses {
     pub(super) fn get(&self, voter: &BotId) -> Option<&AddressList> {
         self.0.get(voter).map(|(_, addresses)| addresses)
     }
-}
 
-impl Node {
     /// Stores the addresses in the bot info of `member`, if it is a voter or candidate.
-    pub(super) fn store_voter_addresses(&mut self, member: &BotId) {
-        if *member == self.id() || !self.has_reserved_slot(member) {
+    pub(super) fn store(&mut self, cx: &mut LinkContext<'_>, member: &BotId) {
+        let machines = &*cx.machines;
+        if *member == machines.local_id() || !machines.has_reserved_slot(member) {
             return;
         }
-        let (Some(contact), Some(entry)) = (self.contact(member), self.machines.heads.get(member))
+        let (Some(contact), Some(entry)) = (machines.contact(member), machines.heads.get(member))
         else {
             return;
         };
@@ -54,36 +53,33 @@ impl Node {
         // After a restart of this bot, a third member can replay an older HEAD. The author itself
         // can have gone back to a lower version, by losing its storage.
         let is_current = |stored: &HeadVersion| *stored < version || entry.via == Some(*member);
-        match self.voter_addresses.0.get(member) {
+        match self.0.get(member) {
             Some((stored, old)) if *old == addresses || !is_current(stored) => return,
             _ => {}
         }
-        let key = item_key(member);
-        let value = storage::encode_item(&self.id(), &key, &encode(member, version, &addresses));
-        self.persist(key, value);
-        self.voter_addresses.0.insert(*member, (version, addresses));
+        let (key, body) = (item_key(member), encode(member, version, &addresses));
+        let value = storage::encode_item(&machines.local_id(), &key, &body);
+        cx.outbox.persist(key, value);
+        self.0.insert(*member, (version, addresses));
     }
 
     /// Deletes the addresses of bots that are no longer voters or candidates, and stores those of
     /// new ones.
-    pub(super) fn update_voter_addresses(&mut self) {
-        let Some(ledger) = self.ledger() else {
+    pub(super) fn update_voters(&mut self, cx: &mut LinkContext<'_>) {
+        let Some(ledger) = cx.machines.ledger() else {
             return;
         };
+        self.0.retain(|voter, _| {
+            let is_kept = cx.machines.has_reserved_slot(voter);
+            if !is_kept {
+                cx.outbox.persist(item_key(voter), Bytes::new());
+            }
+            is_kept
+        });
         let members = ledger.state().members().map(|(key, _)| key);
-        let (known, new): (Vec<BotId>, Vec<BotId>) = members
-            .filter(|key| self.has_reserved_slot(key))
-            .partition(|key| self.voter_addresses.0.contains_key(key));
-        let stored = self.voter_addresses.0.keys().copied();
-        for former in stored
-            .filter(|key| !known.contains(key))
-            .collect::<Vec<_>>()
-        {
-            self.voter_addresses.0.remove(&former);
-            self.persist(item_key(&former), Bytes::new());
-        }
-        for voter in new {
-            self.store_voter_addresses(&voter);
+        let unknown: Vec<BotId> = members.filter(|key| !self.0.contains_key(key)).collect();
+        for member in unknown {
+            self.store(cx, &member);
         }
     }
 }

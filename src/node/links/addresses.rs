@@ -4,13 +4,13 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::Node;
-use super::io::{DialAddress, Input};
+use super::{LinkContext, LinkEnd, Links};
 use crate::identity::BotId;
 use crate::ids::LinkId;
 use crate::macros::debug;
+use crate::node::DialAddress;
 use crate::protocol::link::{CloseCode, CloseReason};
-use crate::protocol::link_table::{LinkEntry, LinkPath, LinkPurpose};
+use crate::protocol::link_table::{LinkEntry, LinkPurpose};
 use crate::protocol::overlay::{Contact, Origin};
 use crate::time::Instant;
 use crate::util::address_list::AddressList;
@@ -29,22 +29,10 @@ pub(super) struct DialHistory {
     probe_ends_at: Option<Instant>,
 }
 
-impl Node {
-    /// Returns the addresses in a member's bot info and how many more links the member accepts, or
-    /// `None` if it advertises no usable address.
-    pub(super) fn contact(&self, member: &BotId) -> Option<Contact> {
-        let heads = &self.machines.heads;
-        let addresses: AddressList = heads.info(member)?.endpoints.iter().collect();
-        (!addresses.is_empty()).then_some(Contact {
-            id: *member,
-            addresses,
-            free_slots: heads.get(member)?.head.state().free_slots,
-        })
-    }
-
+impl Links {
     /// Returns `true` if this bot knows an address of `peer` that its host may be able to dial.
-    pub(super) fn has_address(&self, peer: &BotId) -> bool {
-        let known = self.known_addresses(peer);
+    pub(super) fn has_address(&self, cx: &LinkContext<'_>, peer: &BotId) -> bool {
+        let known = self.known_addresses(cx, peer);
         known
             .iter()
             .any(|one| self.is_supported(peer, &one.address))
@@ -64,22 +52,18 @@ impl Node {
 
     /// Returns the addresses of `peer` that the owner has given and those that the peer has
     /// advertised. Returns second-hand addresses only if there are neither (N-9.1).
-    pub(super) fn known_addresses(&self, peer: &BotId) -> Vec<DialAddress> {
-        let target = self.links.targets.get(peer).map(|target| &target.addresses);
+    pub(super) fn known_addresses(&self, cx: &LinkContext<'_>, peer: &BotId) -> Vec<DialAddress> {
+        let target = self.table.targets.get(peer).map(|target| &target.addresses);
         let given: AddressList = (target.into_iter().flat_map(AddressList::iter))
-            .chain(self.owner_addresses(peer))
+            .chain(cx.settings.addresses_of(peer))
             .collect();
-        let signed = (self.contact(peer).map(|contact| contact.addresses))
+        let signed = (cx.machines.contact(peer).map(|contact| contact.addresses))
             .or_else(|| self.voter_addresses.get(peer).cloned());
-        let stored = self
-            .overlay()
-            .and_then(|overlay| overlay.addresses_of(peer));
-        let fallback = self.fallbacks.iter().find(|contact| contact.id == *peer);
-        let other = match stored {
+        let other = match cx.machines.overlay.addresses_of(peer) {
             Some((addresses, Origin::Member)) => Some(addresses),
             _ if signed.is_some() || !given.is_empty() => None,
             Some((addresses, _)) => Some(addresses),
-            None => fallback.map(|contact| &contact.addresses),
+            None => self.restricted.fallback_addresses(peer),
         };
         let untrusted: AddressList = (signed.iter().chain(other))
             .flat_map(AddressList::iter)
@@ -97,8 +81,13 @@ impl Node {
     }
 
     /// Returns the addresses for the dial of `link` to `peer`, and records them in the link table.
-    pub(super) fn choose_addresses(&mut self, link: LinkId, peer: &BotId) -> Vec<DialAddress> {
-        let mut addresses = self.known_addresses(peer);
+    pub(super) fn choose_addresses(
+        &mut self,
+        cx: &LinkContext<'_>,
+        link: LinkId,
+        peer: &BotId,
+    ) -> Vec<DialAddress> {
+        let mut addresses = self.known_addresses(cx, peer);
         if let Some(history) = self.dial_history.get_mut(peer) {
             // Forgetting the addresses that have changed bounds the history.
             let is_known = |address: &String| addresses.iter().any(|one| one.address == *address);
@@ -111,42 +100,52 @@ impl Node {
                 history.suspects.clear();
             }
         }
-        if let Some(entry) = self.links.get_mut(link) {
+        if let Some(entry) = self.table.get_mut(link) {
             entry.addresses = addresses.iter().map(|one| one.address.clone()).collect();
         }
         addresses
     }
 
     /// Passes `contact` to the overlay's address book, unless the host cannot dial it.
-    pub(super) fn add_contact(&mut self, now: Instant, contact: Contact, origin: Origin) {
-        if self.is_diallable(&contact)
-            && let Some(overlay) = &mut self.machines.overlay
-        {
-            overlay.add_contact(now, contact, origin);
+    pub(super) fn add_contact(&self, cx: &mut LinkContext<'_>, contact: Contact, origin: Origin) {
+        if self.is_diallable(&contact) {
+            cx.machines
+                .overlay
+                .add_contact(cx.now.instant, contact, origin);
         }
     }
 
     /// Handles a member's new bot info: stores its addresses, and ends the backoff if they differ
     /// from those that have failed (N-9.5).
-    pub(super) fn adopt_signed_addresses(&mut self, now: Instant, member: &BotId) {
-        let Some(contact) = self.contact(member) else {
+    pub(in crate::node) fn adopt_signed_addresses(
+        &mut self,
+        cx: &mut LinkContext<'_>,
+        member: &BotId,
+    ) {
+        self.voter_addresses.store(cx, member);
+        let Some(contact) = cx.machines.contact(member) else {
             return;
         };
-        if let Some(target) = self.links.targets.get_mut(member)
+        if let Some(target) = self.table.targets.get_mut(member)
             && target.signed_addresses != contact.addresses
         {
             target.signed_addresses = contact.addresses.clone();
-            target.advance_dial(now);
+            target.advance_dial(cx.now.instant);
         }
-        self.add_contact(now, contact, Origin::Member);
+        self.add_contact(cx, contact, Origin::Member);
     }
 
     /// Passes the CONTACTS message from `link` to the overlay. Addresses that a member has signed
     /// take the place of what the sender says about them (N-9.2).
-    pub(super) fn handle_contacts(&mut self, now: Instant, link: LinkId, contacts: Vec<Contact>) {
+    pub(in crate::node) fn handle_contacts(
+        &self,
+        cx: &mut LinkContext<'_>,
+        link: LinkId,
+        contacts: Vec<Contact>,
+    ) {
         let checked: Vec<_> = contacts
             .into_iter()
-            .map(|contact| match self.contact(&contact.id) {
+            .map(|contact| match cx.machines.contact(&contact.id) {
                 Some(Contact { addresses, .. }) => (
                     Contact {
                         addresses,
@@ -158,24 +157,35 @@ impl Node {
             })
             .filter(|(contact, _)| self.is_diallable(contact))
             .collect();
-        if let Some(overlay) = &mut self.machines.overlay {
-            overlay.handle_contacts(now, link, checked);
-        }
+        cx.machines
+            .overlay
+            .handle_contacts(cx.now.instant, link, checked);
     }
 
-    /// Records the path that the host reports for `link`.
-    pub(super) fn handle_path(&mut self, now: Instant, link: LinkId, path: LinkPath) {
-        self.begin_input(now, |_| Input::Path(link, path.clone()));
-        if let Some(entry) = self.links.get_mut(link) {
-            entry.path = Some(path.into());
-        }
+    /// Ends a dial for whose addresses the host has no transport (N-9.4).
+    pub(in crate::node) fn handle_unsupported(
+        &mut self,
+        cx: &mut LinkContext<'_>,
+        link: LinkId,
+        cause: String,
+    ) {
+        let Some(peer) = self.mark_unsupported(link) else {
+            return self.handle_stream_end(cx, link, Some(cause));
+        };
+        self.replace_undiallable(cx, &peer);
+        let end = LinkEnd {
+            reason: CloseReason::Unreachable,
+            detail: Some(cause),
+            // In a community with several transports this is normal, unless the owner has asked.
+            is_routine: !self.table.targets.contains_key(&peer),
+        };
+        self.remove(cx, link, end);
     }
 
-    /// Notes that the host has no transport for any address in the dial of `link` (N-9.4). Returns
-    /// the peer, or `None` if the link is not being dialled, or is one of M-59.
-    pub(super) fn mark_unsupported(&mut self, link: LinkId) -> Option<BotId> {
+    /// Returns the peer, or `None` if the link is not being dialled, or is one of M-59.
+    fn mark_unsupported(&mut self, link: LinkId) -> Option<BotId> {
         let entry = self
-            .links
+            .table
             .get(link)
             .filter(|entry| entry.link().is_none() && entry.purpose == LinkPurpose::General)?;
         let peer = entry.dialled?;
@@ -190,34 +200,31 @@ impl Node {
 
     /// Gives the entry of `peer` in the address book to another member, if the host can dial no
     /// address of `peer` (N-9.4).
-    pub(super) fn replace_undiallable(&mut self, now: Instant, peer: &BotId) {
-        if self.has_address(peer) {
+    fn replace_undiallable(&self, cx: &mut LinkContext<'_>, peer: &BotId) {
+        if self.has_address(cx, peer) {
             return;
         }
-        let Some(overlay) = &mut self.machines.overlay else {
-            return;
-        };
-        overlay.remove_contact(peer);
+        cx.machines.overlay.remove_contact(peer);
+        let (machines, members) = (&*cx.machines, cx.machines.members());
         // Starting after `peer` makes different bots choose different members.
-        let next = (self.members.range(peer..).chain(self.members.range(..peer)))
-            .filter(|member| **member != self.id())
+        let next = (members.range(peer..).chain(members.range(..peer)))
             .filter(|member| {
-                self.overlay()
-                    .is_some_and(|overlay| !overlay.has_contact(member))
+                **member != machines.local_id() && !machines.overlay.has_contact(member)
             })
             .find_map(|member| {
-                self.contact(member)
+                machines
+                    .contact(member)
                     .filter(|contact| self.is_diallable(contact))
             });
         if let Some(contact) = next {
-            self.add_contact(now, contact, Origin::Member);
+            self.add_contact(cx, contact, Origin::Member);
         }
     }
 
     /// Updates the dial history with a link that has ended for `reason`.
     pub(super) fn note_dial_result(
         &mut self,
-        now: Instant,
+        cx: &mut LinkContext<'_>,
         entry: &LinkEntry,
         reason: &CloseReason,
     ) {
@@ -234,9 +241,7 @@ impl Node {
                     ..
                 },
                 _,
-            ) => {
-                self.redial_after_probe(now, peer);
-            }
+            ) => self.redial_after_probe(cx, peer),
             // N-9.3: the other addresses are no better, so the next dial includes all.
             (CloseReason::Unreachable, Some(history)) => history.suspects.clear(),
             (CloseReason::Unreachable | CloseReason::Local(_) | CloseReason::Peer { .. }, _) => {}
@@ -249,8 +254,11 @@ impl Node {
 
     /// Keeps the backoff from delaying a redial beyond the liveness probe that `peer` has started
     /// by refusing a duplicate link (N-9.6).
-    fn redial_after_probe(&mut self, now: Instant, peer: BotId) {
-        let timeout = self.limits.link_timeouts.keepalive.probe_timeout;
+    fn redial_after_probe(&mut self, cx: &mut LinkContext<'_>, peer: BotId) {
+        let (now, timeout) = (
+            cx.now.instant,
+            self.limits.link_timeouts.keepalive.probe_timeout,
+        );
         let history = self.dial_history.entry(peer).or_default();
         let at = *history
             .probe_ends_at
@@ -258,19 +266,9 @@ impl Node {
         if at <= now {
             return;
         }
-        if let Some(target) = self.links.targets.get_mut(&peer) {
-            target.advance_dial(at);
-        } else if let Some(overlay) = &mut self.machines.overlay {
-            overlay.advance_dial(now, &peer, at);
-        }
-    }
-
-    /// Probes all open links, because an address of this bot has disappeared (N-9.6).
-    pub(super) fn probe_links(&mut self, now: Instant) {
-        for id in self.links.ids_where(LinkEntry::is_open) {
-            if let Some(link) = self.links.touch(id).and_then(LinkEntry::link_mut) {
-                link.probe(now);
-            }
+        match self.table.targets.get_mut(&peer) {
+            Some(target) => target.advance_dial(at),
+            None => cx.machines.overlay.advance_dial(now, &peer, at),
         }
     }
 }

@@ -7,13 +7,10 @@ use alloc::vec::Vec;
 
 use bytes::{Bytes, BytesMut};
 
-use super::invalid_argument;
-use crate::api::{Error, NamedBot};
+use crate::api::{Error, ErrorKind, NamedBot};
 use crate::identity::{BotId, CommunityId};
-use crate::node::{Input, Node};
 use crate::protocol::membership::MAX_NAME_LEN;
 use crate::storage::{self, ItemError};
-use crate::time::Instant;
 use crate::wire::{CborError, CborReader, CborWriter};
 
 /// Maximum number of stored addresses. The oldest that is not pinned makes room for a new one.
@@ -21,7 +18,6 @@ const MAX_KNOWN_PEERS: usize = 256;
 
 /// An address of another bot that came from the owner, and not from the network.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub(super) struct KnownPeer {
     pub(super) id: BotId,
     pub(super) address: String,
@@ -29,37 +25,55 @@ pub(super) struct KnownPeer {
     pub(super) is_pinned: bool,
 }
 
-/// The settings that [`Node::open`] derives from its options and from the stored state.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-pub struct Settings {
+pub(super) struct Settings {
     /// The name that this bot was last started with.
-    pub(in crate::node) name: String,
+    name: String,
     /// The community, if its member list is fixed. A ledger identifies its community itself.
-    pub(in crate::node) fixed_community: Option<CommunityId>,
+    fixed_community: Option<CommunityId>,
     /// The fixed member list, including this bot, with the members' names.
     fixed_members: BTreeMap<BotId, String>,
     /// The known addresses, oldest first.
-    pub(super) peers: Vec<KnownPeer>,
+    peers: Vec<KnownPeer>,
     /// The submissions whose receipts said that an event would report the result.
-    pub(super) pending_submissions: BTreeSet<u64>,
+    pending_submissions: BTreeSet<u64>,
 }
 
 impl Settings {
-    pub(in crate::node) const STORAGE_KEY: &[u8] = b"node/settings";
+    pub(super) const STORAGE_KEY: &[u8] = b"node/settings";
+
+    pub(super) fn name(&self) -> &str {
+        &self.name
+    }
+
+    pub(super) fn set_name(&mut self, name: String) {
+        self.name = name;
+    }
 
     /// Checks that `name` can be the name of a member.
-    pub(in crate::node) fn check_name(name: &str) -> Result<(), Error> {
+    pub(super) fn check_name(name: &str) -> Result<(), Error> {
         if name.len() <= MAX_NAME_LEN && !name.chars().any(char::is_control) {
             return Ok(());
         }
-        Err(invalid_argument(format!(
-            "invalid name {name:?}: expected at most {MAX_NAME_LEN} bytes without control characters"
-        )))
+        Err(Error::new(
+            ErrorKind::InvalidArgument,
+            format!(
+                "invalid name {name:?}: expected at most {MAX_NAME_LEN} bytes without control \
+                 characters"
+            ),
+        ))
+    }
+
+    pub(super) const fn fixed_community(&self) -> Option<CommunityId> {
+        self.fixed_community
+    }
+
+    pub(super) const fn set_fixed_community(&mut self, community: CommunityId) {
+        self.fixed_community = Some(community);
     }
 
     /// Replaces the fixed member list, and adds this bot to it. Changes nothing on error.
-    pub(in crate::node) fn set_fixed_members(
+    pub(super) fn set_fixed_members(
         &mut self,
         local_id: BotId,
         members: Vec<NamedBot>,
@@ -75,7 +89,7 @@ impl Settings {
         Ok(())
     }
 
-    pub(in crate::node) fn fixed_ids(&self) -> impl Iterator<Item = BotId> {
+    pub(super) fn fixed_ids(&self) -> impl Iterator<Item = BotId> {
         self.fixed_members.keys().copied()
     }
 
@@ -87,6 +101,16 @@ impl Settings {
             .filter(|name| !name.is_empty())
     }
 
+    pub(super) fn peers(&self) -> &[KnownPeer] {
+        &self.peers
+    }
+
+    /// Returns the addresses that the owner has supplied for `peer`, the latest first.
+    pub(super) fn addresses_of(&self, peer: &BotId) -> impl Iterator<Item = &str> {
+        let known = self.peers.iter().rev().filter(move |one| one.id == *peer);
+        known.map(|one| one.address.as_str())
+    }
+
     /// Returns `true` if the owner has supplied this address for `id`.
     fn is_known(&self, id: &BotId, address: &str) -> bool {
         self.peers
@@ -95,7 +119,7 @@ impl Settings {
     }
 
     /// Adds an address from the owner. Returns `false` if it was known already.
-    pub(in crate::node) fn add_peer(&mut self, id: BotId, address: String) -> bool {
+    pub(super) fn add_peer(&mut self, id: BotId, address: String) -> bool {
         if self.is_known(&id, &address) {
             return false;
         }
@@ -124,7 +148,19 @@ impl Settings {
         }
     }
 
-    fn encode(&self, local_id: &BotId) -> Bytes {
+    pub(super) fn is_deferred(&self, submission: u64) -> bool {
+        self.pending_submissions.contains(&submission)
+    }
+
+    pub(super) fn set_deferred(&mut self, submission: u64, is_deferred: bool) {
+        if is_deferred {
+            self.pending_submissions.insert(submission);
+        } else {
+            self.pending_submissions.remove(&submission);
+        }
+    }
+
+    pub(super) fn encode(&self, local_id: &BotId) -> Bytes {
         let mut body = BytesMut::new();
         let mut writer = CborWriter(&mut body);
         let community = self.fixed_community.as_ref();
@@ -154,7 +190,7 @@ impl Settings {
     }
 
     /// Decodes the storage item [`Self::STORAGE_KEY`] of the bot `local_id`.
-    pub(in crate::node) fn decode(local_id: &BotId, value: &Bytes) -> Result<Self, ItemError> {
+    pub(super) fn decode(local_id: &BotId, value: &Bytes) -> Result<Self, ItemError> {
         let body = storage::decode_item(local_id, Self::STORAGE_KEY, value)?;
         Self::read(CborReader::new(&body)).map_err(|_| ItemError::Corrupted)
     }
@@ -190,41 +226,5 @@ impl Settings {
         }
         reader.end()?;
         Ok(settings)
-    }
-}
-
-impl Node {
-    /// Applies and stores the settings with which [`Node::open`] has started this node.
-    pub(in crate::node) fn apply_settings(&mut self, now: Instant, settings: Settings) {
-        let now = self.begin_input(now, |_| Input::Opened(settings.clone().into()));
-        self.requests.is_in_use = true;
-        self.requests.settings = settings;
-        self.save_settings();
-        self.use_known_peers(now);
-        // The overlay has started its first dials without the owner's addresses.
-        let mut outbox = core::mem::take(&mut self.outbox);
-        for (link, peer, addresses) in outbox.dials() {
-            *addresses = self.choose_addresses(link, &peer);
-        }
-        self.outbox = outbox;
-        self.settle(now);
-    }
-
-    pub(super) fn save_settings(&mut self) {
-        let value = self.requests.settings.encode(&self.id());
-        self.persist(Bytes::from_static(Settings::STORAGE_KEY), value);
-    }
-
-    /// Iterates over the addresses that the owner has supplied for `peer`, the latest first.
-    pub(in crate::node) fn owner_addresses(&self, peer: &BotId) -> impl Iterator<Item = &str> {
-        let known = self.requests.settings.peers.iter().rev();
-        known
-            .filter(move |one| one.id == *peer)
-            .map(|one| one.address.as_str())
-    }
-
-    /// Adds an address of `peer` from the owner, without saving the settings.
-    pub(in crate::node) fn add_owner_address(&mut self, peer: BotId, address: String) {
-        self.requests.settings.add_peer(peer, address);
     }
 }

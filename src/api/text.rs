@@ -1,0 +1,443 @@
+//! Phrases and sentences for owners about proposals, members, recoveries and problems.
+//!
+//! Names and reasons come from other bots. They are always quoted and escaped, so that they cannot
+//! pass for a part of the sentence.
+
+use alloc::string::{String, ToString};
+use alloc::vec::Vec;
+use alloc::{format, vec};
+use core::fmt;
+
+use super::{
+    Choice, MemberRole, MemberStatus, NamedBot, ProposalOutcome, ProposalSubject, RecoveryPreview,
+    Rules, Warning, WarningKind,
+};
+use crate::identity::BotId;
+use crate::protocol::membership::{
+    Change, CheckpointPreview, Decision, Ledger, Proof, Proposal, StatusCause,
+};
+use crate::time::UnixMillis;
+
+/// The number of characters of a bot id that are shown. They encode 80 bits, so a key with the same
+/// prefix cannot be found by trial.
+const SHOWN_ID_LEN: usize = "bot1".len() + 16;
+
+/// Returns the start of a bot's id, followed by its name if it has one.
+fn label(bot: &NamedBot) -> String {
+    let id = &bot.id.to_string()[..SHOWN_ID_LEN];
+    if bot.name.is_empty() {
+        id.into()
+    } else {
+        format!("{id} ({:?})", bot.name)
+    }
+}
+
+/// Formats `time` in UTC as in RFC 3339, truncated to seconds.
+fn format_time(time: UnixMillis) -> String {
+    match jiff::Timestamp::from_second((time.0 / 1_000).cast_signed()) {
+        Ok(time) => time.to_string(),
+        Err(_) => "the year 9999 or later".into(),
+    }
+}
+
+/// Lists the rules that differ, such as `voting-period 7d -> 3d`.
+fn rule_changes(old: &Rules, new: &Rules) -> String {
+    let pairs = old.values().into_iter().zip(new.values());
+    let changes = pairs
+        .filter(|(old, new)| old != new)
+        .map(|((name, old), (_, new))| format!("{name} {old} -> {new}"));
+    changes.collect::<Vec<_>>().join(", ")
+}
+
+const fn role_name(role: MemberRole) -> &'static str {
+    match role {
+        MemberRole::Learner => "learner",
+        MemberRole::Voter => "voter",
+    }
+}
+
+/// Returns the name under which `key` is a member, or was one last.
+pub(crate) fn name_in_ledger<'a>(ledger: &'a Ledger, key: &BotId) -> Option<&'a str> {
+    if let Some(member) = ledger.state().member(key) {
+        return Some(&member.name);
+    }
+    let decisions = ledger.decisions().rev();
+    let mut passed = decisions.filter(|decision| decision.outcome == ProposalOutcome::Passed);
+    let admitted = passed.find_map(|decision| match &decision.proposal.change {
+        Change::SetRole {
+            key: other, name, ..
+        } if other == key && !name.is_empty() => Some(&name[..]),
+        _ => None,
+    });
+    let mut founders = ledger.genesis().draft().founders();
+    admitted.or_else(|| Some(founders.find(|(other, _)| other == key)?.1))
+}
+
+fn named(ledger: &Ledger, id: BotId) -> NamedBot {
+    NamedBot {
+        id,
+        name: name_in_ledger(ledger, &id).unwrap_or_default().into(),
+    }
+}
+
+fn subject(ledger: &Ledger, change: &Change) -> ProposalSubject {
+    match change {
+        Change::SetRole { key, role, name } => {
+            let mut bot = named(ledger, *key);
+            if !name.is_empty() {
+                bot.name.clone_from(name);
+            }
+            ProposalSubject::SetRole { bot, role: *role }
+        }
+        Change::Remove { key, cutoff } => ProposalSubject::Remove {
+            bot: named(ledger, *key),
+            cutoff_at: *cutoff,
+        },
+        Change::Amend(rules) => ProposalSubject::Amend { rules: *rules },
+    }
+}
+
+/// Writes a phrase that stays true after the change, such as `make bot1… a voter`.
+impl fmt::Display for ProposalSubject {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::SetRole { bot, role } => write!(f, "make {} a {}", label(bot), role_name(*role)),
+            Self::Remove { bot, cutoff_at } => match cutoff_at.0 {
+                0 => write!(f, "remove {} and void all its data", label(bot)),
+                u64::MAX => write!(f, "remove {} and keep all its data", label(bot)),
+                _ => write!(
+                    f,
+                    "remove {}, keeping the data that it writes until {}",
+                    label(bot),
+                    format_time(*cutoff_at)
+                ),
+            },
+            Self::Amend { rules } => {
+                let values = rules
+                    .values()
+                    .map(|(name, value)| format!("{name}={value}"));
+                write!(f, "set the rules to {}", values.join(" "))
+            }
+        }
+    }
+}
+
+/// Describes what `change` would do now, as a phrase such as `admit bot1… as a voter`.
+pub(crate) fn describe_change(ledger: &Ledger, change: &Change) -> String {
+    match subject(ledger, change) {
+        ProposalSubject::SetRole { bot, role } if ledger.state().member(&bot.id).is_none() => {
+            format!("admit {} as a {}", label(&bot), role_name(role))
+        }
+        ProposalSubject::SetRole { bot, role } if bot != named(ledger, bot.id) => {
+            let current = label(&named(ledger, bot.id));
+            format!("make {current} a {} named {:?}", role_name(role), bot.name)
+        }
+        ProposalSubject::Amend { rules } => {
+            let changes = rule_changes(ledger.state().rules(), &rules);
+            format!("amend the rules: {changes}")
+        }
+        subject => subject.to_string(),
+    }
+}
+
+/// Describes a proposal without what is specific to one bot. `decision` is `None` if it is open.
+pub(crate) fn describe_proposal(
+    ledger: &Ledger,
+    proposal: &Proposal,
+    decision: Option<&Decision>,
+) -> super::Proposal {
+    let (state, change) = (ledger.state(), subject(ledger, &proposal.change));
+    // M-18: only the votes of current voters count. A decision lists just those.
+    let voters = |choice| {
+        (proposal.votes.iter())
+            .filter(|(key, vote)| {
+                vote.choice == choice && (decision.is_some() || state.is_voter(key))
+            })
+            .map(|(key, _)| named(ledger, *key))
+            .collect()
+    };
+    super::Proposal {
+        number: proposal.id.number,
+        id: proposal.id,
+        author: named(ledger, proposal.author),
+        summary: match decision {
+            None => describe_change(ledger, &proposal.change),
+            Some(_) => change.to_string(),
+        },
+        change,
+        reason: proposal.reason.clone(),
+        yes: voters(Choice::Yes),
+        no: voters(Choice::No),
+        own_vote: None,
+        thresholds: decision.map_or(state.thresholds(), |decision| decision.tally.thresholds),
+        remaining_ms: None,
+        outcome: decision.map(|decision| decision.outcome),
+        height: decision.map_or(proposal.height, |decision| decision.height),
+    }
+}
+
+impl Proof {
+    /// Returns the decided proposal, with the names of its author, subject and voters.
+    #[must_use]
+    pub fn proposal(&self) -> super::Proposal {
+        let decision = self.decision();
+        describe_proposal(self.ledger(), &decision.proposal, Some(decision))
+    }
+}
+
+/// Describes what following a checkpoint would change for a bot with the rules `current`.
+pub(crate) fn describe_preview(
+    preview: &CheckpointPreview,
+    current: Option<&Rules>,
+    named: impl Fn(BotId) -> NamedBot,
+) -> RecoveryPreview {
+    let all_named = |ids: &[BotId]| ids.iter().map(|id| named(*id)).collect::<Vec<_>>();
+    let labels = |ids| {
+        all_named(ids)
+            .iter()
+            .map(label)
+            .collect::<Vec<_>>()
+            .join(", ")
+    };
+    let voters = labels(&preview.voters);
+    let mut summary = vec![format!(
+        "These voters would control the community: {voters}."
+    )];
+    for (effect, bots) in [
+        ("lose their vote", &preview.demoted),
+        ("no longer be members", &preview.removed),
+        (
+            "be members again, although they were removed",
+            &preview.reinstated,
+        ),
+        ("be new members", &preview.admitted),
+    ] {
+        if !bots.is_empty() {
+            summary.push(format!("These bots would {effect}: {}.", labels(bots)));
+        }
+    }
+    for &(bot, cutoff) in &preview.cutoffs {
+        let bot = label(&named(bot));
+        summary.push(match cutoff.0 {
+            0 => format!("All data of {bot} would be void."),
+            u64::MAX => format!("All data of {bot} would be valid."),
+            _ => format!(
+                "The data of {bot} after {} would be void.",
+                format_time(cutoff)
+            ),
+        });
+    }
+    if let (Some(current), Some(rules)) = (current, &preview.rules) {
+        let changes = rule_changes(current, rules);
+        summary.push(format!("The rules would change: {changes}."));
+    }
+    if preview.dropped_blocks > 0 {
+        summary.push(format!(
+            "The last {} blocks of this bot's membership history would be discarded.",
+            preview.dropped_blocks
+        ));
+    }
+    RecoveryPreview {
+        checkpoint: preview.checkpoint,
+        dropped_blocks: preview.dropped_blocks,
+        added_blocks: preview.added_blocks,
+        voters: all_named(&preview.voters),
+        demoted: all_named(&preview.demoted),
+        removed: all_named(&preview.removed),
+        reinstated: all_named(&preview.reinstated),
+        admitted: all_named(&preview.admitted),
+        rules: preview.rules,
+        summary,
+    }
+}
+
+pub(crate) fn inviter_unreachable(cause: &str) -> String {
+    format!(
+        "The inviter cannot be reached ({cause}). This bot keeps trying. Ask the inviter's owner \
+         whether it is running and reachable at that address."
+    )
+}
+
+/// The new status of a member, and its cause.
+pub(crate) struct StatusChange<'a> {
+    /// `None` for this bot.
+    pub(crate) member: Option<&'a NamedBot>,
+    /// `None` after a removal.
+    pub(crate) status: Option<MemberStatus>,
+    pub(crate) cause: StatusCause,
+    pub(crate) ledger: &'a Ledger,
+}
+
+impl fmt::Display for StatusChange<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let predicate = match (self.status, self.cause) {
+            (Some(MemberStatus::Learner), _) => "is a member without a vote",
+            (Some(MemberStatus::Candidate), _) => "is a member, and can vote once it is online",
+            (Some(MemberStatus::Validator), _) => "is a voter",
+            (Some(MemberStatus::Suspended), _) => {
+                "was unreachable for a whole voting period, and is suspended until it returns"
+            }
+            (None, StatusCause::OwnRequest) => "has left the community",
+            (None, StatusCause::FailureToVote) => "was removed, because it ignored a proposal",
+            (None, StatusCause::Decision(number)) => &self.removal(number),
+            (None, _) => "is no longer a member",
+        };
+        match (self.member, self.status) {
+            (Some(member), _) => write!(f, "{} {predicate}.", label(member)),
+            (None, Some(_)) => write!(f, "This bot {predicate}."),
+            (None, None) => write!(
+                f,
+                "This bot {predicate}. To return, ask a member for an invitation."
+            ),
+        }
+    }
+}
+
+impl StatusChange<'_> {
+    fn removal(&self, number: u64) -> String {
+        let Some(Decision {
+            proposal, tally, ..
+        }) = self.ledger.decision(number)
+        else {
+            return format!("was removed by proposal {number}");
+        };
+        let author = label(&named(self.ledger, proposal.author));
+        format!(
+            "was removed by proposal {number} of {author}: {:?} ({} yes, {} no)",
+            proposal.reason, tally.yes, tally.no
+        )
+    }
+}
+
+/// A problem that the node warns its owner of.
+pub(crate) enum Notice {
+    DamagedSettings,
+    /// This many storage items were damaged.
+    DamagedItems(usize),
+    DamagedValue,
+    FutureWrite(NamedBot),
+    /// The local clock is ahead by this many seconds, which may be negative.
+    ClockAhead(i64),
+    Diverged(NamedBot),
+    /// The member has another value for the named setting.
+    Mismatch(NamedBot, &'static str),
+    ConflictingHeads(NamedBot),
+    /// The voter has equivocated at this height.
+    ConflictingBlocks(NamedBot, u64),
+    /// The voter has signed both sides of a fork at this height.
+    Fork(NamedBot, u64),
+    DuplicateIdentity,
+    Rollback,
+}
+
+impl Notice {
+    pub(crate) const fn subject(&self) -> (WarningKind, Option<&NamedBot>) {
+        match self {
+            Self::DamagedSettings | Self::DamagedItems(_) | Self::DamagedValue => {
+                (WarningKind::StorageCorrupted, None)
+            }
+            Self::FutureWrite(bot) => (WarningKind::ClockSkew, Some(bot)),
+            Self::ClockAhead(_) => (WarningKind::ClockSkew, None),
+            Self::Diverged(bot) => (WarningKind::DataDiverged, Some(bot)),
+            Self::Mismatch(bot, _) => (WarningKind::ConfigurationMismatch, Some(bot)),
+            Self::ConflictingHeads(bot) | Self::ConflictingBlocks(bot, _) | Self::Fork(bot, _) => {
+                (WarningKind::Misbehaviour, Some(bot))
+            }
+            Self::DuplicateIdentity => (WarningKind::DuplicateIdentity, None),
+            Self::Rollback => (WarningKind::Rollback, None),
+        }
+    }
+}
+
+impl fmt::Display for Notice {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::DamagedSettings => {
+                f.write_str("The stored addresses of other members were damaged. Check the disk.")
+            }
+            Self::DamagedItems(count) => write!(
+                f,
+                "{count} of this bot's stored items were damaged. Shared data is fetched again \
+                 from the other members. Check the disk."
+            ),
+            Self::DamagedValue => f.write_str(
+                "A stored value was damaged. It is fetched again from the other members. Check the \
+                 disk.",
+            ),
+            Self::FutureWrite(bot) => write!(
+                f,
+                "A write of {} is dated in the future, and takes effect only then. Check the \
+                 clocks of both computers.",
+                label(bot)
+            ),
+            Self::ClockAhead(seconds) => write!(
+                f,
+                "This computer's clock is {} minutes {} those of most other members. Correct it.",
+                seconds.unsigned_abs() / 60,
+                if *seconds > 0 { "ahead of" } else { "behind" },
+            ),
+            Self::Diverged(bot) => write!(
+                f,
+                "The shared data of {} has differed from this bot's for five minutes. Check the \
+                 clocks and member lists of both bots.",
+                label(bot)
+            ),
+            Self::Mismatch(bot, setting) => write!(
+                f,
+                "{} has a different {setting} than this bot. Configure the same on all bots.",
+                label(bot)
+            ),
+            Self::ConflictingHeads(bot) => write!(
+                f,
+                "{} has signed conflicting status reports. Its key may be in use on two computers. \
+                 Ask its owner.",
+                label(bot)
+            ),
+            Self::ConflictingBlocks(bot, height) => write!(
+                f,
+                "{} has signed two conflicting blocks at height {height}. Its key may be stolen, \
+                 run on two computers, or have been restored from a backup. Ask its owner.",
+                label(bot)
+            ),
+            Self::Fork(bot, height) => write!(
+                f,
+                "The membership history has forked at height {height}, and {} is among the signers \
+                 of both sides. It may have been misled. Agree with the other owners on a \
+                 recovery.",
+                label(bot)
+            ),
+            Self::DuplicateIdentity => {
+                f.write_str("Another bot is running with this bot's key. Stop one of the two.")
+            }
+            Self::Rollback => f.write_str(
+                "This bot's stored state is older than its last run, probably because it was \
+                 restored from a backup. It catches up from the other members.",
+            ),
+        }
+    }
+}
+
+impl From<Notice> for Warning {
+    fn from(notice: Notice) -> Self {
+        let (kind, member) = notice.subject();
+        Self {
+            kind,
+            member: member.cloned(),
+            message: notice.to_string(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn time_is_truncated_to_seconds_and_may_be_out_of_range() {
+        assert_eq!(
+            format_time(UnixMillis(951_868_799_999)),
+            "2000-02-29T23:59:59Z"
+        );
+        assert_eq!(format_time(UnixMillis(u64::MAX)), "the year 9999 or later");
+    }
+}

@@ -1,0 +1,505 @@
+//! The protocol half of a node: its links and state machines, and the router between them.
+//!
+//! An input only updates one of them. The node then calls [`Core::step`] until nothing has work
+//! left, so state machines are polled in one place and there is no recursion.
+
+mod advertisement;
+mod router;
+
+use alloc::boxed::Box;
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use bytes::Bytes;
+
+use self::advertisement::Advertisement;
+use super::links::{LinkContext, Links, ReadStep};
+use super::machines::{MachineId, Machines};
+use super::members::Members;
+use super::open::StartContext;
+use super::outbox::{Outbox, QueuedOutput};
+use super::settings::Settings;
+use super::{Action, Event, Options, PersistId, Stats};
+use crate::api::{Error, NamedBot};
+use crate::crypto::{HpkeSealer, Random};
+use crate::identity::{BotId, CommunityId};
+use crate::ids::LinkId;
+use crate::protocol::claims::Claims;
+use crate::protocol::commands::Commands;
+use crate::protocol::data::{EntryStore, Replica};
+use crate::protocol::link::ChannelBinding;
+use crate::protocol::link_table::limits::{MAX_UNPERSISTED_BYTES, MAX_UNPERSISTED_POSTS};
+use crate::protocol::link_table::{AcceptError, DialError, LinkPath, OutputQueueFull};
+use crate::protocol::membership::{
+    Bootstrap, Invitation, InvitationOptions, InviteError, Membership, MembershipError, Token,
+};
+use crate::protocol::writes::AfterWrite;
+use crate::time::{Instant, Now, WallClock};
+
+/// The difference in milliseconds between the host's wall clock and the node's extrapolation above
+/// which the node adopts the former. That runs all timers, so jitter must not trigger it.
+const MAX_WALL_CLOCK_ERROR_MS: u64 = 100;
+/// The minimum interval between two calls of one state machine's `handle_timeout`.
+const TIMER_GRANULARITY: Duration = Duration::from_millis(5);
+
+pub(super) struct Core {
+    community: CommunityId,
+    /// The time of the latest input.
+    now: Now,
+    wall_clock: WallClock,
+    links: Links,
+    machines: Machines,
+    settings: Settings,
+    outbox: Outbox,
+    advertisement: Advertisement,
+    /// Encrypts the calls and direct messages for one member.
+    sealer: HpkeSealer,
+    random: Random,
+    /// For each write of a state machine, the number by which that state machine knows it.
+    writes: AfterWrite<(MachineId, u64)>,
+    /// The time of each state machine's latest `handle_timeout`, indexed by [`MachineId`].
+    last_timeouts: [Instant; MachineId::ALL.len()],
+    /// `true` if a state machine has work that waits for the host to poll.
+    is_deferred: bool,
+}
+
+/// Start and shutdown.
+impl Core {
+    /// `bootstrap` is `None` if the member list is fixed.
+    pub(super) fn restore(
+        options: &Options,
+        bootstrap: Option<Bootstrap>,
+        settings: Settings,
+        mut start: StartContext<'_>,
+    ) -> Result<Box<Self>, Error> {
+        let (identity, now) = (start.identity, start.now);
+        let mut core = Box::new(Self {
+            community: start.community,
+            now,
+            wall_clock: WallClock {
+                sampled_at: now.instant,
+                sample: now.wall,
+            },
+            advertisement: Advertisement::new(options)?,
+            machines: Machines::restore(options, bootstrap, &mut start)?,
+            links: Links::restore(options, &mut start),
+            settings,
+            outbox: Outbox::new(options.limits.max_queued_outputs),
+            sealer: HpkeSealer::new(
+                start.crypto.clone(),
+                start.community.as_bytes(),
+                (identity.id().as_bytes(), identity.seed()),
+                start.random("sealing").secret(),
+            ),
+            random: start.random("requests"),
+            writes: AfterWrite::default(),
+            last_timeouts: Default::default(),
+            is_deferred: false,
+        });
+        if !start.corrupted_keys.is_empty() {
+            core.outbox.notify(Event::StorageCorrupted {
+                keys: start.corrupted_keys,
+            });
+        }
+        core.propagate_members();
+        // A HEAD has room for only the low byte of the capabilities.
+        let [.., low_byte] = options.capabilities.known().bits().to_be_bytes();
+        core.machines.heads.set_capabilities(now, low_byte);
+        core.with_links(|links, cx| links.update_free_slots(cx));
+        core.publish_info();
+        Ok(core)
+    }
+
+    /// Stops dialling, and lets the state machines queue their last messages.
+    pub(super) fn begin_shutdown(&mut self) {
+        self.links.begin_shutdown();
+        let (machines, now) = (&mut self.machines, self.now);
+        if let Some(membership) = &mut machines.membership {
+            membership.shut_down(now);
+        }
+        machines.claims.shut_down(now);
+        // S-2: push own posts over lazy links too, because this bot cannot answer a GRAFT later.
+        machines.broadcast.flush_own_posts();
+        machines.heads.report_last_post(now);
+    }
+
+    pub(super) fn close_all_links(&mut self) {
+        if let Some((key, value)) = self.machines.overlay.unsaved_item() {
+            self.outbox.persist(key, value);
+        }
+        self.with_links(Links::close_all);
+        let is_confirmed = self.machines.heads.is_previous_run_confirmed();
+        self.machines
+            .broadcast
+            .persist_shutdown(self.now, is_confirmed);
+    }
+}
+
+/// The host's inputs and outputs.
+impl Core {
+    /// Advances the monotonic clock. It never decreases, and stays below the maximum `Instant` so
+    /// that a deadline which has saturated there never fires.
+    pub(super) fn advance_time(&mut self, now: Instant) {
+        let instant = self
+            .now
+            .instant
+            .max(now)
+            .min(Instant::from_nanos(u64::MAX - 1));
+        self.now = Now {
+            instant,
+            wall: self.wall_clock.at(instant),
+        };
+        self.machines.heads.advance_time(self.now);
+    }
+
+    /// Adopts the host's wall clock if it has been set, and then returns `true`.
+    pub(super) fn follow_wall_clock(&mut self, now: Now) -> bool {
+        let expected = self.now.wall;
+        // An outdated reading says nothing about the present.
+        if expected.0.abs_diff(now.wall.0) <= MAX_WALL_CLOCK_ERROR_MS
+            || now.instant < self.now.instant
+        {
+            return false;
+        }
+        self.now.wall = now.wall;
+        self.wall_clock = WallClock {
+            sampled_at: self.now.instant,
+            sample: now.wall,
+        };
+        self.machines.heads.handle_clock_set(self.now, expected);
+        for &id in self.running_machines() {
+            self.dispatch_timeout(id);
+        }
+        true
+    }
+
+    pub(super) fn accept(&mut self, binding: ChannelBinding) -> Result<LinkId, AcceptError> {
+        self.with_links(|links, cx| links.accept(cx, binding))
+    }
+
+    pub(super) fn handle_dialled(&mut self, link: LinkId, binding: ChannelBinding) {
+        self.with_links(|links, cx| links.handle_dialled(cx, link, binding));
+    }
+
+    /// Accounts for `len` received bytes, before [`Self::read_next`] processes them.
+    pub(super) fn admit_bytes(&mut self, link: LinkId, len: usize) -> Result<(), OutputQueueFull> {
+        if self.outbox.is_full() {
+            return Err(OutputQueueFull);
+        }
+        self.with_links(|links, cx| links.count_received(cx, link, len));
+        Ok(())
+    }
+
+    /// Processes the next handshake step or message in `input`. Returns `false` if the input is
+    /// used up or the link is gone.
+    pub(super) fn read_next(&mut self, link: LinkId, input: &mut &[u8]) -> bool {
+        match self.with_links(|links, cx| links.read(cx, link, input)) {
+            ReadStep::Done => return false,
+            ReadStep::Handled => {}
+            ReadStep::Message(message) => {
+                let result = self.dispatch_message(link, message.kind, &message.bytes);
+                self.with_links(|links, cx| links.finish_message(cx, link, &message, result));
+            }
+        }
+        true
+    }
+
+    /// Returns `true` if messages were waiting for room in the send window.
+    pub(super) fn handle_written(&mut self, link: LinkId, bytes: usize) -> bool {
+        self.with_links(|links, cx| links.handle_written(cx, link, bytes))
+    }
+
+    pub(super) fn handle_stream_end(&mut self, link: LinkId, cause: Option<String>) {
+        self.with_links(|links, cx| links.handle_stream_end(cx, link, cause));
+    }
+
+    pub(super) fn handle_unsupported(&mut self, link: LinkId, cause: String) {
+        self.with_links(|links, cx| links.handle_unsupported(cx, link, cause));
+    }
+
+    pub(super) fn handle_path(&mut self, link: LinkId, path: LinkPath) {
+        self.links.set_path(link, path);
+    }
+
+    pub(super) fn handle_persisted(&mut self, id: PersistId) {
+        self.outbox.confirm(id);
+        let mut latest = [None; MachineId::ALL.len()];
+        while let Some((machine, write)) = self.writes.pop(self.outbox.last_durable()) {
+            latest[machine as usize] = Some(write);
+        }
+        for &id in MachineId::ALL {
+            if let (Some(write), Some(machine)) = (latest[id as usize], self.machines.get(id)) {
+                machine.handle_persisted(self.now, write);
+            }
+        }
+    }
+
+    pub(super) fn handle_loaded(&mut self, key: &Bytes, value: Option<Bytes>) {
+        self.machines.data.handle_blob_loaded(self.now, key, value);
+    }
+
+    /// Fires the timers that are due.
+    pub(super) fn handle_timeout(&mut self) {
+        for &id in self.running_machines() {
+            if self
+                .deadline_of(id)
+                .is_some_and(|at| at <= self.now.instant)
+            {
+                self.dispatch_timeout(id);
+            }
+        }
+        self.with_links(Links::handle_timeout);
+    }
+
+    pub(super) fn wake_at(&mut self) -> Option<Instant> {
+        let links = self.links.wake_at(&self.machines);
+        let deferred = self
+            .is_deferred
+            .then(|| self.now.instant + TIMER_GRANULARITY);
+        let machines = self
+            .running_machines()
+            .filter_map(|id| self.deadline_of(*id));
+        machines.chain(links).chain(deferred).min()
+    }
+
+    pub(super) fn poll_action(&mut self) -> Option<Action> {
+        loop {
+            match self.outbox.pop()? {
+                QueuedOutput::Action(action) => return Some(*action),
+                QueuedOutput::Send(link) => {
+                    if let Some(bytes) = self.links.take_output(link) {
+                        return Some(Action::Send { link, bytes });
+                    }
+                }
+            }
+        }
+    }
+
+    fn deadline_of(&mut self, id: MachineId) -> Option<Instant> {
+        let earliest = self.last_timeouts[id as usize] + TIMER_GRANULARITY;
+        Some(self.machines.get(id)?.wake_at(self.now)?.max(earliest))
+    }
+
+    /// Returns the state machines to poll, in order of priority. During the shutdown the overlay is
+    /// left out, because it would replace the links that are being closed.
+    fn running_machines(&self) -> impl Iterator<Item = &'static MachineId> + use<> {
+        let is_shutting_down = self.links.is_shutting_down();
+        MachineId::ALL
+            .iter()
+            .filter(move |id| !is_shutting_down || **id != MachineId::Overlay)
+    }
+
+    fn with_links<R>(&mut self, call: impl FnOnce(&mut Links, &mut LinkContext<'_>) -> R) -> R {
+        let mut cx = LinkContext {
+            now: self.now,
+            machines: &mut self.machines,
+            settings: &self.settings,
+            outbox: &mut self.outbox,
+        };
+        call(&mut self.links, &mut cx)
+    }
+}
+
+/// The node's loop.
+impl Core {
+    /// Does one piece of pending work. Returns `false` if there is none.
+    pub(super) fn step(&mut self) -> bool {
+        self.running_machines()
+            .any(|id| self.poll_machine(*id).is_some())
+            || self.fill_next_link()
+            || self.machines.refresh_presence(self.now)
+    }
+
+    pub(super) fn poll_event(&mut self) -> Option<Event> {
+        self.outbox.pop_event()
+    }
+
+    /// Returns `true` if the state machines have new work.
+    pub(super) fn update_flow_control(&mut self) -> bool {
+        self.with_links(Links::update_flow_control)
+    }
+
+    pub(super) fn persist_cursors(&mut self) -> bool {
+        self.machines.broadcast.persist_cursors()
+    }
+
+    pub(super) const fn set_deferred(&mut self, is_deferred: bool) {
+        self.is_deferred = is_deferred;
+    }
+
+    #[cfg(feature = "arbitrary")]
+    pub(super) fn send_unchecked(&mut self, mut message: Bytes) {
+        message.truncate(crate::protocol::link::MAX_MESSAGE_LEN);
+        let open = self
+            .links
+            .iter()
+            .filter(|(_, entry)| entry.is_open() && !message.is_empty());
+        for link in open.map(|(link, _)| link).collect::<Vec<_>>() {
+            self.links
+                .send(self.now.instant, link, message.clone(), None);
+        }
+    }
+}
+
+/// What requests can see and do.
+impl Core {
+    pub(super) const fn id(&self) -> BotId {
+        self.machines.local_id()
+    }
+
+    pub(super) const fn community(&self) -> CommunityId {
+        self.community
+    }
+
+    pub(super) const fn now(&self) -> Now {
+        self.now
+    }
+
+    pub(super) const fn machines(&self) -> &Machines {
+        &self.machines
+    }
+
+    pub(super) const fn links(&self) -> &Links {
+        &self.links
+    }
+
+    pub(super) const fn outbox(&self) -> &Outbox {
+        &self.outbox
+    }
+
+    pub(super) const fn members(&self) -> Members<'_> {
+        Members::new(&self.machines, &self.settings, &self.links)
+    }
+
+    pub(super) fn store(&self) -> &EntryStore {
+        self.machines.data.store()
+    }
+
+    pub(super) fn stats(&self) -> Stats {
+        self.links.stats(self.machines.broadcast.stats())
+    }
+
+    /// Returns `true` if a quorum of validators is reachable.
+    pub(super) fn can_decide(&self) -> bool {
+        self.machines
+            .health(self.now)
+            .is_some_and(|health| health.can_decide())
+    }
+
+    /// Returns the number of the latest write, or `None` if a state machine still holds some back.
+    pub(super) fn last_write(&self) -> Option<u64> {
+        (!self.is_deferred).then(|| self.outbox.last_write())
+    }
+
+    pub(super) fn is_durable(&self) -> bool {
+        self.last_write() == Some(self.outbox.last_durable())
+    }
+
+    pub(super) fn replica(&mut self) -> &mut Replica {
+        &mut self.machines.data
+    }
+
+    pub(super) fn commands(&mut self) -> &mut Commands {
+        &mut self.machines.commands
+    }
+
+    pub(super) fn claims(&mut self) -> &mut Claims {
+        &mut self.machines.claims
+    }
+
+    pub(super) fn membership(&mut self) -> Result<&mut Membership, MembershipError> {
+        self.machines
+            .membership
+            .as_deref_mut()
+            .ok_or(MembershipError::NoLedger)
+    }
+
+    pub(super) const fn sealer(&mut self) -> &mut HpkeSealer {
+        &mut self.sealer
+    }
+
+    pub(super) const fn random(&mut self) -> &mut Random {
+        &mut self.random
+    }
+
+    pub(super) fn push(&mut self, action: Action) {
+        self.outbox.push(action);
+    }
+
+    pub(super) const fn settings(&self) -> &Settings {
+        &self.settings
+    }
+
+    /// Changes the settings, and stores them.
+    pub(super) fn update_settings(&mut self, change: impl FnOnce(&mut Settings)) {
+        change(&mut self.settings);
+        self.save_settings();
+    }
+
+    pub(super) fn save_settings(&mut self) {
+        let value = self.settings.encode(&self.id());
+        self.outbox
+            .persist(Bytes::from_static(Settings::STORAGE_KEY), value);
+    }
+
+    pub(super) fn set_fixed_members(&mut self, members: Vec<NamedBot>) -> Result<(), Error> {
+        self.settings.set_fixed_members(self.id(), members)?;
+        self.save_settings();
+        self.propagate_members();
+        Ok(())
+    }
+
+    /// Keeps a link with the member `peer` from now on, also after restarts.
+    pub(super) fn pin(&mut self, peer: BotId, address: String) -> Result<(), DialError> {
+        self.links.add_target(self.now.instant, peer, &address)?;
+        self.settings.pin_peer(peer, address);
+        self.with_links(Links::dial_targets);
+        self.save_settings();
+        Ok(())
+    }
+
+    /// Stops redialling `peer`, and closes all links with it.
+    pub(super) fn unpin(&mut self, peer: BotId) {
+        self.update_settings(|settings| settings.set_pinned(&peer, false));
+        self.with_links(|links, cx| links.close_links_with(cx, peer));
+    }
+
+    pub(super) fn add_owner_contact(&mut self, peer: BotId, address: &str) {
+        self.with_links(|links, cx| links.add_owner_contact(cx, peer, address));
+    }
+
+    /// Returns `true` if a post has to wait for storage, the host, congested links (P-10) or the
+    /// author's rate limit (P-15).
+    pub(super) fn is_publish_blocked(&self) -> bool {
+        let broadcast = &self.machines.broadcast;
+        let (posts, bytes) = broadcast.unpersisted_posts();
+        posts >= MAX_UNPERSISTED_POSTS
+            || bytes >= MAX_UNPERSISTED_BYTES
+            || self.outbox.is_full()
+            || self.links.are_all_congested()
+            || broadcast.rate_limited_until(self.now.instant).is_some()
+    }
+
+    /// The caller has checked the lengths, and that publishing is not blocked.
+    pub(super) fn publish(&mut self, topic: &str, body: &[u8]) {
+        let incarnation = self.machines.heads.version().incarnation;
+        self.machines
+            .broadcast
+            .publish(self.now, topic, body, incarnation);
+    }
+
+    pub(super) fn invite(
+        &mut self,
+        options: &InvitationOptions,
+    ) -> Result<Invitation, InviteError> {
+        self.machines.propagate_presence(self.now);
+        let secret = self.random.secret();
+        let token = Token::from_bytes(core::array::from_fn(|index| secret[index]));
+        match &mut self.machines.membership {
+            None => Err(InviteError::NotAMember),
+            Some(_) if self.links.is_client_only() => Err(InviteError::ClientOnly),
+            Some(membership) => membership.invite(self.now, token, options),
+        }
+    }
+}

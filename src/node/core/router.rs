@@ -1,0 +1,518 @@
+//! The router, which connects the state machines to the links, to the host and to each other.
+//!
+//! [`Core::dispatch_message`] decodes an inbound message and passes it to its state machine.
+//! [`Core::poll_machine`] takes the next action of a state machine, and turns it into a message, a
+//! write, an event, or an input of another state machine.
+//!
+//! A message reaches a link in one of two ways. What must not wait is *pushed* in an action. What
+//! can be bulky is *pulled* by [`Core::fill_next_link`] when the link has room, so that it takes no
+//! memory while the peer is slow.
+
+use alloc::boxed::Box;
+
+use bytes::{Bytes, BytesMut};
+
+use super::Core;
+use crate::crypto::SealPurpose;
+use crate::identity::BotId;
+use crate::ids::LinkId;
+use crate::macros::debug;
+use crate::node::links::{Links, OVERLAY_MESSAGE_TOKENS};
+use crate::node::machines::MachineId;
+use crate::node::{Action, Event};
+use crate::protocol::broadcast::{
+    AuthorStatus, BroadcastAction, Envelope, PlumtreeAction, PlumtreeMessage, Post, PostDelivery,
+    PostVerdict,
+};
+use crate::protocol::claims::{ClaimAction, ClaimMessage};
+use crate::protocol::commands::{CommandAction, CommandMessage, CommandName};
+use crate::protocol::data::replica::DataMessageError;
+use crate::protocol::data::{DataAction, DataMessage};
+use crate::protocol::heads::{HeadAction, HeadEvent, HeadMessage, HeadVersion, Heads};
+use crate::protocol::link::{CloseCode, PeerError};
+use crate::protocol::membership::{MembershipAction, MembershipMessage, MembershipViolation};
+use crate::protocol::overlay::{DisconnectReason, OverlayAction, OverlayMessage};
+use crate::wire::MessageKind;
+
+// P-9: a message costs one token of its link's rate limit, and one more for each unit of work.
+
+/// About the size of one consensus vote.
+const MEMBERSHIP_BYTES_PER_TOKEN: usize = 100;
+/// About the size of one HEAD.
+const HEAD_BYTES_PER_TOKEN: usize = 140;
+const DATA_BYTES_PER_TOKEN: usize = 1024;
+/// The size of eight message ids.
+const PLUMTREE_BYTES_PER_TOKEN: usize = 64;
+/// The cost of a small request that makes the receiver scan a whole table.
+const SCAN_REQUEST_TOKENS: usize = 50;
+
+/// Inbound messages. Each handler returns the number of tokens that the message costs in addition
+/// to the first, or the violation for which the link must be closed.
+impl Core {
+    pub(super) fn dispatch_message(
+        &mut self,
+        link: LinkId,
+        kind: MessageKind,
+        bytes: &Bytes,
+    ) -> Result<usize, PeerError> {
+        match kind {
+            MessageKind::Post => self.on_post(link, decoded(Post::decode(bytes))?),
+            MessageKind::Envelope => self.on_envelope(link, &decoded(Envelope::decode(bytes))?),
+            MessageKind::Plumtree => {
+                let message = decoded(PlumtreeMessage::decode(bytes))?;
+                self.machines
+                    .broadcast
+                    .handle_message(self.now.instant, link, message);
+                Ok(bytes.len() / PLUMTREE_BYTES_PER_TOKEN)
+            }
+            MessageKind::BlockSync | MessageKind::MembershipGossip | MessageKind::Join => {
+                self.on_membership_message(link, bytes)
+            }
+            MessageKind::Head => self.on_head_message(link, bytes),
+            MessageKind::Overlay => self.on_overlay_message(link, bytes),
+            MessageKind::Data => self.on_data_message(link, bytes),
+            // Commands and claims travel only inside envelopes, and clusters use separate links.
+            MessageKind::Command | MessageKind::Claim | MessageKind::Cluster => {
+                Err(PeerError::BadMessage)
+            }
+        }
+    }
+
+    fn on_post(&mut self, link: LinkId, post: Post) -> Result<usize, PeerError> {
+        let (heads, broadcast) = (&self.machines.heads, &mut self.machines.broadcast);
+        let status = author_status(heads, &post.id().author);
+        let is_confirmed = heads.is_previous_run_confirmed();
+        match broadcast.handle_post(self.now, link, post, status, is_confirmed) {
+            // P-6: only an invalid signature closes the link.
+            PostVerdict::Forged => Err(PeerError::BadSignature),
+            PostVerdict::New | PostVerdict::Duplicate | PostVerdict::NonMember => Ok(0),
+        }
+    }
+
+    fn on_envelope(&mut self, link: LinkId, envelope: &Envelope) -> Result<usize, PeerError> {
+        let (heads, broadcast) = (&self.machines.heads, &mut self.machines.broadcast);
+        let status = author_status(heads, &envelope.author());
+        let via = next_hop(heads, envelope.recipient());
+        broadcast
+            .handle_envelope(self.now.instant, link, envelope, status, via)
+            .map_err(|_| PeerError::BadSignature)?;
+        Ok(0)
+    }
+
+    fn on_membership_message(&mut self, link: LinkId, bytes: &Bytes) -> Result<usize, PeerError> {
+        // P-16: these messages are invalid in a community with a fixed member list.
+        let membership = self
+            .machines
+            .membership
+            .as_mut()
+            .ok_or(PeerError::BadMessage)?;
+        let message = decoded(MembershipMessage::decode(bytes))?;
+        let request_tokens = match &message {
+            MembershipMessage::Status { .. } | MembershipMessage::GetBlocks { .. } => {
+                SCAN_REQUEST_TOKENS
+            }
+            MembershipMessage::Want(ids) => ids.len(),
+            _ => 0,
+        };
+        if let Err(violation) = membership.handle_message(self.now, link, message) {
+            debug!(?link, %violation, "rejecting membership message");
+            return Err(match violation {
+                MembershipViolation::InvalidSignature => PeerError::BadSignature,
+                _ => PeerError::BadMessage,
+            });
+        }
+        Ok(bytes.len() / MEMBERSHIP_BYTES_PER_TOKEN + request_tokens)
+    }
+
+    fn on_head_message(&mut self, link: LinkId, bytes: &Bytes) -> Result<usize, PeerError> {
+        let message = decoded(HeadMessage::decode(bytes))?;
+        let request_tokens = match &message {
+            HeadMessage::Digest { .. }
+            | HeadMessage::Buckets { .. }
+            | HeadMessage::Summaries { .. } => SCAN_REQUEST_TOKENS,
+            HeadMessage::GetHeads(authors) => authors.len(),
+            HeadMessage::GetInfo(hashes) => 2 * hashes.len(),
+            _ => 0,
+        };
+        self.machines
+            .heads
+            .handle_message(self.now, link, message)
+            .map_err(|_| PeerError::BadSignature)?;
+        // M-39: online time resumes as soon as a quorum is back. Otherwise the HEAD timer keeps
+        // presence accurate enough.
+        let membership = self.machines.membership.as_ref();
+        if membership.is_some_and(|membership| !membership.has_quorum()) {
+            self.machines.invalidate_presence();
+        }
+        Ok(bytes.len() / HEAD_BYTES_PER_TOKEN + request_tokens)
+    }
+
+    fn on_overlay_message(&mut self, link: LinkId, bytes: &Bytes) -> Result<usize, PeerError> {
+        let message = decoded(OverlayMessage::decode(bytes))?;
+        // N-1: a heartbeat with an invalid signature closes the link.
+        if !self.machines.overlay.verify(&message) {
+            return Err(PeerError::BadSignature);
+        }
+        match message {
+            OverlayMessage::Contacts(contacts) => {
+                self.with_links(|links, cx| links.handle_contacts(cx, link, contacts));
+            }
+            message => self
+                .machines
+                .overlay
+                .handle_message(self.now.instant, link, message),
+        }
+        Ok(OVERLAY_MESSAGE_TOKENS)
+    }
+
+    fn on_data_message(&mut self, link: LinkId, bytes: &Bytes) -> Result<usize, PeerError> {
+        let message = decoded(DataMessage::decode(bytes))?;
+        let tokens = match message {
+            // The receiver's own requests pace these, and unsolicited ones are cheap to drop.
+            DataMessage::SyncResponse(_) | DataMessage::Blobs(_) => 0,
+            _ => bytes.len() / DATA_BYTES_PER_TOKEN,
+        };
+        match self.machines.data.handle_message(self.now, link, message) {
+            Err(DataMessageError::InvalidSignature) => Err(PeerError::BadSignature),
+            Err(DataMessageError::Malformed) => Err(PeerError::BadMessage),
+            // A message that the replica merely drops is not the peer's fault.
+            Ok(()) | Err(_) => Ok(tokens),
+        }
+    }
+}
+
+/// Timers and actions of the state machines.
+impl Core {
+    pub(super) fn dispatch_timeout(&mut self, id: MachineId) {
+        let (machines, now) = (&mut self.machines, self.now);
+        self.last_timeouts[id as usize] = now.instant;
+        match (id, &machines.membership) {
+            // M-41: an absence is attested only on current information.
+            (MachineId::Membership, Some(membership)) if membership.is_tick_due(now.instant) => {
+                machines.propagate_presence(now);
+            }
+            (MachineId::Heads, _) => machines.invalidate_presence(),
+            _ => {}
+        }
+        if let Some(machine) = machines.get(id) {
+            machine.handle_timeout(now);
+        }
+    }
+
+    /// Executes the next action of one state machine. Returns `None` if it has none, or must wait.
+    pub(super) fn poll_machine(&mut self, id: MachineId) -> Option<()> {
+        match id {
+            MachineId::Membership => {
+                let action = self.machines.membership.as_mut()?.poll()?;
+                self.on_membership_action(action);
+            }
+            MachineId::Broadcast => {
+                let action = self.machines.broadcast.poll()?;
+                self.on_broadcast_action(action);
+            }
+            MachineId::Heads => {
+                let action = self.machines.heads.poll()?;
+                self.on_head_action(action);
+            }
+            MachineId::Overlay => {
+                let action = self.machines.overlay.poll()?;
+                self.on_overlay_action(action);
+            }
+            MachineId::Commands => match self.machines.commands.poll()? {
+                CommandAction::Send { to, message } => {
+                    self.send_envelope(to, |out| message.encode(out))
+                }
+                CommandAction::Persist { write, key, value } => self.persist(id, write, key, value),
+                CommandAction::Notify(event) => self.outbox.notify(Event::Command(Box::new(event))),
+            },
+            MachineId::Claims => match self.machines.claims.poll()? {
+                ClaimAction::Broadcast(message) => {
+                    self.send_envelope(None, |out| message.encode(out))
+                }
+                ClaimAction::Notify(ticket, update) => {
+                    self.outbox.notify(Event::Claim(ticket, update))
+                }
+            },
+            // Garbage collection can delete thousands of storage items at once. Leave half of the
+            // output queue to the other state machines, except during the shutdown.
+            MachineId::Data if self.outbox.is_half_full() && !self.links.is_shutting_down() => {
+                self.is_deferred = true;
+                return None;
+            }
+            MachineId::Data => match self.machines.data.poll()? {
+                DataAction::HasMessages(link) => self.links.request_fill(link),
+                DataAction::Persist { write, key, value } => self.persist(id, write, key, value),
+                DataAction::LoadBlob { key } => self.outbox.push(Action::Load { key }),
+                DataAction::Notify(event) => self.outbox.notify(Event::Data(Box::new(event))),
+            },
+        }
+        Some(())
+    }
+
+    fn on_membership_action(&mut self, action: MembershipAction) {
+        match action {
+            MembershipAction::HasMessages(link) => self.links.request_fill(link),
+            MembershipAction::Persist { write, key, value } => {
+                self.persist(MachineId::Membership, write, key, value)
+            }
+            // M-46: membership is polled first, so no other state machine acts on the old list.
+            MembershipAction::LedgerChanged => self.propagate_members(),
+            MembershipAction::Connect { peer, addresses } => {
+                self.with_links(|links, cx| links.connect_restricted(cx, peer, addresses));
+            }
+            MembershipAction::Release => self.with_links(Links::release_restricted),
+            MembershipAction::Close(link) => {
+                self.with_links(|links, cx| links.close_restricted(cx, link))
+            }
+            MembershipAction::Notify(event) => {
+                self.outbox.notify(Event::Membership(Box::new(event)))
+            }
+        }
+    }
+
+    /// Applies the current member list to the links and to every state machine.
+    pub(super) fn propagate_members(&mut self) {
+        self.machines.adopt_members(self.settings.fixed_ids());
+        self.with_links(Links::handle_members_changed);
+        self.machines.propagate_members(self.now);
+        // The overlay accepts addresses only for the members that it knows.
+        self.with_links(Links::use_owner_addresses);
+    }
+
+    fn on_broadcast_action(&mut self, action: BroadcastAction) {
+        match action {
+            BroadcastAction::HasMessages(link) => self.links.request_fill(link),
+            BroadcastAction::Persist { write, key, value } => {
+                self.persist(MachineId::Broadcast, write, key, value)
+            }
+            BroadcastAction::Published(id) => self.machines.heads.set_last_post(id.seq),
+            BroadcastAction::Deliver(delivery) => self.outbox.notify(match delivery {
+                PostDelivery::Post(post, link) => Event::Post { post, link },
+                PostDelivery::Gap { author, count } => Event::PostGap { author, count },
+            }),
+            BroadcastAction::Envelope {
+                from,
+                body,
+                is_sealed,
+            } => {
+                // K-8: the author is at fault, not the neighbour that relayed the envelope, so the
+                // link stays open.
+                if self.open_envelope(from, body, is_sealed).is_none() {
+                    debug!(%from, "dropping envelope with malformed body");
+                }
+            }
+            BroadcastAction::Activity { is_local } => {
+                self.machines
+                    .overlay
+                    .handle_broadcast(self.now.instant, is_local);
+            }
+            BroadcastAction::Plumtree(action) => self.on_plumtree_action(action),
+        }
+    }
+
+    fn on_plumtree_action(&mut self, action: PlumtreeAction) {
+        let (overlay, now) = (&mut self.machines.overlay, self.now.instant);
+        match action {
+            PlumtreeAction::Forward { link, bytes } => self.send(MachineId::Broadcast, link, bytes),
+            PlumtreeAction::Send { link, message } => {
+                self.links
+                    .send_encoded(now, link, |out| message.encode(out));
+            }
+            PlumtreeAction::ModeChanged { link, is_eager } => {
+                // H-7: HEADs are forwarded over the eager links.
+                self.machines.heads.set_eager(self.now, link, is_eager);
+                overlay.handle_mode_changed(link, is_eager);
+            }
+            PlumtreeAction::BacklogAnnounced { link, has_missing } => {
+                overlay.handle_backlog_announced(now, link, has_missing);
+            }
+            PlumtreeAction::SoleSource { link } => overlay.handle_sole_source(now, link),
+            PlumtreeAction::Withholding { link, offences } => {
+                overlay.handle_withholding(now, link, offences)
+            }
+        }
+    }
+
+    fn on_head_action(&mut self, action: HeadAction) {
+        let (machines, now) = (&mut self.machines, self.now.instant);
+        match action {
+            HeadAction::HasMessages(link) => self.links.request_fill(link),
+            // N-6: a differing HEAD digest also shows that the peer has something new.
+            HeadAction::DigestMismatch(link) => {
+                machines.overlay.handle_backlog_announced(now, link, true)
+            }
+            HeadAction::PostsReported { author } => {
+                if let Some(status) = author_status(&machines.heads, &author) {
+                    machines
+                        .broadcast
+                        .handle_posts_reported(now, author, status);
+                }
+            }
+            HeadAction::Persist { write, key, value } => {
+                self.persist(MachineId::Heads, write, key, value)
+            }
+            HeadAction::Notify(event) => {
+                match &event {
+                    HeadEvent::Appeared { .. } => machines.invalidate_presence(),
+                    HeadEvent::InfoAvailable { member } => self.propagate_info(member),
+                    _ => {}
+                }
+                self.outbox.notify(Event::Head(Box::new(event)));
+            }
+        }
+    }
+
+    /// Passes on the addresses and commands in a member's new bot info.
+    fn propagate_info(&mut self, member: &BotId) {
+        self.with_links(|links, cx| links.adopt_signed_addresses(cx, member));
+        let info = self.machines.heads.info(member).unwrap_or_default();
+        let commands = info.commands.iter();
+        let names = commands.filter_map(|command| CommandName::new(&command.name).ok());
+        self.machines.commands.set_remote_commands(*member, names);
+    }
+
+    fn on_overlay_action(&mut self, action: OverlayAction) {
+        let now = self.now.instant;
+        self.with_links(|links, cx| match action {
+            OverlayAction::Dial { peer } => links.dial_once(cx, peer),
+            OverlayAction::DialSilent { rotation } => links.dial_silent_member(cx, rotation),
+            OverlayAction::Close { link, reason } => match reason {
+                // S-6, L-53: the peer is not informed of its misbehaviour.
+                DisconnectReason::Withholding => {
+                    links.terminate(cx, link, PeerError::Withholding.into())
+                }
+                DisconnectReason::Full => links.close(cx, link, CloseCode::Full),
+                DisconnectReason::DiscoveryDone => links.close(cx, link, CloseCode::OtherBranch),
+            },
+            OverlayAction::Send { link, message } => {
+                links.send_encoded(now, link, |out| message.encode(out))
+            }
+            OverlayAction::SetEager { link, is_eager } => {
+                cx.machines.broadcast.set_eager(now, link, is_eager)
+            }
+            OverlayAction::Persist { key, value } => _ = cx.outbox.persist(key, value),
+        });
+    }
+
+    /// Queues a write, and arranges for `machine` to be told when it is durable.
+    fn persist(&mut self, machine: MachineId, write: u64, key: Bytes, value: Bytes) {
+        let id = self.outbox.persist(key, value);
+        self.writes.push(id, (machine, write));
+    }
+}
+
+/// Envelopes and outbound messages.
+impl Core {
+    /// Passes the body of an envelope to its state machine. Returns `None` if it is invalid.
+    fn open_envelope(&mut self, from: BotId, mut body: Bytes, is_sealed: bool) -> Option<()> {
+        if is_sealed {
+            body = self
+                .sealer
+                .open(SealPurpose::Envelope, from.as_bytes(), &body)?
+                .into();
+        } else if let Ok(message) = ClaimMessage::decode(&body) {
+            self.machines
+                .claims
+                .handle_message(self.now, from, &message);
+            return Some(());
+        }
+        // K-5: the allow list is evaluated against the members of this moment.
+        let is_allowed = |command: &CommandName| {
+            let allow = self.advertisement.allow_list(command);
+            allow.is_some_and(|allow| self.members().allows(allow, &from))
+        };
+        match CommandMessage::decode(&body).ok()? {
+            CommandMessage::Call(call) if !is_allowed(&call.name) => {
+                self.machines
+                    .commands
+                    .handle_forbidden_call(self.now, from, call);
+            }
+            message => self
+                .machines
+                .commands
+                .handle_message(self.now, from, message),
+        }
+        Some(())
+    }
+
+    /// Sends the message that `encode` writes in an envelope: encrypted for the member `to`,
+    /// or in plaintext to all members if `to` is `None`.
+    fn send_envelope(&mut self, to: Option<BotId>, encode: impl FnOnce(&mut BytesMut)) {
+        let mut plaintext = BytesMut::new();
+        encode(&mut plaintext);
+        let body = match to {
+            Some(to) => self
+                .sealer
+                .seal(SealPurpose::Envelope, to.as_bytes(), &plaintext),
+            None => Some(plaintext.into()),
+        };
+        let Some(body) = body else {
+            debug!(?to, "dropping envelope: recipient's key is invalid");
+            return;
+        };
+        let (heads, broadcast) = (&self.machines.heads, &mut self.machines.broadcast);
+        let HeadVersion { incarnation, seq } = heads.version();
+        broadcast.send_envelope(
+            self.now.instant,
+            to,
+            &body,
+            (incarnation, seq),
+            next_hop(heads, to),
+        );
+    }
+
+    /// Picks a link for which messages are waiting, and pulls them from the state machines in order
+    /// of priority while the link has room. Returns `false` if there is no such link.
+    pub(super) fn fill_next_link(&mut self) -> bool {
+        let Some(link) = self.links.next_to_fill() else {
+            return false;
+        };
+        let mut buffer = BytesMut::new();
+        while self.with_links(|links, cx| links.has_room(cx, link)) {
+            let source = MachineId::ALL.iter().find(|id| {
+                let machine = self.machines.get(**id);
+                machine.is_some_and(|machine| machine.next_message(self.now, link, &mut buffer))
+            });
+            let Some(&source) = source else {
+                break;
+            };
+            self.send(source, link, buffer.split().freeze());
+        }
+        true
+    }
+
+    fn send(&mut self, source: MachineId, link: LinkId, bytes: Bytes) {
+        // Broadcast keeps a post of this bot until the host has written it to some stream.
+        let own_post = match source {
+            MachineId::Broadcast => Post::decode(&bytes).ok().map(|post| post.id()),
+            _ => None,
+        };
+        let receipt = own_post
+            .filter(|id| id.author == self.id())
+            .map(|id| id.seq);
+        self.links.send(self.now.instant, link, bytes, receipt);
+    }
+}
+
+/// Extracts what the broadcast state machine needs from the newest HEAD of `author`.
+fn author_status(heads: &Heads, author: &BotId) -> Option<AuthorStatus> {
+    let entry = heads.get(author)?;
+    let HeadVersion { incarnation, seq } = entry.head.version();
+    Some(AuthorStatus {
+        incarnation,
+        head_seq: seq,
+        last_post: entry.head.state().last_post,
+        signed_at: entry.head.time(),
+        age: entry.age,
+    })
+}
+
+/// Returns the neighbour on the reverse path of the recipient's newest HEAD (S-8.2).
+fn next_hop(heads: &Heads, recipient: Option<BotId>) -> Option<BotId> {
+    heads.get(&recipient?)?.via
+}
+
+/// Maps a decoding error to the protocol violation that closes the link (P-1).
+fn decoded<M, E>(message: Result<M, E>) -> Result<M, PeerError> {
+    message.map_err(|_| PeerError::BadMessage)
+}

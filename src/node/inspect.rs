@@ -1,0 +1,175 @@
+//! Read access to a node's state, for hosts with special needs and for checking invariants.
+
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use super::Node;
+use crate::identity::BotId;
+use crate::protocol::broadcast::BroadcastStats;
+use crate::protocol::commands::Commands;
+use crate::protocol::data::EntryStore;
+use crate::protocol::data::replica::DataStatus;
+use crate::protocol::heads::Heads;
+use crate::protocol::link_table::LinkInfo;
+use crate::protocol::membership::{Evidence, Health, JoinState, Ledger, SlotPriority};
+use crate::protocol::overlay::Overlay;
+use crate::time::UnixMillis;
+
+/// The members and their addresses, and this bot's own standing.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Roster {
+    /// `true` if this bot is a member.
+    pub is_member: bool,
+    /// The members in ascending order, each with the addresses that it has signed. These are empty
+    /// if this bot has not received them since it started.
+    pub members: Vec<(BotId, Vec<String>)>,
+    /// The addresses in the invitation that this bot is using or last used. They are persisted.
+    pub invitation_addresses: Vec<String>,
+    /// While this bot is applying: its inviter, and the hash of the invitation's token. The hash
+    /// identifies the invitation, but cannot redeem it.
+    pub application: Option<(BotId, [u8; 32])>,
+}
+
+impl Node {
+    /// Returns the members and their addresses, and this bot's own standing.
+    #[must_use]
+    pub fn roster(&self) -> Roster {
+        let (machines, members) = (self.core.machines(), self.core.members());
+        let with_addresses = |member| {
+            let info = machines.heads.info(&member).unwrap_or_default();
+            (member, info.endpoints)
+        };
+        let membership = machines.membership.as_ref();
+        Roster {
+            is_member: machines.is_member(),
+            members: members.ids().into_iter().map(with_addresses).collect(),
+            invitation_addresses: membership
+                .map(|membership| membership.invitation_addresses().to_vec())
+                .unwrap_or_default(),
+            application: membership.and_then(|membership| membership.open_application()),
+        }
+    }
+
+    /// Returns the token hashes of this bot's invitations that are neither used nor expired.
+    #[must_use]
+    pub fn unused_invitations(&self, wall: UnixMillis) -> Vec<[u8; 32]> {
+        let membership = self.core.machines().membership.iter();
+        let hashes = membership.flat_map(|membership| membership.unused_invitations(wall));
+        hashes.map(|hash| hash.0).collect()
+    }
+
+    /// Returns `true` if `peer` is a member, has an open application, or presents the `credential`
+    /// of an unused invitation of this bot (M-57). A bot that is not a member expects only its
+    /// inviter, or the source of a checkpoint.
+    #[must_use]
+    pub fn expects(&self, wall: UnixMillis, peer: BotId, credential: &[u8]) -> bool {
+        let machines = self.core.machines();
+        let priority = || {
+            machines
+                .membership
+                .as_ref()?
+                .slot_priority(wall, peer, credential)
+        };
+        self.core.links().is_restricted_target(&peer)
+            || (machines.is_member()
+                && (machines.members().contains(&peer)
+                    || priority() >= Some(SlotPriority::Invited)))
+    }
+}
+
+/// Traffic counters of a node since its start.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Stats {
+    /// Counters of the broadcast posts and routed messages (envelopes) that the node has received
+    /// or dropped.
+    pub broadcast: BroadcastStats,
+    /// The total number of bytes that were handed to the host in
+    /// [`Action::Send`](super::Action::Send).
+    pub sent_bytes: u64,
+    /// The total number of bytes that the host has passed in [`Input::Bytes`](super::Input::Bytes).
+    pub received_bytes: u64,
+    /// The number of completed handshakes, inbound and outbound.
+    pub handshakes: u64,
+}
+
+/// These methods show the state machines, and are exempt from semantic versioning.
+#[doc(hidden)]
+impl Node {
+    /// Returns `None` if the member list is fixed, or an applicant has no ledger yet.
+    #[must_use]
+    pub fn ledger(&self) -> Option<&Ledger> {
+        self.core.machines().ledger()
+    }
+
+    #[must_use]
+    pub fn health(&self) -> Option<Health> {
+        self.core.machines().health(self.core.now())
+    }
+
+    #[must_use]
+    pub fn join_state(&self) -> Option<JoinState> {
+        self.core.machines().join_state()
+    }
+
+    pub fn evidence(&self) -> impl Iterator<Item = &Evidence> {
+        let membership = self.core.machines().membership.iter();
+        membership.flat_map(|membership| membership.evidence())
+    }
+
+    #[must_use]
+    pub fn heads(&self) -> &Heads {
+        &self.core.machines().heads
+    }
+
+    #[must_use]
+    pub fn overlay(&self) -> &Overlay {
+        &self.core.machines().overlay
+    }
+
+    #[must_use]
+    pub fn commands(&self) -> &Commands {
+        &self.core.machines().commands
+    }
+
+    #[must_use]
+    pub fn data(&self) -> &EntryStore {
+        self.core.store()
+    }
+
+    /// Takes `&mut self` because the Merkle root is computed on demand.
+    #[must_use]
+    pub fn data_status(&mut self) -> DataStatus {
+        self.core.replica().status()
+    }
+
+    /// Returns all links in order of creation, including those that are not open yet.
+    pub fn links(&self) -> impl Iterator<Item = LinkInfo> {
+        let broadcast = &self.core.machines().broadcast;
+        self.core.links().iter().map(|(id, entry)| LinkInfo {
+            link: id,
+            peer: entry.peer(),
+            side: entry.side(),
+            open_since: entry.opened_at,
+            is_eager: entry.is_open() && broadcast.is_eager(id),
+            is_consensus: entry.is_consensus_link(),
+        })
+    }
+
+    #[must_use]
+    pub fn stats(&self) -> Stats {
+        self.core.stats()
+    }
+
+    /// Returns the number of this bot's posts that are durable, but not sent on any link.
+    #[must_use]
+    pub fn pending_posts(&self) -> usize {
+        self.core.machines().broadcast.pending_posts()
+    }
+
+    #[must_use]
+    pub fn is_online(&self, member: &BotId) -> bool {
+        self.core.members().presence(member) == crate::api::Presence::Online
+    }
+}

@@ -1,0 +1,385 @@
+//! Inbound links and the end of a handshake: rate limits (L-17), admission (L-23) and duplicate
+//! links (L-54 to L-56).
+
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::sync::Arc;
+use core::time::Duration;
+
+use bytes::Bytes;
+use zeroize::Zeroizing;
+
+use super::{LinkContext, Links};
+use crate::identity::BotId;
+use crate::ids::LinkId;
+use crate::macros::{debug, info};
+use crate::node::machines::epoch_of;
+use crate::node::open::StartContext;
+use crate::node::{Event, Options};
+use crate::protocol::OpenLink;
+use crate::protocol::link::{
+    Capabilities, ChallengeCache, ChannelBinding, CloseCode, CloseReason, HandshakeConfig, Link,
+    LinkKind, PeerError, PeerParams, Side,
+};
+use crate::protocol::link_table::{
+    AcceptError, LinkEntry, LinkPurpose, LinkStage, OutputQueueFull, RestrictedLink,
+};
+use crate::protocol::membership::Checkpoint;
+use crate::util::token_bucket::TokenBucket;
+
+/// The number of inbound links beyond the overlay's children. They serve bots that use this one as
+/// a backup parent, or that connect briefly to discover peers.
+const EXTRA_OVERLAY_LINKS: usize = 32;
+/// The retry-after for a peer that exceeds the rate limit of handshakes.
+const HANDSHAKE_RETRY_AFTER: Duration = Duration::from_secs(1);
+/// The retry-after for a member that finds no free slot.
+const FULL_RETRY_AFTER: Duration = Duration::from_secs(60);
+/// The retry-after for a peer that finds all restricted links in use.
+const RESTRICTED_RETRY_AFTER: Duration = Duration::from_secs(15);
+
+/// The state that the handshakes of all links share.
+pub(super) struct Handshakes {
+    config: Arc<HandshakeConfig>,
+    /// Limits the rate of inbound handshakes (L-17).
+    limiter: TokenBucket,
+    /// The challenges that this bot has recently sent to any server (L-24).
+    pub(super) sent_challenges: ChallengeCache,
+    /// The challenges that each member has recently sent to this bot (L-24).
+    received_challenges: BTreeMap<BotId, ChallengeCache>,
+    /// The key with which received challenges are hashed.
+    challenge_key: Zeroizing<[u8; 32]>,
+    completed: u64,
+}
+
+impl Handshakes {
+    pub(super) fn new(options: &Options, start: &StartContext<'_>) -> Self {
+        let params = PeerParams {
+            // L-20: undefined capability bits are sent as 0.
+            capabilities: options.capabilities.known(),
+            ..PeerParams::default()
+        };
+        let config = HandshakeConfig::new(
+            start.crypto.clone(),
+            start.identity,
+            start.community,
+            options.prefer_aes,
+            params,
+        );
+        Self {
+            config: Arc::new(config.expect("empty credentials fit")),
+            limiter: TokenBucket::new(options.limits.handshake_rate, start.now.instant),
+            sent_challenges: ChallengeCache::default(),
+            received_challenges: BTreeMap::new(),
+            challenge_key: start.random("strings").secret(),
+            completed: 0,
+        }
+    }
+
+    pub(super) const fn completed(&self) -> u64 {
+        self.completed
+    }
+
+    /// Makes future handshakes announce the latest block (L-60).
+    pub(super) fn announce_tip(&mut self, tip: Checkpoint) {
+        let params = PeerParams {
+            epoch_height: epoch_of(tip).height,
+            epoch_id: tip.id.0,
+            ..self.config.params().clone()
+        };
+        let config = self.config.with_params(params);
+        self.config = Arc::new(config.expect("the credentials are unchanged"));
+    }
+
+    pub(super) fn config_with(&self, credentials: Option<Bytes>) -> Arc<HandshakeConfig> {
+        let Some(credentials) = credentials else {
+            return self.config.clone();
+        };
+        let config = self.config.with_params(PeerParams {
+            credentials,
+            ..self.config.params().clone()
+        });
+        Arc::new(config.expect("a token hash or a slot fits the credentials"))
+    }
+
+    pub(super) fn retain_members(&mut self, members: &BTreeSet<BotId>) {
+        self.received_challenges
+            .retain(|peer, _| members.contains(peer));
+    }
+}
+
+/// The server's answer to a client that has authenticated (L-23).
+enum AdmissionDecision {
+    /// Accept the link, after closing the older one that it `replaces`.
+    Admit { replaces: Option<LinkId> },
+    /// Send an encrypted KO with this code and retry-after.
+    Refuse(CloseCode, Duration),
+    /// Close the stream without a response.
+    Drop(PeerError),
+}
+
+impl Links {
+    pub(in crate::node) fn is_client_only(&self) -> bool {
+        let capabilities = self.handshakes.config.params().capabilities;
+        capabilities.contains(Capabilities::CLIENT_ONLY)
+    }
+
+    /// Updates the number of free slots for the next HEAD.
+    pub(in crate::node) fn update_free_slots(&self, cx: &mut LinkContext<'_>) {
+        let free = if self.is_client_only() {
+            0
+        } else {
+            cx.machines.overlay.free_slots()
+        };
+        cx.machines.heads.set_free_slots(cx.now, free);
+    }
+
+    /// Creates the server side of a link. At the limit, it evicts a pending handshake.
+    pub(in crate::node) fn accept(
+        &mut self,
+        cx: &mut LinkContext<'_>,
+        binding: ChannelBinding,
+    ) -> Result<LinkId, AcceptError> {
+        if cx.outbox.is_full() {
+            return Err(OutputQueueFull.into());
+        }
+        if self.is_shutting_down {
+            return Err(AcceptError::ShutDown);
+        }
+        if self.is_client_only() {
+            return Err(AcceptError::ClientOnly);
+        }
+        if self.table.pending_handshakes() >= self.limits.max_pending_handshakes {
+            let oldest = self.table.oldest_pending_handshake();
+            let oldest = oldest.ok_or(AcceptError::TooManyHandshakes)?;
+            debug!(link = ?oldest, "evicting pending handshake");
+            self.terminate(cx, oldest, CloseReason::Local(CloseCode::Full));
+        }
+        let (config, now) = (self.handshakes.config.clone(), cx.now.instant);
+        let seed = *self.random.secret();
+        let link = Link::accept(config, now, seed, binding, self.limits.link_timeouts);
+        let stage = LinkStage::Connected(link);
+        let entry = LinkEntry::new(stage, None, &self.limits, &mut self.random, now);
+        Ok(self.table.insert(entry))
+    }
+
+    /// Answers a valid CONNECT with CONNECT+ACK, or with a cleartext KO.
+    pub(super) fn on_connect(&mut self, cx: &mut LinkContext<'_>, id: LinkId) {
+        let now = cx.now.instant;
+        let Some(entry) = self.table.get_mut(id) else {
+            return;
+        };
+        if entry.link().and_then(Link::claimed_kind) == Some(LinkKind::Restricted) {
+            entry.restricted = Some(RestrictedLink::new(now));
+        }
+        let Some(link) = entry.link_mut() else {
+            return;
+        };
+        // L-17: check the rate limit before the key exchange and the signature.
+        if !self.handshakes.limiter.try_consume(now) {
+            debug!(link = ?id, "handshake rate limit exceeded");
+            link.refuse(now, CloseCode::Full, HANDSHAKE_RETRY_AFTER);
+            self.terminate(cx, id, CloseReason::Local(CloseCode::Full));
+        } else if let Err(error) = link.send_connect_ack() {
+            self.terminate(cx, id, error.into());
+        }
+    }
+
+    /// Admits or refuses a client that has proved its identity.
+    pub(super) fn on_authenticated(&mut self, cx: &mut LinkContext<'_>, id: LinkId) {
+        let now = cx.now.instant;
+        if let Some(entry) = self.table.get_mut(id) {
+            // L-5: a valid signature does not prove that the key has prime order. Members' keys are
+            // known to, so only other keys are checked before they are reported as ids.
+            let is_valid_id =
+                |peer: &BotId| cx.is_member(peer) || BotId::from_bytes(*peer.as_bytes()).is_ok();
+            let proof = entry.link().and_then(Link::peer);
+            entry.authenticated = proof.map(|proof| proof.peer).filter(is_valid_id);
+        }
+        match self.decide_admission(cx, id) {
+            AdmissionDecision::Admit { replaces } => {
+                self.table.bind_target(id);
+                if let Some(old) = replaces {
+                    self.close(cx, old, CloseCode::Replaced);
+                }
+                if let Some(link) = self.table.get_mut(id).and_then(LinkEntry::link_mut) {
+                    link.admit(now);
+                    self.on_open(cx, id);
+                }
+            }
+            AdmissionDecision::Refuse(code, retry_after) => {
+                // L-56: the existing link may be dead, so probe it.
+                if code == CloseCode::AlreadyConnected {
+                    self.table.probe_duplicate(now, id);
+                }
+                if let Some(link) = self.table.get_mut(id).and_then(LinkEntry::link_mut) {
+                    link.refuse(now, code, retry_after);
+                }
+                self.terminate(cx, id, CloseReason::Local(code));
+            }
+            AdmissionDecision::Drop(error) => self.terminate(cx, id, error.into()),
+        }
+    }
+
+    /// L-23 gives the order of the checks: membership, penalty, challenge reuse, duplicate link,
+    /// free slots.
+    fn decide_admission(&mut self, cx: &mut LinkContext<'_>, id: LinkId) -> AdmissionDecision {
+        let Some(link) = self.table.get(id).and_then(LinkEntry::link) else {
+            return AdmissionDecision::Drop(PeerError::BadFrame);
+        };
+        let Some(proof) = link.peer() else {
+            return AdmissionDecision::Drop(PeerError::BadFrame);
+        };
+        let Some(peer) = self.table.get(id).and_then(LinkEntry::peer) else {
+            return AdmissionDecision::Refuse(CloseCode::UnknownMember, Duration::ZERO);
+        };
+        let credentials = proof.params.credentials.clone();
+        match proof.kind {
+            LinkKind::Member => {}
+            LinkKind::Restricted => {
+                return self.decide_restricted_admission(cx, id, peer, &credentials);
+            }
+            LinkKind::Consensus => {
+                return self.decide_consensus_admission(cx, id, peer, &credentials);
+            }
+        }
+        if !cx.is_member(&peer) {
+            return AdmissionDecision::Refuse(CloseCode::UnknownMember, Duration::ZERO);
+        }
+        // L-61: a member that relayed a forged signature is refused until its penalty ends.
+        if let Some(remaining) = self.table.penalties.remaining(cx.now.instant, &peer) {
+            return AdmissionDecision::Refuse(CloseCode::Full, remaining);
+        }
+        // L-24: a member must not reuse a challenge string.
+        let seen = self.handshakes.received_challenges.entry(peer).or_default();
+        if !link.check_challenge(&self.handshakes.challenge_key, seen) {
+            return AdmissionDecision::Drop(PeerError::BadChallenge);
+        }
+        let for_overlay = 2 * cx.machines.overlay.max_children() + EXTRA_OVERLAY_LINKS;
+        let is_full =
+            self.table.inbound_links() >= self.limits.max_inbound_links.unwrap_or(for_overlay);
+        match self.table.find_duplicate(id, peer) {
+            // L-54: of two links in opposite directions, the one dialled by the lower id stays.
+            Some((old, Side::Client)) if peer < cx.machines.local_id() => {
+                AdmissionDecision::Admit {
+                    replaces: Some(old),
+                }
+            }
+            // L-54, L-55: otherwise the existing link stays.
+            Some(_) => AdmissionDecision::Refuse(CloseCode::AlreadyConnected, Duration::ZERO),
+            None if is_full && !cx.machines.has_reserved_slot(&peer) => {
+                AdmissionDecision::Refuse(CloseCode::Full, FULL_RETRY_AFTER)
+            }
+            None => AdmissionDecision::Admit { replaces: None },
+        }
+    }
+
+    /// Nothing but the two bots' status in the ledger matters, so no third party can cause a
+    /// refusal (M-58.2).
+    fn decide_consensus_admission(
+        &mut self,
+        cx: &LinkContext<'_>,
+        id: LinkId,
+        peer: BotId,
+        credentials: &[u8],
+    ) -> AdmissionDecision {
+        let (Some(slot), Some(entry)) = (Self::consensus_slot(credentials), self.table.get_mut(id))
+        else {
+            return AdmissionDecision::Drop(PeerError::BadFrame);
+        };
+        entry.purpose = LinkPurpose::Consensus(slot);
+        if !cx.is_member(&peer) || !cx.machines.has_reserved_slot(&peer) {
+            return AdmissionDecision::Refuse(CloseCode::UnknownMember, Duration::ZERO);
+        }
+        AdmissionDecision::Admit {
+            replaces: self.inbound_consensus_link(peer, slot),
+        }
+    }
+
+    fn decide_restricted_admission(
+        &mut self,
+        cx: &mut LinkContext<'_>,
+        id: LinkId,
+        peer: BotId,
+        credentials: &[u8],
+    ) -> AdmissionDecision {
+        let priority = (cx.machines.membership.as_ref())
+            .filter(|_| self.limits.max_restricted_links > 0)
+            .and_then(|membership| membership.slot_priority(cx.now.wall, peer, credentials));
+        match priority {
+            // L-18: a bot that serves no restricted links treats the client as an unknown member.
+            None => AdmissionDecision::Refuse(CloseCode::UnknownMember, Duration::ZERO),
+            Some(priority) if self.claim_restricted_slot(cx, id, peer, credentials, priority) => {
+                AdmissionDecision::Admit { replaces: None }
+            }
+            Some(_) => AdmissionDecision::Refuse(CloseCode::Full, RESTRICTED_RETRY_AFTER),
+        }
+    }
+
+    /// Handles a completed handshake on either side.
+    pub(super) fn on_open(&mut self, cx: &mut LinkContext<'_>, id: LinkId) {
+        let Some(entry) = self.table.get_mut(id) else {
+            return;
+        };
+        let Some((link, proof)) = entry.link().and_then(|link| Some((link, link.peer()?))) else {
+            return;
+        };
+        let (peer, side, round_trip) = (proof.peer, proof.side, link.round_trip());
+        info!(link = ?id, %peer, kind = ?proof.kind, ?side, "link open");
+        let event = Event::LinkUp {
+            link: id,
+            peer,
+            kind: proof.kind,
+            side,
+            suite: proof.suite,
+            channel_bound: proof.channel_bound,
+            params: proof.params.clone(),
+            is_routine: entry.purpose != LinkPurpose::General,
+        };
+        entry.opened_at = Some(cx.now.instant);
+        entry.authenticated = Some(peer);
+        let (is_member_link, is_consensus_link) =
+            (entry.is_member_link(), entry.is_consensus_link());
+        self.table.bind_target(id);
+        self.handshakes.completed += 1;
+        let link = OpenLink {
+            id,
+            peer,
+            is_outbound: side == Side::Client,
+            is_pinned: self.table.targets.contains_key(&peer),
+            round_trip,
+        };
+        if is_member_link {
+            // L-18, M-58: a link of another kind never replaces a member link with the same peer.
+            self.close_duplicates(cx, id, peer, side);
+            cx.machines.handle_member_link_up(cx.now, &link);
+        } else if is_consensus_link {
+            cx.machines.handle_consensus_link_up(cx.now, &link);
+        } else {
+            cx.machines.handle_restricted_link_up(cx.now, &link);
+            self.send_fallbacks(cx, id);
+        }
+        cx.outbox.notify(event);
+        self.update_free_slots(cx);
+    }
+
+    /// Closes the other member links with `peer`, now that the link `id` has opened with this bot
+    /// on `side` (L-54).
+    fn close_duplicates(&mut self, cx: &mut LinkContext<'_>, id: LinkId, peer: BotId, side: Side) {
+        // Only a dial of the lower id can open while there is another open link, which it replaces.
+        if let Some((loser, _)) = self.table.find_duplicate(id, peer) {
+            self.close(cx, loser, CloseCode::Replaced);
+        }
+        // The peer may already have admitted such a dial, and closed this link in its favour.
+        let local_id = cx.machines.local_id();
+        let may_win =
+            |dial: &LinkEntry| side == Side::Server && local_id < peer && dial.link().is_some();
+        let is_redundant = |entry: &LinkEntry| {
+            entry.is_member_link()
+                && entry.dialled == Some(peer)
+                && !entry.is_open()
+                && !may_win(entry)
+        };
+        for dial in self.table.ids_where(is_redundant) {
+            self.terminate(cx, dial, CloseReason::Local(CloseCode::AlreadyConnected));
+        }
+    }
+}

@@ -1,0 +1,205 @@
+//! Sending, backpressure and the timers of links.
+//!
+//! No link pauses another. Messages for a slow peer wait in that link's bounded send queue, and a
+//! link that stalls or falls too far behind is closed. The node stops reading from a link only if
+//! its peer exceeds the rate limit or the node's own storage lags. See rules P-9 to P-12 of the
+//! [wire protocol](crate::manual::protocol).
+
+use alloc::vec::Vec;
+
+use bytes::{Bytes, BytesMut};
+
+use super::{LinkContext, Links};
+use crate::ids::LinkId;
+use crate::macros::debug;
+use crate::node::machines::Machines;
+use crate::node::{Action, Direction};
+use crate::protocol::link::{CloseCode, CloseReason, PeerError};
+use crate::protocol::link_table::limits::QUEUE_LOW_BYTES;
+use crate::protocol::link_table::{LinkEntry, LinkStage, RestrictedLink};
+use crate::time::Instant;
+
+impl Links {
+    /// Queues a message, unless the link is gone. If it is a post of this bot, `own_post` is its
+    /// sequence number, which broadcast gets back once the host has written it.
+    pub(in crate::node) fn send(
+        &mut self,
+        now: Instant,
+        link: LinkId,
+        bytes: Bytes,
+        own_post: Option<u64>,
+    ) {
+        let Some(entry) = self.table.get_mut(link) else {
+            return;
+        };
+        for monitor in &self.monitors {
+            monitor.on_message(link, entry.peer(), Direction::Outbound, &bytes);
+        }
+        if let Some(restricted) = &mut entry.restricted {
+            restricted.sent_bytes += bytes.len();
+        }
+        entry.enqueue(now, bytes, own_post);
+    }
+
+    pub(in crate::node) fn send_encoded(
+        &mut self,
+        now: Instant,
+        link: LinkId,
+        encode: impl FnOnce(&mut BytesMut),
+    ) {
+        let mut bytes = BytesMut::new();
+        encode(&mut bytes);
+        self.send(now, link, bytes.freeze(), None);
+    }
+
+    /// Notes that a state machine has messages for `link`, which the router pulls later.
+    pub(in crate::node) fn request_fill(&mut self, link: LinkId) {
+        self.to_fill.insert(link);
+    }
+
+    pub(in crate::node) fn next_to_fill(&mut self) -> Option<LinkId> {
+        self.to_fill.pop_first()
+    }
+
+    /// Returns `true` if the link can take another pulled message. If its queue is too long, it is
+    /// filled again once that has drained.
+    pub(in crate::node) fn has_room(&mut self, cx: &mut LinkContext<'_>, id: LinkId) -> bool {
+        let Some(entry) = self.table.get_mut(id).filter(|entry| entry.is_open()) else {
+            return false;
+        };
+        if let Some(restricted) = &entry.restricted
+            && restricted.sent_bytes > RestrictedLink::MAX_SENT_BYTES
+        {
+            // The peer reconnects and resumes its ledger download.
+            debug!(link = ?id, "restricted link reached its send limit");
+            self.close(cx, id, CloseCode::Full);
+            return false;
+        }
+        entry.send_queue.more_to_send = entry.send_queue.queued_bytes >= QUEUE_LOW_BYTES;
+        !entry.send_queue.more_to_send
+    }
+
+    pub(in crate::node) fn take_output(&mut self, id: LinkId) -> Option<Bytes> {
+        self.table.take_output(id)
+    }
+
+    /// Returns `true` if messages were waiting for room in the send window.
+    pub(in crate::node) fn handle_written(
+        &mut self,
+        cx: &mut LinkContext<'_>,
+        id: LinkId,
+        bytes: usize,
+    ) -> bool {
+        let Some(entry) = self.table.get_mut(id) else {
+            return false;
+        };
+        // A host cannot have written more than it was given.
+        let bytes = bytes.min(entry.send_queue.in_flight);
+        let was_blocked = entry.handle_written(cx.now.instant, bytes);
+        while let Some(post) = entry.send_queue.pop_receipt() {
+            cx.machines.broadcast.handle_post_sent(post);
+        }
+        was_blocked
+    }
+
+    pub(in crate::node) fn are_all_congested(&self) -> bool {
+        self.table.all_congested()
+    }
+
+    pub(in crate::node) fn probe_all(&mut self, now: Instant) {
+        for id in self.table.ids_where(LinkEntry::is_open) {
+            if let Some(link) = self.table.get_mut(id).and_then(LinkEntry::link_mut) {
+                link.probe(now);
+            }
+        }
+    }
+
+    /// Pauses, resumes, flushes or closes each link that has changed since the previous call.
+    /// Returns `true` if that has created work for the state machines.
+    pub(in crate::node) fn update_flow_control(&mut self, cx: &mut LinkContext<'_>) -> bool {
+        let is_storage_behind = cx.machines.broadcast.is_full();
+        if self.was_storage_behind != is_storage_behind {
+            self.was_storage_behind = is_storage_behind;
+            self.table.mark_all_dirty();
+        }
+        let mut overflowing = Vec::new();
+        self.table.update_dirty(|link, entry| {
+            // P-11: close a link whose queue exceeds the hard limit.
+            if entry.is_queue_overflowing() {
+                overflowing.push(link);
+            }
+            // P-9, P-12: pause a link that is over its rate limit, and all while storage lags.
+            // M-58: that lag is caused by posts, which a consensus link does not carry.
+            let is_held_up = is_storage_behind && !entry.is_consensus_link();
+            let pause = entry.is_open() && (is_held_up || entry.rate_limited_until.is_some());
+            // L-49: a link that is paused or has a backlog must not time out.
+            let suspend_keepalive = pause || entry.send_queue.has_backlog();
+            if let Some(link) = entry.link_mut() {
+                link.set_paused(cx.now.instant, suspend_keepalive);
+            }
+            if pause != entry.send_queue.paused {
+                entry.send_queue.paused = pause;
+                cx.outbox.push(if pause {
+                    Action::PauseReading { link }
+                } else {
+                    Action::ResumeReading { link }
+                });
+            }
+            if !entry.send_queue.send_pending
+                && entry.link().is_some_and(|link| link.output_len() > 0)
+            {
+                entry.send_queue.send_pending = true;
+                cx.outbox.push_send(link);
+            }
+            if entry.send_queue.more_to_send && entry.send_queue.queued_bytes < QUEUE_LOW_BYTES {
+                self.to_fill.insert(link);
+            }
+        });
+        for id in &overflowing {
+            self.terminate(cx, *id, PeerError::Stalled.into());
+        }
+        !overflowing.is_empty() || !self.to_fill.is_empty()
+    }
+
+    pub(in crate::node) fn wake_at(&self, machines: &Machines) -> Option<Instant> {
+        let deadlines = [self.table.wake_at(), self.consensus_timers_at(machines)];
+        deadlines.into_iter().flatten().min()
+    }
+
+    /// Fires the timers that are due, and starts the dials that are due.
+    pub(in crate::node) fn handle_timeout(&mut self, cx: &mut LinkContext<'_>) {
+        let now = cx.now.instant;
+        for id in self.table.due(now).collect::<Vec<_>>() {
+            self.run_link_timer(cx, id);
+        }
+        self.dial_targets(cx);
+        if self
+            .consensus_timers_at(cx.machines)
+            .is_some_and(|at| at <= now)
+        {
+            self.run_consensus_timers(cx);
+        }
+    }
+
+    fn run_link_timer(&mut self, cx: &mut LinkContext<'_>, id: LinkId) {
+        let now = cx.now.instant;
+        let Some(entry) = self.table.get_mut(id) else {
+            return;
+        };
+        entry.rate_limited_until.take_if(|until| *until <= now);
+        let reason = match &mut entry.stage {
+            LinkStage::Dialling { until } => (*until <= now).then_some(CloseReason::Unreachable),
+            LinkStage::Connected(link) => link.handle_timeout(now),
+        };
+        let restricted = entry.restricted.as_ref();
+        let is_expired = restricted.is_some_and(|restricted| restricted.is_expired(now));
+        // P-11: a link with queued messages must keep making progress.
+        let is_stalled = entry.send_queue.is_stalled(now);
+        if let Some(reason) = reason.or(is_stalled.then_some(PeerError::Stalled.into())) {
+            self.terminate(cx, id, reason);
+        } else if is_expired {
+            // L-18, M-48: a restricted link has a fixed lifetime.
+            self.close(cx, id, CloseCode::Timeout);
+        }
+    }
+}

@@ -1,0 +1,442 @@
+//! The policy for links: who is dialled and admitted, what a link may carry, and when it ends.
+//!
+//! `protocol::link` implements one link, and `protocol::link_table` holds them all. This module
+//! makes the decisions that depend on the members. The rules are those of the
+//! [wire protocol](crate::manual::protocol).
+//!
+//! | file | content |
+//! | --- | --- |
+//! | `dialling.rs`, `addresses.rs` | Outbound links, and the choice of a peer's addresses |
+//! | `admission.rs` | Inbound links, and the end of a handshake |
+//! | `access.rs` | The messages that each kind of link may carry |
+//! | `flow_control.rs` | Sending, backpressure and timers |
+//! | `restricted.rs` | Links with applicants and former members |
+//! | `consensus.rs`, `voter_addresses.rs` | Links with the validators that bypass the overlay |
+
+mod access;
+mod addresses;
+mod admission;
+mod consensus;
+mod dialling;
+mod flow_control;
+mod restricted;
+mod voter_addresses;
+
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::string::String;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use bytes::Bytes;
+
+use self::access::{Access, AccessVerdict};
+use self::addresses::DialHistory;
+use self::admission::Handshakes;
+use self::consensus::ConsensusTimers;
+use self::restricted::RestrictedDials;
+use self::voter_addresses::VoterAddresses;
+use super::machines::Machines;
+use super::open::StartContext;
+use super::outbox::Outbox;
+use super::settings::Settings;
+use super::{Action, Direction, Event, Monitor, Options, Stats};
+use crate::crypto::Random;
+use crate::identity::BotId;
+use crate::ids::LinkId;
+use crate::macros::{debug, info, trace};
+use crate::protocol::broadcast::BroadcastStats;
+use crate::protocol::link::{CloseCode, CloseReason, LinkStep, PeerError};
+use crate::protocol::link_table::{Limits, LinkEntry, LinkPath, LinkPurpose, LinkTable};
+use crate::time::Now;
+use crate::wire::MessageKind;
+
+/// The extra cost of an overlay message, in tokens of the link's rate limit (N-8). It allows a few
+/// hundred per second, far more than an honest peer sends.
+pub(super) const OVERLAY_MESSAGE_TOKENS: usize = 20;
+/// The cost of an invalid HEAD message on a consensus link. It covers the signatures of a full
+/// message (M-58.1).
+const INVALID_HEAD_MESSAGE_TOKENS: usize = 100;
+/// How many bursts a peer may overdraw its link's token bucket before the link is closed (P-9).
+const MAX_DEBT_BURSTS: u64 = 4;
+
+/// The other parts of the core, which [`Links`] borrows for one call.
+pub(super) struct LinkContext<'a> {
+    pub(super) now: Now,
+    pub(super) machines: &'a mut Machines,
+    pub(super) settings: &'a Settings,
+    pub(super) outbox: &'a mut Outbox,
+}
+
+impl LinkContext<'_> {
+    fn is_member(&self, peer: &BotId) -> bool {
+        self.machines.members().contains(peer)
+    }
+}
+
+/// The result of [`Links::read`].
+pub(super) enum ReadStep {
+    /// The input is used up, or the link is gone.
+    Done,
+    /// Something was read that needs no routing.
+    Handled,
+    /// The router must dispatch this message, and then call [`Links::finish_message`].
+    Message(InboundMessage),
+}
+
+/// A message that its link is allowed to carry.
+pub(super) struct InboundMessage {
+    pub(super) kind: MessageKind,
+    pub(super) bytes: Bytes,
+    access: Access,
+}
+
+pub(super) struct Links {
+    table: LinkTable,
+    limits: Limits,
+    random: Random,
+    handshakes: Handshakes,
+    /// What earlier dials have shown about the addresses of each peer (N-9).
+    dial_history: BTreeMap<BotId, DialHistory>,
+    restricted: RestrictedDials,
+    consensus_timers: ConsensusTimers,
+    voter_addresses: VoterAddresses,
+    /// The links for which a state machine has messages waiting.
+    to_fill: BTreeSet<LinkId>,
+    /// Whether storage lagged at the last update of flow control.
+    was_storage_behind: bool,
+    is_shutting_down: bool,
+    monitors: Vec<Arc<dyn Monitor>>,
+}
+
+impl Links {
+    pub(super) fn restore(options: &Options, start: &mut StartContext<'_>) -> Self {
+        Self {
+            table: LinkTable::default(),
+            limits: options.limits.clone(),
+            random: start.random("node"),
+            handshakes: Handshakes::new(options, start),
+            dial_history: BTreeMap::new(),
+            restricted: RestrictedDials::restore(start),
+            consensus_timers: ConsensusTimers::new(start.now.instant),
+            voter_addresses: VoterAddresses::restore(start),
+            to_fill: BTreeSet::new(),
+            was_storage_behind: false,
+            is_shutting_down: false,
+            monitors: options.monitors.clone(),
+        }
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = (LinkId, &LinkEntry)> {
+        self.table.iter()
+    }
+
+    /// Returns `true` if there is an open member link with `peer`.
+    pub(super) fn is_linked(&self, peer: &BotId) -> bool {
+        self.iter().any(|(_, entry)| {
+            entry.is_open() && entry.is_member_link() && entry.peer() == Some(*peer)
+        })
+    }
+
+    pub(super) const fn stats(&self, broadcast: BroadcastStats) -> Stats {
+        Stats {
+            broadcast,
+            sent_bytes: self.table.sent_bytes,
+            received_bytes: self.table.received_bytes,
+            handshakes: self.handshakes.completed(),
+        }
+    }
+
+    pub(super) fn set_path(&mut self, id: LinkId, path: LinkPath) {
+        if let Some(entry) = self.table.get_mut(id) {
+            entry.path = Some(path.into());
+        }
+    }
+
+    /// Ends the member links with bots that are no longer members, and forgets those bots.
+    pub(super) fn handle_members_changed(&mut self, cx: &mut LinkContext<'_>) {
+        if let Some(ledger) = cx.machines.ledger() {
+            self.handshakes.announce_tip(ledger.tip());
+        }
+        self.table
+            .targets
+            .retain(|peer, _| cx.is_member(peer) || self.restricted.is_target(peer));
+        let revoked = self.table.ids_where(|entry| {
+            let needs_membership = entry.restricted.is_none() && entry.link().is_some();
+            needs_membership && entry.peer().is_some_and(|peer| !cx.is_member(&peer))
+        });
+        for id in revoked {
+            // M-48: the peer may still need the block that has removed it or this bot.
+            if cx.machines.is_voted() && self.table.get(id).is_some_and(LinkEntry::is_open) {
+                self.demote(cx, id);
+            } else {
+                self.close(cx, id, CloseCode::UnknownMember);
+            }
+        }
+        let members = cx.machines.members();
+        self.restricted.retain_members(members);
+        self.handshakes.retain_members(members);
+        self.dial_history.retain(|peer, _| members.contains(peer));
+        self.demote_consensus_links(cx);
+        self.voter_addresses.update_voters(cx);
+    }
+}
+
+/// Receiving.
+impl Links {
+    pub(super) fn count_received(&mut self, cx: &mut LinkContext<'_>, id: LinkId, len: usize) {
+        self.table.count_received(id, len);
+        if self.table.charge_restricted(id, len) {
+            debug!(link = ?id, "restricted link exceeded its receive limit");
+            self.terminate(cx, id, PeerError::RateLimitExceeded.into());
+        }
+    }
+
+    /// Consumes `input` up to the end of the next handshake step or message.
+    pub(super) fn read(
+        &mut self,
+        cx: &mut LinkContext<'_>,
+        id: LinkId,
+        input: &mut &[u8],
+    ) -> ReadStep {
+        let Some(link) = self.table.get_mut(id).and_then(LinkEntry::link_mut) else {
+            return ReadStep::Done;
+        };
+        match link.step(cx.now.instant, input) {
+            LinkStep::NeedMore => return ReadStep::Done,
+            LinkStep::ConnectReceived => self.on_connect(cx, id),
+            LinkStep::PeerAuthenticated => self.on_authenticated(cx, id),
+            LinkStep::Open => self.on_open(cx, id),
+            LinkStep::Message(bytes) => match self.on_message(cx, id, bytes) {
+                Ok(Some(message)) => return ReadStep::Message(message),
+                Ok(None) => {}
+                Err(error) => self.terminate(cx, id, error.into()),
+            },
+            LinkStep::Closed(reason) => self.terminate(cx, id, reason),
+        }
+        ReadStep::Handled
+    }
+
+    /// Applies the rate limit and the access rules. Returns the message if it is for the router.
+    fn on_message(
+        &mut self,
+        cx: &mut LinkContext<'_>,
+        id: LinkId,
+        bytes: Bytes,
+    ) -> Result<Option<InboundMessage>, PeerError> {
+        let Some(entry) = self.table.get_mut(id) else {
+            return Ok(None);
+        };
+        // P-9: every message costs one token, valid or not.
+        entry.charge(cx.now.instant, 1);
+        if entry.rate_limit.debt()
+            > MAX_DEBT_BURSTS * u64::from(self.limits.link_message_rate.burst)
+        {
+            // The host has ignored `Action::PauseReading`.
+            return Err(PeerError::RateLimitExceeded);
+        }
+        for monitor in &self.monitors {
+            monitor.on_message(id, entry.peer(), Direction::Inbound, &bytes);
+        }
+        // M-46: membership is checked for every message, not once per link.
+        let access = Access::of(entry, cx.machines.members());
+        let kind = MessageKind::of(&bytes).ok_or(PeerError::BadMessage)?;
+        match access.verdict(kind) {
+            AccessVerdict::Dispatch => {
+                return Ok(Some(InboundMessage {
+                    kind,
+                    bytes,
+                    access,
+                }));
+            }
+            AccessVerdict::Fallbacks => {
+                entry.charge(cx.now.instant, OVERLAY_MESSAGE_TOKENS);
+                self.restricted
+                    .handle_fallbacks(cx, entry.dialled, &bytes)?;
+            }
+            AccessVerdict::Ignore => {
+                trace!(link = ?id, ?kind, "dropping message of a former member")
+            }
+            AccessVerdict::Close => {
+                debug!(link = ?id, ?kind, ?access, "rejecting message that the link may not carry");
+                return Err(PeerError::BadMessage);
+            }
+        }
+        Ok(None)
+    }
+
+    /// Charges the extra tokens that a dispatched message has cost, or closes the link.
+    pub(super) fn finish_message(
+        &mut self,
+        cx: &mut LinkContext<'_>,
+        id: LinkId,
+        message: &InboundMessage,
+        result: Result<usize, PeerError>,
+    ) {
+        let tokens = match result {
+            Ok(0) => return,
+            Ok(tokens) => tokens,
+            // M-58.1: consensus must not depend on HEAD gossip being free of errors.
+            Err(error)
+                if (message.access, message.kind) == (Access::Consensus, MessageKind::Head) =>
+            {
+                debug!(link = ?id, %error, "dropping invalid HEAD message");
+                INVALID_HEAD_MESSAGE_TOKENS
+            }
+            Err(error) => {
+                debug!(link = ?id, kind = ?message.kind, %error, "rejecting message");
+                return self.terminate(cx, id, error.into());
+            }
+        };
+        if let Some(entry) = self.table.get_mut(id) {
+            entry.charge(cx.now.instant, tokens);
+        }
+    }
+}
+
+/// Why a link ends.
+struct LinkEnd {
+    reason: CloseReason,
+    /// The host's explanation, such as "connection refused".
+    detail: Option<String>,
+    /// `true` if the application need not know.
+    is_routine: bool,
+}
+
+/// Closing.
+impl Links {
+    /// Sends `code` to the peer if the handshake has completed, and ends the link.
+    pub(super) fn close(&mut self, cx: &mut LinkContext<'_>, id: LinkId, code: CloseCode) {
+        if let Some(link) = self.table.get_mut(id).and_then(LinkEntry::link_mut) {
+            link.close(cx.now.instant, code, Duration::ZERO);
+        }
+        self.terminate(cx, id, CloseReason::Local(code));
+    }
+
+    /// Flushes and ends a link, without sending `reason` to the peer (L-53).
+    pub(super) fn terminate(&mut self, cx: &mut LinkContext<'_>, id: LinkId, reason: CloseReason) {
+        if self.table.get(id).is_none() {
+            return;
+        }
+        if let Some(bytes) = self.table.take_output(id) {
+            cx.outbox.push(Action::Send { link: id, bytes });
+        }
+        cx.outbox.push(Action::CloseLink { link: id });
+        self.remove(
+            cx,
+            id,
+            LinkEnd {
+                reason,
+                detail: None,
+                is_routine: false,
+            },
+        );
+    }
+
+    pub(super) fn handle_stream_end(
+        &mut self,
+        cx: &mut LinkContext<'_>,
+        id: LinkId,
+        detail: Option<String>,
+    ) {
+        let reason = match self.table.get(id).and_then(LinkEntry::link) {
+            Some(_) => CloseReason::Disconnected,
+            None => CloseReason::Unreachable,
+        };
+        self.remove(
+            cx,
+            id,
+            LinkEnd {
+                reason,
+                detail,
+                is_routine: false,
+            },
+        );
+    }
+
+    /// Stops redialling `peer`, and closes all links with it.
+    pub(super) fn close_links_with(&mut self, cx: &mut LinkContext<'_>, peer: BotId) {
+        self.table.targets.remove(&peer);
+        for id in self.table.ids_where(|entry| entry.peer() == Some(peer)) {
+            self.close(cx, id, CloseCode::GoingAway);
+        }
+    }
+
+    pub(super) fn begin_shutdown(&mut self) {
+        self.is_shutting_down = true;
+        self.table.targets.clear();
+    }
+
+    pub(super) const fn is_shutting_down(&self) -> bool {
+        self.is_shutting_down
+    }
+
+    pub(super) fn close_all(&mut self, cx: &mut LinkContext<'_>) {
+        for id in self.table.ids_where(|_| true) {
+            self.close(cx, id, CloseCode::GoingAway);
+        }
+    }
+
+    /// Every link ends here, which guarantees exactly one [`Event::LinkDown`] for it.
+    fn remove(&mut self, cx: &mut LinkContext<'_>, id: LinkId, end: LinkEnd) {
+        let LinkEnd {
+            reason,
+            detail,
+            is_routine,
+        } = end;
+        let removed = self
+            .table
+            .remove_closed(cx.now.instant, id, &reason, &mut self.random);
+        let Some((entry, will_redial)) = removed else {
+            return;
+        };
+        cx.machines.handle_link_down(cx.now, id);
+        let is_general = entry.purpose == LinkPurpose::General;
+        if is_general {
+            self.learn_from_end(cx, &entry, &reason);
+        } else {
+            // M-58: the link has no bearing on the overlay, on dial targets or on their backoff.
+            self.follow_up_refusal(cx, &entry, &reason);
+        }
+        let peer = entry.peer();
+        let target = peer.and_then(|peer| self.table.targets.get(&peer));
+        let retry_at = target
+            .filter(|_| will_redial)
+            .and_then(|target| target.dial_at());
+        info!(link = ?id, ?peer, %reason, ?detail, ?retry_at, "link closed");
+        cx.outbox.notify(Event::LinkDown {
+            link: id,
+            peer,
+            reason,
+            detail,
+            retry_at,
+            is_routine: is_routine || !is_general,
+        });
+    }
+
+    /// Updates the peer's presence, and decides how it is dialled next.
+    fn learn_from_end(
+        &mut self,
+        cx: &mut LinkContext<'_>,
+        entry: &LinkEntry,
+        reason: &CloseReason,
+    ) {
+        if let Some(peer) = entry.peer() {
+            if entry.opened_at.is_some() {
+                cx.machines.note_departure(peer, reason);
+            }
+            if cx.machines.is_voted() {
+                self.plan_restricted_redial(cx, peer, entry, reason);
+            }
+        }
+        // Dial targets are retried by the link table. Any other failed dial was the overlay's.
+        if let Some(peer) = entry.dialled
+            && (entry.opened_at.is_none() || entry.restricted.is_some())
+            && !self.table.targets.contains_key(&peer)
+        {
+            cx.machines.overlay.handle_dial_failed(cx.now.instant, peer);
+        }
+        self.note_dial_result(cx, entry, reason);
+        self.update_free_slots(cx);
+    }
+}

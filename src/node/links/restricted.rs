@@ -1,0 +1,331 @@
+//! Restricted links, on which one end is not known to be a member (rules L-18 and M-46 to M-48).
+//!
+//! They carry only block sync and joining. An applicant opens one to its inviter, and so does a bot
+//! that a peer has refused as a non-member, in order to learn whether it was removed. A member link
+//! becomes one when a block removes either end.
+
+use alloc::collections::{BTreeSet, VecDeque};
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+
+use super::{LinkContext, Links};
+use crate::identity::BotId;
+use crate::ids::LinkId;
+use crate::macros::debug;
+use crate::node::open::StartContext;
+use crate::protocol::link::{CloseCode, CloseReason, Link, PeerError};
+use crate::protocol::link_table::{DialState, DialTarget, LinkEntry, LinkPurpose, RestrictedLink};
+use crate::protocol::membership::SlotPriority;
+use crate::protocol::overlay::{Contact, MAX_CONTACTS, Origin, OverlayMessage};
+use crate::storage;
+use crate::time::Instant;
+use crate::util::address_list::AddressList;
+
+/// How long a restricted link keeps its slot against a peer of the same priority.
+const SLOT_GRACE: Duration = Duration::from_secs(15);
+/// The delay before the inviter or the source of a checkpoint is redialled after a link has ended
+/// normally. It is short, so that an applicant learns of its admission within seconds (M-54).
+const REDIAL_DELAY: Duration = Duration::from_secs(1);
+/// The storage key of the CONTACTS message that an applicant has received from its inviter.
+const FALLBACKS_KEY: &[u8] = b"join/contacts";
+
+/// The peers that this bot asks for a restricted link when it dials them.
+pub(super) struct RestrictedDials {
+    /// The inviter or the source of a checkpoint, with which this bot keeps a link.
+    target: Option<BotId>,
+    /// The members that an applicant dials if its inviter is unreachable, the next one first.
+    fallbacks: VecDeque<Contact>,
+    /// The members that have refused this bot as a non-member, so that the ledgers must be
+    /// compared.
+    rejected_by: BTreeSet<BotId>,
+}
+
+impl RestrictedDials {
+    /// A corrupted item is treated as missing.
+    pub(super) fn restore(start: &mut StartContext<'_>) -> Self {
+        let (local_id, item) = (start.identity.id(), start.stored.take(FALLBACKS_KEY).pop());
+        let body = item.and_then(|(key, value)| storage::decode_item(&local_id, &key, &value).ok());
+        let fallbacks = match body.map(|body| OverlayMessage::decode(&body)) {
+            Some(Ok(OverlayMessage::Contacts(contacts))) => contacts.into(),
+            _ => VecDeque::new(),
+        };
+        Self {
+            target: None,
+            fallbacks,
+            rejected_by: BTreeSet::new(),
+        }
+    }
+
+    pub(super) fn includes(&self, peer: &BotId) -> bool {
+        self.is_target(peer) || self.is_fallback(peer) || self.rejected_by.contains(peer)
+    }
+
+    pub(super) fn is_target(&self, peer: &BotId) -> bool {
+        self.target == Some(*peer)
+    }
+
+    fn is_fallback(&self, peer: &BotId) -> bool {
+        self.target.is_some() && self.fallback_addresses(peer).is_some()
+    }
+
+    pub(super) fn fallback_addresses(&self, peer: &BotId) -> Option<&AddressList> {
+        let contact = self.fallbacks.iter().find(|contact| contact.id == *peer)?;
+        Some(&contact.addresses)
+    }
+
+    pub(super) fn retain_members(&mut self, members: &BTreeSet<BotId>) {
+        self.rejected_by.retain(|peer| members.contains(peer));
+    }
+
+    /// Handles an overlay message on the outbound restricted link with `peer`. An applicant stores
+    /// the contacts that its inviter sends, and any other bot ignores them (M-54).
+    pub(super) fn handle_fallbacks(
+        &mut self,
+        cx: &mut LinkContext<'_>,
+        peer: Option<BotId>,
+        bytes: &Bytes,
+    ) -> Result<(), PeerError> {
+        let Ok(OverlayMessage::Contacts(mut contacts)) = OverlayMessage::decode(bytes) else {
+            return Err(PeerError::BadMessage);
+        };
+        if cx.machines.join_state().is_none() || !peer.is_some_and(|peer| self.is_target(&peer)) {
+            return Ok(());
+        }
+        let local_id = cx.machines.local_id();
+        contacts.retain(|contact| {
+            contact.id != local_id && BotId::from_bytes(*contact.id.as_bytes()).is_ok()
+        });
+        if !contacts.is_empty() && self.fallbacks != contacts {
+            self.fallbacks = contacts.clone().into();
+            let mut body = BytesMut::new();
+            OverlayMessage::Contacts(contacts).encode(&mut body);
+            let value = storage::encode_item(&local_id, FALLBACKS_KEY, &body);
+            cx.outbox.persist(Bytes::from_static(FALLBACKS_KEY), value);
+        }
+        Ok(())
+    }
+}
+
+impl Links {
+    pub(in crate::node) fn is_restricted_target(&self, peer: &BotId) -> bool {
+        self.restricted.is_target(peer)
+    }
+
+    /// Starts to keep a restricted link with `peer`, which has these `addresses`.
+    pub(in crate::node) fn connect_restricted(
+        &mut self,
+        cx: &mut LinkContext<'_>,
+        peer: BotId,
+        addresses: Vec<String>,
+    ) {
+        let addresses: AddressList = addresses.into_iter().collect();
+        if addresses.is_empty() {
+            return;
+        }
+        let linked = self
+            .iter()
+            .filter(|(_, entry)| entry.purpose == LinkPurpose::General)
+            .find(|(_, entry)| entry.is_open() && entry.peer() == Some(peer));
+        let state = linked.map_or(DialState::Waiting(cx.now.instant), |(id, _)| {
+            DialState::Linked(id)
+        });
+        self.table
+            .targets
+            .insert(peer, DialTarget::new(addresses, state));
+        self.restricted.target = Some(peer);
+        self.dial_targets(cx);
+    }
+
+    /// Closes the link that [`Self::connect_restricted`] keeps. If both ends are members by now,
+    /// the peer is redialled as a member.
+    pub(in crate::node) fn release_restricted(&mut self, cx: &mut LinkContext<'_>) {
+        let Some(peer) = self.restricted.target.take() else {
+            return;
+        };
+        if !cx.is_member(&peer) {
+            self.table.targets.remove(&peer);
+        }
+        if !self.restricted.fallbacks.is_empty() {
+            cx.outbox
+                .persist(Bytes::from_static(FALLBACKS_KEY), Bytes::new());
+        }
+        while let Some(contact) = self.restricted.fallbacks.pop_front() {
+            self.add_contact(cx, contact, Origin::SecondHand);
+        }
+        for id in self
+            .table
+            .ids_where(|entry| entry.restricted.is_some() && entry.dialled == Some(peer))
+        {
+            self.close_restricted(cx, id);
+        }
+    }
+
+    /// Sends the addresses of some other members on an inbound restricted link, if the peer is an
+    /// applicant or a member (M-54).
+    pub(super) fn send_fallbacks(&mut self, cx: &LinkContext<'_>, id: LinkId) {
+        let is_expected = |entry: &&LinkEntry| {
+            let restricted = entry.restricted.as_ref();
+            restricted.is_some_and(|link| link.priority >= SlotPriority::Learner as u8)
+        };
+        let Some(peer) = self
+            .table
+            .get(id)
+            .filter(is_expected)
+            .and_then(LinkEntry::peer)
+        else {
+            return;
+        };
+        let contacts: Vec<Contact> = (cx.machines.present_members(cx.now).iter())
+            .filter(|member| ![cx.machines.local_id(), peer].contains(member))
+            .filter_map(|member| cx.machines.contact(member))
+            .take(MAX_CONTACTS)
+            .collect();
+        if !contacts.is_empty() {
+            let message = OverlayMessage::Contacts(contacts);
+            self.send_encoded(cx.now.instant, id, |out| message.encode(out));
+        }
+    }
+
+    /// Dials the next of an applicant's fallback members, unless it has a link with one (M-54).
+    fn dial_fallback(&mut self, cx: &mut LinkContext<'_>) {
+        let is_fallback = |peer| self.restricted.is_fallback(&peer);
+        let is_linked = self
+            .iter()
+            .any(|(_, entry)| entry.peer().is_some_and(is_fallback));
+        let Some(&Contact { id: peer, .. }) =
+            self.restricted.fallbacks.front().filter(|_| !is_linked)
+        else {
+            return;
+        };
+        self.restricted.fallbacks.rotate_left(1);
+        if self.has_address(cx, &peer) {
+            self.start_dial(cx, peer);
+        }
+    }
+
+    /// Closes a restricted link that has served its purpose, and redials a member without delay.
+    pub(in crate::node) fn close_restricted(&mut self, cx: &mut LinkContext<'_>, id: LinkId) {
+        let peer = self.table.get(id).and_then(LinkEntry::peer);
+        let Some(member) = peer.filter(|peer| cx.is_member(peer)) else {
+            return self.close(cx, id, CloseCode::UnknownMember);
+        };
+        self.close(cx, id, CloseCode::Replaced);
+        if let Some(target) = self.table.targets.get_mut(&member)
+            && let DialState::Waiting(at) = &mut target.state
+        {
+            *at = cx.now.instant;
+            self.dial_targets(cx);
+        }
+    }
+
+    /// Turns an open member link into a restricted one, which is closed after a few seconds (M-48).
+    pub(super) fn demote(&mut self, cx: &mut LinkContext<'_>, id: LinkId) {
+        let Some(entry) = self.table.get_mut(id) else {
+            return;
+        };
+        debug!(link = ?id, peer = ?entry.peer(), "restricting the link of a non-member");
+        entry.restricted = Some(RestrictedLink::demoted(cx.now.instant));
+        cx.machines.restrict_link(cx.now, id);
+        self.update_free_slots(cx);
+    }
+
+    /// Finds a slot for the inbound restricted link `id`, by closing another such link if necessary
+    /// (M-57). `credentials` are those of the peer's handshake. Returns `false` if there is no
+    /// slot.
+    pub(super) fn claim_restricted_slot(
+        &mut self,
+        cx: &mut LinkContext<'_>,
+        id: LinkId,
+        peer: BotId,
+        credentials: &[u8],
+        priority: SlotPriority,
+    ) -> bool {
+        let is_slot = |entry: &LinkEntry| {
+            entry.dialled.is_none()
+                && entry.is_open()
+                && entry
+                    .restricted
+                    .as_ref()
+                    .is_some_and(|link| !link.is_demoted)
+        };
+        // An invitation has one slot, however many keys its holder creates.
+        let has_same_claim = |entry: &LinkEntry| {
+            let proof = entry.link().and_then(Link::peer);
+            let has_same_token = priority == SlotPriority::Invited
+                && proof.is_some_and(|proof| proof.params.credentials == credentials);
+            has_same_token || entry.peer() == Some(peer)
+        };
+        for old in self
+            .table
+            .ids_where(|entry| is_slot(entry) && has_same_claim(entry))
+        {
+            self.close(cx, old, CloseCode::Replaced);
+        }
+        let slots = self.table.iter().filter(|(_, entry)| is_slot(entry));
+        let is_shared = |rank: u8| rank < SlotPriority::Invited as u8;
+        let slots: Vec<_> = slots
+            .filter_map(|(id, entry)| {
+                Some((entry.restricted.as_ref()?.priority, entry.opened_at?, id))
+            })
+            .filter(|(rank, ..)| is_shared(*rank))
+            .collect();
+        let rank = priority as u8;
+        if is_shared(rank) && slots.len() >= self.limits.max_restricted_links {
+            let must_yield = |&(other, opened_at, _): &(u8, Instant, LinkId)| {
+                other < rank || (other == rank && cx.now.instant.since(opened_at) >= SLOT_GRACE)
+            };
+            let Some((.., evicted)) = slots.into_iter().min().filter(must_yield) else {
+                return false;
+            };
+            self.close(cx, evicted, CloseCode::LowerPriority);
+        }
+        if let Some(link) = self
+            .table
+            .get_mut(id)
+            .and_then(|entry| entry.restricted.as_mut())
+        {
+            link.priority = rank;
+        }
+        true
+    }
+
+    /// Decides how to dial the peer of a closed link next time, in a community with a ledger.
+    pub(super) fn plan_restricted_redial(
+        &mut self,
+        cx: &mut LinkContext<'_>,
+        peer: BotId,
+        entry: &LinkEntry,
+        reason: &CloseReason,
+    ) {
+        // M-47: a bot that was removed while it was offline cannot open a member link to learn of
+        // it. Neither can a new member that the peer has not heard of yet.
+        let is_refused = matches!(
+            reason,
+            CloseReason::Peer {
+                code: CloseCode::UnknownMember,
+                ..
+            }
+        );
+        if is_refused && entry.restricted.is_none() && cx.is_member(&peer) {
+            self.restricted.rejected_by.insert(peer);
+        } else {
+            self.restricted.rejected_by.remove(&peer);
+        }
+        if !self.is_restricted_target(&peer) || entry.dialled.is_none() {
+            return;
+        }
+        let Some(target) = self.table.targets.get_mut(&peer) else {
+            return;
+        };
+        if entry.opened_at.is_none() {
+            self.dial_fallback(cx);
+        } else if let DialState::Waiting(at) = &mut target.state {
+            // Restricted links have a limited lifetime and volume, so this is not a failure.
+            target.failures = 0;
+            *at = cx.now.instant + REDIAL_DELAY;
+        }
+    }
+}

@@ -1,0 +1,437 @@
+//! The protocol state machines of a node, and the member list that they share.
+//!
+//! State machines never call each other. When one has changed, the router calls a method of
+//! [`Machines`] that passes the new state to the others.
+
+use alloc::boxed::Box;
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::sync::Arc;
+use core::time::Duration;
+
+use super::Options;
+use super::open::StartContext;
+use crate::identity::BotId;
+use crate::ids::LinkId;
+use crate::protocol::broadcast::{AuthorLimits, Broadcast};
+use crate::protocol::claims::Claims;
+use crate::protocol::commands::Commands;
+use crate::protocol::data::{DataPolicy, Quota, Replica};
+use crate::protocol::heads::{Epoch, Freshness, HeadEntry, HeadVersion, Heads};
+use crate::protocol::link::{CloseCode, CloseReason, PeerError};
+use crate::protocol::membership::{
+    Bootstrap, Checkpoint, Health, JoinState, Ledger, LinkAccess, MemberStatus, Membership,
+    MembershipState,
+};
+use crate::protocol::overlay::{Contact, Overlay};
+use crate::protocol::{OpenLink, StateMachine};
+use crate::storage::RestoreError;
+use crate::time::Now;
+use crate::util::address_list::AddressList;
+
+/// Identifies one of the node's state machines.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum MachineId {
+    Membership,
+    Broadcast,
+    Heads,
+    Overlay,
+    Commands,
+    Claims,
+    Data,
+}
+
+impl MachineId {
+    /// All state machines, in descending order of priority for polling and sending.
+    pub(super) const ALL: &[Self] = &[
+        Self::Membership,
+        Self::Broadcast,
+        Self::Heads,
+        Self::Overlay,
+        Self::Commands,
+        Self::Claims,
+        Self::Data,
+    ];
+}
+
+pub(super) struct Machines {
+    /// `None` if the member list is fixed.
+    pub(super) membership: Option<Box<Membership>>,
+    pub(super) broadcast: Box<Broadcast>,
+    pub(super) heads: Box<Heads>,
+    pub(super) overlay: Box<Overlay>,
+    pub(super) commands: Box<Commands>,
+    pub(super) claims: Box<Claims>,
+    pub(super) data: Box<Replica>,
+    local_id: BotId,
+    /// Empty while this bot is not a member itself, because it then has no member links.
+    members: Arc<BTreeSet<BotId>>,
+    /// The version of each member's latest HEAD when its link with this bot was last lost. The
+    /// member counts as offline until a newer HEAD arrives.
+    departed: BTreeMap<BotId, HeadVersion>,
+    /// `true` if membership has yet to be told who is present.
+    is_presence_stale: bool,
+}
+
+impl Machines {
+    /// Restores the state machines. They have no members until [`Self::propagate_members`].
+    pub(super) fn restore(
+        options: &Options,
+        bootstrap: Option<Bootstrap>,
+        start: &mut StartContext<'_>,
+    ) -> Result<Self, RestoreError> {
+        let membership = bootstrap
+            .map(|bootstrap| restore_membership(bootstrap, start))
+            .transpose()?;
+        let mut heads = restore_heads(start);
+        let broadcast = restore_broadcast(options, heads.version().incarnation, start)?;
+        heads.set_last_post(broadcast.sequencer().counter().next_seq - 1);
+        Ok(Self {
+            membership,
+            broadcast,
+            heads,
+            commands: restore_commands(options, start),
+            overlay: restore_overlay(options, start),
+            claims: Box::new(Claims::new(start.identity.id(), start.now)),
+            data: restore_replica(options, start),
+            local_id: start.identity.id(),
+            members: Arc::default(),
+            departed: BTreeMap::new(),
+            is_presence_stale: false,
+        })
+    }
+
+    /// Returns `None` for membership if the member list is fixed.
+    pub(super) fn get(&mut self, id: MachineId) -> Option<&mut dyn StateMachine> {
+        Some(match id {
+            MachineId::Membership => self.membership.as_deref_mut()?,
+            MachineId::Broadcast => &mut *self.broadcast,
+            MachineId::Heads => &mut *self.heads,
+            MachineId::Overlay => &mut *self.overlay,
+            MachineId::Commands => &mut *self.commands,
+            MachineId::Claims => &mut *self.claims,
+            MachineId::Data => &mut *self.data,
+        })
+    }
+
+    pub(super) const fn local_id(&self) -> BotId {
+        self.local_id
+    }
+
+    /// Returns the bots with which this bot may have member links.
+    pub(super) fn members(&self) -> &BTreeSet<BotId> {
+        &self.members
+    }
+
+    /// Returns `true` if membership is decided by vote, even if this bot has no ledger yet.
+    pub(super) const fn is_voted(&self) -> bool {
+        self.membership.is_some()
+    }
+
+    pub(super) fn ledger(&self) -> Option<&Ledger> {
+        self.membership.as_ref()?.ledger()
+    }
+
+    pub(super) fn is_member(&self) -> bool {
+        self.members.contains(&self.local_id)
+    }
+
+    /// Returns `true` if this bot is the only member.
+    pub(super) fn is_alone(&self) -> bool {
+        self.members.len() == 1
+    }
+
+    pub(super) fn status(&self, member: &BotId) -> Option<MemberStatus> {
+        Some(self.ledger()?.state().member(member)?.status)
+    }
+
+    pub(super) fn own_status(&self) -> Option<MemberStatus> {
+        self.status(&self.local_id)
+    }
+
+    /// Returns `true` for a voter or candidate, whose links are accepted beyond the limits (M-57).
+    pub(super) fn has_reserved_slot(&self, peer: &BotId) -> bool {
+        self.status(peer)
+            .is_some_and(|status| status != MemberStatus::Learner)
+    }
+
+    /// Returns `None` if this bot is not applying, or has been admitted.
+    pub(super) fn join_state(&self) -> Option<JoinState> {
+        self.membership.as_ref()?.join_state()
+    }
+
+    pub(super) fn is_applying(&self) -> bool {
+        self.join_state().is_some_and(|state| !state.is_failure())
+    }
+
+    pub(super) fn health(&self, now: Now) -> Option<Health> {
+        self.membership
+            .as_ref()?
+            .health(now.instant, &self.present_members(now))
+    }
+
+    /// Returns the addresses that `member` advertises and its free slots, or `None` if it
+    /// advertises no usable address.
+    pub(super) fn contact(&self, member: &BotId) -> Option<Contact> {
+        let addresses: AddressList = self.heads.info(member)?.endpoints.iter().collect();
+        (!addresses.is_empty()).then_some(Contact {
+            id: *member,
+            addresses,
+            free_slots: self.heads.get(member)?.head.state().free_slots,
+        })
+    }
+
+    /// Takes the member list from the ledger, or from `fixed` if there is no voting.
+    pub(super) fn adopt_members(&mut self, fixed: impl Iterator<Item = BotId>) {
+        let members = match self.ledger().map(Ledger::state) {
+            Some(state) if state.member(&self.local_id).is_some() => {
+                state.members().map(|(key, _)| key).collect()
+            }
+            _ if self.is_voted() => BTreeSet::new(),
+            _ => fixed.collect(),
+        };
+        self.departed.retain(|peer, _| members.contains(peer));
+        self.members = Arc::new(members);
+        self.is_presence_stale |= self.ledger().is_some();
+    }
+
+    /// Passes the adopted member list to every state machine.
+    pub(super) fn propagate_members(&mut self, now: Now) {
+        let members = || self.members.iter().copied();
+        let (epoch, policy) = match self.ledger() {
+            Some(ledger) => (epoch_of(ledger.tip()), Some(data_policy(ledger.state()))),
+            // An applicant keeps its stored entries until it has fetched the ledger.
+            None if self.is_voted() => (Epoch::default(), None),
+            None => {
+                let policy = DataPolicy::fixed(members(), self.data.policy().quota);
+                (Epoch::of_list(self.members()), Some(policy))
+            }
+        };
+        if let Some(policy) = policy {
+            self.data.set_policy(now, policy);
+        }
+        self.broadcast.set_members(self.members.clone());
+        self.commands.set_members(now, members());
+        self.claims.set_members(now, members());
+        self.heads.set_members(now, epoch, members().collect());
+        self.overlay.set_members(now.instant, self.members.clone());
+    }
+
+    pub(super) fn handle_member_link_up(&mut self, now: Now, link: &OpenLink) {
+        for &id in MachineId::ALL {
+            if let Some(machine) = self.get(id) {
+                machine.handle_link_up(now, link);
+            }
+        }
+    }
+
+    /// A consensus link carries only membership and HEAD messages (M-58).
+    pub(super) fn handle_consensus_link_up(&mut self, now: Now, link: &OpenLink) {
+        if let Some(membership) = &mut self.membership {
+            membership.handle_link_up(now, link.id, link.peer, LinkAccess::Member);
+            self.heads
+                .handle_link_up(now, link.id, link.peer, link.is_outbound);
+            self.heads.set_eager(now, link.id, false);
+        }
+    }
+
+    pub(super) fn handle_restricted_link_up(&mut self, now: Now, link: &OpenLink) {
+        if let Some(membership) = &mut self.membership {
+            membership.handle_link_up(now, link.id, link.peer, LinkAccess::Restricted);
+        }
+    }
+
+    pub(super) fn handle_link_down(&mut self, now: Now, link: LinkId) {
+        for &id in MachineId::ALL {
+            if let Some(machine) = self.get(id) {
+                machine.handle_link_down(now, link);
+            }
+        }
+    }
+
+    /// Limits a link to block sync. For the other state machines it is gone (M-48).
+    pub(super) fn restrict_link(&mut self, now: Now, link: LinkId) {
+        for &id in MachineId::ALL {
+            if id != MachineId::Membership
+                && let Some(machine) = self.get(id)
+            {
+                machine.handle_link_down(now, link);
+            }
+        }
+        if let Some(membership) = &mut self.membership {
+            membership.restrict_link(now, link);
+        }
+    }
+
+    /// Notes that an open link with `peer` has ended, which may mean that the peer is offline.
+    pub(super) fn note_departure(&mut self, peer: BotId, reason: &CloseReason) {
+        let has_departed = matches!(
+            reason,
+            CloseReason::Disconnected
+                | CloseReason::PeerError(PeerError::IdleTimeout)
+                | CloseReason::Peer {
+                    code: CloseCode::GoingAway,
+                    ..
+                }
+        );
+        if has_departed && let Some(entry) = self.heads.get(&peer) {
+            self.departed.insert(peer, entry.head.version());
+        }
+        self.is_presence_stale = true;
+    }
+
+    /// Returns `true` if the author's link with this bot was lost after this HEAD arrived.
+    pub(super) fn has_departed(&self, entry: &HeadEntry) -> bool {
+        self.departed.get(&entry.head.author()) == Some(&entry.head.version())
+    }
+
+    pub(super) const fn invalidate_presence(&mut self) {
+        self.is_presence_stale = true;
+    }
+
+    /// Propagates the presence of members if it may have changed. Returns `false` otherwise.
+    pub(super) fn refresh_presence(&mut self, now: Now) -> bool {
+        let was_stale = core::mem::take(&mut self.is_presence_stale);
+        if was_stale {
+            self.propagate_presence(now);
+        }
+        was_stale
+    }
+
+    /// Tells membership which members appear to be online (M-39).
+    pub(super) fn propagate_presence(&mut self, now: Now) {
+        let present = self.present_members(now);
+        if let Some(membership) = &mut self.membership {
+            membership.set_present(now, present);
+        }
+    }
+
+    /// Returns the members with a recent HEAD that refers to a block of this bot's ledger (M-39).
+    pub(super) fn present_members(&self, now: Now) -> BTreeSet<BotId> {
+        let Some(ledger) = self.ledger() else {
+            return BTreeSet::new();
+        };
+        let is_on_ledger = |entry: &HeadEntry| {
+            let epoch = entry.head.state().epoch;
+            ledger.checkpoint_at(epoch.height.into()).map(epoch_of) == Some(epoch)
+                && !ledger.is_before_recovery(epoch.height.into())
+        };
+        // The first relay of a HEAD can overstate its age, but not change its signing time.
+        let is_recent = |entry: &HeadEntry| {
+            let offset = Duration::from_millis(now.wall.0.abs_diff(entry.head.time().0));
+            entry.freshness() == Freshness::Fresh || offset < Freshness::MAX_FRESH_AGE
+        };
+        self.heads
+            .iter()
+            .filter(|entry| is_recent(entry) && !self.has_departed(entry) && is_on_ledger(entry))
+            .map(|entry| entry.head.author())
+            .collect()
+    }
+}
+
+/// Returns the abbreviated form in which HEADs refer to a block of the ledger.
+pub(super) fn epoch_of(block: Checkpoint) -> Epoch {
+    Epoch {
+        height: u32::try_from(block.height).unwrap_or(u32::MAX),
+        id: core::array::from_fn(|index| block.id.0[index]),
+    }
+}
+
+/// Returns the membership and the quota that the ledger's latest block sets for the shared data.
+fn data_policy(state: &MembershipState) -> DataPolicy {
+    let rules = state.rules();
+    DataPolicy {
+        quota: Quota::new(rules.max_entries, rules.max_bytes),
+        members: state.members().map(|(member, _)| member).collect(),
+        voters: state.voters().collect(),
+        former_members: state
+            .former_members()
+            .map(|(member, former)| (member, Some(former.cutoff)))
+            .collect(),
+        voting_period: Some(rules.voting_period),
+    }
+}
+
+fn restore_membership(
+    bootstrap: Bootstrap,
+    start: &mut StartContext<'_>,
+) -> Result<Box<Membership>, RestoreError> {
+    let items = start.stored.take(Membership::STORAGE_PREFIX);
+    let (membership, corrupted) =
+        Membership::start(start.now, bootstrap, start.identity, &start.crypto, items)?;
+    start.corrupted_keys.extend(corrupted);
+    Ok(Box::new(membership))
+}
+
+fn restore_heads(start: &mut StartContext<'_>) -> Box<Heads> {
+    let items = start.stored.take(Heads::STORAGE_KEY);
+    let item = items.first().map(|(_, value)| value);
+    Box::new(Heads::new(
+        start.crypto.clone(),
+        start.identity,
+        start.community,
+        start.seed("heads"),
+        start.now,
+        item,
+    ))
+}
+
+fn restore_broadcast(
+    options: &Options,
+    incarnation: u64,
+    start: &mut StartContext<'_>,
+) -> Result<Box<Broadcast>, RestoreError> {
+    let limits = AuthorLimits {
+        messages: options.limits.max_author_posts,
+        broadcast_envelopes: options.command_limits.broadcast_rate,
+    };
+    let (crypto, items) = (start.crypto.clone(), start.stored.take(b"posts/"));
+    Broadcast::restore(
+        start.now,
+        crypto,
+        start.identity,
+        start.community,
+        incarnation,
+        limits,
+        items,
+    )
+    .map(Box::new)
+    .map_err(|(key, error)| RestoreError::of(key.as_bytes(), error))
+}
+
+fn restore_commands(options: &Options, start: &mut StartContext<'_>) -> Box<Commands> {
+    let (seed, items) = (start.seed("commands"), start.stored.take(b"command/"));
+    let (mut commands, corrupted) = Commands::restore(start.identity.id(), seed, start.now, items);
+    commands.set_limits(options.command_limits);
+    start.corrupted_keys.extend(corrupted);
+    Box::new(commands)
+}
+
+fn restore_overlay(options: &Options, start: &mut StartContext<'_>) -> Box<Overlay> {
+    let (config, seed) = (options.overlay.clone(), start.seed("neighbours"));
+    let mut overlay = Overlay::new(start.identity.id(), config, seed, start.now.instant)
+        .with_signing(start.identity, start.community, start.crypto.clone());
+    if options.overlay.address.is_none() {
+        overlay.set_addresses(options.addresses.iter().collect());
+    }
+    overlay.init_heartbeat_counter(start.now.wall);
+    for (key, value) in start.stored.take(b"overlay/") {
+        overlay.restore(&key, &value);
+    }
+    Box::new(overlay)
+}
+
+fn restore_replica(options: &Options, start: &mut StartContext<'_>) -> Box<Replica> {
+    let (seed, items) = (start.seed("data"), start.stored.take(b"data/"));
+    let crypto = start.crypto.clone();
+    let (mut data, corrupted) = Replica::restore(
+        crypto,
+        start.identity,
+        start.community,
+        seed,
+        start.now,
+        items,
+    );
+    start.corrupted_keys.extend(corrupted);
+    data.set_policy(start.now, DataPolicy::fixed([], options.quota));
+    Box::new(data)
+}

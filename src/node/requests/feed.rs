@@ -1,0 +1,301 @@
+//! The subscriptions to [`api::Events`]: news about the community and the bot itself.
+
+use alloc::boxed::Box;
+use alloc::collections::btree_map::Entry;
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
+use alloc::string::{String, ToString};
+use core::time::Duration;
+
+use super::members::describe_join_request;
+use super::peers::reason_token;
+use super::{Reply, RequestContext, proposals, status};
+use crate::api::text::{Notice, StatusChange};
+use crate::api::{self, Checkpoint, Presence, RequestId, Response, WarningKind};
+use crate::identity::BotId;
+use crate::macros::warn;
+use crate::protocol::heads::HeadEvent;
+use crate::protocol::link::CloseReason;
+use crate::protocol::membership::{JoinState, MembershipEvent, StatusCause};
+use crate::time::Instant;
+
+/// Maximum number of warnings that are kept for the first subscriber. The oldest are dropped.
+const MAX_UNDELIVERED_WARNINGS: usize = 64;
+/// Minimum interval between two warnings of the same kind about the same member.
+const WARNING_INTERVAL: Duration = Duration::from_secs(10 * 60);
+/// Interval at which the ages of the members' HEADs are checked for changes of presence.
+const PRESENCE_INTERVAL: Duration = Duration::from_secs(30);
+
+/// The subscriptions to [`api::Events`], and what has been reported to them.
+#[derive(Default)]
+pub(super) struct EventFeed {
+    subscribers: BTreeSet<RequestId>,
+    undelivered: VecDeque<api::Warning>,
+    /// When each kind of warning was last emitted for each member.
+    warned_at: BTreeMap<(WarningKind, Option<BotId>), Instant>,
+    /// The last reported presence of each member. Only maintained while there are subscribers.
+    presence: BTreeMap<BotId, Presence>,
+    check_presence_at: Option<Instant>,
+    /// The members in the ledger, as far as its events have been handled.
+    members: BTreeSet<BotId>,
+    /// Why the latest attempt to reach the inviter failed, while this bot is applying.
+    inviter_failure: Option<String>,
+}
+
+impl EventFeed {
+    pub(super) fn has_subscribers(&self) -> bool {
+        !self.subscribers.is_empty()
+    }
+
+    pub(super) fn remove(&mut self, id: RequestId) {
+        if self.subscribers.remove(&id) && self.subscribers.is_empty() {
+            self.presence.clear();
+            self.check_presence_at = None;
+        }
+    }
+
+    pub(super) const fn wake_at(&self) -> Option<Instant> {
+        self.check_presence_at
+    }
+
+    /// Returns sentences about the state of this bot's application.
+    pub(super) fn join_message(&self, state: JoinState) -> String {
+        match &self.inviter_failure {
+            Some(failure) if state == JoinState::Connecting => {
+                api::text::inviter_unreachable(failure)
+            }
+            _ => state.to_string(),
+        }
+    }
+
+    pub(super) fn forget_inviter_failure(&mut self) {
+        self.inviter_failure = None;
+    }
+}
+
+impl RequestContext<'_> {
+    pub(super) fn subscribe_to_feed(&mut self, id: RequestId) -> Reply {
+        if !self.feed.has_subscribers() {
+            let members = self.core.members();
+            let presence = |id| (id, members.presence(&id));
+            self.feed.presence = members.ids().into_iter().map(presence).collect();
+            self.feed.members = members.ids().into_iter().collect();
+            self.feed.check_presence_at = Some(self.now() + PRESENCE_INTERVAL);
+        }
+        self.feed.subscribers.insert(id);
+        self.open_subscription(id, Response::Events(()));
+        while let Some(warning) = self.feed.undelivered.pop_front() {
+            self.deliver(id, api::Event::Warning(warning));
+        }
+        Reply::Later
+    }
+
+    pub(super) fn announce(&mut self, event: api::Event) {
+        for id in self.feed.subscribers.clone() {
+            self.deliver(id, event.clone());
+        }
+    }
+
+    /// Delivers a warning, or keeps it for the first subscriber.
+    pub(super) fn announce_warning(&mut self, warning: api::Warning) {
+        warn!(kind = ?warning.kind, text = %warning.message, "warning for the owner");
+        if self.feed.has_subscribers() {
+            return self.announce(api::Event::Warning(warning));
+        }
+        if self.feed.undelivered.len() >= MAX_UNDELIVERED_WARNINGS {
+            self.feed.undelivered.pop_front();
+        }
+        self.feed.undelivered.push_back(warning);
+    }
+
+    /// Announces a warning, unless there has recently been one of its kind about the same member.
+    pub(super) fn warn(&mut self, notice: Notice) {
+        let (now, warned_at) = (self.now(), &mut self.feed.warned_at);
+        warned_at.retain(|_, at| now.since(*at) < WARNING_INTERVAL);
+        let (kind, member) = notice.subject();
+        if let Entry::Vacant(entry) = warned_at.entry((kind, member.map(|member| member.id))) {
+            entry.insert(now);
+            self.announce_warning(notice.into());
+        }
+    }
+
+    /// Reports the changes of presence that result from the passage of time, if a check is due.
+    pub(super) fn check_presence(&mut self) {
+        if self
+            .feed
+            .check_presence_at
+            .is_some_and(|at| at <= self.now())
+        {
+            self.feed.check_presence_at = Some(self.now() + PRESENCE_INTERVAL);
+            let members = self.core.machines().members();
+            self.feed
+                .presence
+                .retain(|member, _| members.contains(member));
+            for member in self.core.members().ids() {
+                self.report_presence(member);
+            }
+        }
+    }
+
+    fn report_presence(&mut self, member: BotId) {
+        let is_other_member =
+            member != self.core.id() && self.core.machines().members().contains(&member);
+        if !self.feed.has_subscribers() || !is_other_member {
+            return;
+        }
+        let presence = self.core.members().presence(&member);
+        let previous = self.feed.presence.insert(member, presence);
+        if presence != previous.unwrap_or(Presence::Unknown) {
+            let member = self.named(member);
+            self.announce(api::Event::PresenceChanged { member, presence });
+        }
+    }
+
+    pub(super) fn report_link_up(&mut self, peer: BotId) {
+        if self.feed.has_subscribers() {
+            self.announce(api::Event::LinkUp {
+                peer: self.named(peer),
+            });
+            self.report_presence(peer);
+        }
+    }
+
+    pub(super) fn report_link_down(&mut self, peer: BotId, reason: CloseReason, message: String) {
+        let is_running = !self.core.links().is_shutting_down();
+        let is_inviter = self.core.machines().join_state() == Some(JoinState::Connecting)
+            && self.core.links().is_restricted_target(&peer);
+        if is_inviter && is_running && self.feed.inviter_failure.replace(message.clone()).is_none()
+        {
+            self.announce_join_progress(JoinState::Connecting, None);
+        }
+        if self.feed.has_subscribers() {
+            self.announce(api::Event::LinkDown {
+                peer: self.named(peer),
+                reason: reason_token(reason).into(),
+                message,
+            });
+            if is_running {
+                self.report_presence(peer);
+            }
+        }
+    }
+
+    pub(super) fn report_head_event(&mut self, event: &HeadEvent) {
+        let member = event.member();
+        let notice = match *event {
+            HeadEvent::Appeared { .. } | HeadEvent::InfoAvailable { .. } => {
+                return self.report_presence(member);
+            }
+            // Ledgers differ whenever one bot is a block ahead.
+            HeadEvent::MembershipMismatch { .. } if self.core.machines().is_voted() => return,
+            HeadEvent::MembershipMismatch { .. } => {
+                Notice::Mismatch(self.named(member), "member list")
+            }
+            HeadEvent::Equivocation { .. } if member != self.core.id() => {
+                Notice::ConflictingHeads(self.named(member))
+            }
+            HeadEvent::Equivocation { .. } | HeadEvent::DuplicateIdentity { .. } => {
+                Notice::DuplicateIdentity
+            }
+            HeadEvent::RollbackDetected { .. } => Notice::Rollback,
+            HeadEvent::ClockSkew { ahead_secs, .. } => Notice::ClockAhead(ahead_secs),
+        };
+        self.warn(notice);
+    }
+
+    pub(super) fn announce_join_progress(
+        &mut self,
+        state: JoinState,
+        preview: Option<&api::RecoveryPreview>,
+    ) {
+        let progress = status::join_progress(self.feed, state, preview);
+        self.announce(api::Event::JoinProgress(Box::new(progress)));
+    }
+
+    pub(super) fn report_checkpoint(&mut self, checkpoint: Checkpoint) {
+        self.announce(api::Event::CheckpointAdopted { checkpoint });
+        let was_member = self.feed.members.contains(&self.core.id());
+        self.feed.members = self.core.members().ids().into_iter().collect();
+        if !was_member && self.core.machines().is_member() {
+            let member = self.named(self.core.id());
+            self.announce(api::Event::MemberAdded { member });
+        }
+    }
+
+    pub(super) fn report_ledger_event(&mut self, event: MembershipEvent) {
+        if self.feed.has_subscribers()
+            && let Some(event) = self.describe_ledger_event(event)
+        {
+            self.announce(event);
+        }
+    }
+
+    /// Converts an event about a proposal or member. Returns `None` if it is not reported.
+    fn describe_ledger_event(&mut self, event: MembershipEvent) -> Option<api::Event> {
+        let core = &*self.core;
+        let (ledger, members) = (core.machines().ledger()?, core.members());
+        // A bot that catches up also learns of proposals that have been closed since.
+        let if_open = |number| {
+            let proposal = ledger.state().proposal(number)?;
+            Some(Box::new(proposals::describe(core, ledger, proposal, None)))
+        };
+        Some(match event {
+            MembershipEvent::Proposed(proposal) => api::Event::Proposed {
+                proposal: if_open(proposal.id.number)?,
+            },
+            MembershipEvent::Reminder(proposal) => api::Event::Reminder {
+                proposal: if_open(proposal.id.number)?,
+            },
+            MembershipEvent::Voted {
+                proposal,
+                voter,
+                choice,
+            } => api::Event::Voted {
+                proposal: proposal.number,
+                voter: members.named(voter),
+                choice,
+            },
+            MembershipEvent::Decided(decision) => {
+                let proposal =
+                    proposals::describe(core, ledger, &decision.proposal, Some(&decision));
+                api::Event::Decided {
+                    proposal: Box::new(proposal),
+                }
+            }
+            MembershipEvent::JoinRequested(request) => {
+                api::Event::JoinRequested(describe_join_request(core, &request))
+            }
+            MembershipEvent::MemberChanged {
+                member: id,
+                status,
+                cause,
+            } => {
+                let member = members.named(id);
+                let change = StatusChange {
+                    member: (id != core.id()).then_some(&member),
+                    status,
+                    cause,
+                    ledger,
+                };
+                let message = change.to_string();
+                match status {
+                    None => {
+                        self.feed.members.remove(&id);
+                        api::Event::MemberRemoved { member, message }
+                    }
+                    Some(_)
+                        if matches!(cause, StatusCause::Decision(_))
+                            && self.feed.members.insert(id) =>
+                    {
+                        api::Event::MemberAdded { member }
+                    }
+                    Some(status) => api::Event::MemberChanged {
+                        member,
+                        status,
+                        message,
+                    },
+                }
+            }
+            _ => return None,
+        })
+    }
+}
