@@ -231,11 +231,6 @@ pub mod prelude {
 /// [`api::Call`]. Rules K-n of the [specification](manual::network) define the protocol.
 pub mod commands {
     pub use crate::protocol::commands::CommandLimits;
-    #[doc(hidden)]
-    pub use crate::protocol::commands::{
-        CallError, CallId, CallRequest, CallStatus, CallTarget, CommandEvent, CommandName,
-        HandlerResult, InvalidCommandName, Invocation, InvocationId, RespondError, ShortText,
-    };
 }
 
 /// Limits of the shared data, a signed key-value store that is replicated to all members.
@@ -243,30 +238,7 @@ pub mod commands {
 /// Applications use it through requests such as [`api::Put`], [`api::Scan`] and [`api::Watch`]. The
 /// [specification](manual::data) defines the protocol.
 pub mod data {
-    #[doc(hidden)]
-    pub use crate::protocol::data::{
-        InvalidNamespace, MergeKind, Namespace, SignedEntry, Value, ValueHash,
-        replica::{DataEvent, DataStatus, MergeReport, ReplicaDivergence, SyncState},
-        store::{
-            ChangeCause, CounterChange, EntryStore, Provenance, ResolvedValue, ScanCursor,
-            ScanItem, StoreEvent, ValueChange, ValueSource, WriteError,
-        },
-    };
     pub use crate::protocol::data::{MAX_KEY_LEN, MAX_VALUE_LEN, Quota};
-}
-
-/// The metadata that a bot advertises through HEAD gossip, the signed status reports from which
-/// members learn who is online.
-///
-/// [`api::ListMembers`] returns what each member has reported. Rules H-n of the
-/// [specification](manual::network) define the protocol.
-pub mod heads {
-    pub use crate::protocol::heads::{BotInfo, CommandInfo};
-    #[doc(hidden)]
-    pub use crate::protocol::heads::{
-        BotInfoError, BotInfoHash, Epoch, Freshness, Head, HeadEntry, HeadEvent, HeadState,
-        HeadVersion, Heads,
-    };
 }
 
 /// An authenticated, encrypted session between two bots over one byte stream.
@@ -358,12 +330,6 @@ pub mod membership {
         Invitation, Ledger, MAX_NAME_LEN, MAX_REASON_LEN, Member, MemberRole, MemberStatus,
         MembershipState, ParseCodeError, ParseProposalIdError, Proof, Proposal, ProposalHash,
         ProposalId, ProposalOutcome, RecordedVote, Rules, Tally, Thresholds,
-    };
-    #[doc(hidden)]
-    pub use crate::protocol::membership::{
-        Bootstrap, CheckpointPreview, Evidence, Health, InvitationOptions, InviteError,
-        JoinRequest, JoinState, MembershipError, MembershipEvent, NextStep, StatusCause,
-        SubmissionId,
     };
 }
 
@@ -519,7 +485,5 @@ pub mod merkle {
 /// They are part of [`Options`], and [`api::ListPeers`] shows the resulting links. Rules N-1 to N-9
 /// of the [specification](manual::network) define the protocol.
 pub mod overlay {
-    #[doc(hidden)]
-    pub use crate::protocol::overlay::{Neighbour, Overlay, Role};
     pub use crate::protocol::overlay::{OverlayConfig, Topology};
 }
