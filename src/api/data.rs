@@ -223,6 +223,15 @@ request_types! {
     /// Lists the namespaces that have at least one value, ordered by kind and name.
     #[derive(Default)]
     pub struct ListNamespaces {}
+
+    /// Lists the members that have not confirmed within the last 15 seconds that they have the same
+    /// data as this bot, and asks them again.
+    ///
+    /// The response comes at once. Repeat the request until the list is empty to be sure that no
+    /// member holds writes which this bot lacks, other than those of the last few seconds. In a large
+    /// community, only a sample of the members is asked.
+    #[derive(Default)]
+    pub struct CompareData {}
 }
 
 api_types! {

@@ -173,6 +173,7 @@ methods! {
     "scan_endorsed": ScanEndorsed -> Page<EndorsedEntry>;
     "watch_endorsed": WatchEndorsed -> () | subscription;
     "namespaces": ListNamespaces -> Vec<NamespaceInfo>;
+    "compare_data": CompareData -> Vec<super::NamedBot>;
 
     "publish": Publish -> ();
     "subscribe": Subscribe -> () | subscription;

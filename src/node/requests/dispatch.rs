@@ -81,6 +81,7 @@ impl Requests {
             Request::ScanEndorsed(params) => read::scan_endorsed(cx.core, &params),
             Request::WatchEndorsed(params) => self.watches.watch_endorsed(cx, id, params),
             Request::ListNamespaces(_) => read::list_namespaces(cx.core),
+            Request::CompareData(_) => status::compare_data(cx),
 
             Request::Publish(params) => posts::publish(cx, &params),
             Request::Subscribe(params) => self.topics.subscribe(cx, id, params),

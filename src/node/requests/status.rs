@@ -222,3 +222,14 @@ pub(super) fn metrics(
         metrics: metrics.into(),
     }
 }
+
+pub(super) fn compare_data(cx: &mut RequestContext<'_>) -> Result<super::Reply, api::Error> {
+    cx.require_membership()?;
+    let now = cx.core.now();
+    let unconfirmed = cx.core.replica().compare_roots(now);
+    let members = cx.core.members();
+    let named = unconfirmed.into_iter().map(|member| members.named(member));
+    Ok(super::Reply::Now(api::Response::CompareData(
+        named.collect(),
+    )))
+}

@@ -238,6 +238,35 @@ fn backdated_write_loses_to_an_unseen_write_and_wins_over_a_seen_one() {
 }
 
 #[test]
+fn comparison_names_a_returning_member_until_its_data_has_arrived() {
+    Sim::run(8, async |sim| {
+        let [ann, bob, cleo] = sim.community(["ann", "bob", "cleo"]).await;
+        let unconfirmed = async || ann.request(api::CompareData {}).await.expect("compared");
+        sim.partition([&ann, &bob], [&cleo]);
+        for key in 0..300 {
+            cleo.counter("n")
+                .add(&key.to_string(), 1)
+                .await
+                .expect("added");
+        }
+        sim.sleep(seconds(600)).await;
+        assert_eq!(unconfirmed().await.len(), 2);
+        sim.sleep(seconds(1)).await;
+        let [absent] = &unconfirmed().await[..] else {
+            panic!("only cleo has not answered");
+        };
+        assert_eq!(absent.id, cleo.id());
+
+        sim.heal();
+        while !unconfirmed().await.is_empty() {
+            sim.sleep(seconds(1) / 20).await;
+        }
+        let counters = ann.counter("n").scan("").collect_valid().await;
+        assert_eq!(counters.expect("read").len(), 300);
+    });
+}
+
+#[test]
 fn endorsements_match_regardless_of_field_order() {
     Sim::run(8, async |sim| {
         let [ann, bob] = sim.community(["ann", "bob"]).await;

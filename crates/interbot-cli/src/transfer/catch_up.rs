@@ -3,12 +3,15 @@
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use interbot::api::{self, Error, ErrorKind, Presence, SyncPhase};
+use interbot::api::{self, Error, ErrorKind, SyncPhase};
 
 use crate::error::Result;
+use crate::output::{escape, labels};
 use crate::session::Session;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// A shorter wait is normal, and is not mentioned.
+const QUIET_WAIT: Duration = Duration::from_secs(1);
 
 #[derive(Args)]
 pub(super) struct CatchUpArgs {
@@ -50,8 +53,8 @@ impl CatchUpArgs {
                 };
                 return Err(Error::new(ErrorKind::Unavailable, obstacle).with_hint(hint));
             }
-            if !std::mem::replace(&mut is_announced, true) {
-                let message = crate::output::escape(&format!("Waiting, because {obstacle}."));
+            if start.elapsed() >= QUIET_WAIT && !std::mem::replace(&mut is_announced, true) {
+                let message = escape(&format!("Waiting, because {obstacle}."));
                 session.output.note(&message);
             }
             tokio::time::sleep(POLL_INTERVAL).await;
@@ -70,16 +73,14 @@ pub(super) async fn obstacle(
         _ if !status.is_member => "it is not a member".into(),
         SyncPhase::Synchronised if requirement == Requirement::Synchronised => return Ok(None),
         SyncPhase::Synchronised => {
-            let members = session.request(api::ListMembers {}).await?;
-            let absent = members
-                .iter()
-                .filter(|member| member.id != status.bot.id && member.presence != Presence::Online)
-                .map(|member| format!("{} ({})", member.name, member.id.short()));
-            let absent: Vec<_> = absent.collect();
-            if absent.is_empty() {
+            let unconfirmed = session.request(api::CompareData {}).await?;
+            if unconfirmed.is_empty() {
                 return Ok(None);
             }
-            format!("it cannot reach {}", absent.join(", "))
+            format!(
+                "it has no confirmation of its data from {}",
+                labels(&unconfirmed)
+            )
         }
         SyncPhase::NoPeers => "it cannot reach another member".into(),
         _ => String::from("it is still synchronising"),

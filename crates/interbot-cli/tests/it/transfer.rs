@@ -229,13 +229,17 @@ fn bot_that_has_not_caught_up_refuses_to_import_and_overwrites_nothing_if_forced
 #[test]
 fn counters_are_not_imported_while_any_member_is_absent() {
     let ann = TestBot::create("ann");
-    let (_bob, mut cleo) = (ann.admit("bob", "learner"), ann.admit("cleo", "learner"));
-    cleo.stop();
+    let _bob = ann.admit("bob", "learner");
+    // A member that is admitted and never runs.
+    let cleo = interbot::Identity::from_seed([1; 32]).id();
+    ann.run(&format!("propose admit {cleo} --name cleo --role learner"));
     ann.write("scores.json", r#"{"rust": 5}"#);
-    let import = "import karma scores.json --kind counter --timeout 0s";
-    wait_until(|| ann.try_run(&format!("{import} --dry-run")).is_none());
     ann.run("import facts scores.json");
-    ann.fails(import, 6, "cannot reach cleo");
+    ann.fails(
+        "import karma scores.json --kind counter --timeout 2s",
+        6,
+        "cleo",
+    );
     assert_eq!(ann.json("get karma rust --kind counter"), 0);
 }
 

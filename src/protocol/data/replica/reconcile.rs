@@ -8,7 +8,7 @@ use bytes::Bytes;
 
 use super::message::DataMessage;
 use super::queries::QueryVerdict;
-use super::query_routing::{NextHop, SAMPLING_THRESHOLD};
+use super::query_routing::{NextHop, SAMPLING_THRESHOLD, is_sampled};
 use super::receive::EntryOrigin;
 use super::root_query::{RootQuery, RootReport, RootSummary};
 use super::round::{COLLECTION_DELAY, RoundStep, RoundTally};
@@ -20,9 +20,29 @@ use crate::ids::LinkId;
 use crate::macros::{debug, trace};
 use crate::protocol::data::sync::{self, SyncOutcome};
 use crate::protocol::data::{EntryVersion, Quota};
-use crate::time::Instant;
+use crate::time::{Instant, Now};
 
 impl Replica {
+    /// Returns the members that have not recently confirmed the local root, and asks them again.
+    pub(crate) fn compare_roots(&mut self, now: Now) -> Vec<BotId> {
+        self.update_time(now);
+        let members = self.policy().members.clone();
+        let unconfirmed = self.round.unconfirmed(
+            self.now.instant,
+            members
+                .iter()
+                .copied()
+                .filter(|member| *member != self.local_id),
+            |query, member| is_sampled(query, member, members.len()),
+            |cutoff| self.store.root_at(cutoff),
+        );
+        if !unconfirmed.is_empty() {
+            self.round.repeat(self.now.instant);
+            self.drive();
+        }
+        unconfirmed
+    }
+
     /// Runs the sessions, announcements and rounds as far as they can go.
     pub(super) fn reconcile(&mut self) {
         let now = self.now.instant;

@@ -6,6 +6,7 @@
 //! in a session is not counted against the local root.
 
 use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
 use core::cmp::Reverse;
 use core::time::Duration;
 
@@ -52,6 +53,10 @@ pub(super) const POLICY_DELAY: Duration = Duration::from_secs(10);
 /// Delay before the synchronisation round that a garbage collection waits for. By then the cutoff
 /// covers the entries that made the collection necessary.
 pub(super) const COLLECTION_DELAY: Duration = Duration::from_secs(5);
+
+/// How long a member's report shows that this bot has its data. The member was connected when it
+/// reported, so it has pushed what it wrote soon afterwards.
+const REPORT_LIFETIME: Duration = Duration::from_secs(15);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
@@ -150,6 +155,11 @@ pub(super) struct SyncRound {
     /// Number of members that did not confirm the local Merkle root in the last synchronisation
     /// round.
     mismatches: u32,
+}
+
+/// Returns `true` if a member's `summary` shows the same data as the root `local` at its cutoff.
+fn confirms(summary: &RootSummary, local: Option<Root>) -> bool {
+    !summary.has_newer_entries && local.is_some() && summary.root == local
 }
 
 impl SyncRound {
@@ -363,7 +373,7 @@ impl SyncRound {
     /// Waits a little for a neighbour that is syncing from this bot. Returns `false` if the round
     /// has waited long enough.
     pub(super) fn try_wait_for_neighbour(&mut self, now: Instant) -> bool {
-        let may_wait = self.query_times[1].is_some_and(|sent| now.since(sent) < MAX_SERVING_WAIT);
+        let may_wait = self.has_queried_within(now, MAX_SERVING_WAIT);
         if may_wait {
             self.phase = Phase::Querying {
                 until: now + STRAGGLER_TIMEOUT,
@@ -382,6 +392,45 @@ impl SyncRound {
 
     // ---- Evaluation ----
 
+    /// Returns those of `others` that have not recently confirmed the local root, except the ones
+    /// for which `is_asked` shows that the latest query has not sampled them.
+    pub(super) fn unconfirmed(
+        &self,
+        now: Instant,
+        others: impl Iterator<Item = BotId>,
+        is_asked: impl Fn(&RootQueryId, &BotId) -> bool,
+        root_at: impl FnOnce(EntryVersion) -> Option<Root>,
+    ) -> Vec<BotId> {
+        let recent = self
+            .query
+            .filter(|_| self.has_queried_within(now, REPORT_LIFETIME));
+        let Some((query, cutoff)) = recent else {
+            return others.collect();
+        };
+        let local = root_at(cutoff);
+        let has_confirmed = |member: &BotId| {
+            self.outcomes.get(member) == Some(&SyncOutcome::Converged)
+                || self
+                    .reports
+                    .get(member)
+                    .is_some_and(|summary| confirms(summary, local))
+        };
+        others
+            .filter(|member| is_asked(&query, member) && !has_confirmed(member))
+            .collect()
+    }
+
+    /// Schedules a round, unless the reports for the latest query may still arrive.
+    pub(super) fn repeat(&mut self, now: Instant) {
+        if !self.has_queried_within(now, STRAGGLER_TIMEOUT) {
+            self.schedule(now);
+        }
+    }
+
+    fn has_queried_within(&self, now: Instant, period: Duration) -> bool {
+        self.query_times[1].is_some_and(|sent| now.since(sent) < period)
+    }
+
     /// Counts the members whose root equals the local one, and those whose root differs (R-14.1,
     ///
     pub(super) fn tally(&self, root_at: impl FnOnce(EntryVersion) -> Option<Root>) -> RoundTally {
@@ -391,9 +440,8 @@ impl SyncRound {
         };
         let local = root_at(cutoff);
         for (member, summary) in &self.reports {
-            let is_same = !summary.has_newer_entries && local.is_some() && summary.root == local;
             match self.outcomes.get(member) {
-                _ if is_same => tally.matching += 1,
+                _ if confirms(summary, local) => tally.matching += 1,
                 Some(SyncOutcome::Converged) => tally.matching += 1,
                 Some(SyncOutcome::Diverged | SyncOutcome::Aborted) => tally.inconclusive += 1,
                 None if summary.root.is_none() && !summary.has_newer_entries => {
