@@ -199,7 +199,7 @@ impl Bot {
     }
 
     /// Calls a command on all other members that have registered it. Every member can read the
-    /// arguments and the results.
+    /// arguments. The results are encrypted end to end.
     pub fn call_all<A: Serialize, R>(
         &self,
         command: Command<A, R>,
