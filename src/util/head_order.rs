@@ -1,27 +1,23 @@
-//! Ordering of HEADs, the signed status reports that members gossip: first by version, then by hop
-//! count.
+//! Ordering of HEADs: first by version, then by hop count.
 
 use core::cmp::Ordering;
 
-/// The result of comparing a received HEAD (a member's gossiped status report) with the stored HEAD
-/// of the same author.
+/// The result of comparing a received HEAD with the stored HEAD of the same author.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HeadOrder {
-    /// The received HEAD (gossiped status report) has a higher version than the stored one, or is
-    /// the first one received from its author.
+    /// The received HEAD has a higher version than the stored one, or is the first one received
+    /// from its author.
     Newer,
-    /// The received HEAD (gossiped status report) has the same version as the stored one, and
-    /// arrived over fewer hops.
+    /// The received HEAD has the same version as the stored one, and arrived over fewer hops.
     FewerHops,
-    /// The received HEAD (gossiped status report) has the same version as the stored one, and did
-    /// not arrive over fewer hops.
+    /// The received HEAD has the same version as the stored one, and did not arrive over fewer
+    /// hops.
     Duplicate,
-    /// The received HEAD (gossiped status report) has a lower version than the stored one.
+    /// The received HEAD has a lower version than the stored one.
     Older,
 }
 
-/// Compares a received HEAD (gossiped status report) with the stored one. Each is given as
-/// `(version, hop count)`.
+/// Compares a received HEAD with the stored one. Each is given as `(version, hop count)`.
 ///
 /// If the versions are equal and either hop count is `None`, the result is
 /// [`HeadOrder::Duplicate`].

@@ -1,5 +1,4 @@
-//! Signs outgoing envelopes (the wrappers of remote command messages), and applies replay
-//! protection and rate limits to incoming ones (S-7).
+//! Signs outgoing envelopes, and applies replay protection and rate limits to incoming ones (S-7).
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -12,14 +11,11 @@ use crate::time::Instant;
 use crate::util::replay_window::ReplayWindow;
 use crate::util::token_bucket::{Rate, TokenBucket};
 
-/// Number of recently sent command messages that are remembered in order to recognise when this bot
-/// is retransmitting one.
-///
-/// This equals the maximum number of command calls that can be in progress.
+/// Number of sent bodies that are remembered in order to recognise retransmissions. It equals the
+/// maximum number of open calls.
 const MAX_TRACKED_SENDS: usize = 256;
 
-/// The anti-replay window and rate limit for the envelopes (signed command messages) that one
-/// member has sent since its last restart.
+/// The replay window and rate limit of one author's current incarnation.
 ///
 /// The state is kept per author so that no other member can evict it, which would let an envelope
 /// circulate forever.
@@ -29,20 +25,18 @@ struct AuthorState {
     broadcast_limit: TokenBucket,
 }
 
-/// The state for envelopes (signed command messages): this bot's signing key and counter, and the
-/// replay and rate limit state of each sender.
+/// This bot's key and counter for signing envelopes, and the state of each author.
 pub(super) struct EnvelopeState {
     local_id: BotId,
     community: CommunityId,
     crypto: Arc<dyn CryptoProvider>,
     signer: Box<dyn Signer>,
-    /// Number of envelopes (signed command messages) that this bot has signed since startup.
     sent_count: u32,
     /// Rate limit for the envelopes that one author addresses to all members (S-7.6).
     broadcast_rate: Rate,
     authors: BTreeMap<BotId, AuthorState>,
-    /// The command messages that this bot sent recently, newest first. Each is a truncated hash of
-    /// its recipient and body, with its number of retransmissions.
+    /// A truncated hash of the recipient and body of each recent envelope, with its number of
+    /// retransmissions, newest first.
     recent_sends: VecDeque<([u8; 8], usize)>,
 }
 
@@ -66,8 +60,7 @@ impl EnvelopeState {
         }
     }
 
-    /// Wraps a command message in a signed envelope addressed to `to`, or to all members if `to` is
-    /// `None`.
+    /// Signs an envelope for `to`, or for all members if `to` is `None`.
     ///
     /// Also returns how many times the same body was recently sent to the same recipient.
     pub(super) fn sign(
@@ -129,8 +122,7 @@ impl EnvelopeState {
         self.authors.get(&envelope.author()).is_some_and(is_old)
     }
 
-    /// Marks the sequence number of a verified envelope (signed command message) as seen in its
-    /// author's anti-replay window.
+    /// Enters a verified envelope in its author's replay window.
     ///
     /// Returns `false` if the envelope is a call to all members and exceeds the rate limit for
     /// those.

@@ -1,5 +1,4 @@
-//! Wire format and signatures of posts (application broadcasts, P-2) and envelopes (wrappers of
-//! command messages, S-7).
+//! Wire format and signatures of posts (P-2) and envelopes (S-7).
 
 use alloc::vec::Vec;
 use core::fmt;
@@ -207,20 +206,19 @@ const ENVELOPE_KIND: SignedKind = SignedKind {
     max_body: MAX_ENVELOPE_BODY,
 };
 
-/// The sequence number of an envelope (signed command message), by which receivers detect replays.
+/// The sequence number of an envelope, by which receivers detect replays.
 ///
 /// Contains the version of the author's latest HEAD, so that receivers can recognise stale
 /// envelopes without relying on a clock (S-7.2).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct EnvelopeSeq {
-    /// The sender's incarnation (restart) number, taken from its latest status report (HEAD) when
-    /// it signed the envelope.
+    /// The sender's incarnation (restart) number, taken from its latest HEAD when it signed the
+    /// envelope.
     pub incarnation: u64,
-    /// The sequence number that the sender's latest status report (HEAD) had when the sender signed
-    /// the envelope.
+    /// The sequence number that the sender's latest HEAD had when the sender signed the envelope.
     pub head_seq: u32,
-    /// Number of envelopes (signed command messages) that the sender has signed since it started. A
-    /// retransmission gets a new value.
+    /// Number of envelopes that the sender has signed since it started. A retransmission gets a new
+    /// value.
     pub count: u32,
 }
 
@@ -343,16 +341,13 @@ impl Envelope {
 
 redacted_debug!(Envelope: author(), recipient(), seq());
 
-/// The encoding parameters of one kind of signed broadcast message: either a post or an envelope (a
-/// command message wrapper).
+/// What distinguishes the encoding of a post from that of an envelope.
 struct SignedKind {
     /// The number that identifies the message type, encoded as the first element of the CBOR array.
     number: u64,
     /// Domain separation string that precedes the community id in the signed bytes.
     domain: &'static [u8],
-    /// Length in bytes of the fixed header that precedes the body of a signed broadcast message.
     header_len: usize,
-    /// Maximum length in bytes of the body of this kind of signed broadcast message.
     max_body: usize,
 }
 

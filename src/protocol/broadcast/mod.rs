@@ -57,11 +57,8 @@ use crate::protocol::{OpenLink, StateMachine};
 use crate::time::{Instant, Now, UnixMillis};
 use crate::util::token_bucket::Rate;
 
-/// Replay limit for envelopes (signed command messages): one is dropped if its author has published
-/// more than this many status reports (HEADs) since signing it (S-7.2).
-///
-/// An author publishes six status reports in about half an hour, or in a few seconds if its state
-/// changes constantly.
+/// An envelope is dropped if its author has published more HEADs than this since signing it
+/// (S-7.2). Six take about half an hour, or a few seconds if the author's state changes constantly.
 const MAX_HEAD_LAG: u32 = 6;
 
 /// An output of [`Broadcast`]. The enum is exhaustive because the caller must handle every variant.
@@ -723,8 +720,7 @@ impl Broadcast {
         write
     }
 
-    /// Routes an envelope (signed command message) towards the member to which it is addressed
-    /// (S-8).
+    /// Routes an envelope towards its recipient (S-8).
     ///
     /// `from` is the link on which the envelope arrived, or `None` for a local one. `retries` is
     /// the number of earlier transmissions of the same body.
@@ -738,7 +734,7 @@ impl Broadcast {
     ) {
         let bytes = envelope.message();
         if envelope.is_broadcast() {
-            // S-8.1
+            // S-8.1: calls to all members travel like posts.
             return self.disseminate(now, from, envelope.message_id(), bytes);
         }
         let targets = match envelope.recipient() {

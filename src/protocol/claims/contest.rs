@@ -107,7 +107,7 @@ impl Claims {
         if contest.claims.is_empty() || !self.members.contains(&self.local_id) {
             return self.end_contest(task, ClaimUpdate::Lost, ClaimUpdate::Aborted);
         }
-        // C-6.2
+        // C-6.2: another member has finished the task.
         if others().any(|(_, other)| other.state == TaskState::Done) {
             let holding = match self.finished_until(task) {
                 Some(_) => ClaimUpdate::Finished,
@@ -131,7 +131,7 @@ impl Claims {
                 }
                 return;
             }
-            // C-4.3
+            // C-4.3: a bid stands unless the task is held or a better bid is known.
             ContestPhase::Bidding { bid_at, .. } => {
                 let is_held = others().any(|(_, other)| other.state == TaskState::Held);
                 if !is_held && !is_outranked(TaskState::Bid, bid_at) {
@@ -140,7 +140,7 @@ impl Claims {
             }
             ContestPhase::Waiting | ContestPhase::Ready => {}
         }
-        // C-4.1
+        // C-4.1: wait for as long as another member is busy with the task.
         self.deadlines.set(task, busy_until);
         if busy_until.is_some() {
             self.set_phase(task, ContestPhase::Waiting);
@@ -177,7 +177,7 @@ impl Claims {
             Some(ContestPhase::Holding { bid_at, expires_at }) if expires_at > now => {
                 self.start_lease(task, bid_at);
             }
-            // C-5.2
+            // C-5.2: other members may take over a lease that was not renewed.
             Some(ContestPhase::Holding { .. }) => {
                 debug!(?task, "giving up claim: lease has lapsed");
                 self.lose_lease(task);

@@ -17,23 +17,22 @@ use crate::time::Instant;
 /// Maximum number of outgoing remote command calls that can be in progress at the same time.
 pub const MAX_CALLS: usize = 256;
 
-/// The delay before a command call is first retransmitted. It doubles with each further attempt.
+/// The delay before a call is first retransmitted. It doubles with each further attempt.
 const INITIAL_RETRY_INTERVAL: Duration = Duration::from_secs(2);
-/// Maximum number of times that the retransmission interval of a command call doubles, which caps
-/// the interval at 32 seconds.
+/// Maximum number of times that the retransmission interval of a call doubles, which caps the
+/// interval at 32 seconds.
 const MAX_BACKOFF_EXPONENT: u8 = 4;
-/// How long a command call that any one member may run ([`CallTarget::Any`]) waits for a
-/// candidate's response before it also tries the next candidate.
+/// How long a [`CallTarget::Any`] call waits for a candidate's response before it also tries the
+/// next candidate.
 const NEXT_CANDIDATE_DELAY: Duration = Duration::from_secs(1);
-/// Delay between the per-member retransmissions of a command call to all members
-/// ([`CallTarget::All`]), so that they are not sent at once.
+/// Delay between the retransmissions of a [`CallTarget::All`] call to each member, so that they are
+/// not sent at once.
 const BROADCAST_RETRY_STAGGER: Duration = Duration::from_millis(10);
-/// How many READY messages (cookie challenges) from one callee trigger an immediate retransmission
-/// of the call. After that the normal backoff applies, so that a callee cannot make us retransmit
-/// in a tight loop.
+/// How many READY messages from one callee trigger an immediate retransmission of the call. After
+/// that the normal backoff applies, so that a callee cannot make us retransmit in a tight loop.
 const MAX_IMMEDIATE_COOKIE_RETRIES: u8 = 8;
 
-/// The state of an outgoing command call with respect to one of the members that it addresses.
+/// The state of an outgoing call at one of its callees.
 #[derive(Clone, Debug)]
 struct Callee {
     /// The latest status that this callee reported for the call, or `None` if it has reported none.
@@ -55,26 +54,23 @@ impl Callee {
     }
 }
 
-/// An outgoing remote command call that has neither completed nor timed out.
 #[derive(Clone, Debug)]
 pub(super) struct OpenCall {
     call: Call,
     target: CallTarget,
-    /// The member selected to run a command call that any one member may run ([`CallTarget::Any`]).
-    /// The selection never changes.
+    /// The member selected to run a [`CallTarget::Any`] call. The selection never changes.
     chosen: Option<BotId>,
     callees: BTreeMap<BotId, Callee>,
     deadline: Instant,
-    /// `true` if this command call addresses all members ([`CallTarget::All`]) and its initial
-    /// broadcast has not been sent yet.
+    /// `true` until the initial broadcast of a [`CallTarget::All`] call has been sent.
     needs_broadcast: bool,
     /// When the outgoing call next needs attention, to be retransmitted or ended.
     due_at: Instant,
 }
 
 impl OpenCall {
-    /// Recomputes when this outgoing command call next needs attention. If no callee's result is
-    /// pending, that is now, so that the call ends.
+    /// Recomputes when this outgoing call next needs attention. If no callee's result is pending,
+    /// that is now, so that the call ends.
     fn update_due_at(&mut self, now: Instant) {
         let next_send = self
             .callees
@@ -88,8 +84,8 @@ impl OpenCall {
         };
     }
 
-    /// Returns the message to retransmit to the callee `to`: a status request (QUERY) if that
-    /// callee has accepted the command call, and otherwise the CALL itself.
+    /// Returns the message to retransmit to `to`: QUERY if it has accepted the call, and otherwise
+    /// the CALL itself.
     fn message_for(&self, to: BotId, callee: &Callee) -> CommandMessage {
         if callee.status == Some(CallStatus::Accepted) {
             return CommandMessage::Query(self.call.id);
@@ -146,8 +142,8 @@ impl Commands {
         Ok(id)
     }
 
-    /// Returns the members that a command call addresses, each with the time at which the call is
-    /// first sent to that member individually.
+    /// Returns the members that a call addresses, each with the time at which the call is first
+    /// sent to that member individually.
     fn select_callees(&mut self, request: &CallRequest) -> BTreeMap<BotId, Callee> {
         let mut candidates: Vec<BotId> = self
             .members
@@ -214,8 +210,7 @@ impl Commands {
         self.choose_callee(id, from);
     }
 
-    /// Selects `member` to run a command call that any one member may run ([`CallTarget::Any`]),
-    /// unless a member was already selected.
+    /// Selects `member` to run a [`CallTarget::Any`] call, unless a member was already selected.
     fn choose_callee(&mut self, id: CallId, member: BotId) {
         let Some(open) = self.calls.get_mut(&id) else {
             return;

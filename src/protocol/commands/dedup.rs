@@ -21,13 +21,12 @@ const GUARANTEED_SHARE_DIVISOR: usize = 512;
 /// cover its overhead in memory and on disk.
 const ENTRY_OVERHEAD: usize = 256;
 
-/// What the deduplication table stores about one incoming command call.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct DedupEntry {
     pub(super) created_at: UnixMillis,
     pub(super) expires_at: UnixMillis,
-    /// The status of the incoming command call: [`CallStatus::Accepted`] while the command is
-    /// running, and then its final status.
+    /// The status of the incoming call: [`CallStatus::Accepted`] while the command is running, and
+    /// then its final status.
     pub(super) status: CallStatus,
 }
 
@@ -60,8 +59,7 @@ struct CallerEntries {
     size: usize,
 }
 
-/// The result of evicting one caller's command calls from the deduplication table: the evicted
-/// calls, and the latest expiry time of any call evicted for that caller.
+/// One caller's evicted calls, and its new horizon.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Eviction {
     pub(super) caller: BotId,
@@ -150,8 +148,8 @@ impl DedupTable {
         evictions
     }
 
-    /// Evicts from the deduplication table the completed command calls of `caller` that expired at
-    /// or before `cutoff`. Returns `None` if there are none.
+    /// Evicts from the deduplication table the completed calls of `caller` that expired at or
+    /// before `cutoff`. Returns `None` if there are none.
     fn evict_expired(&mut self, caller: &BotId, cutoff: UnixMillis) -> Option<Eviction> {
         let entries = self.callers.get_mut(caller)?;
         let mut evicted = Vec::new();
@@ -181,8 +179,7 @@ impl DedupTable {
             .collect()
     }
 
-    /// Restores a caller's replay protection from storage, so that its command calls that expire at
-    /// or before `horizon` are rejected.
+    /// Restores a caller's horizon from storage.
     pub(super) fn raise_horizon(&mut self, caller: BotId, horizon: UnixMillis) {
         let entries = self.callers.entry(caller).or_default();
         entries.horizon = entries.horizon.max(horizon);

@@ -48,7 +48,7 @@ pub enum CommandEvent {
     Invocation(Invocation),
     /// A callee reported a new status for one of this bot's calls.
     Status {
-        /// The id of the command call whose status changed.
+        /// The id of the call whose status changed.
         call: CallId,
         /// The member that was called and reported the status.
         from: BotId,
@@ -58,7 +58,7 @@ pub enum CommandEvent {
     /// One of this bot's calls has ended, because all callees reported a final status or because
     /// it timed out. This is the last event for the call.
     Ended {
-        /// The id of the command call that has ended.
+        /// The id of the call that has ended.
         call: CallId,
         /// The callees that reported no final status, each with its latest status if there is one.
         /// The command may have run on them, or may still run.
@@ -133,7 +133,7 @@ pub enum HandlerResult {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum RespondError {
-    /// The incoming command call is unknown, already has a response, or has passed its deadline.
+    /// The incoming call is unknown, already has a response, or has passed its deadline.
     #[error("invocation is unknown or has already ended")]
     NotRunning,
     /// The result exceeds 16 KiB. The invocation is still running, so respond again with a smaller
@@ -191,12 +191,12 @@ pub enum CallError {
     /// The timeout is shorter than 1 millisecond or longer than 24 hours.
     #[error("call timeout must be between 1 ms and 24 hours")]
     InvalidTimeout,
-    /// The command call has no valid callee: it names this bot or a non-member, there is no other
-    /// member, or none advertises the command. Choose another member, or retry later.
+    /// The call has no valid callee: it names this bot or a non-member, there is no other member,
+    /// or none advertises the command. Choose another member, or retry later.
     #[error("no other member matches the call target")]
     NoTarget,
-    /// This bot already has the maximum of 256 outgoing command calls in progress. Retry after one
-    /// of them has ended.
+    /// This bot already has the maximum of 256 outgoing calls in progress. Retry after one of them
+    /// has ended.
     #[error("limit of 256 concurrent calls reached")]
     TooManyCalls,
 }

@@ -1,4 +1,4 @@
-//! The configurable limits on incoming command calls (K-5).
+//! The configurable limits on incoming calls (K-5).
 
 use crate::util::token_bucket::Rate;
 

@@ -144,16 +144,16 @@ pub enum CommandMessage {
     /// The READY message, a cookie challenge: the callee will run the command if the caller
     /// retransmits its call with this cookie.
     Ready {
-        /// The id of the command call for which the cookie was issued.
+        /// The id of the call for which the cookie was issued.
         call: CallId,
         /// The freshness cookie that the caller must include when it retransmits the call.
         cookie: Cookie,
     },
     /// STATUS: the callee reports the status of a call.
     Status {
-        /// The id of the command call whose status is reported.
+        /// The id of the call whose status is reported.
         call: CallId,
-        /// The progress or result of the command call at the callee.
+        /// The progress or result of the call at the callee.
         status: CallStatus,
     },
     /// QUERY: the caller requests the status of a call that the callee has accepted.

@@ -60,8 +60,8 @@ pub const MAX_COMMANDS_PER_MEMBER: usize = 256;
 
 /// How often expired entries are evicted from the deduplication table.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(3_600);
-/// How long the deduplication table keeps a command call after its expiry time, in milliseconds.
-/// This margin allows for clock skew between caller and callee.
+/// How long the deduplication table keeps a call after its expiry time, in milliseconds. This
+/// margin allows for clock skew between caller and callee.
 const RETENTION_MS: u64 = 24 * 60 * 60 * 1000;
 
 /// The state machine that makes this bot's calls and serves the calls of other members.
@@ -125,7 +125,6 @@ pub struct Commands {
     limits: CommandLimits,
     dedup: DedupTable,
     rate_limits: BTreeMap<BotId, RateLimits>,
-    /// This bot's outgoing command calls that are still in progress, by call id.
     calls: BTreeMap<CallId, OpenCall>,
     /// The messages and events that wait for the writes before them (K-1).
     held: AfterWrite<CommandAction>,
@@ -368,8 +367,8 @@ impl Commands {
         }
     }
 
-    /// Returns `true` if `action` would announce the start of an incoming command call that has
-    /// already ended.
+    /// Returns `true` if `action` would announce the start of an incoming call that has already
+    /// ended.
     fn is_stale(&self, action: &CommandAction) -> bool {
         let id = match action {
             CommandAction::Notify(CommandEvent::Invocation(invocation)) => invocation.id,

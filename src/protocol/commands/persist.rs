@@ -1,5 +1,4 @@
-//! Persistence of the deduplication table for incoming command calls. It stores one item per call,
-//! and for each caller the latest expiry time among the calls evicted from the table.
+//! Persistence of the deduplication table: one item per call, and one for each caller's horizon.
 
 use alloc::vec::Vec;
 
@@ -14,10 +13,8 @@ use crate::storage;
 use crate::time::UnixMillis;
 use crate::wire::{Codec, DecodeError, struct_codec};
 
-/// The key prefix of the storage items that hold incoming command calls, for deduplication.
 const CALL_PREFIX: &str = "command/call/";
-/// The key prefix of the storage items that hold each caller's horizon: the latest expiry time
-/// among its calls that were evicted from the deduplication table.
+/// A caller's horizon is the latest expiry time among its evicted calls.
 const HORIZON_PREFIX: &str = "command/horizon/";
 
 /// The start of a call's storage item. The detail of the status follows.
@@ -57,7 +54,6 @@ fn horizon_key(caller: &BotId) -> Bytes {
     hashed_key(HORIZON_PREFIX, &[caller.as_bytes()])
 }
 
-/// Returns `true` if the storage item with `key` belongs to the remote command protocol.
 pub(super) fn is_command_key(key: &[u8]) -> bool {
     key.starts_with(CALL_PREFIX.as_bytes()) || key.starts_with(HORIZON_PREFIX.as_bytes())
 }
@@ -115,8 +111,7 @@ impl Commands {
         self.dedup.insert(caller, call, entry);
     }
 
-    /// Persists evictions from the deduplication table: stores each caller's new horizon (its
-    /// latest evicted expiry time), and deletes the evicted calls from storage.
+    /// Stores each caller's new horizon, and deletes its evicted calls.
     pub(super) fn persist_evictions(&mut self, evictions: Vec<Eviction>) {
         for eviction in evictions {
             let caller = eviction.caller;

@@ -14,17 +14,16 @@ use crate::macros::debug;
 use crate::time::{Instant, Now};
 use crate::util::token_bucket::TokenBucket;
 
-/// How far ahead of our clock a command call may be dated, in milliseconds, and still run without a
-/// cookie exchange to prove its freshness.
+/// How far ahead of our clock a call may be dated, in milliseconds, and still run without a cookie
+/// exchange to prove its freshness.
 const MAX_FRESH_SKEW_MS: u64 = 60_000;
-/// Maximum time in milliseconds by which a command call may be dated ahead of the local clock. It
-/// bounds how long a caller is locked out after its fast clock is corrected.
+/// Maximum time in milliseconds by which a call may be dated ahead of the local clock. It bounds
+/// how long a caller is locked out after its fast clock is corrected.
 const MAX_CLOCK_SKEW_MS: u64 = 24 * 60 * 60 * 1000;
 /// How long a freshness cookie that was issued to a caller stays valid. This exceeds a caller's
 /// longest retransmission interval.
 const COOKIE_LIFETIME: Duration = Duration::from_secs(60);
 
-/// The token buckets that limit one member's command calls and command messages.
 #[derive(Clone, Debug)]
 pub(super) struct RateLimits {
     calls: TokenBucket,
@@ -62,7 +61,7 @@ impl Commands {
     /// Handles a CALL message, in which another member asks this bot to run a command.
     pub(super) fn handle_call(&mut self, from: BotId, call: Call, is_allowed: bool) {
         if call.to.is_some_and(|to| to != self.local_id) {
-            // K-8
+            // K-8: a call must not run on a bot that its caller did not address.
             debug!(%from, "dropping CALL addressed to another bot");
         } else if self.dedup.get(&from, &call.id).is_some() {
             // K-1: a duplicate gets the stored status.
@@ -73,8 +72,7 @@ impl Commands {
         }
     }
 
-    /// Handles an incoming command call that this bot has not seen before, according to its
-    /// deduplication table.
+    /// Handles a call that is not in the deduplication table.
     ///
     /// Returns `None` if a response has been queued. Otherwise returns a status that is safe to
     /// send without persisting it, because it is not final or can be derived again from the stored
@@ -89,7 +87,7 @@ impl Commands {
         if call.expires_at() <= self.dedup.horizon(&from) {
             return Some(CallStatus::Expired);
         }
-        // K-3
+        // K-3: a call from far in the future would raise the caller's horizon, and lock it out.
         if call.created_at.0 > self.now.wall.0.saturating_add(MAX_CLOCK_SKEW_MS) {
             return Some(CallStatus::ClockSkew);
         }
@@ -226,8 +224,8 @@ impl Commands {
         Ok(())
     }
 
-    /// Creates an anti-replay cookie for a command call: the time of issue (8 bytes), then a keyed
-    /// hash (16 bytes) of that time, the caller and the call. Verifying it needs only the key.
+    /// Creates an anti-replay cookie for a call: the time of issue (8 bytes), then a keyed hash (16
+    /// bytes) of that time, the caller and the call. Verifying it needs only the key.
     fn make_cookie(&self, caller: &BotId, call: &CallId, issued_at: Instant) -> Cookie {
         let issued_at = issued_at.as_nanos().to_be_bytes();
         let hash = sha256(&[

@@ -16,8 +16,7 @@ pub(crate) const MAX_AHEAD_MS: u64 = 10 * 60 * 1000;
 /// Exclusive upper bound for the 64-bit versions of data entries. The top bit is reserved (E-5).
 pub(super) const VERSION_LIMIT: EntryVersion = EntryVersion(1 << 63);
 
-/// Returns the hybrid logical clock timestamp for a new write: one more than the maximum of `now`
-/// and `seen` (E-5).
+/// Returns the version for a new write: one more than the maximum of `now` and `seen` (E-5).
 ///
 /// Future versions in `seen` are ignored. Otherwise one wrong clock would push all later versions
 /// into the future.
@@ -33,8 +32,7 @@ pub(super) fn next_version(
     EntryVersion((last.0 + 1).min(VERSION_LIMIT.0 - 1))
 }
 
-/// Returns `true` if the hybrid logical clock timestamp `version` is more than [`MAX_AHEAD_MS`]
-/// ahead of the wall-clock time `now`.
+/// Returns `true` if `version` is more than [`MAX_AHEAD_MS`] ahead of `now`.
 pub(super) const fn is_future(now: UnixMillis, version: EntryVersion) -> bool {
     version.time().0 > now.0.saturating_add(MAX_AHEAD_MS)
 }

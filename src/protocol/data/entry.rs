@@ -1,5 +1,5 @@
-//! Signed entries of the replicated key-value store, their canonical encoding (E-1), and the
-//! derivation of their Merkle tree keys.
+//! Signed entries of the store, their canonical encoding (E-1), and the derivation of their Merkle
+//! tree keys.
 
 use alloc::vec::Vec;
 use core::fmt;
@@ -24,8 +24,7 @@ pub const MAX_INLINE_LEN: usize = 1024;
 /// signed entry together fit in 64 KiB.
 pub const MAX_VALUE_LEN: usize = 64 * 1024 - 512;
 
-/// Total length in bytes of the fixed-size fields of an encoded key-value entry: `flags`, `author`,
-/// `version`, `since`, `expiry` and the merge kind.
+/// Length of the [`EntryHeader`] and the merge kind that follows it.
 const FIXED_FIELDS_LEN: usize = 1 + 32 + 8 + 8 + 8 + 1;
 const SIGNATURE_LEN: usize = 64;
 
@@ -152,13 +151,11 @@ pub(super) fn entry_size(namespace: Namespace, key: &str, value: Option<&Value>)
     (FIXED_FIELDS_LEN + 2 + namespace.name_bytes().len() + key.len() + value + SIGNATURE_LEN) as u64
 }
 
-/// The fields of a key-value write before its author signs it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct UnsignedEntry<'a> {
     pub(crate) author: BotId,
     pub(crate) version: EntryVersion,
-    /// Timestamp of the original write. It equals `version`, unless the author has later re-signed
-    /// the key-value entry to keep it from being garbage-collected (E-8).
+    /// The version of the original write. It equals `version`, except in a renewal (E-8).
     pub(crate) since: EntryVersion,
     pub(crate) expiry: Option<UnixMillis>,
     pub(crate) namespace: Namespace,
@@ -168,7 +165,6 @@ pub(crate) struct UnsignedEntry<'a> {
 }
 
 impl UnsignedEntry<'_> {
-    /// Encodes the key-value entry and signs it for `community`.
     pub(crate) fn sign(&self, community: &CommunityId, signer: &dyn Signer) -> SignedEntry {
         let mut out = Vec::new();
         let flags = match self.value {
@@ -238,8 +234,8 @@ impl SignedEntry {
         Self::validate_first(bytes).map(|length| Self(Bytes::copy_from_slice(&bytes[..length])))
     }
 
-    /// Validates the encoding of the signed key-value entry at the start of `bytes`, and returns
-    /// the entry's length in bytes.
+    /// Validates the encoding of the signed entry at the start of `bytes`, and returns the entry's
+    /// length in bytes.
     fn validate_first(bytes: &[u8]) -> Result<usize, DecodeError> {
         let mut r = FixedReader::new(bytes);
         let EntryHeader {

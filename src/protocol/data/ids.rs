@@ -1,4 +1,4 @@
-//! Identifiers and versions of entries in the replicated key-value store.
+//! Identifiers and versions of entries in the store.
 
 use core::fmt;
 

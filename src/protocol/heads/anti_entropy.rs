@@ -1,5 +1,5 @@
-//! Anti-entropy for the table of member status reports (HEADs), which repairs the reports that push
-//! gossip failed to deliver (H-10, H-11, H-15).
+//! Anti-entropy for the table of member HEADs, which repairs the reports that push gossip failed to
+//! deliver (H-10, H-11, H-15).
 //!
 //! A round narrows a difference down from a digest of the whole table (DIGEST) to digests of
 //! buckets (BUCKETS), and then to individual HEADs (SUMMARIES). Digests cover only HEADs signed
@@ -14,8 +14,7 @@ use super::message::{DigestParams, HeadMessage, HeadSummary, MAX_REQUESTED, MAX_
 use super::table::{self, MemberIndex};
 use crate::ids::LinkId;
 
-/// Minimum age in seconds of the status reports (HEADs) that an anti-entropy digest covers. Younger
-/// reports may still be spreading by push gossip (H-10.1).
+/// Minimum age of the HEADs that a digest covers. Younger ones may still be being pushed (H-10.1).
 const CUTOFF_LAG_SECS: u64 = 5;
 /// Interval between anti-entropy rounds on a lazy link, which carries no relayed gossip, before ±
 /// 20 % of jitter (H-15.2).
@@ -107,8 +106,7 @@ impl Heads {
         differs
     }
 
-    /// Handles a peer's per-bucket anti-entropy digests. For each bucket that differs, responds
-    /// with the authors and versions of the status reports (HEADs) stored locally (H-11.2).
+    /// Answers BUCKETS with SUMMARIES of the buckets that differ (H-11.2).
     pub(super) fn handle_buckets(&mut self, from: LinkId, params: DigestParams, remote: &[u32]) {
         let bits = remote.len().trailing_zeros() as u8;
         let local = self.table.bucket_digests(params, bits);
@@ -165,8 +163,8 @@ impl Heads {
         }
     }
 
-    /// Handles a peer's anti-entropy list of the status reports (HEADs) that it holds: sends the
-    /// reports that the peer lacks, and requests those that this bot lacks (H-11.3, H-11.4).
+    /// Answers SUMMARIES by sending the HEADs that the peer lacks, and requesting those that this
+    /// bot lacks (H-11.3, H-11.4).
     pub(super) fn handle_summaries(
         &mut self,
         from: LinkId,
@@ -215,7 +213,7 @@ impl Heads {
         self.send_heads(from, to_send);
     }
 
-    /// Queues the status reports (HEADs) of the members at `indices` for sending on the link `to`.
+    /// Queues the HEADs of the members at `indices` for sending on the link `to`.
     ///
     /// If there are more than [`MAX_HEADS_PER_RESPONSE`], queues a random subset, followed by a
     /// digest that starts another anti-entropy round for the rest (H-11.3).

@@ -10,8 +10,7 @@ use crate::time::Instant;
 ///
 /// Other members defer shared-data entries that are dated further in the future (E-6).
 const MAX_SKEW_SECS: i64 = 600;
-/// Delay between receiving a status report (HEAD) and checking for local clock skew, so that the
-/// timestamps of more reports can contribute.
+/// Delay between receiving a HEAD and checking the clock, so that more HEADs can contribute.
 const CHECK_DELAY: Duration = Duration::from_secs(2);
 /// Minimum interval between two checks for skew of the local wall clock.
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);
@@ -26,8 +25,6 @@ pub(super) struct ClockCheck {
 }
 
 impl ClockCheck {
-    /// Schedules a check for local clock skew because a new timestamped status report (HEAD) has
-    /// arrived, unless one is already pending.
     pub(super) fn schedule(&mut self, now: Instant) {
         let next = self
             .last_check_at
@@ -63,8 +60,7 @@ impl Heads {
         Some(*offsets.select_nth_unstable(middle).1)
     }
 
-    /// Checks for local clock skew, if a check is due, by comparing the wall clock with the
-    /// timestamps in other members' recent status reports (HEADs).
+    /// Compares the wall clock with the times in other members' recent HEADs, if a check is due.
     ///
     /// Uses the median offset, so a minority of wrong or Byzantine clocks cannot cause a false
     /// alarm.

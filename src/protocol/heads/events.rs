@@ -38,27 +38,27 @@ pub enum HeadAction {
     Notify(HeadEvent),
 }
 
-/// An event derived from the members' signed status reports (HEADs).
+/// An event derived from the members' HEADs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
 pub enum HeadEvent {
-    /// A member came online: this bot received a status report (HEAD) from it for the first time,
-    /// after the member restarted, or after an hour without one.
+    /// A member came online: this bot received a HEAD from it for the first time, after the member
+    /// restarted, or after an hour without one.
     ///
     /// A HEAD that is itself an hour old or more does not cause this event.
     Appeared {
         /// The member that came online.
         member: BotId,
-        /// Age of the member's status report (HEAD) on arrival.
+        /// Age of the member's HEAD on arrival.
         age: Duration,
         /// Number of bots that relayed the HEAD, according to an unsigned hint.
         hops: u8,
     },
-    /// A member's new metadata ([`BotInfo`](super::BotInfo)), such as its addresses and commands,
-    /// has arrived. Read it with [`Heads::info`](super::Heads::info).
+    /// A member's new [`BotInfo`](super::BotInfo) has arrived. Read it with
+    /// [`Heads::info`](super::Heads::info).
     InfoAvailable {
-        /// The member whose metadata (software, addresses and commands) has arrived.
+        /// The member that published the bot info.
         member: BotId,
     },
     /// A member reports a different member list than this bot at the same ledger height.
@@ -77,8 +77,8 @@ pub enum HeadEvent {
     Equivocation {
         /// The member that equivocated.
         member: BotId,
-        /// The proof of equivocation: two different status reports (HEADs) signed with the same
-        /// version, in canonical order.
+        /// The proof of equivocation: two different HEADs signed with the same version, in
+        /// canonical order.
         proof: Box<[Head; 2]>,
     },
     /// This bot's stored state was restored from an older copy or was lost (H-8, H-13).
@@ -86,8 +86,7 @@ pub enum HeadEvent {
     /// A neighbour holds a HEAD that this bot signed but that its stored state does not account
     /// for. Writes that no other member had received are lost.
     RollbackDetected {
-        /// The status report (HEAD) from an earlier run of this bot that revealed the rollback of
-        /// its stored state.
+        /// The HEAD from an earlier run of this bot that revealed the rollback of its stored state.
         head: Box<Head>,
     },
     /// Another running process is using this bot's key (H-8). Stop one of the two, or give it its
@@ -96,7 +95,7 @@ pub enum HeadEvent {
     /// Other members accept only the HEADs of the process that started last. This bot resumes
     /// publishing once the other process's newest HEAD is ten minutes old.
     DuplicateIdentity {
-        /// The status report (HEAD) that another process signed with this bot's key.
+        /// The HEAD that another process signed with this bot's key.
         head: Box<Head>,
     },
     /// This bot's wall clock differs from the median of the other members' clocks by more than ten
@@ -159,15 +158,15 @@ pub enum Freshness {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct HeadEntry {
-    /// The member's newest signed status report (HEAD).
+    /// The member's newest HEAD.
     pub head: Head,
     /// Estimated time since the author sent the HEAD, in whole seconds.
     pub age: Duration,
-    /// Number of bots that relayed the status report (HEAD), according to an unsigned hop count. 0
-    /// if its author is a neighbour or this bot.
+    /// Number of bots that relayed the HEAD, according to an unsigned hop count. 0 if its author is
+    /// a neighbour or this bot.
     pub hops: u8,
-    /// The neighbour that first delivered this status report (HEAD), and thus the next hop towards
-    /// the report's author. `None` for this bot's own report.
+    /// The neighbour that first delivered this HEAD, and thus the next hop towards the HEAD's
+    /// author. `None` for this bot's own HEAD.
     pub via: Option<BotId>,
 }
 
@@ -191,9 +190,9 @@ impl HeadEntry {
 /// Counts of the new and duplicate HEADs in one received message.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ReceiveStats {
-    /// Number of received status reports (HEADs) that were accepted as newer than the stored ones.
+    /// Number of received HEADs that were accepted as newer than the stored ones.
     pub new: usize,
-    /// Number of received status reports (HEADs) that had the same version as the stored ones.
+    /// Number of received HEADs that had the same version as the stored ones.
     pub duplicates: usize,
 }
 

@@ -19,18 +19,16 @@ pub const MAX_INFO_LEN: usize = 2_048;
 pub const MAX_LIST_LEN: usize = 32;
 
 hash_id! {
-    /// The hash that identifies a member's encoded metadata (bot info): SHA-256, truncated to 16
-    /// bytes.
+    /// Identifies encoded bot info: its SHA-256 hash, truncated to 16 bytes.
     ///
     /// An author could find a collision with about 2^64 hashes, but could use it only to misreport
-    /// its own metadata.
+    /// its own bot info.
     #[derive(Default)]
     BotInfoHash, 16
 }
 
 impl BotInfoHash {
-    /// The all-zero hash, which a status report (HEAD) contains if its author publishes no
-    /// metadata.
+    /// The all-zero hash, which a HEAD contains if its author publishes no metadata.
     #[doc(hidden)]
     pub const NONE: Self = Self([0; 16]);
 

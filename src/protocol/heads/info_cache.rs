@@ -11,27 +11,22 @@ use crate::identity::BotId;
 use crate::ids::LinkId;
 use crate::time::Instant;
 
-/// Time to wait for a member's metadata (bot info) from one neighbour before asking another.
-/// Doubles with each attempt (H-12.3).
+/// Time to wait for bot info from one neighbour before asking another. Doubles with each attempt
+/// (H-12.3).
 const INFO_REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
-/// Maximum number of attempts to fetch a member's metadata (bot info) by its hash. The member's
-/// next HEAD restarts the attempts.
+/// Maximum number of attempts to fetch bot info. The member's next HEAD restarts the attempts.
 const MAX_ATTEMPTS: u32 = 8;
 
-/// State of the request for a member's metadata (bot info) whose hash appears in a HEAD but is not
-/// cached.
+/// The request for bot info whose hash appears in a HEAD but is not cached.
 struct PendingInfo {
-    /// The link on which a member's missing metadata is requested first, which is the link that
-    /// announced its hash. `None` after the first request.
+    /// The link that announced the hash, and is asked first. `None` after the first request.
     first_source: Option<LinkId>,
     attempts: u32,
-    /// When the request for a member's missing metadata (bot info) is retried on another link.
+    /// When the request is retried on another link.
     retry_at: Instant,
-    /// Members whose status reports (HEADs) contain the hash of the requested metadata. Usually
-    /// there is one.
+    /// The members whose HEADs contain the hash. Usually there is one.
     authors: Vec<BotId>,
-    /// Links whose peers requested a member's metadata (bot info) while this bot was still fetching
-    /// it.
+    /// The links whose peers have asked for the bot info in the meantime.
     waiting: Vec<LinkId>,
 }
 
@@ -56,8 +51,8 @@ impl InfoCache {
         self.known.insert(BotInfoHash::of(&info), info);
     }
 
-    /// Schedules a request for the metadata (bot info) of `member` with this hash, unless it is
-    /// cached. The first request goes to the link `from`.
+    /// Schedules a request for the bot info of `member`, unless it is cached. The first request
+    /// goes to the link `from`.
     pub(super) fn request(&mut self, now: Instant, hash: BotInfoHash, from: LinkId, member: BotId) {
         if hash == BotInfoHash::NONE || self.known.contains_key(&hash) {
             return;
@@ -95,10 +90,10 @@ impl InfoCache {
         self.known.get(hash)
     }
 
-    /// Caches a member's metadata (bot info) received from a neighbour. Returns its hash, the links
-    /// that are waiting for it, and the members that published it.
+    /// Caches received bot info. Returns its hash, the links that are waiting for it, and the
+    /// members that published it.
     ///
-    /// Returns `None` and caches nothing if the bot info was not requested (H-12.4).
+    /// Returns `None` and caches nothing if it was not requested (H-12.4).
     pub(super) fn handle_response(
         &mut self,
         info: Bytes,
@@ -115,16 +110,15 @@ impl InfoCache {
         self.pending.retain(|hash, _| is_referenced(hash));
     }
 
-    /// Removes a closed link from the lists of peers that are waiting for this bot to fetch member
-    /// metadata (bot info).
+    /// Stops a closed link from waiting for bot info.
     pub(super) fn remove_link(&mut self, id: LinkId) {
         for pending in self.pending.values_mut() {
             pending.waiting.retain(|waiting| *waiting != id);
         }
     }
 
-    /// Returns the hashes of the missing member metadata (bot info) to request at `now`, grouped by
-    /// link. Each retry uses the next of `links`.
+    /// Returns the hashes to request at `now`, grouped by link. Each retry uses the next of
+    /// `links`.
     pub(super) fn due_requests(
         &mut self,
         now: Instant,

@@ -15,7 +15,7 @@ use crate::wire::{CborError, CborReader, CborWriter};
 
 /// Maximum number of HEADs in one message. About 11 kB, which limits head-of-line blocking.
 pub const MAX_HEADS_PER_MESSAGE: usize = 64;
-/// Maximum number of status reports (HEADs) that one anti-entropy SUMMARIES message may list.
+/// Maximum number of HEADs that one anti-entropy SUMMARIES message may list.
 pub const MAX_SUMMARIES: usize = 256;
 /// Maximum number of members that one request for HEADs (GET_HEADS) may name, and of hashes in one
 /// request for bot info (GET_INFO).
@@ -23,8 +23,7 @@ pub const MAX_REQUESTED: usize = 64;
 /// Maximum number of buckets into which anti-entropy divides the HEAD table.
 pub const MAX_BUCKETS: usize = 1_024;
 
-/// A signed status report (HEAD) as it is gossiped, with an unsigned hop count and age that each
-/// relay updates (H-14).
+/// A HEAD as it is gossiped, with an unsigned hop count and age that each relay updates (H-14).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RelayedHead {
     /// Number of bots that have relayed the HEAD. This is an untrusted hint.
@@ -41,17 +40,17 @@ pub struct DigestParams {
     /// Random salt for an anti-entropy digest, so that an attacker cannot precompute HEADs whose
     /// hashes cancel out in it.
     pub salt: u32,
-    /// Cutoff time of an anti-entropy digest, in Unix seconds. Status reports (HEADs) signed
-    /// shortly after this time may still be in flight, so the digest omits them.
+    /// Cutoff time of an anti-entropy digest, in Unix seconds. HEADs signed shortly after this time
+    /// may still be in flight, so the digest omits them.
     pub cutoff: u32,
 }
 
-/// The author, version and hash of a stored status report (HEAD), as listed during anti-entropy.
+/// The author, version and hash of a stored HEAD, as listed during anti-entropy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HeadSummary {
     /// The HEAD's author, which need not be a member or a valid key.
     pub author: BotId,
-    /// The incarnation and sequence number of the status report (HEAD) that this summary describes.
+    /// The incarnation and sequence number of the HEAD that this summary describes.
     pub version: HeadVersion,
     /// Truncated hash of the HEAD's body. Different hashes for the same author and version indicate
     /// equivocation.
@@ -81,7 +80,7 @@ pub enum HeadMessage {
         digests: Vec<u32>,
     },
     /// SUMMARIES: the third step of anti-entropy, which lists the authors and versions of the
-    /// sender's status reports (HEADs) in the buckets whose digests differ.
+    /// sender's HEADs in the buckets whose digests differ.
     Summaries {
         /// Base-2 logarithm of the number of buckets into which anti-entropy divides the HEAD
         /// table.
@@ -106,8 +105,8 @@ pub enum HeadMessage {
 /// Length in bytes of an encoded [`HeadSummary`]: author id, incarnation, sequence number
 /// and truncated hash.
 const SUMMARY_LEN: usize = AUTHOR_LEN + 16;
-/// Maximum length of the CBOR array that encodes a batch of status reports (HEADS message): one
-/// item for the message number and three per report.
+/// Maximum length of the CBOR array of a HEADS message: the message number, and three items per
+/// HEAD.
 const MAX_HEADS_ITEMS: u64 = 1 + 3 * MAX_HEADS_PER_MESSAGE as u64;
 
 impl HeadMessage {

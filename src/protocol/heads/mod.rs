@@ -56,8 +56,7 @@ use crate::protocol::writes::WriteSequence;
 use crate::protocol::{OpenLink, StateMachine};
 use crate::time::{Instant, Now, UnixMillis};
 
-/// The table of every member's newest signed status report (HEAD), and the gossip state machine
-/// that maintains it.
+/// The table of every member's newest HEAD, and the gossip state machine that maintains it.
 pub struct Heads {
     local_id: BotId,
     community: CommunityId,
@@ -72,8 +71,7 @@ pub struct Heads {
     /// The latest equivocation proof against each author, with its time of arrival (H-9).
     proofs: BTreeMap<BotId, ([Head; 2], Instant)>,
     peers: BTreeMap<LinkId, HeadPeer>,
-    /// How long a newly received status report (HEAD) is held back so that it can be relayed in a
-    /// batch with others.
+    /// How long a received HEAD waits to be relayed in a batch with others.
     relay_delay: Duration,
     /// When the current batch of HEADs is relayed, or `None` if no HEAD is waiting.
     relay_at: Option<Instant>,
@@ -268,8 +266,8 @@ impl Heads {
         self.run_due_tasks();
     }
 
-    /// Sets the capability flags that this bot advertises in its status report (HEAD). They are the
-    /// same flags as in the link handshake.
+    /// Sets the capability flags that this bot advertises in its HEAD. They are the same flags as
+    /// in the link handshake.
     pub fn set_capabilities(&mut self, now: Now, capabilities: u8) {
         self.advance_time(now);
         self.local.update(|state| state.capabilities = capabilities);
@@ -288,7 +286,6 @@ impl Heads {
         Ok(())
     }
 
-    /// Replaces the metadata (bot info) that this bot publishes, given in encoded form.
     pub(crate) fn set_info_bytes(&mut self, now: Now, info: Bytes) {
         self.advance_time(now);
         self.local
@@ -332,8 +329,8 @@ impl Heads {
         .min()
     }
 
-    /// Iterates over the newest known status report (HEAD) of each member, in order of member id.
-    /// This bot's own is included once it has published one.
+    /// Iterates over the newest known HEAD of each member, in order of member id. This bot's own is
+    /// included once it has published one.
     pub fn iter(&self) -> impl Iterator<Item = HeadEntry> {
         self.table.iter().map(|(_, entry)| self.to_entry(entry))
     }
@@ -350,16 +347,16 @@ impl Heads {
         Some(self.to_entry(self.table.get(self.table.index_of(member)?)?))
     }
 
-    /// Returns the metadata (bot info) that `member` publishes, or `None` if the member publishes
-    /// none, or the metadata has not arrived or cannot be decoded.
+    /// Returns the bot info that `member` publishes, or `None` if the member publishes none, or the
+    /// metadata has not arrived or cannot be decoded.
     #[must_use]
     pub fn info(&self, member: &BotId) -> Option<BotInfo> {
         let entry = self.table.get(self.table.index_of(member)?)?;
         BotInfo::from_bytes(self.info_cache.get(&entry.head.state().info_hash)?).ok()
     }
 
-    /// Returns the version of this bot's latest status report (HEAD). The sequence number is 0
-    /// until the first report after a restart is published.
+    /// Returns the version of this bot's latest HEAD. The sequence number is 0 until the first HEAD
+    /// after a restart is published.
     #[must_use]
     pub const fn version(&self) -> HeadVersion {
         self.local.version
@@ -371,8 +368,7 @@ impl Heads {
         &self.local.state
     }
 
-    /// Converts a stored status report (HEAD) to the form that the public API returns, with the
-    /// report's age as of the last input.
+    /// Adds the HEAD's age as of the last input.
     fn to_entry(&self, entry: &TableEntry) -> HeadEntry {
         let age = Duration::from_secs(entry.age_at(self.now.instant).into());
         HeadEntry {
@@ -417,7 +413,7 @@ impl Heads {
         }
     }
 
-    /// Sends the requests for missing member metadata (GET_INFO) that are due (H-12.3).
+    /// Sends the GET_INFO requests that are due (H-12.3).
     fn request_missing_info(&mut self) {
         let links: Vec<LinkId> = self.peers.keys().copied().collect();
         for (link, hashes) in self.info_cache.due_requests(self.now.instant, &links) {
@@ -427,8 +423,7 @@ impl Heads {
         }
     }
 
-    /// Evicts the cached member metadata (bot info) whose hash appears neither in a stored HEAD nor
-    /// in this bot's own state.
+    /// Evicts the bot info whose hash appears neither in a stored HEAD nor in this bot's own state.
     fn evict_unreferenced_info(&mut self) {
         let mut referenced: BTreeSet<BotInfoHash> = self
             .table

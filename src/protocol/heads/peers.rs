@@ -14,15 +14,15 @@ use crate::time::Instant;
 /// Maximum number of gossip control messages, such as anti-entropy digests and requests, that are
 /// queued per link. A responsive peer needs one or two.
 const MAX_QUEUED_MESSAGES: usize = 32;
-/// Maximum number of responses with member metadata (INFO) that are queued per link.
+/// Maximum number of INFO messages that are queued per link.
 const MAX_QUEUED_INFO: usize = 1_024;
 
 /// HEAD gossip state of one open link.
 pub(super) struct HeadPeer {
     pub(super) id: BotId,
     pub(super) is_eager: bool,
-    /// Members whose newest status report (HEAD) is due to be sent on this link. Each report is
-    /// looked up only when the link has capacity, so it is never outdated.
+    /// The members whose HEADs are to be sent. Each HEAD is looked up only when the link has
+    /// capacity, so it is never outdated.
     pub(super) due: BTreeSet<MemberIndex>,
     /// Members whose newest HEAD is being held back briefly, to be relayed on this link in a batch.
     pub(super) delayed: BTreeSet<MemberIndex>,

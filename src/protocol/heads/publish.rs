@@ -1,5 +1,5 @@
-//! Publishes and persists this bot's own status report (HEAD, H-2 to H-4), and detects a rollback
-//! of its stored state (H-13) or another process using its key (H-8).
+//! Publishes and persists this bot's own HEAD (H-2 to H-4), and detects a rollback of its stored
+//! state (H-13) or another process using its key (H-8).
 
 use alloc::vec::Vec;
 use core::ops::Range;
@@ -22,8 +22,7 @@ use crate::wire::{Codec, struct_codec};
 const REFRESH_INTERVAL: Duration = Duration::from_secs(300);
 /// Minimum interval between two HEADs of this bot (H-3.3).
 const MIN_PUBLISH_INTERVAL: Duration = Duration::from_secs(1);
-/// Allowance in seconds for error in the reported age of a gossiped status report (HEAD), which
-/// each relay rounds down (H-8.1).
+/// Allowance for the error in the age of a HEAD, which each relay rounds down (H-8.1).
 const AGE_ERROR_SECS: u64 = 3;
 
 /// How long this bot keeps checking whether its stored state was rolled back, counted from the
@@ -31,8 +30,7 @@ const AGE_ERROR_SECS: u64 = 3;
 ///
 /// By then neighbours have reported this bot's previous HEAD.
 const ROLLBACK_DETECTION_PERIOD: Duration = Duration::from_secs(130);
-/// Maximum number of tracked ranges of status report versions that this bot believes it never
-/// signed, for detecting a storage rollback. Each restart without a connection adds a range.
+/// Bounds [`LocalHead::unknown_ranges`]. Each restart without a connection adds a range.
 const MAX_UNKNOWN_RANGES: usize = 4;
 
 /// Number of random low bits in an incarnation number (H-2.1).
@@ -61,8 +59,7 @@ struct_codec!(StoredHead {
 });
 struct_codec!(Range<HeadVersion> { start, end });
 
-/// The state of this bot's own status report (HEAD): its contents, version and publication
-/// schedule, and the check for a rollback of the stored state.
+/// The contents, version and schedule of this bot's own HEAD, and the check for a rollback.
 pub(super) struct LocalHead {
     pub(super) state: HeadState,
     /// The status that this bot reported in its last published HEAD.
@@ -77,8 +74,8 @@ pub(super) struct LocalHead {
     previous: Option<HeadVersion>,
     /// `true` once a neighbour has shown a HEAD of the run that wrote the stored state.
     is_previous_run_confirmed: bool,
-    /// Ranges of status report (HEAD) versions that this bot never signed, according to its stored
-    /// state. Receiving an own report with such a version proves a storage rollback.
+    /// The versions that this bot never signed, according to its stored state. Receiving an own
+    /// HEAD with such a version proves a rollback.
     ///
     /// The ranges are persisted, so that a rollback is still detected if the bot restarts before it
     /// has connected to anyone (H-13.2).
@@ -86,8 +83,7 @@ pub(super) struct LocalHead {
     /// When this bot stops checking for a rollback of its stored state, or `None` if no neighbour
     /// has sent a message yet.
     detection_ends_at: Option<Instant>,
-    /// `true` if a rollback of this bot's stored state was detected in this run or shortly before
-    /// it: a neighbour held a status report that this bot signed but does not remember.
+    /// `true` if a rollback was detected in this run or shortly before it.
     pub(super) rollback_detected: bool,
     /// `true` if this bot's status has changed in a way that requires publishing a new HEAD
     /// (H-3.1).
@@ -101,8 +97,7 @@ pub(super) struct LocalHead {
 }
 
 impl LocalHead {
-    /// Creates the state of this bot's own status report (HEAD), with an incarnation number above
-    /// the one saved in `stored`. An unreadable storage item counts as absent.
+    /// Starts an incarnation above the one in `stored`. An unreadable item counts as absent.
     pub(super) fn new(id: &BotId, now: Now, stored: Option<&Bytes>, random: &mut Random) -> Self {
         let stored: Option<StoredHead> =
             stored.and_then(|value| storage::decode_item_as(id, Heads::STORAGE_KEY, value).ok());
@@ -161,16 +156,14 @@ impl LocalHead {
         }
     }
 
-    /// Applies `change` to this bot's status, and schedules a new status report (HEAD) if the
-    /// status actually changed.
+    /// Applies `change`, and schedules a HEAD if it had an effect.
     pub(super) fn update(&mut self, change: impl FnOnce(&mut HeadState)) {
         let before = self.state;
         change(&mut self.state);
         self.is_changed |= self.state != before;
     }
 
-    /// Returns when this bot's next status report (HEAD) is due, or `None` while its new
-    /// incarnation number is not yet persisted.
+    /// Returns when the next HEAD is due, or `None` while the incarnation is not durable.
     pub(super) fn wake_at(&self) -> Option<Instant> {
         let at = if self.is_changed {
             self.rate_limited_until
@@ -185,15 +178,12 @@ impl Heads {
     /// Key of the storage item that holds the version of this bot's latest HEAD.
     pub const STORAGE_KEY: &[u8] = b"heads/incarnation";
 
-    /// Persists this bot's new incarnation number, and publishes no status report (HEAD) until that
-    /// write is durable (H-2.2).
+    /// Persists a new incarnation. No HEAD is published until that write is durable (H-2.2).
     pub(super) fn persist_incarnation(&mut self) {
         self.local.is_durable = false;
         self.persist_version();
     }
 
-    /// Asks the host to persist the version of this bot's latest status report (HEAD), along with
-    /// the state needed to detect a storage rollback.
     fn persist_version(&mut self) {
         let stored = StoredHead {
             version: self.local.version,
@@ -220,6 +210,7 @@ impl Heads {
         self.local.is_changed = false;
         self.local.published = self.local.state;
         self.local.version.seq = self.local.version.seq.saturating_add(1);
+        // From 90 % to 110 % of the interval, so that bots which started together drift apart.
         let jitter_range = u64::try_from(REFRESH_INTERVAL.as_nanos() / 5).unwrap_or(u64::MAX);
         self.local.publish_at =
             now + REFRESH_INTERVAL * 9 / 10 + Duration::from_nanos(self.random.below(jitter_range));
@@ -282,8 +273,8 @@ impl Heads {
         self.local.previous.is_some() && self.local.is_previous_run_confirmed
     }
 
-    /// Checks whether a received status report (HEAD) signed by this bot has a version that the bot
-    /// does not remember signing, which reveals a storage rollback (H-13).
+    /// Checks whether a received HEAD signed by this bot has a version that the bot does not
+    /// remember signing, which reveals a storage rollback (H-13).
     ///
     /// # Errors
     ///
@@ -309,8 +300,7 @@ impl Heads {
         Ok(())
     }
 
-    /// Raises this bot's incarnation number above `incarnation`, so that its future status reports
-    /// (HEADs) supersede any signed under that number.
+    /// Starts an incarnation whose HEADs supersede those of `incarnation`.
     fn start_incarnation_after(&mut self, incarnation: u64) {
         self.local.version = HeadVersion {
             incarnation: next_incarnation(self.now.wall, incarnation, &mut self.random),
@@ -320,8 +310,8 @@ impl Heads {
         self.persist_incarnation();
     }
 
-    /// Handles a valid status report (HEAD) that was signed with this bot's key but is newer than
-    /// any that this process has published (H-8).
+    /// Handles a valid HEAD of this bot's key that is newer than any which this process has
+    /// published (H-8).
     pub(super) fn handle_newer_own_head(&mut self, head: Head, age: u32) {
         let HeadVersion { incarnation, .. } = head.version();
         let uptime_secs = self.now.instant.since(self.local.started_at).as_secs();

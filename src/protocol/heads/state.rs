@@ -12,7 +12,7 @@ use crate::wire::{Codec, struct_codec};
 
 /// Length of an encoded HEAD in bytes, including its signature.
 pub const HEAD_LEN: usize = 150;
-/// Length in bytes of the author's id, with which an encoded status report (HEAD) starts.
+/// Length in bytes of the author's id, with which an encoded HEAD starts.
 ///
 /// A prefix would not do: an attacker can generate two keys that share one, and a valid HEAD of one
 /// key would then look forged to a bot that takes it for the other's.
@@ -29,7 +29,7 @@ pub struct HeadVersion {
     /// The number that identifies the author's current run, and increases with each restart (H-2).
     /// The upper 42 bits are normally the start time in Unix milliseconds, and the rest is random.
     pub incarnation: u64,
-    /// Sequence number of the status report (HEAD) since its author's last restart, starting at 1.
+    /// Sequence number of the HEAD since its author's last restart, starting at 1.
     pub seq: u32,
 }
 
@@ -210,7 +210,6 @@ impl fmt::Debug for Head {
     }
 }
 
-/// Returns the bytes that the signature of a status report (HEAD) with this `body` covers.
 fn signed_bytes(community: &CommunityId, body: &[u8]) -> Box<[u8]> {
     [DOMAIN, community.as_bytes(), body].concat().into()
 }

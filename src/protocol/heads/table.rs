@@ -10,8 +10,7 @@ use crate::crypto::sha256;
 use crate::identity::BotId;
 use crate::time::Instant;
 
-/// Length in seconds of the window after an anti-entropy digest's cutoff time in which status
-/// reports (HEADs) count as too recent to be included in the digest (H-10.2).
+/// How long after a digest's cutoff HEADs count as too recent to be included (H-10.2).
 ///
 /// A HEAD dated even later comes from a wrong clock, and is included regardless of its time.
 const MAX_AHEAD_SECS: u32 = 60;
@@ -26,18 +25,17 @@ pub(super) struct TableEntry {
     pub(super) head: Head,
     /// When the HEAD was received or, for this bot's own HEAD, signed.
     pub(super) received_at: Instant,
-    /// Age in seconds that the relaying neighbour reported for this status report (HEAD) when it
-    /// arrived.
+    /// The age in seconds that the neighbour reported when the HEAD arrived.
     pub(super) age: u32,
     /// Lowest hop count with which the HEAD was received.
     pub(super) hops: u8,
     /// The neighbour that delivered the HEAD first, or `None` if this bot signed it.
     pub(super) via: Option<BotId>,
-    /// Rate limiter state for one author's status reports (HEADs): the theoretical arrival time of
-    /// the next report, ignoring the burst allowance (H-6.4).
+    /// The state of the author's rate limit: the theoretical arrival time of its next HEAD,
+    /// ignoring the burst allowance (H-6.4).
     pub(super) next_accept_at: Instant,
-    /// `true` if the author is proven to have equivocated in the incarnation in which it signed
-    /// this status report (HEAD). Anti-entropy digests then omit the report.
+    /// `true` if the author is proven to have equivocated in this HEAD's incarnation. Digests then
+    /// omit the HEAD.
     pub(super) has_equivocated: bool,
     /// First 8 bytes of the hash of the HEAD's body.
     tag: u64,
@@ -110,8 +108,6 @@ impl TableEntry {
         }
     }
 
-    /// Returns the author, version and truncated hash by which anti-entropy lists this status
-    /// report (HEAD).
     pub(super) fn summary(&self) -> HeadSummary {
         let raw = RawHead(*self.head.as_bytes());
         HeadSummary {
@@ -134,8 +130,8 @@ fn tag(head: &Head) -> u64 {
         .fold(0, |value, byte| value << 8 | u64::from(*byte))
 }
 
-/// Salts the truncated hash of a status report (HEAD) with the non-linear SplitMix64 finaliser, so
-/// that an attacker cannot choose reports that cancel out in an anti-entropy digest.
+/// Salts the truncated hash of a HEAD with the non-linear SplitMix64 finaliser, so that an attacker
+/// cannot choose HEADs that cancel out in a digest.
 const fn mix(tag: u64, salt: u32) -> u64 {
     let mut z = tag ^ (salt as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15);
     z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);

@@ -17,14 +17,12 @@ use crate::util::head_order::{HeadOrder, compare_heads};
 
 /// Maximum number of stored equivocation proofs, with at most one per author (H-9.4).
 const MAX_PROOFS: usize = 64;
-/// Rate limit for one author's status reports (HEADs): the average interval at which new ones are
-/// accepted (H-6.4).
+/// The average interval at which new HEADs of one author are accepted (H-6.4).
 const ACCEPT_INTERVAL: Duration = Duration::from_secs(1);
-/// Burst size of the per-author rate limit: how many new status reports (HEADs) of one author are
-/// accepted in quick succession (H-6.4).
+/// How many new HEADs of one author are accepted in quick succession (H-6.4).
 const ACCEPT_BURST: u32 = 5;
-/// How long after an author has equivocated this bot ignores the author's status reports (HEADs)
-/// and any further equivocation proofs against that author (H-9).
+/// How long after an author has equivocated this bot ignores the author's HEADs and any further
+/// equivocation proofs against that author (H-9).
 ///
 /// This limits how often one member can cause a proof to be flooded.
 const EQUIVOCATION_PENALTY: Duration = Duration::from_secs(60);
@@ -266,8 +264,8 @@ impl Heads {
         }
     }
 
-    /// Schedules a member's new status report (HEAD) for the next gossip batch on all eager links,
-    /// except the links to the report's author and to the neighbour that sent it (H-7.1).
+    /// Schedules a new HEAD for the next batch on all eager links, except those to its author and
+    /// to its sender (H-7.1).
     fn schedule_relay(&mut self, from: LinkId, index: MemberIndex) {
         let author = self.table.member(index);
         for (link, peer) in &mut self.peers {
@@ -341,8 +339,8 @@ impl Heads {
         Ok(())
     }
 
-    /// Handles member metadata (bot info) that this bot requested: caches it, forwards it to the
-    /// peers that are waiting for it, and notifies the application.
+    /// Caches requested bot info, forwards it to the peers that are waiting for it, and notifies
+    /// the application.
     fn handle_info(&mut self, info: Bytes) {
         let Some((hash, waiting, authors)) = self.info_cache.handle_response(info) else {
             debug!("dropping unrequested bot info");
@@ -356,7 +354,6 @@ impl Heads {
         }
     }
 
-    /// Queues the member metadata (bot info) with this hash for sending on the link `to`.
     fn send_info(&mut self, to: LinkId, hash: BotInfoHash) {
         if let Some(peer) = self.peers.get_mut(&to) {
             peer.queue_info(hash);

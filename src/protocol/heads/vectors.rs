@@ -344,8 +344,8 @@ fn rejected() -> Vec<Value> {
         .collect()
 }
 
-/// Generates test vectors for anti-entropy digests over the status reports (HEADs) of twenty
-/// members, every third of which publishes a second report 10 s later.
+/// Generates test vectors for anti-entropy digests over the HEADs of twenty members, every third of
+/// which publishes a second HEAD 10 s later.
 fn digest_vectors() -> Value {
     let mut ids: Vec<(BotId, u8)> = (1..=20).map(|seed| (identity(seed).id(), seed)).collect();
     ids.sort_unstable();

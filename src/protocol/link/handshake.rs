@@ -224,7 +224,7 @@ fn open_proof<'a>(
         .open(0, header, sealed)
         .ok_or(PeerError::DecryptFailed)?;
     let (proof, params) = IdentityProof::decode(text)?;
-    // L-6
+    // L-6: verifiers disagree about non-canonical keys, and anyone can sign for one of small order.
     if !is_wire_key(&proof.id) {
         return Err(PeerError::BadSignature);
     }
@@ -237,8 +237,7 @@ fn open_proof<'a>(
     Ok((proof, params))
 }
 
-/// The client's handshake state after sending the first message (CONNECT), while it waits for the
-/// server's response (CONNECT+ACK).
+/// The client's state between sending CONNECT and receiving CONNECT+ACK.
 pub(super) struct WaitConnectAck {
     prologue: Prologue,
     channel_bound: bool,
@@ -289,10 +288,9 @@ impl WaitConnectAck {
         }
     }
 
-    /// Processes the server's handshake response (CONNECT+ACK), and writes the client's
-    /// authentication (ACK) and a random challenge string to `out`.
+    /// Processes CONNECT+ACK, and writes ACK and a random challenge string to `out`.
     ///
-    /// The server is fully authenticated before the client reveals its identity (rule L-19).
+    /// The server is fully authenticated before the client reveals its identity (L-19).
     pub(super) fn handle_connect_ack(
         self,
         config: &HandshakeConfig,
@@ -371,8 +369,7 @@ impl WaitConnectAck {
     }
 }
 
-/// The client's handshake state after authenticating itself and sending its challenge string, while
-/// it waits for the server's admission (OK) or refusal (KO).
+/// The client's state between sending ACK and its challenge, and receiving OK or KO.
 pub(super) struct WaitVerdict {
     authenticated: AuthenticatedPeer,
     records: RecordLayer,
@@ -392,8 +389,7 @@ impl WaitVerdict {
         self.records.sealer.seal_with(now, out, write);
     }
 
-    /// Processes the server's final handshake message, an admission (OK) or a refusal (KO). After a
-    /// valid admission, returns the state of the established link.
+    /// Processes OK or KO. After a valid OK, returns the state of the established link.
     pub(super) fn handle_verdict(
         mut self,
         header: &[u8; HEADER_LEN],
@@ -418,8 +414,7 @@ impl WaitVerdict {
     }
 }
 
-/// The server's handshake state after receiving a valid first message (CONNECT), while the caller
-/// decides whether to respond.
+/// The server's state after a valid CONNECT, while the caller decides whether to respond.
 pub(super) struct ConnectReceived {
     prologue: Prologue,
     channel_bound: bool,
@@ -430,12 +425,11 @@ pub(super) struct ConnectReceived {
 }
 
 impl ConnectReceived {
-    /// Validates the client's first handshake message, CONNECT, without any public-key operation
-    /// (rule L-17).
+    /// Validates CONNECT without any public-key operation (L-17).
     ///
     /// If the outer `Result` is an error, the server closes the link silently. If the inner one is,
-    /// the server sends a cleartext refusal (KO) with that code, because the client has shown that
-    /// it knows the community id.
+    /// the server sends a cleartext KO with that code, because the client has shown that it knows
+    /// the community id.
     pub(super) fn handle_connect(
         config: &HandshakeConfig,
         binding: &ChannelBinding,
@@ -464,8 +458,7 @@ impl ConnectReceived {
         }))
     }
 
-    /// Writes the server's handshake response, CONNECT+ACK, to `out`. This costs one X25519
-    /// exchange and one signature.
+    /// Writes CONNECT+ACK to `out`. This costs one X25519 exchange and one signature.
     pub(super) fn send_connect_ack(
         self,
         config: &HandshakeConfig,
@@ -511,15 +504,14 @@ impl ConnectReceived {
     }
 }
 
-/// Writes an unencrypted handshake refusal (KO frame) to `out`. `retry_after` is in seconds.
+/// `retry_after` is in seconds.
 pub(super) fn write_cleartext_ko(code: CloseCode, retry_after: u32, out: &mut BytesMut) {
     put_header(out, FrameKind::CleartextKo, 5);
     out.put_u8(code.to_wire());
     out.put_u32(retry_after);
 }
 
-/// Decodes an unencrypted handshake refusal (KO frame) into its close code and its capped retry
-/// delay.
+/// Returns the close code and the capped retry delay.
 pub(super) fn read_cleartext_ko(body: &[u8]) -> Result<(CloseCode, Duration), PeerError> {
     let &[code, ref retry_after_secs @ ..] = body else {
         return Err(PeerError::BadFrame);
@@ -539,8 +531,7 @@ pub(super) fn read_cleartext_ko(body: &[u8]) -> Result<(CloseCode, Duration), Pe
     }
 }
 
-/// The server's handshake state after sending its response (CONNECT+ACK), while it waits for the
-/// client to authenticate itself (ACK).
+/// The server's state between sending CONNECT+ACK and receiving ACK.
 pub(super) struct WaitAck {
     channel_bound: bool,
     kind: LinkKind,
@@ -550,8 +541,7 @@ pub(super) struct WaitAck {
 }
 
 impl WaitAck {
-    /// Processes the client's second handshake message (ACK): authenticates the client, and derives
-    /// the link's traffic keys (rule L-22).
+    /// Authenticates the client by its ACK, and derives the traffic keys (L-22).
     pub(super) fn handle_ack(
         self,
         config: &HandshakeConfig,
@@ -634,8 +624,8 @@ pub(super) struct PeerAuthenticated {
 }
 
 impl PeerAuthenticated {
-    /// Completes the server's handshake: writes the admission message (OK), which echoes the
-    /// client's challenge string reversed, to `out`, and returns the state of the established link.
+    /// Writes OK, with the client's challenge string reversed, to `out`, and returns the state of
+    /// the established link.
     pub(super) fn admit(
         mut self,
         now: Instant,
@@ -647,7 +637,7 @@ impl PeerAuthenticated {
         (self.authenticated, self.records)
     }
 
-    /// Writes an encrypted handshake refusal (KO record) to `out`. `retry_after` is in seconds.
+    /// Writes an encrypted KO to `out`. `retry_after` is in seconds.
     pub(super) fn refuse(
         mut self,
         now: Instant,

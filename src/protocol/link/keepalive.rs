@@ -187,13 +187,14 @@ impl Keepalive {
             self.restart_timers(now);
             return Ok(false);
         }
-        // L-47, L-48
+        // L-47, L-48: the peer has not answered a probe, or too many PINGs.
         if self.probe_deadline.is_some_and(|probe| probe <= now)
             || self.outstanding.len() >= MAX_OUTSTANDING_PINGS
         {
             return Err(PeerError::IdleTimeout);
         }
-        // L-42, L-43
+        // L-42, L-43: only the server sends PING when idle, so a client that hears nothing gives
+        // up.
         match (self.side, self.ping_sent_at) {
             (Side::Client, _) => Err(PeerError::IdleTimeout),
             (Side::Server, None) => Ok(true),

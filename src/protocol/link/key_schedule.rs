@@ -54,8 +54,7 @@ impl fmt::Debug for ChannelBinding {
     }
 }
 
-/// Derives from the community id the key for the MAC that authenticates the first handshake message
-/// (CONNECT).
+/// Derives the key for the MAC of CONNECT from the community id.
 pub(super) fn tag_key(community: &CommunityId) -> Zeroizing<[u8; 32]> {
     let mut key = Zeroizing::new([0; 32]);
     expand(

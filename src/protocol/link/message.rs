@@ -19,9 +19,9 @@ pub const MAX_CREDENTIALS_LEN: usize = 1024;
 /// L-24).
 pub const MAX_CHALLENGE_LEN: usize = 256;
 
-/// Length in bytes of the truncated HMAC in the client's first handshake message (CONNECT).
+/// Length of the truncated HMAC in CONNECT.
 pub(super) const TAG_LEN: usize = 16;
-/// Length in bytes of the cleartext part of the server's handshake response (CONNECT+ACK).
+/// Length of the cleartext part of CONNECT+ACK.
 const CONNECT_ACK_HEADER_LEN: usize = 66;
 
 /// The kind of link that a client asks for, which determines the messages that the link carries.
@@ -139,8 +139,7 @@ impl PeerParams {
     }
 }
 
-/// The fields of the client's first handshake message (CONNECT), except for the trailing MAC. The
-/// specification calls them `head1`.
+/// The fields of CONNECT before its MAC. The specification calls them `head1`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct ConnectHeader {
     /// The lowest and the highest protocol version that the client offers.
@@ -190,8 +189,7 @@ impl ConnectHeader {
     }
 }
 
-/// The cleartext fields of the server's handshake response (CONNECT+ACK). The specification calls
-/// them `head2`.
+/// The cleartext fields of CONNECT+ACK. The specification calls them `head2`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct ConnectAckHeader {
     pub(super) version: u8,
@@ -210,8 +208,8 @@ impl ConnectAckHeader {
         out
     }
 
-    /// Splits the server's handshake response (CONNECT+ACK) into its decoded cleartext header, the
-    /// header's raw bytes, and the encrypted remainder that authenticates the server.
+    /// Splits CONNECT+ACK into its decoded header, the header's raw bytes, and the encrypted
+    /// remainder that authenticates the server.
     pub(super) fn split(
         body: &mut [u8],
     ) -> Result<(Self, [u8; CONNECT_ACK_HEADER_LEN], &mut [u8]), PeerError> {

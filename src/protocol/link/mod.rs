@@ -61,8 +61,7 @@ pub const MAX_MESSAGE_LEN: usize = MAX_PLAINTEXT - 1;
 /// authenticated message (rule L-58).
 const MAX_RETRY_AFTER: Duration = Duration::from_secs(3600);
 
-/// Upper bound on the retry delay in an unencrypted handshake refusal (KO), which an on-path
-/// attacker can forge (rule L-29).
+/// Upper bound on the retry delay in a cleartext KO, which an on-path attacker can forge (L-29).
 const MAX_UNAUTHENTICATED_RETRY_AFTER: Duration = Duration::from_secs(60);
 
 /// Converts the retry delay in a peer's authenticated refusal or CLOSE from seconds to a duration,
@@ -277,7 +276,7 @@ impl Link {
                 State::ConnectReceived(_) => return Ok(LinkStep::ConnectReceived),
                 State::PeerAuthenticated(_) => return Ok(LinkStep::PeerAuthenticated),
                 State::Closed => {
-                    // L-50
+                    // L-50: a closed link discards its input.
                     *input = &[];
                     return Ok(LinkStep::NeedMore);
                 }
@@ -585,7 +584,7 @@ impl Link {
 
     /// Marks the link as established after a successful handshake, and starts its keepalive timers.
     fn open(&mut self, now: Instant, authenticated: AuthenticatedPeer, records: RecordLayer) {
-        // L-44
+        // L-44: both ends use the longer intervals if either is mobile.
         let mobile = [&authenticated.params, self.config.params()]
             .iter()
             .any(|params| params.capabilities.contains(Capabilities::MOBILE));
@@ -642,7 +641,7 @@ impl OpenState {
                 return Ok(Some(body.split().freeze()));
             }
             Plaintext::Ping(nonce) => {
-                // L-45
+                // L-45: every PING gets an ECHO with its nonce.
                 let nonce = *nonce;
                 self.records.sealer.seal(now, out, Plaintext::Echo(&nonce));
                 self.keepalive.handle_sent(now);

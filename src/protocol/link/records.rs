@@ -161,7 +161,7 @@ impl Opener {
         header: &[u8; HEADER_LEN],
         sealed: &'a mut [u8],
     ) -> Result<&'a [u8], PeerError> {
-        // L-41
+        // L-41: the peer should have changed keys by now.
         if self.0.counter >= RECORDS_PER_KEY {
             return Err(PeerError::KeyLimitExceeded);
         }
@@ -180,8 +180,8 @@ impl Opener {
     }
 }
 
-/// Length in bytes, excluding the type byte, to which the server pads its final handshake message,
-/// so that an eavesdropper cannot tell an admission (OK) from a refusal (KO).
+/// The length, excluding the type byte, to which OK and KO are padded, so that an eavesdropper
+/// cannot tell them apart.
 const VERDICT_LEN: usize = 2 + MAX_CHALLENGE_LEN;
 
 /// Maximum body length in bytes of the first encrypted record in each direction: the client's
@@ -194,8 +194,7 @@ pub(super) enum Plaintext<'a> {
     /// The client's first encrypted record: a random handshake challenge string, which the server
     /// must return reversed.
     Challenge(&'a str),
-    /// The server's final handshake message if it admits the client. Holds the client's challenge
-    /// string, reversed.
+    /// OK, with the client's challenge string reversed.
     Ok(&'a str),
     /// The server refuses the client, with a close code and a retry-after in seconds.
     Ko(CloseCode, u32),
@@ -229,7 +228,7 @@ impl<'a> Plaintext<'a> {
         match kind {
             record_type::MESSAGE => Ok(Self::Message(body)),
             record_type::CHALLENGE => {
-                // L-24
+                // L-24: a challenge is neither empty nor longer than the limit.
                 if body.is_empty() || body.len() > MAX_CHALLENGE_LEN {
                     return Err(PeerError::BadChallenge);
                 }

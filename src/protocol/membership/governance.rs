@@ -221,7 +221,7 @@ impl MembershipState {
         let member = self.member(author).ok_or(InvalidTransaction::NotAMember)?;
         let require = |condition: bool, error| if condition { Ok(()) } else { Err(error) };
         match operation {
-            // M-10
+            // M-10: opening a proposal.
             Operation::Propose {
                 stamp,
                 change,
@@ -237,7 +237,7 @@ impl MembershipState {
                 )?;
                 self.check_change(change)
             }
-            // M-11
+            // M-11: casting or revising a vote.
             Operation::Vote {
                 proposal, revision, ..
             } => {
@@ -250,12 +250,12 @@ impl MembershipState {
                     InvalidTransaction::TooManyRevisions,
                 )
             }
-            // M-12
+            // M-12: only the author can withdraw a proposal.
             Operation::Withdraw { proposal } => {
                 let is_author = self.open_proposal(proposal)?.author == *author;
                 require(is_author, InvalidTransaction::NotTheAuthor)
             }
-            // M-13
+            // M-13: a member leaves or steps down without a vote.
             Operation::Leave { stamp, departure } => {
                 require(*stamp == member.stamp, InvalidTransaction::Outdated)?;
                 let is_noop =
@@ -264,7 +264,7 @@ impl MembershipState {
                 let is_viable = self.is_viable_without(&[*author], &self.rules);
                 require(is_viable, InvalidTransaction::TooFewValidators)
             }
-            // M-14
+            // M-14: a member asks to become a validator.
             Operation::Activate { stamp } => {
                 require(*stamp == member.stamp, InvalidTransaction::Outdated)?;
                 let may_activate = matches!(
@@ -289,7 +289,7 @@ impl MembershipState {
                 Some(proposal) if proposal.id == *id => Ok(()),
                 _ => Err(InvalidTransaction::ProposalNotOpen(id.number)),
             },
-            // M-17
+            // M-17: validators attest that a member is absent.
             Observation::Absent { key, stamp } => {
                 let member = self
                     .member(key)
@@ -491,7 +491,8 @@ impl Execution {
                 }
             }
         }
-        // M-18.2
+        // M-18.2: at the deadline, a majority of the votes cast suffices if there are enough in
+        // favour.
         let tally = self.state.tally(&proposal);
         if passes_early(&tally) || (tally.yes > tally.no && tally.yes >= tally.thresholds.min_yes) {
             self.enact(&proposal);

@@ -19,8 +19,7 @@ use crate::util::backoff;
 const MIN_OUTBOUND_MESH_LINKS: usize = 2;
 /// Number of mesh neighbours below which a bot dials for more (N-4).
 pub(super) const MIN_MESH_DEGREE: usize = 4;
-/// Number of backup (standby) parents to which a bot stays connected in the spanning tree topology,
-/// so that it can replace a failed parent at once (N-3.4).
+/// Number of standby parents in hub mode, one of which can replace a failed parent at once (N-3.4).
 pub(super) const STANDBY_PARENTS: usize = 3;
 /// Maximum number of dials that the overlay has in progress at once.
 pub(super) const MAX_CONCURRENT_DIALS: usize = 3;
@@ -33,15 +32,15 @@ const MAX_DISCOVERY_INTERVAL: Duration = Duration::from_secs(240);
 const ECLIPSE_PROBE_INTERVAL: Duration = Duration::from_secs(3);
 /// Time for which a member is not dialled again after a short-lived peer discovery link with it.
 const REDISCOVERY_DELAY: Duration = Duration::from_secs(60);
-/// Number of fruitless peer discovery attempts after which a bot that already has a parent in the
-/// spanning tree stops looking for backup (standby) parents.
+/// Number of fruitless attempts after which a bot that has a parent stops looking for standby
+/// parents.
 ///
 /// There may be no candidate at all, because all other members can be its descendants.
 const MAX_STANDBY_ATTEMPTS: u8 = 8;
 /// Maximum lifetime of a link that was opened only for peer discovery (N-6.1).
 const DISCOVERY_LINK_TIMEOUT: Duration = Duration::from_secs(20);
-/// Number of regular overlay dials per extra dial to a member that has sent no status report for an
-/// hour, and may therefore be in another partition (N-6.6).
+/// Number of regular dials per extra dial to a silent member, which may be in another partition
+/// (N-6.6).
 const SILENT_DIAL_RATIO: usize = 4;
 /// Maximum interval between the dials with which a bot without links, or the root of a partition,
 /// looks for unreachable members (N-6.7).
@@ -66,8 +65,7 @@ pub(super) struct Discovery {
     failures: u8,
     /// Total number of dials that the overlay has started, wrapping on overflow.
     dials: usize,
-    /// Round-robin counter that selects which of the members without a status report in the last
-    /// hour is dialled next.
+    /// Selects the next silent member to dial, in turn.
     silent_rotation: usize,
 }
 

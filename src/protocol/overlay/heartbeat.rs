@@ -1,5 +1,4 @@
-//! Signs and verifies the heartbeats of the overlay root, the elected leader of a network partition
-//! (N-1.3).
+//! Signs and verifies the heartbeats of roots (N-1.3).
 
 use alloc::boxed::Box;
 use alloc::sync::Arc;
@@ -8,16 +7,14 @@ use super::message::{OverlayMessage, RootHeartbeat};
 use crate::crypto::{CryptoProvider, Signer};
 use crate::identity::{BotId, CommunityId, Identity};
 
-/// Signs and verifies the heartbeats of overlay roots (partition leaders), caching the last signed
-/// and the last verified one to avoid repeated work.
+/// Caches the last signed and the last verified heartbeat, because each is sent and received on
+/// several links.
 pub(super) struct HeartbeatAuth {
     community: CommunityId,
     crypto: Arc<dyn CryptoProvider>,
     signer: Box<dyn Signer>,
-    /// The last heartbeat that this bot signed as the overlay root (partition leader).
     last_signed: Option<RootHeartbeat>,
-    /// The last heartbeat of an overlay root (partition leader) whose signature was verified,
-    /// cached so that further copies need no verification.
+    /// The last heartbeat whose signature was verified.
     last_verified: Option<RootHeartbeat>,
 }
 
@@ -37,8 +34,8 @@ impl HeartbeatAuth {
         }
     }
 
-    /// Signs the heartbeat in an outgoing POSITION message if this bot is the overlay root
-    /// (partition leader). Leaves other messages unchanged.
+    /// Signs the heartbeat in an outgoing POSITION message if this bot is the root. Leaves other
+    /// messages unchanged.
     pub(super) fn sign(&mut self, local_id: &BotId, message: &mut OverlayMessage) {
         let OverlayMessage::Position(position) = message else {
             return;
@@ -57,10 +54,7 @@ impl HeartbeatAuth {
         self.last_signed = Some(signed);
     }
 
-    /// Returns `false` if `message` is an overlay position report that contains a partition
-    /// leader's heartbeat with an invalid signature.
-    ///
-    /// Each heartbeat arrives from several neighbours, so the last valid one is not verified again.
+    /// Returns `false` if `message` is a POSITION whose heartbeat has an invalid signature.
     pub(super) fn verify(&mut self, message: &OverlayMessage) -> bool {
         let OverlayMessage::Position(position) = message else {
             return true;

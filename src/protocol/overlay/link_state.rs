@@ -42,10 +42,9 @@ pub(super) struct OverlayLink {
     pub(super) role: Role,
     /// The overlay role that this bot has for the peer, such as parent or mesh neighbour.
     pub(super) local_role: Role,
-    /// The peer's last reported partition, spanning tree path and free capacity. `None` until the
-    /// peer first reports them, and after it refuses to become a parent or neighbour.
+    /// The peer's last POSITION. `None` until the first, and after the peer refuses to become a
+    /// parent or neighbour.
     pub(super) position: Option<Position>,
-    /// `true` once the peer has sent its list of member addresses (CONTACTS).
     pub(super) has_contacts: bool,
     /// `true` if this temporary link for peer discovery is being kept open to fetch broadcast
     /// messages that the peer has and this bot lacks (N-6.4).
@@ -69,8 +68,7 @@ impl OverlayLink {
         self.is_pinned || self.role != Role::Discovery || self.local_role != Role::Discovery
     }
 
-    /// Returns `true` if this bot dialled the link and has received the peer's list of member
-    /// addresses (CONTACTS).
+    /// Returns `true` if this bot dialled the link and has received the peer's CONTACTS.
     pub(super) const fn is_discovery_done(&self) -> bool {
         self.is_outbound && self.has_contacts
     }
@@ -85,7 +83,6 @@ impl OverlayLink {
         }
     }
 
-    /// Returns `true` if this bot is the peer's parent in the overlay's spanning tree.
     pub(super) fn is_child(&self) -> bool {
         self.local_role == Role::Parent
     }

@@ -19,7 +19,7 @@ pub const MAX_PATH_LEN: usize = 32;
 /// Maximum number of member addresses in one CONTACTS message.
 pub const MAX_CONTACTS: usize = 8;
 
-/// Domain separation string for the signatures on overlay root heartbeats.
+/// Domain separation string for the signatures on root heartbeats.
 const DOMAIN: &[u8] = b"interbot heartbeat 1\0";
 
 /// The first 8 bytes of a bot id, used in tree paths and in the address book to save space.
@@ -81,16 +81,16 @@ impl Role {
 /// supersede a live one.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct RootHeartbeat {
-    /// The member that is the overlay root (elected leader) of the network partition.
+    /// The member that is the root of the network partition.
     pub root: BotId,
-    /// Heartbeat counter, which the overlay root (partition leader) increases every minute. 0 if
-    /// the root has no neighbours, in which case the heartbeat is unsigned.
+    /// Heartbeat counter, which the root increases every minute. 0 if the root has no neighbours,
+    /// in which case the heartbeat is unsigned.
     pub count: u32,
     signature: [u8; 64],
 }
 
 impl RootHeartbeat {
-    /// Creates an unsigned heartbeat of the overlay root (partition leader) `root`.
+    /// Creates an unsigned heartbeat of the root `root`.
     #[must_use]
     pub const fn new(root: BotId, count: u32) -> Self {
         Self {
@@ -133,7 +133,7 @@ redacted_debug!(RootHeartbeat: root, count);
 /// tree, and its free capacity (N-2).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Position {
-    /// The latest heartbeat of the overlay root (elected leader) of the sender's network partition.
+    /// The latest heartbeat of the root of the sender's network partition.
     pub heartbeat: RootHeartbeat,
     /// The members on the spanning tree path from the root to the sender, inclusive: at most
     /// [`MAX_PATH_LEN`]. Empty in p2p mode.
@@ -143,8 +143,8 @@ pub struct Position {
 }
 
 impl Position {
-    /// Returns `true` if two overlay position reports contain the same leader heartbeat and
-    /// spanning tree path. Their free connection capacity may differ.
+    /// Returns `true` if two positions have the same heartbeat and path. Their free slots may
+    /// differ.
     pub(super) fn has_same_route(&self, other: &Self) -> bool {
         self.heartbeat == other.heartbeat && self.path == other.path
     }
@@ -247,8 +247,7 @@ impl OverlayMessage {
     }
 }
 
-/// Decodes the heartbeat of an overlay root, whose signature must be empty if and only if its
-/// counter is 0.
+/// Decodes the heartbeat of a root, whose signature must be empty if and only if its counter is 0.
 fn read_heartbeat(r: &mut CborReader<'_>) -> Result<RootHeartbeat, CborError> {
     let (root, count) = (BotId::from_bytes_unchecked(*r.byte_array()?), r.uint()?);
     let signature = match (count, r.bytes()?) {

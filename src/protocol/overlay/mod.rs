@@ -71,8 +71,8 @@ const POSITION_RATE: Rate = Rate {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub enum Topology {
-    /// The hub topology, in which the bots form a spanning tree and each keeps links to backup
-    /// (standby) parents.
+    /// The hub topology, in which the bots form a spanning tree and each keeps links to standby
+    /// parents.
     #[default]
     Hub,
     /// The peer-to-peer topology, in which the bots form a random mesh with four to six neighbours
@@ -145,14 +145,14 @@ pub enum OverlayAction {
         /// The member to dial.
         peer: BotId,
     },
-    /// Dial a member that has sent no status report (HEAD) for an hour, at an address that it
-    /// advertised, to repair a possible partition (N-6.6).
+    /// Dial a member that has sent no HEAD for an hour, at an address that it advertised, to repair
+    /// a possible partition (N-6.6).
     ///
     /// The address book evicts unreachable members, so this is what merges partitions after a long
     /// separation.
     DialSilent {
         /// Round-robin counter that selects the member to dial: it is taken modulo the number of
-        /// members without a recent status report.
+        /// members without a recent HEAD.
         rotation: usize,
     },
     /// Close an overlay link.
@@ -209,8 +209,8 @@ pub struct Overlay {
     announce_at: Option<Instant>,
     persist_at: Instant,
     outbox: VecDeque<OverlayAction>,
-    /// Signs and verifies the heartbeats of overlay roots (partition leaders). `None` disables
-    /// both, which speeds up large simulations.
+    /// Signs and verifies the heartbeats of roots. `None` disables both, which speeds up large
+    /// simulations.
     heartbeat_auth: Option<HeartbeatAuth>,
 }
 
@@ -245,8 +245,7 @@ impl Overlay {
         }
     }
 
-    /// Enables the signing and verification of the heartbeats that overlay roots (partition
-    /// leaders) issue (N-1.3).
+    /// Enables the signing and verification of the heartbeats that roots issue (N-1.3).
     #[must_use]
     pub fn with_signing(
         mut self,
@@ -269,7 +268,7 @@ impl Overlay {
     }
 
     /// Initialises this bot's heartbeat counter to the Unix time in minutes. The counter numbers
-    /// the heartbeats that the bot issues while it is the overlay root (partition leader) (N-1.2).
+    /// the heartbeats that the bot issues while it is the root (N-1.2).
     ///
     /// The counter then exceeds those of earlier incarnations, which peers may have marked as
     /// expired.

@@ -17,8 +17,7 @@ use crate::time::Instant;
 /// Number of times that a neighbour must be caught withholding a broadcast message before its link
 /// is closed (S-6.2). A single offence may be a false positive.
 const MAX_OFFENCES: u8 = 3;
-/// How long a peer that withheld a broadcast message is avoided as a parent in the spanning tree
-/// (S-6.1).
+/// How long a peer that withheld a broadcast message is avoided as a parent (S-6.1).
 const PENALTY_DURATION: Duration = Duration::from_secs(3_600);
 /// Maximum number of peers that are penalized for withholding broadcasts. Above it, the oldest
 /// penalty is dropped.

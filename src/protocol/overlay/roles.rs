@@ -1,5 +1,5 @@
-//! Assigns and accepts overlay link roles, selects the parent in the spanning tree, and propagates
-//! the heartbeat of the overlay root (N-1 to N-5).
+//! Assigns and accepts overlay link roles, selects the parent, and propagates the heartbeat of the
+//! root (N-1 to N-5).
 
 use alloc::vec::Vec;
 use core::cmp::Reverse;
@@ -17,8 +17,8 @@ pub(super) const MAX_MESH_DEGREE: usize = 6;
 /// When closing excess links, the overlay spares those in the Plumtree broadcast tree, unless there
 /// has been no broadcast for this long (N-5.5).
 const BROADCAST_IDLE_TIMEOUT: Duration = Duration::from_secs(180);
-/// Maximum number of bots for which this bot is a standby parent in the spanning tree. Each bot
-/// needs three standby parents, so four leaves spare capacity (N-3.4).
+/// Maximum number of bots for which this bot is a standby parent. Each bot needs three standby
+/// parents, so four leaves spare capacity (N-3.4).
 const MAX_STANDBY_CHILDREN: usize = 4;
 
 impl Overlay {
@@ -142,8 +142,8 @@ impl Overlay {
         u8::try_from(self.capacity().saturating_sub(self.used_slots())).unwrap_or(u8::MAX)
     }
 
-    /// Issues a heartbeat if this bot is the overlay root (partition leader) and one is due, or
-    /// replaces a root whose heartbeats have stopped (N-1).
+    /// Issues a heartbeat if this bot is the root and one is due, or replaces a root whose
+    /// heartbeats have stopped (N-1).
     pub(super) fn check_heartbeat(&mut self) {
         let is_alone = !self.links.iter().any(OverlayLink::is_neighbour);
         let is_root = self.partition.heartbeat.root == self.local_id;
@@ -195,8 +195,8 @@ impl Overlay {
         }
     }
 
-    /// Replaces this bot's lost parent in the spanning tree with the best candidate, or makes this
-    /// bot the root of its own tree if there is none (N-3.5).
+    /// Replaces this bot's lost parent with the best candidate, or makes this bot the root of its
+    /// own tree if there is none (N-3.5).
     pub(super) fn replace_parent(&mut self) {
         if let Some(index) = self.best_standby() {
             return self.adopt_parent(index);
@@ -207,11 +207,11 @@ impl Overlay {
         self.announce_position(None);
     }
 
-    /// Selects the neighbour that is best suited to become this bot's parent in the spanning tree,
-    /// and returns its index, or `None` if none qualifies.
+    /// Returns the index of the neighbour that is best suited to become the parent, if any
+    /// qualifies.
     ///
     /// Prefers peers that have not withheld broadcasts, then links that the host requested, then
-    /// the tree whose root wins the leader election (N-1.5), then the shorter path to the root.
+    /// the preferred root (N-1.5), then the shorter path.
     pub(super) fn best_standby(&self) -> Option<usize> {
         let rank = |index: usize| {
             let (state, position) = (&self.links[index], self.links[index].position.as_ref()?);
@@ -227,8 +227,8 @@ impl Overlay {
         ranked.max().map(|(_, index)| index)
     }
 
-    /// Returns `true` if the peer at `index` can become this bot's parent in the spanning tree: the
-    /// peer is a neighbour, the root of its tree is alive, and no cycle would form (N-3.2).
+    /// Returns `true` if the peer at `index` can become this bot's parent: the peer is a neighbour,
+    /// the root of its tree is alive, and no cycle would form (N-3.2).
     fn is_parent_candidate(&self, index: usize) -> bool {
         let state = &self.links[index];
         let is_descendant = state.is_descendant(ShortId::from(&self.local_id));
@@ -239,17 +239,16 @@ impl Overlay {
         state.is_neighbour() && !is_descendant && state.position.as_ref().is_some_and(is_usable)
     }
 
-    /// Returns `true` if the partition leader (overlay root) that a peer follows is considered
-    /// alive: either the leader has not timed out, or the peer is itself the leader (N-1.4).
+    /// Returns `true` if the root that a peer follows has not timed out, or is the peer itself
+    /// (N-1.4).
     ///
-    /// Without the second case, two leaders that have each timed out the other would never
-    /// reconnect.
+    /// Without the second case, two roots that have each timed out the other would never reconnect.
     fn has_live_root(&self, state: &OverlayLink, position: &Position) -> bool {
         position.heartbeat.root == state.peer || self.partition.is_root_alive(&position.heartbeat)
     }
 
-    /// Handles a peer's position report in the mesh overlay: makes the peer a neighbour if needed,
-    /// and propagates the reported leader heartbeat if it is newer or its leader wins the election.
+    /// Handles a POSITION in p2p mode: makes the peer a neighbour if needed, and propagates its
+    /// heartbeat if that is newer or its root is preferred.
     fn handle_mesh_position(&mut self, index: usize) {
         let is_other_partition =
             self.is_other_partition(index) && self.used_slots() < 2 * MAX_MESH_DEGREE;
@@ -325,9 +324,8 @@ impl Overlay {
         }
     }
 
-    /// Handles a peer's report of its path in the spanning tree. If the peer is this bot's parent,
-    /// updates this bot's own path or leaves the parent. Otherwise considers the peer as a new
-    /// parent or standby parent (N-3).
+    /// Handles a POSITION in hub mode. If the peer is the parent, updates this bot's path or leaves
+    /// the parent. Otherwise considers the peer as a new parent or standby parent (N-3).
     fn handle_tree_position(&mut self, index: usize) {
         let local_id = ShortId::from(&self.local_id);
         let state = &self.links[index];
@@ -370,8 +368,8 @@ impl Overlay {
         }
     }
 
-    /// Makes the peer at `index` this bot's parent in the spanning tree, and demotes the previous
-    /// parent to standby (N-3.1).
+    /// Makes the peer at `index` this bot's parent, and demotes the previous parent to standby
+    /// (N-3.1).
     pub(super) fn adopt_parent(&mut self, index: usize) {
         if let Some(old) = self
             .links
@@ -394,8 +392,8 @@ impl Overlay {
         self.announce_position(Some(index));
     }
 
-    /// Returns `true` if the peer at `index` is an ancestor of this bot in the spanning tree, so
-    /// that accepting it as a child would form a cycle (N-3.3).
+    /// Returns `true` if the peer at `index` is an ancestor of this bot, so that accepting it as a
+    /// child would form a cycle (N-3.3).
     ///
     /// If two bots choose each other as parent, the one with the lower id counts as the ancestor.
     fn is_ancestor(&self, index: usize) -> bool {
@@ -452,8 +450,8 @@ impl Overlay {
 
     /// Returns `true` if the peer at `index` is in a different partition than this bot.
     ///
-    /// That is the case if the two bots follow different overlay roots (leaders) or have seen
-    /// heartbeat counters that are more than one apart, provided that neither counter is 0.
+    /// That is the case if the two bots follow different roots or have seen heartbeat counters that
+    /// are more than one apart, provided that neither counter is 0.
     fn is_other_partition(&self, index: usize) -> bool {
         let (Some(Position { heartbeat, .. }), local) =
             (&self.links[index].position, &self.partition.heartbeat)
@@ -475,8 +473,6 @@ impl Overlay {
         }
     }
 
-    /// Returns how many spanning tree children and mesh neighbours this bot has, which count
-    /// against its neighbour limit.
     fn used_slots(&self) -> usize {
         self.links
             .iter()
@@ -484,8 +480,7 @@ impl Overlay {
             .count()
     }
 
-    /// Sends this bot's partition, spanning tree path and free capacity to all neighbours, except
-    /// its parent and the neighbour at index `except` (N-2.4).
+    /// Sends POSITION to all neighbours, except the parent and the one at index `except` (N-2.4).
     ///
     /// If the rate limit is exhausted, defers the announcement until it allows one.
     pub(super) fn announce_position(&mut self, except: Option<usize>) {

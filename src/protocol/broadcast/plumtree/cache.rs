@@ -77,8 +77,7 @@ pub(super) struct CacheEntry {
     accepted_at: Instant,
     /// Peers that have sent or announced the message, or to which it was sent.
     pub(super) holders: PeerSet,
-    /// The bytes of the cached broadcast message. Empty if the message must not be forwarded, or if
-    /// only its id was kept to save memory.
+    /// Empty if the message must not be forwarded, or if only its id was kept to save memory.
     pub(super) bytes: Bytes,
 }
 
@@ -98,8 +97,7 @@ pub(super) struct MessageCache {
     positions: BTreeMap<MessageId, usize>,
     /// Number of entries that were ever evicted, wrapping on overflow.
     evicted: usize,
-    /// How many of the newest cached broadcast messages may still have to be announced by id
-    /// (IHAVE) on lazy links.
+    /// How many of the newest messages may still have to be announced on lazy links.
     pub(super) unannounced: usize,
     /// Total size of the cached messages in bytes.
     bytes: usize,

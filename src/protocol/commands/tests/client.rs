@@ -33,8 +33,8 @@ fn sent(actions: &[CommandAction]) -> Vec<(Option<BotId>, bool)> {
     actions.iter().filter_map(sent).collect()
 }
 
-/// Returns the order in which the bot under test first sends its command call to each of the test
-/// members 1 to 3.
+/// Returns the order in which the bot under test first sends its call to each of the test members 1
+/// to 3.
 fn contact_order(bot: &mut Commands) -> Vec<u8> {
     let mut order = Vec::new();
     for ms in [0, 1_000, 2_000] {

@@ -13,24 +13,24 @@ use super::*;
 
 struct Bot {
     commands: Commands,
-    /// The incoming command calls to which the simulated application has not responded yet.
+    /// The incoming calls to which the simulated application has not responded yet.
     running: Vec<Invocation>,
-    /// The simulated bot's outgoing command calls that are still in progress.
+    /// The simulated bot's outgoing calls that are still in progress.
     open_calls: Vec<CallId>,
 }
 
-/// The history of command calls on all simulated bots, as a global observer sees it.
+/// The history of calls on all simulated bots, as a global observer sees it.
 #[derive(Default)]
 struct History {
     targets: BTreeMap<InvocationId, CallTarget>,
-    /// The command calls that each simulated bot started to execute, with their results.
+    /// The calls that each simulated bot started to execute, with their results.
     started: BTreeMap<(usize, InvocationId), Option<HandlerResult>>,
-    /// The command call statuses that the simulated callers received, each with the callee that
-    /// reported it.
+    /// The call statuses that the simulated callers received, each with the callee that reported
+    /// it.
     statuses: Vec<(usize, InvocationId, CallStatus)>,
     /// Every command message sent in the simulation, with the indices of its sender and recipient.
     sent: Vec<(usize, usize, Bytes)>,
-    /// A counter of the handlers' responses so far, used to give each command call a unique result.
+    /// A counter of the handlers' responses so far, used to give each call a unique result.
     responses: u64,
 }
 
@@ -261,8 +261,8 @@ impl CommandSim {
         true
     }
 
-    /// Makes the simulated application on `bot` respond to its latest incoming command call, if
-    /// there is one.
+    /// Makes the simulated application on `bot` respond to its latest incoming call, if there is
+    /// one.
     fn respond(&mut self, bot: usize, response: Response) {
         let Some(invocation) = self.bots[bot].running.pop() else {
             return;
@@ -316,8 +316,8 @@ impl CommandSim {
         made_progress
     }
 
-    /// Runs the simulation without faults, responding to every incoming command call, until all
-    /// bots are idle.
+    /// Runs the simulation without faults, responding to every incoming call, until all bots are
+    /// idle.
     fn run_until_idle(&mut self) {
         while self.run_round() || self.bots.iter().any(|bot| !bot.running.is_empty()) {
             for bot in 0..BOTS {
@@ -330,8 +330,8 @@ impl CommandSim {
 }
 
 impl History {
-    /// Asserts that each anycast command call (`CallTarget::Any`) ran on at most one simulated bot,
-    /// and that every status reported to a caller was true.
+    /// Asserts that each anycast call (`CallTarget::Any`) ran on at most one simulated bot, and
+    /// that every status reported to a caller was true.
     fn assert_consistent(&self) {
         for (id, target) in &self.targets {
             if *target == CallTarget::Any {

@@ -32,7 +32,7 @@ pub(super) enum Step {
     Replay(Index, usize),
     /// A test step that makes a simulated bot's pending storage writes durable.
     SyncDisk(usize),
-    /// A test step in which a bot's application responds to its latest incoming command call.
+    /// A test step in which a bot's application responds to its latest incoming call.
     Respond { bot: usize, response: Response },
     /// A test step that advances the simulated time by `ms` milliseconds, and then fires all
     /// timers.

@@ -1,4 +1,4 @@
-//! Actions, events and status reports of the local replica of the shared key-value store.
+//! Actions, events and status of the replica.
 
 use alloc::boxed::Box;
 
@@ -42,8 +42,8 @@ pub enum DataAction {
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
 pub enum DataEvent {
-    /// An event from the replicated key-value store: a value, a counter or the set of voters
-    /// changed, entries were purged, or a future-dated entry was held back or became due.
+    /// An event from the store: a value, a counter or the set of voters changed, entries were
+    /// purged, or a future-dated entry was held back or became due.
     Store(StoreEvent),
     /// The local replica's synchronisation state changed, for example from fetching to
     /// synchronised.

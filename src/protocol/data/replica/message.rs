@@ -39,7 +39,7 @@ pub struct BlobFragment {
 pub enum DataMessage {
     /// Announces the sender's Merkle root, when a link opens and after the root has changed.
     Status(RootSummary),
-    /// Pushes a newly written key-value entry to a neighbour.
+    /// Pushes a newly written entry to a neighbour.
     Entry {
         /// The encoded [`SignedEntry`](crate::protocol::data::SignedEntry).
         signed: Bytes,
@@ -47,10 +47,10 @@ pub enum DataMessage {
         /// Empty if it is embedded, or if the receiver must request it separately.
         value: Bytes,
     },
-    /// A flooded query that asks all members for their Merkle roots.
+    /// A query that asks all members for their roots.
     RootQuery(RootQuery),
-    /// A member's response to a flooded query, reporting its Merkle root. The response is routed
-    /// back along the path that the query took.
+    /// A member's response to a query, reporting its root. The response is routed back along the
+    /// path that the query took.
     RootReport(RootReport),
     /// An encoded request from the initiator of a Merkle-tree sync session to the responder.
     SyncRequest(Bytes),

@@ -78,8 +78,7 @@ struct QueuedEntry {
     signed: SignedEntry,
     value: Bytes,
     from: Option<LinkId>,
-    /// Id of the storage write that must be durable before this key-value entry is pushed to
-    /// neighbours.
+    /// The write that must be durable before this entry is pushed.
     needs_write: u64,
 }
 
@@ -106,12 +105,12 @@ pub(super) enum Outgoing {
     /// No message is ready to be sent.
     Idle,
     /// The neighbour fell so far behind that entries left the push queue before it received them.
-    /// Send it the local Merkle root, so that it catches up by a sync session.
+    /// Send it the local root, so that it catches up by a sync session.
     Lagged,
 }
 
 impl PushQueue {
-    /// Queues a new key-value entry for pushing to all neighbours except `from`.
+    /// Queues a new entry for pushing to all neighbours except `from`.
     ///
     /// The blob is omitted if it does not fit in the same message. The receiver then requests it.
     pub(super) fn push(

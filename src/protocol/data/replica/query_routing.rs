@@ -1,5 +1,5 @@
-//! Deduplication and rate limiting of flooded queries for Merkle roots, and reverse-path routing of
-//! the responses.
+//! Deduplication and rate limiting of root queries, and reverse-path routing of their reports (R-10
+//! to R-13).
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use core::time::Duration;
@@ -10,48 +10,44 @@ use crate::identity::BotId;
 use crate::ids::LinkId;
 use crate::time::{Instant, Now};
 
-/// How long the reverse path of a flooded query is remembered. It is longer than any requester
-/// waits for responses.
+/// How long the reverse path of a query is remembered. It is longer than any requester waits for
+/// responses.
 const ROUTE_LIFETIME: Duration = Duration::from_secs(60);
-/// Maximum number of flooded queries whose reverse path is remembered, enough for 1,000 bots that
-/// start within a minute.
+/// Maximum number of queries whose reverse path is remembered, enough for 1,000 bots that start
+/// within a minute.
 const MAX_ROUTES: usize = 2_048;
-/// Time window in which a member may flood two queries for Merkle roots: one to find differences
-/// and one to confirm the result.
+/// Time window in which a member may flood two root queries: one to find differences and one to
+/// confirm the result.
 const QUERY_RATE_WINDOW: Duration = Duration::from_secs(10);
-/// Maximum difference in milliseconds between a flooded query's timestamp and the local wall clock.
-/// A query outside this range is treated as a possible replay.
+/// Maximum difference in milliseconds between a query's timestamp and the local wall clock. A query
+/// outside this range is treated as a possible replay.
 const MAX_FRESH_SKEW_MS: u64 = 10 * 60 * 1000;
-/// Community size above which only a random sample of the members responds to a query for Merkle
-/// roots.
+/// Community size above which only a random sample of the members responds to a root query.
 pub(super) const SAMPLING_THRESHOLD: usize = 32;
-/// Expected number of members that are sampled to respond to a Merkle root query in a large
-/// community. It is large enough that a Byzantine third rarely forms the majority of a sample.
+/// Expected number of members that are sampled to respond to a root query in a large community. It
+/// is large enough that a Byzantine third rarely forms the majority of a sample.
 const SAMPLE_SIZE: u64 = 24;
 
 #[derive(Debug)]
-/// The reverse path of one flooded query for Merkle roots, along which the responses are routed.
+/// The reverse path of one root query, along which the responses are routed.
 struct QueryRoute {
     requester: BotId,
     /// The link on which the query arrived, or `None` for this bot's own query.
     upstream: Option<LinkId>,
-    /// Members whose response to this flooded query has been seen, for dropping duplicates.
+    /// The members whose reports have been seen, for dropping duplicates.
     reporters: BTreeSet<BotId>,
 }
 
 #[derive(Debug)]
-/// One member's newest query for Merkle roots, and the state of its query rate limit.
 struct Requester {
     newest: RootQuery,
-    /// Arrival times of a member's last two flooded queries with a current timestamp, for rate
-    /// limiting. Stale queries are counted separately, so that replays cannot exhaust the limit
-    ///
+    /// Arrival times of a member's last two queries with a current timestamp, for rate limiting.
+    /// Stale queries are counted separately, so that replays cannot exhaust the limit.
     fresh: [Option<Instant>; 2],
     stale: [Option<Instant>; 2],
 }
 
-/// Reverse-path routing table of recently flooded queries for Merkle roots, with a rate limit per
-/// requester.
+/// Reverse-path routing table of recently root queries, with a rate limit per requester.
 #[derive(Debug, Default)]
 pub(super) struct QueryRouter {
     routes: BTreeMap<RootQueryId, QueryRoute>,
@@ -59,8 +55,7 @@ pub(super) struct QueryRouter {
     requesters: BTreeMap<BotId, Requester>,
 }
 
-/// The result of checking whether a received query for Merkle roots is new, a duplicate, outdated
-/// or over its rate limit.
+/// The result of [`QueryRouter::check`].
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum QueryCheck {
     /// The query is new. Accept it if its signature is valid.
@@ -70,8 +65,7 @@ pub(super) enum QueryCheck {
     /// The received query is outdated: holds a newer query from the same requester. The newer one
     /// is sent back, so that a requester whose clock went backwards can choose a greater timestamp.
     Superseded(RootQuery),
-    /// The member that flooded the query for Merkle roots has exceeded its rate limit for such
-    /// queries.
+    /// The requester has exceeded its rate limit.
     RateLimited,
 }
 
@@ -80,8 +74,8 @@ fn is_fresh(now: Now, query: &RootQuery) -> bool {
 }
 
 impl QueryRouter {
-    /// Checks whether a received query for Merkle roots is a duplicate, outdated or over its rate
-    /// limit, without changing any state.
+    /// Checks whether a received root query is a duplicate, outdated or over its rate limit (R-10.2
+    /// to ), without changing any state.
     pub(super) fn check(&self, now: Now, query: &RootQuery) -> QueryCheck {
         let requester = self.requesters.get(&query.requester);
         if self.routes.contains_key(&query.id())
@@ -136,14 +130,13 @@ impl QueryRouter {
         self.order.push_back((now.instant, id));
     }
 
-    /// Returns the newest Merkle root query that this bot has seen from `requester`.
     pub(super) fn newest(&self, requester: &BotId) -> Option<&RootQuery> {
         self.requesters
             .get(requester)
             .map(|requester| &requester.newest)
     }
 
-    /// Returns the next hop on the reverse path for `member`'s response to a flooded query.
+    /// Returns the next hop on the reverse path for `member`'s response to a query.
     ///
     /// Returns `None` if the query is unknown, or if `member` is its requester or has already
     /// reported.
@@ -155,22 +148,18 @@ impl QueryRouter {
         Some(route.upstream.map_or(NextHop::Local, NextHop::Link))
     }
 
-    /// Notes that `member` has responded to a flooded query for Merkle roots, so that duplicates of
-    /// its response are dropped.
+    /// Notes that `member` has reported, so that duplicates are dropped.
     pub(super) fn mark_reported(&mut self, query: &RootQueryId, member: BotId) {
         if let Some(route) = self.routes.get_mut(query) {
             route.reporters.insert(member);
         }
     }
 
-    /// Discards the deduplication and rate limit state for flooded queries from bots that are no
-    /// longer members.
     pub(super) fn retain_members(&mut self, is_member: impl Fn(&BotId) -> bool) {
         self.requesters.retain(|requester, _| is_member(requester));
     }
 
-    /// Removes the expired reverse paths of flooded queries from the routing table, and also the
-    /// oldest path if the table is full.
+    /// Removes the expired routes, and also the oldest one if the table is full.
     fn expire_routes(&mut self, now: Instant) {
         let is_old = |(at, _): &(Instant, RootQueryId)| now.since(*at) >= ROUTE_LIFETIME;
         while self.order.front().is_some_and(is_old) || self.order.len() >= MAX_ROUTES {
@@ -182,16 +171,16 @@ impl QueryRouter {
     }
 }
 
-/// The next hop for responses to a flooded query. They are consumed locally if this bot sent the
-/// query, and otherwise forwarded on the link on which the query arrived.
+/// Where the reports for a query go: to this bot if it is the requester, and otherwise to the link
+/// on which the query arrived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum NextHop {
     Local,
     Link(LinkId),
 }
 
-/// Returns `true` if `member` belongs to the pseudo-random sample of members that must respond to a
-/// flooded Merkle root query. `members` is the community's size.
+/// Returns `true` if `member` is in the pseudo-random sample that must report. `members` is the
+/// community's size.
 ///
 /// The requester's neighbours report even if they are not sampled.
 pub(super) fn is_sampled(query: &RootQueryId, member: &BotId, members: usize) -> bool {

@@ -33,8 +33,6 @@ impl EntryOrigin {
 }
 
 impl Replica {
-    /// Handles a key-value entry that a neighbour pushed, and forwards it if the store accepts it
-    ///
     pub(super) fn handle_entry(
         &mut self,
         link: LinkId,

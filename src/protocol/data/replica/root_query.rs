@@ -108,7 +108,7 @@ fn signed_bytes(domain: &[u8], community: &CommunityId, message: &impl Codec) ->
 }
 
 hash_id! {
-    /// Identifies a flooded query for Merkle roots: the first 16 bytes of the query's hash.
+    /// Identifies a root query: the first 16 bytes of the query's hash.
     RootQueryId, 16
 }
 

@@ -20,7 +20,7 @@ use crate::protocol::data::sync::SyncOutcome;
 use crate::protocol::data::{EntryVersion, Root};
 use crate::time::{Instant, UnixMillis};
 
-/// Maximum time to wait for the members to respond to a query for their Merkle roots.
+/// Maximum time to wait for the reports.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time to wait for the Merkle roots of more distant members once all neighbours have reported
 /// theirs. It allows for ten hops.
@@ -35,8 +35,8 @@ const PROPAGATION_DELAY: Duration = Duration::from_secs(3);
 const PROPAGATION_JITTER_MS: u64 = 2_000;
 /// A round has one query to find differences, and one to confirm the result.
 const QUERIES_PER_ROUND: u32 = 2;
-/// Length of the window in which a bot floods at most two queries for Merkle roots, because other
-/// bots forward only two per ten seconds.
+/// Length of the window in which a bot floods at most two root queries, because other bots forward
+/// only two per ten seconds.
 const QUERY_PAIR_INTERVAL: Duration = Duration::from_millis(10_500);
 /// Interval at which a synchronised bot starts a round. This detects entries that the bot
 /// and all its neighbours lack.
@@ -47,11 +47,11 @@ const ROUND_JITTER_MS: u64 = 900_000;
 const ROUND_BACKOFF: Duration = Duration::from_secs(10);
 /// Limits the backoff to 43 minutes, just below [`ROUND_INTERVAL`].
 const MAX_BACKOFF_DOUBLINGS: u32 = 8;
-/// Delay between a change of the quota or a removal and the next synchronisation round, in which
-/// the other members apply the change too.
+/// Delay between a change of the quota or a removal and the next round, in which the other members
+/// apply the change too.
 pub(super) const POLICY_DELAY: Duration = Duration::from_secs(10);
-/// Delay before the synchronisation round that a garbage collection waits for. By then the cutoff
-/// covers the entries that made the collection necessary.
+/// Delay before the round that a garbage collection waits for. By then the cutoff covers the
+/// entries that made the collection necessary.
 pub(super) const COLLECTION_DELAY: Duration = Duration::from_secs(5);
 
 /// How long a member's report shows that this bot has its data. The member was connected when it
@@ -60,13 +60,11 @@ const REPORT_LIFETIME: Duration = Duration::from_secs(15);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
-    /// The bot is not comparing its Merkle root with those of the other members. The next
-    /// comparison starts at `until`.
+    /// No round is in progress. The next one starts at `until`.
     Idle { until: Instant },
-    /// A synchronisation round is in progress, and its next query for Merkle roots is sent at
-    /// `until`.
+    /// A round is in progress, and its next query is sent at `until`.
     QueryScheduled { until: Instant },
-    /// The bot is waiting until `until` for the members to report their Merkle roots.
+    /// The bot waits for reports until `until`.
     Querying { until: Instant },
     /// The bot is running sync sessions with its neighbours to exchange differing entries.
     Syncing,
@@ -84,21 +82,18 @@ pub(super) enum RoundStep {
     Evaluate,
 }
 
-/// Number of failed attempts to get the local Merkle root confirmed by a majority, after which one
+/// Number of failed attempts to get the local root confirmed by a majority, after which one
 /// matching member suffices. By then, syncing has yielded nothing for over a minute.
 const MAX_UNCONFIRMED_ROUNDS: u32 = 3;
 
-/// How many members agreed with the local Merkle root in one synchronisation round, disagreed, or
-/// were inconclusive.
+/// How many members agreed with the local root in one round, disagreed, or were inconclusive.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct RoundTally {
-    /// Number of members whose Merkle root equals the local one.
     matching: u32,
-    /// Number of members that reported a different Merkle root and may have entries that this bot
-    /// lacks.
+    /// Number of members that reported a different root and may have entries that this bot lacks.
     mismatching: u32,
-    /// Number of members for which comparing Merkle roots was inconclusive, because a sync session
-    /// did not converge or the member could not compute its root at the requested timestamp.
+    /// Number of members for which comparing roots was inconclusive, because a sync session did not
+    /// converge or the member could not compute its root at the requested timestamp.
     inconclusive: u32,
 }
 
@@ -108,14 +103,14 @@ impl RoundTally {
         2 * self.matching as usize > members
     }
 
-    /// Returns `true` if more members confirm the local Merkle root than contradict it. A single
+    /// Returns `true` if more members confirm the local root than contradict it. A single
     /// confirmation counts only if no other member was inconclusive.
     pub(super) fn is_confirmed(self) -> bool {
         self.matching > self.mismatching && (self.matching > 1 || self.inconclusive == 0)
     }
 
-    /// Returns `true` if at least one member reported the same Merkle root as this bot, and the
-    /// members that disagree do not outnumber those that agree.
+    /// Returns `true` if at least one member reported the same root as this bot, and the members
+    /// that disagree do not outnumber those that agree.
     ///
     /// This weaker confirmation suffices once the bot has synced with all its neighbours, so that
     /// one Byzantine member cannot block confirmation.
@@ -124,36 +119,28 @@ impl RoundTally {
     }
 }
 
-/// State of the current or latest synchronisation round, in which this bot compares Merkle roots
-/// with all members and fetches what it lacks.
+/// The current or latest round.
 #[derive(Debug)]
 pub(super) struct SyncRound {
     phase: Phase,
-    /// Number of queries for Merkle roots that this bot has sent in the current synchronisation
-    /// round.
     queries_sent: u32,
-    /// When this bot sent its last two queries for Merkle roots, oldest first, for rate limiting.
+    /// When the last two queries were sent, oldest first, for rate limiting.
     query_times: [Option<Instant>; 2],
-    /// The id of this bot's latest query for the members' Merkle roots, and the cutoff timestamp at
-    /// which those roots are to be computed.
+    /// The id and the cutoff of the latest query.
     query: Option<(RootQueryId, EntryVersion)>,
     reports: BTreeMap<BotId, RootSummary>,
     /// `true` if more members have reported their Merkle roots since this bot last checked whether
     /// it has enough reports to decide if it is in sync.
     has_new_reports: bool,
-    /// Outcome of the sync session with each neighbour in the current synchronisation round.
     outcomes: BTreeMap<BotId, SyncOutcome>,
     /// Set if a sync session has changed the local store since the members were last asked for
     /// their Merkle roots.
     data_changed: bool,
-    /// Number of consecutive synchronisation rounds that ended without other members confirming the
-    /// local Merkle root.
+    /// Number of consecutive rounds that ended without a confirmation.
     unconfirmed_rounds: u32,
-    /// Number of members that confirmed the local Merkle root, or `None` if the bot is not
-    /// synchronised.
+    /// Number of members that confirmed the local root, or `None` if the bot is not synchronised.
     confirmations: Option<u32>,
-    /// Number of members that did not confirm the local Merkle root in the last synchronisation
-    /// round.
+    /// Number of members that did not confirm the local root in the last round.
     mismatches: u32,
 }
 

@@ -1,13 +1,12 @@
-//! Verified key-value entries that are dated in the future, and are held back until the local clock
-//! catches up (E-6).
+//! Verified entries that are dated in the future, and are held back until the local clock catches
+//! up (E-6).
 
 use alloc::collections::BTreeMap;
 
 use crate::identity::BotId;
 use crate::protocol::data::{EntryHash, EntryVersion, SignedEntry};
 
-/// Maximum number of future-dated entries per author that are held back until their timestamp is
-/// reached.
+/// Maximum number of deferred entries per author.
 ///
 /// An author with a correct clock has none. Entries that do not fit are delivered again by a later
 /// sync session.
@@ -21,12 +20,11 @@ pub(super) struct DeferredEntry {
     pub(super) is_superseded: bool,
 }
 
-/// The future-dated entries that are held back until they are due, sorted by author and then by
-/// version.
+/// The deferred entries, sorted by author and then by version.
 #[derive(Clone, Debug, Default)]
 pub(super) struct DeferredEntries(BTreeMap<DeferredId, DeferredEntry>);
 
-/// Identifies a held-back, future-dated entry by its author, version and hash.
+/// The author, version and hash of a deferred entry.
 pub(super) type DeferredId = (BotId, EntryVersion, EntryHash);
 
 pub(super) fn deferred_id(signed: &SignedEntry, hash: EntryHash) -> DeferredId {
@@ -38,16 +36,16 @@ impl DeferredEntries {
         self.0.contains_key(id)
     }
 
-    /// Returns `true` if a future-dated entry with this id fits in its author's limit of held-back
-    /// entries. The oldest entries have priority.
+    /// Returns `true` if the entry `id` fits in its author's limit. The oldest entries have
+    /// priority.
     pub(super) fn has_room(&self, (author, version, _): &DeferredId) -> bool {
         self.releasable(author)
             .nth(MAX_DEFERRED_PER_AUTHOR - 1)
             .is_none_or(|(_, last, _)| version < last)
     }
 
-    /// Holds back a copy of a future-dated entry. If its author then has too many, evicts the
-    /// newest and returns its id.
+    /// Defers a copy of an entry. If its author then has too many, evicts the newest and returns
+    /// its id.
     pub(super) fn insert(&mut self, id: DeferredId, deferred: DeferredEntry) -> Option<DeferredId> {
         let signed = SignedEntry::deep_clone(&deferred.signed);
         self.0.insert(id, DeferredEntry { signed, ..deferred });
@@ -79,7 +77,6 @@ impl DeferredEntries {
         self.0.iter()
     }
 
-    /// Iterates mutably over all future-dated entries of `author` that are being held back.
     pub(super) fn by_author_mut(
         &mut self,
         author: &BotId,

@@ -98,8 +98,8 @@ pub struct EntryStore {
     history: History,
     /// Newest entry version written by this bot (index 0) and by any other author (index 1).
     newest: [EntryVersion; 2],
-    /// The timestamp that this bot gave its latest key-value write. If the wall clock was set back,
-    /// an earlier write may have a greater one.
+    /// The timestamp that this bot gave its latest write. If the wall clock was set back, an
+    /// earlier write may have a greater one.
     last_issued: EntryVersion,
     deferred: DeferredEntries,
     /// The keys that the current operation has modified, by [path](index).
@@ -229,7 +229,7 @@ impl EntryStore {
     }
 
     /// Runs the store's timers: reports expired values, rewrites entries that this bot dated in the
-    /// future, merges held-back entries that have become due, and prunes the history.
+    /// future, merges deferred entries that have become due, and prunes the history.
     ///
     /// While the membership is unknown, only expiry is reported.
     pub(crate) fn handle_timeout(&mut self, now: UnixMillis) {
@@ -307,8 +307,7 @@ impl EntryStore {
         })
     }
 
-    /// Returns the newest entry version (a hybrid logical clock timestamp) that the store has
-    /// accepted.
+    /// Returns the newest version that the store has accepted.
     #[must_use]
     pub(crate) fn newest(&self) -> EntryVersion {
         self.newest[0].max(self.newest[1])
@@ -353,7 +352,7 @@ impl EntryStore {
         if old == Some(*entry) {
             return Ok(Admission::Duplicate);
         }
-        // T-1 and E-9.1.
+        // T-1 and E-9.1: the newer entry wins, and entries below their author's floor are void.
         if old.is_some_and(|old| (old.version, old.hash) > (entry.version, entry.hash))
             || self.is_below_floor(signed)
         {
@@ -363,7 +362,7 @@ impl EntryStore {
             return Ok(Admission::Retracted);
         }
         if is_future(now, entry.version) {
-            // E-6.
+            // E-6: a wrong clock must not let an entry win before its time.
             return Ok(Admission::Defer);
         }
         if is_marker || self.fits_quota(signed, &entry.key) {
@@ -489,8 +488,8 @@ impl EntryStore {
 
     // ---- Deferred entries ----
 
-    /// Verifies a future-dated entry and holds it back until it is due, unless too many entries of
-    /// the same author are already held back (E-6).
+    /// Verifies a future-dated entry and defers it, unless its author has too many deferred ones
+    /// (E-6).
     fn defer(&mut self, signed: &SignedEntry, entry: &TreeEntry) -> MergeOutcome {
         let id = deferred_id(signed, entry.hash);
         if self.deferred.contains(&id) || !self.deferred.has_room(&id) {
@@ -526,8 +525,7 @@ impl EntryStore {
     }
 }
 
-/// Derives the hash seed for set reconciliation sketches (IBLTs), which all members of a community
-/// must share.
+/// Derives the hash seed for sketches, which all members must share.
 fn sketch_seed(community: &CommunityId) -> [u8; 32] {
     blake3::derive_key("interbot data sketch 1", community.as_bytes())
 }

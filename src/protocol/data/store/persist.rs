@@ -179,8 +179,8 @@ impl EntryStore {
         Ok(blob)
     }
 
-    /// Drops held-back future-dated entries that are already in the Merkle tree. A crash while such
-    /// an entry is being merged leaves it stored in both places.
+    /// Drops the deferred entries that are already in the tree. A crash while such an entry is
+    /// being merged leaves it stored in both places.
     fn remove_released_deferred(&mut self) {
         let ids: Vec<(DeferredId, TreeKey)> = self
             .deferred

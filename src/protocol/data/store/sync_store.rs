@@ -1,5 +1,5 @@
-//! Lets sync sessions reconcile the key-value store, by implementing [`SyncStore`] for it. Entries
-//! are transferred in their signed encoding.
+//! Lets sync sessions reconcile the store, by implementing [`SyncStore`] for it. Entries are
+//! transferred in their signed encoding.
 
 use bytes::Bytes;
 

@@ -311,8 +311,7 @@ impl EntryStore {
         self.insert_deferred(deferred_id(signed, signed.hash(&self.community)), deferred);
     }
 
-    /// Holds back a future-dated entry until it is due, and persists it. If another held-back entry
-    /// is evicted to make room, deletes that one from storage.
+    /// Defers and persists an entry, and deletes any other that is evicted to make room.
     pub(super) fn insert_deferred(&mut self, id: DeferredId, deferred: DeferredEntry) {
         self.persist_deferred(&id, &deferred);
         if let Some(evicted) = self.deferred.insert(id, deferred) {
@@ -326,8 +325,8 @@ impl EntryStore {
         Some(deferred)
     }
 
-    /// Marks this bot's held-back, future-dated entries under `tree_key` as overwritten, so that
-    /// they never take effect.
+    /// Marks this bot's deferred entries under `tree_key` as overwritten, so that they never take
+    /// effect.
     fn supersede_deferred(&mut self, tree_key: &TreeKey) {
         let of_key = self.deferred.by_author_mut(&self.local_id);
         let of_key = of_key
@@ -345,7 +344,7 @@ impl EntryStore {
     /// Returns `true` if `signed` is an entry that this bot wrote while its clock was fast, and has
     /// overwritten since the clock was corrected.
     ///
-    /// This is detected by finding a held-back entry for the same key that is marked as overwritten
+    /// This is detected by finding a deferred entry for the same key that is marked as overwritten
     /// and has at least the same version.
     pub(super) fn is_superseded(&self, signed: &SignedEntry) -> bool {
         let tree_key = |signed| self.index.hasher.tree_key_of(signed);

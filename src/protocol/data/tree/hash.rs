@@ -14,7 +14,7 @@ use crate::ids::hash_id;
 pub const MAX_BUCKET_LEN: usize = 16;
 
 hash_id! {
-    /// The 32-byte Merkle root of a [`Tree`](super::Tree).
+    /// The 32-byte root of a [`Tree`](super::Tree).
     ///
     /// Two trees have the same root exactly if they hold the same entries, barring a collision in
     /// SHA-256 truncated to 224 bits.
@@ -128,7 +128,6 @@ impl BranchHasher {
         hashes.as_chunks_mut().0[side] = hash.0;
     }
 
-    /// Returns the total number of entries in the two child subtrees of a Merkle branch.
     #[inline]
     pub(super) fn count(&self) -> u32 {
         let bytes = self.0.as_flattened();

@@ -10,8 +10,8 @@ use super::trie::Trie;
 /// A Merkle subtree as it would be after some changes, computed without modifying the tree.
 struct SpeculativeSubtree {
     hash: SubtreeHash,
-    /// The entries of the hypothetically changed Merkle subtree if it is a leaf bucket, or empty if
-    /// it is a branch. They are needed in case its parent shrinks to a leaf too.
+    /// The entries of a bucket, which are needed in case its parent shrinks to a bucket too. Empty
+    /// for a branch.
     bucket: Vec<TreeEntry>,
 }
 
@@ -30,8 +30,7 @@ impl SpeculativeSubtree {
 }
 
 impl Trie {
-    /// Returns the hash that a Merkle subtree would have after `changes`, without modifying the
-    /// tree.
+    /// Returns the hash that a subtree would have after `changes`, without modifying the tree.
     ///
     /// The changes must lie within `prefix` and have strictly ascending keys. The trie must have
     /// been refreshed.

@@ -303,8 +303,8 @@ fn run_random_faults(seed: u64, steps: &[(u8, usize, usize)]) -> (usize, Vec<Vec
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(40))]
 
-    /// Tests that under random faults no bot's stored status report (HEAD) goes back to an older
-    /// version, all tables converge once the faults stop, and the run is deterministic.
+    /// Tests that under random faults no bot's stored HEAD goes back to an older version, all
+    /// tables converge once the faults stop, and the run is deterministic.
     #[test]
     fn member_status_tables_converge_under_random_faults(
         seed: u64,

@@ -34,8 +34,8 @@ pub(super) fn community() -> CommunityId {
     CommunityId::from_name("test")
 }
 
-/// Signs a test status report (HEAD) as the simulated `bot`. `version` is the incarnation number
-/// and the sequence number.
+/// Signs a test HEAD as the simulated `bot`. `version` is the incarnation number and the sequence
+/// number.
 pub(super) fn head(bot: usize, version: (u64, u32), state: &HeadState, time: u64) -> Head {
     let (incarnation, seq) = version;
     Head::sign(
@@ -48,8 +48,7 @@ pub(super) fn head(bot: usize, version: (u64, u32), state: &HeadState, time: u64
     )
 }
 
-/// Wraps a test status report (HEAD) for gossip as its author would send it, with a hop count and
-/// age of zero.
+/// Wraps a test HEAD for gossip as its author would send it, with a hop count and age of zero.
 pub(super) fn relayed(head: &Head) -> RelayedHead {
     RelayedHead {
         hops: 0,
@@ -199,8 +198,8 @@ impl HeadsSim {
         entries.map(|entry| *entry.head.as_bytes()).collect()
     }
 
-    /// Returns `true` if all running simulated bots hold the same status reports (HEADs), and there
-    /// are exactly `members` reports.
+    /// Returns `true` if all running simulated bots hold the same HEADs, and there are exactly
+    /// `members` HEADs.
     pub(super) fn tables_agree(&self, members: usize) -> bool {
         let running = (0..self.bots.len()).filter(|bot| self.net.is_up(*bot));
         let mut tables = running.map(|bot| self.table(bot));

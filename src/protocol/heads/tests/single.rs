@@ -59,8 +59,8 @@ fn drain(heads: &mut Heads) -> (Vec<(u64, HeadMessage)>, Vec<HeadEvent>) {
     (sent, events)
 }
 
-/// Delivers the status reports (HEADs) in `sent` to the state machine under test, as one message on
-/// link `from`, `ms` milliseconds into the test.
+/// Delivers the HEADs in `sent` to the state machine under test, as one message on link `from`,
+/// `ms` milliseconds into the test.
 fn receive(
     heads: &mut Heads,
     ms: u64,
@@ -551,8 +551,8 @@ fn member_metadata_request_is_retried_on_other_links_with_backoff() {
 
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(200))]
-    /// Tests that the table of status reports (HEADs) does not depend on their delivery order,
-    /// duplication or hop counts, and that each accepted report's signature is verified once.
+    /// Tests that the table of HEADs does not depend on their delivery order, duplication or hop
+    /// counts, and that each accepted HEAD's signature is verified once.
     #[test]
     fn member_status_table_is_independent_of_gossip_delivery_order(
         sent in prop::collection::vec((1_usize..8, 0_u64..3, 1_u32..4), 1..12),

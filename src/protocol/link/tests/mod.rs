@@ -79,8 +79,8 @@ fn feed(link: &mut Link, now: Instant, bytes: &[u8]) -> Vec<LinkStep> {
     }
 }
 
-/// Runs a test handshake until the client has produced its authentication (ACK) and challenge
-/// string, and returns those bytes without delivering them to the server.
+/// Runs a handshake until the client has produced its ACK and challenge string, and returns those
+/// bytes without delivering them.
 fn third_flight(client: &mut Link, server: &mut Link) -> Bytes {
     let connect = client.take_output();
     feed(server, T0, &connect);

@@ -22,8 +22,8 @@ fn send(link: LinkId, message: OverlayMessage) -> OverlayAction {
     OverlayAction::Send { link, message }
 }
 
-/// Returns the overlay position report of the test member `index` while it has no neighbours, and
-/// is therefore the root of a spanning tree that contains only itself.
+/// Returns the POSITION of the test member `index` while it has no neighbours, and is therefore the
+/// root of a spanning tree that contains only itself.
 fn alone(index: usize, free_slots: u8) -> Position {
     Position {
         heartbeat: RootHeartbeat::new(id(index), 0),

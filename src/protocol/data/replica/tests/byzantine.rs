@@ -305,7 +305,7 @@ fn restart_as_empty_byzantine(sim: &mut ReplicaSim, bot: usize) {
     );
 }
 
-/// Tests that a Byzantine member can neither remove key-value entries nor resurrect deleted ones,
+/// Tests that a Byzantine member can neither remove entries nor resurrect deleted ones,
 /// even as the hub of a star topology or the only peer of a restarted bot.
 #[test]
 fn byzantine_member_cannot_remove_or_resurrect_entries() {

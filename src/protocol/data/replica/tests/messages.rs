@@ -64,7 +64,7 @@ fn signed_entry(seed: u8, version: u64, key: &str, value: &[u8]) -> SignedEntry 
 }
 
 const VERSION: u64 = WALL << 16 | 1;
-/// A test value that is too long to be embedded in its key-value entry, and is therefore stored as
+/// A test value that is too long to be embedded in its entry, and is therefore stored as
 /// a separate blob.
 const BLOB: &[u8] = &[7; 1_025];
 

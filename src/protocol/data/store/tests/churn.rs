@@ -135,7 +135,7 @@ impl StoreGroup {
     }
 
     /// Simulates a full sync, in which the members in the bit mask `online` exchange all their
-    /// key-value entries.
+    /// entries.
     fn exchange_all(&mut self, online: u8) {
         let online: Vec<usize> = (0..4).filter(|bot| online & 1 << bot != 0).collect();
         for bot in &online {

@@ -1,4 +1,4 @@
-//! Tests of the key-value store under clock skew and clock corrections (E-5 to E-7).
+//! Tests of the store under clock skew and clock corrections (E-5 to E-7).
 
 use super::*;
 use crate::protocol::data::store::deferred::MAX_DEFERRED_PER_AUTHOR;

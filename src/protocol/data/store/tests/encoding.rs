@@ -1,4 +1,4 @@
-//! Tests of the canonical encoding and the signatures of key-value entries (E-1).
+//! Tests of the canonical encoding and the signatures of entries (E-1).
 
 use proptest::prelude::*;
 

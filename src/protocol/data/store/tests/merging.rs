@@ -14,7 +14,7 @@ fn small_policy() -> DataPolicy {
     }
 }
 
-/// Generates property test input: key-value entries and two delivery orders, one with every entry
+/// Generates property test input: entries and two delivery orders, one with every entry
 /// twice and one with a random subset.
 fn deliveries() -> impl Strategy<Value = (Vec<SignedEntry>, Vec<usize>, Vec<usize>)> {
     deliveries_of(any_entry())

@@ -146,7 +146,7 @@ pub(super) fn signed_with_expiry(
     renewed(seed, [version; 2], expiry, (namespace, key), value)
 }
 
-/// Signs a test key-value entry whose original write time `since` may be earlier than its
+/// Signs a test entry whose original write time `since` may be earlier than its
 /// `version`, as when an author re-signs an old value.
 pub(super) fn renewed(
     seed: u8,
@@ -206,12 +206,12 @@ pub(super) fn some_inline(text: &str) -> Option<Value> {
     Some(inline(text))
 }
 
-/// Removes and returns all pending output actions of the key-value store under test.
+/// Removes and returns all pending output actions of the store under test.
 pub(super) fn drain(store: &mut EntryStore) -> Vec<StoreAction> {
     core::iter::from_fn(|| store.poll()).collect()
 }
 
-/// Drains the key-value store under test, and returns its events other than ordinary change
+/// Drains the store under test, and returns its events other than ordinary change
 /// notifications (`Changed`).
 pub(super) fn events(store: &mut EntryStore) -> Vec<StoreEvent> {
     let events = drain(store).into_iter().filter_map(|action| match action {

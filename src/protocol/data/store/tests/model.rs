@@ -6,7 +6,7 @@ use proptest::prelude::*;
 
 use super::*;
 
-/// The reference model of the key-value store: computes which entries its Merkle tree should
+/// The reference model of the store: computes which entries its Merkle tree should
 /// contain, given all received entries and the member list.
 pub(super) fn expected_tree(seen: &[SignedEntry], policy: &DataPolicy) -> Vec<TreeEntry> {
     let hasher = TreeKeyHasher::new(&community());
@@ -63,7 +63,7 @@ pub(super) fn any_floor_entry() -> impl Strategy<Value = SignedEntry> {
     })
 }
 
-/// Generates a random key-value entry for property tests, dated in the week before [`T0`]. Few keys
+/// Generates a random entry for property tests, dated in the week before [`T0`]. Few keys
 /// are used, to provoke conflicts, and one of the five authors is not a member.
 pub(super) fn any_entry() -> impl Strategy<Value = SignedEntry> {
     let namespace = prop_oneof![Just(NOTES), Just(TOPICS), Just(BANS), Just(KARMA)];

@@ -1,4 +1,4 @@
-//! Tests that the key-value store enforces per-member quotas, both on local writes and on received
+//! Tests that the store enforces per-member quotas, both on local writes and on received
 //! entries (E-4).
 
 use super::*;

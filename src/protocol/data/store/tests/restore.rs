@@ -1,4 +1,4 @@
-//! Tests of restoring the key-value store from storage, including after a crash.
+//! Tests of restoring the store from storage, including after a crash.
 
 use alloc::collections::BTreeMap;
 
@@ -207,7 +207,7 @@ fn restoring_store_ignores_storage_items_of_other_subsystems() {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
-    /// Tests that after a crash following any storage write, the key-value store still has every
+    /// Tests that after a crash following any storage write, the store still has every
     /// entry that it pushed to neighbours, and that a complete restore gives the same Merkle root.
     #[test]
     fn entries_sent_to_peers_survive_crash_after_any_storage_write(

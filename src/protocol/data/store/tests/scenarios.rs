@@ -1,5 +1,5 @@
 //! Generates the `scenarios` section of the test vector file `data-entries.json`: scripted inputs
-//! to one key-value store, with the expected results.
+//! to one store, with the expected results.
 
 use serde_json::{Value as Json, json};
 
@@ -7,7 +7,7 @@ use super::vectors::{BASE_MS, namespace_json, sign, sign_renewed};
 use super::*;
 use interbot_testkit::vectors::hex;
 
-/// A scripted test scenario for the key-value store of bot 1. Bots 1 to 3 are members, and bot 4 is
+/// A scripted test scenario for the store of bot 1. Bots 1 to 3 are members, and bot 4 is
 /// a former member.
 struct Scenario {
     name: &'static str,

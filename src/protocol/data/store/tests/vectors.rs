@@ -1,4 +1,4 @@
-//! Generates the test vector file `data-entries.json` for signed key-value entries. The
+//! Generates the test vector file `data-entries.json` for signed entries. The
 //! specification describes it under "Entry vectors".
 
 use serde_json::{Value as Json, json};
@@ -19,7 +19,7 @@ pub(super) fn sign(
     sign_renewed(seed, [version; 2], expiry, names, value)
 }
 
-/// Signs a key-value entry for the test vectors, with real Ed25519. The original write time `since`
+/// Signs an entry for the test vectors, with real Ed25519. The original write time `since`
 /// is earlier than `version` for a re-signed entry.
 pub(super) fn sign_renewed(
     seed: u8,
@@ -40,7 +40,7 @@ pub(super) fn sign_renewed(
     unsigned.sign(&community(), &*RustCrypto.signer(&[seed; 32]))
 }
 
-/// Returns valid key-value entries for the test vectors, covering every kind of entry and every
+/// Returns valid entries for the test vectors, covering every kind of entry and every
 /// length limit.
 fn entries() -> Vec<(&'static str, SignedEntry)> {
     let (version, expiry) = (
@@ -144,7 +144,7 @@ fn entry_vector((name, signed): &(&str, SignedEntry)) -> Json {
     })
 }
 
-/// Returns test vectors of key-value entries that must be rejected, each for one defect. Malformed
+/// Returns test vectors of entries that must be rejected, each for one defect. Malformed
 /// entries are validly signed, so that only the defect causes rejection.
 fn invalid_entries() -> Vec<Json> {
     let all = entries();
