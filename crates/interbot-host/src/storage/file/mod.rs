@@ -30,14 +30,14 @@ use crate::files::{self, DirLock};
 /// It uses the embedded database redb with a cache of 4 MiB, and verifies all checksums when it is
 /// opened. Large values are read on demand.
 ///
-/// Damage is repaired when it is found, and [reported](Storage::take_damage_reports). The
-/// [essential](StorageItem::is_essential) items are stored twice, in separate files, so the bot
-/// keeps its membership. The other items of a damaged file are discarded, and the node fetches the
-/// shared data from other members. Writes that no other member has received are then lost, so back
-/// up a bot that is the only member.
+/// Damage is repaired at the start, and [reported](Storage::take_damage_reports). If a running bot
+/// finds its items damaged, it stops with an error. The [essential](StorageItem::is_essential) items
+/// are stored twice, in separate files, so the bot keeps its membership. The other items of a damaged
+/// file are discarded, and the node fetches the shared data from other members. Writes that no other
+/// member has received are then lost, so back up a bot that is the only member.
 pub struct FileStorage {
     dir: StateDir,
-    /// `None` after a failed repair.
+    /// `None` after damage that was not repaired.
     files: Option<Databases>,
     damage_reports: Vec<String>,
     /// Declared last, so that the databases are closed before the lock is released.
@@ -90,15 +90,17 @@ impl FileStorage {
         })
     }
 
-    /// Runs `operation`. If it finds damage, rebuilds the databases and runs it once more.
+    /// Runs `operation`. If it finds damage, sets the damaged database aside and, if `loss` permits,
+    /// rebuilds it and runs the operation once more.
     fn with_repair<T>(
         &mut self,
+        loss: ItemLoss,
         operation: impl Fn(&mut Databases) -> Result<T, Failure>,
     ) -> io::Result<T> {
         let files = self
             .files
             .as_mut()
-            .ok_or_else(|| io::Error::other("a repair has failed"))?;
+            .ok_or_else(|| io::Error::other("the storage is closed because of damage"))?;
         files.last_used = ITEMS;
         let symptom = match catch_damage(|| operation(files)) {
             Err(Failure::Damaged(symptom)) => symptom,
@@ -108,6 +110,13 @@ impl FileStorage {
         self.close();
         self.dir
             .set_aside(damaged, &symptom, &mut self.damage_reports)?;
+        if damaged == ITEMS && loss == ItemLoss::Fatal {
+            let message = format!(
+                "{} is damaged ({symptom}); check the disk, and start the bot again to repair it",
+                self.dir.file(ITEMS, "redb").display()
+            );
+            return Err(Failure::Damaged(message).into_io());
+        }
         let files = self
             .dir
             .open(&mut self.damage_reports)
@@ -132,15 +141,15 @@ impl FileStorage {
 
 impl Storage for FileStorage {
     fn load(&mut self) -> io::Result<Vec<StorageItem>> {
-        self.with_repair(|files| files.items.list())
+        self.with_repair(ItemLoss::Acceptable, |files| files.items.list())
     }
 
     fn read(&mut self, key: &[u8]) -> io::Result<Option<Bytes>> {
-        self.with_repair(|files| files.items.get(key))
+        self.with_repair(ItemLoss::Fatal, |files| files.items.get(key))
     }
 
     fn write(&mut self, items: &[StorageItem]) -> io::Result<()> {
-        self.with_repair(|files| {
+        self.with_repair(ItemLoss::Fatal, |files| {
             let sequence = files.items.sequence + 1;
             files.items.write(sequence, items)?;
             if items.iter().any(StorageItem::is_essential) {
@@ -169,6 +178,15 @@ impl fmt::Debug for FileStorage {
             .field("path", &self.dir.path)
             .finish_non_exhaustive()
     }
+}
+
+/// Whether a repair may discard the items that are not essential.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum ItemLoss {
+    /// The node has yet to start, and will treat the rest like a restored backup.
+    Acceptable,
+    /// The running node would go on believing that they are durable.
+    Fatal,
 }
 
 struct Databases {
@@ -229,7 +247,7 @@ impl StateDir {
         let items = self.open_intact(ITEMS, reports)?;
         if items.is_none() && backup.is_some() && reports.is_empty() {
             reports.push(format!(
-                "{} was missing, and has been rebuilt. Shared data is fetched from other members.",
+                "{} was missing or damaged, and has been rebuilt. Shared data is fetched from other members.",
                 self.file(ITEMS, "redb").display()
             ));
         }

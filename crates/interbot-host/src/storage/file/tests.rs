@@ -247,7 +247,7 @@ fn blob_damaged_while_open_reads_as_missing() {
 }
 
 #[test]
-fn pages_damaged_while_open_are_repaired_by_the_next_write() {
+fn pages_damaged_while_open_fail_the_write_and_are_repaired_at_the_next_start() {
     let dir = populated();
     let mut storage = open(dir.path());
     overflow_cache(&mut storage);
@@ -258,10 +258,13 @@ fn pages_damaged_while_open_are_repaired_by_the_next_write() {
             bytes[offset / 4096 * 4096] = 0xff;
         }
     });
-    storage.write(&[item("data/entry/050", "new")]).unwrap();
+    let error = storage.write(&[item("data/entry/050", "new")]).unwrap_err();
+    assert!(error.to_string().contains("start the bot again"), "{error}");
+    drop(storage);
+
+    let mut storage = open(dir.path());
+    assert_eq!(storage.load().unwrap(), essential_items());
     assert_eq!(storage.take_damage_reports().len(), 1);
-    assert_eq!(storage.read(b"data/entry/050").unwrap(), Some("new".into()));
-    assert_eq!(storage.load().unwrap()[1..], essential_items());
 }
 
 #[test]
