@@ -20,7 +20,7 @@ use crate::wire::Codec;
 
 /// The version of the storage format that this library writes. A host must not modify stored state
 /// that was written in a newer format.
-pub const FORMAT_VERSION: u8 = 1;
+pub const FORMAT_VERSION: u8 = 2;
 /// Length in bytes of the header of a stored value: the format version and the bot id.
 const HEADER_LEN: usize = 33;
 /// Length in bytes of the checksum of a stored value. It detects accidental corruption, not

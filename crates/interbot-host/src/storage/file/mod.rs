@@ -1,6 +1,6 @@
 //! Storage in two [redb](https://www.redb.org) databases, with automatic repair.
 //!
-//! `items.v1.redb` holds all items. `backup.v1.redb` holds a second copy of the few
+//! `items.v2.redb` holds all items. `backup.v2.redb` holds a second copy of the few
 //! [essential](StorageItem::is_essential) ones. Each batch is committed to the first file, and then
 //! its essential items to the second.
 //!
@@ -53,13 +53,16 @@ impl FileStorage {
         };
         let io_error = |error| files::error(&dir.path, &error);
         files::create_private_dir(&dir.path).map_err(io_error)?;
-        if let Some(version) = dir.newer_version().map_err(io_error)? {
+        if let Some(version) = dir.other_version().map_err(io_error)? {
             let message = format!(
                 "{} has storage format {version}, but this program supports only format {FORMAT_VERSION}",
                 dir.path.display()
             );
-            return Err(Error::new(ErrorKind::UnsupportedVersion, message)
-                .with_hint("start the newer version of this program again; nothing was changed"));
+            return Err(
+                Error::new(ErrorKind::UnsupportedVersion, message).with_hint(
+                    "start the version of this program that wrote it; nothing was changed",
+                ),
+            );
         }
         let mut damage_reports = Vec::new();
         let files = match dir.open(&mut damage_reports) {
@@ -227,8 +230,8 @@ impl StateDir {
             .join(format!("{name}.v{FORMAT_VERSION}.{extension}"))
     }
 
-    /// Returns the format version of a database that is too new for this program, if there is one.
-    fn newer_version(&self) -> io::Result<Option<u64>> {
+    /// Returns the format version of a database that this program cannot read, if there is one.
+    fn other_version(&self) -> io::Result<Option<u64>> {
         let version = |path: &Path| -> Option<u64> {
             let name = path.file_name()?.to_str()?.strip_suffix(".redb")?;
             name.rsplit_once(".v")?.1.parse().ok()
@@ -237,7 +240,7 @@ impl StateDir {
         for entry in fs::read_dir(&self.path)? {
             newest = newest.max(version(&entry?.path()));
         }
-        Ok(newest.filter(|version| *version > FORMAT_VERSION.into()))
+        Ok(newest.filter(|version| *version != u64::from(FORMAT_VERSION)))
     }
 
     /// Opens both databases, rebuilds those that are damaged or missing, and makes their essential
