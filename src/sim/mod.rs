@@ -74,7 +74,7 @@
 //! # Driving a network by hand
 //!
 //! A [`Network`] runs only when it is told to. In between, a test sends requests and injects
-//! faults.
+//! faults. It is the engine under [`Sim`], and does not check the invariants itself.
 //!
 //! ```
 //! use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Simulated attacks on the gossip of HEADs (signed member status reports), on Plumtree broadcast
+//! Simulated attacks on the gossip of HEADs, on Plumtree broadcast
 //! and on the overlay.
 
 use alloc::collections::{BTreeMap, VecDeque};
@@ -20,7 +20,7 @@ use crate::sim::random_index;
 use crate::time::{Instant, Now, UnixMillis};
 use crate::wire::MessageKind;
 
-/// Maximum number of received HEADs (signed member status reports) that the adversary keeps as
+/// Maximum number of received HEADs that the adversary keeps as
 /// material for forgeries, including outdated ones.
 const MAX_STORED_HEADS: usize = 256;
 /// How long the simulated adversary waits for a new heartbeat from the root of the overlay's
@@ -188,7 +188,7 @@ impl GossipAdversary {
         }))
     }
 
-    /// Returns an attack message that presents a random, previously received status report (HEAD)
+    /// Returns an attack message that presents a random, previously received HEAD
     /// of a member as fresh. In one of eight cases the report is also tampered with.
     pub(super) fn forge(&mut self) -> Option<Bytes> {
         let index = random_index(&mut self.rng, self.received.len());
@@ -336,7 +336,7 @@ impl GossipAdversary {
         messages
     }
 
-    /// Filters a gossip message, removing the HEADs (signed status reports) of the authors that the
+    /// Filters a gossip message, removing the HEADs of the authors that the
     /// adversary censors.
     fn censor(&self, message: HeadMessage) -> Option<HeadMessage> {
         let HeadMessage::Heads(mut relayed) = message else {
