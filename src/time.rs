@@ -65,7 +65,7 @@ impl fmt::Debug for Instant {
 
 /// A wall-clock time, in milliseconds since 1970-01-01 00:00 UTC.
 ///
-/// It is used for timestamps in messages and traces. Timers use [`Instant`].
+/// It is used for timestamps in messages. Timers use [`Instant`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]

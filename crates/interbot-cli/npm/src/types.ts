@@ -247,7 +247,7 @@ export interface Peer {
 /**
  * A wall-clock time, in milliseconds since 1970-01-01 00:00 UTC.
  *
- * It is used for timestamps in messages and traces. Timers use `Instant`.
+ * It is used for timestamps in messages. Timers use `Instant`.
  */
 export type UnixMillis = number;
 
