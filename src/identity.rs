@@ -258,7 +258,6 @@ impl Identity {
 
     /// Returns a copy of the identity. `Clone` is not implemented, to keep copies of the key
     /// explicit.
-    #[doc(hidden)]
     #[must_use]
     pub fn duplicate(&self) -> Self {
         Self {

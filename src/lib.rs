@@ -200,7 +200,7 @@ pub use identity::{BotId, CommunityId, IdError, Identity};
 pub use ids::LinkId;
 pub use node::{
     Action, DialAddress, Direction, Input, Limits, LinkPath, Monitor, Node, Options, Output,
-    PersistId, Start, StorageItem,
+    PersistId, Roster, Start, StorageItem,
 };
 pub use protocol::broadcast::{MAX_POST_BODY, MAX_TOPIC_LEN};
 pub use time::{Instant, Now, UnixMillis};
@@ -223,6 +223,14 @@ pub mod prelude {
         api::{self, Choice, Error, ErrorKind, Event, NamedBot, ProposedChange},
         client::{Bot, Command, Counter, Endorsements, Map, PerAuthor, Topic},
     };
+}
+
+/// Helpers for hosts that choose which addresses to advertise, dial and accept connections from.
+pub mod address {
+    pub use crate::util::address::{
+        is_private_address, is_public, share_source_prefix, source_networks, source_prefix,
+    };
+    pub use crate::util::address_list::AddressList;
 }
 
 /// Settings for commands, which are at-most-once remote procedure calls between members.

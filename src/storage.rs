@@ -18,9 +18,6 @@ use crate::crypto::sha256;
 use crate::identity::BotId;
 use crate::wire::Codec;
 
-/// The version of the storage format that this library writes. A host must not modify stored state
-/// that was written in a newer format.
-pub const FORMAT_VERSION: u8 = 2;
 /// Length in bytes of the header of a stored value: the format version and the bot id.
 const HEADER_LEN: usize = 33;
 /// Length in bytes of the checksum of a stored value. It detects accidental corruption, not
@@ -90,7 +87,7 @@ pub fn item_key(kind: &str, name: &[u8]) -> Bytes {
 /// Returns the value to store under `key`: `body` with the item header and checksum added.
 pub fn encode_item(local_id: &BotId, key: &[u8], body: &[u8]) -> Bytes {
     let mut value = Vec::with_capacity(HEADER_LEN + body.len() + CHECKSUM_LEN);
-    value.push(FORMAT_VERSION);
+    value.push(StorageItem::FORMAT_VERSION);
     value.extend_from_slice(local_id.as_bytes());
     value.extend_from_slice(body);
     let hash = checksum(key, &value);
@@ -113,7 +110,7 @@ pub fn decode_item(local_id: &BotId, key: &[u8], value: &Bytes) -> Result<Bytes,
         .split_last_chunk::<CHECKSUM_LEN>()
         .ok_or(ItemError::Corrupted)?;
     if *found != checksum(key, contents)[..CHECKSUM_LEN]
-        || contents.first() != Some(&FORMAT_VERSION)
+        || contents.first() != Some(&StorageItem::FORMAT_VERSION)
     {
         return Err(ItemError::Corrupted);
     }
@@ -139,7 +136,7 @@ pub(crate) fn is_from_newer_version(StorageItem { key, value }: &StorageItem) ->
         .is_some_and(|(contents, found)| {
             contents
                 .first()
-                .is_some_and(|version| *version > FORMAT_VERSION)
+                .is_some_and(|version| *version > StorageItem::FORMAT_VERSION)
                 && !key.starts_with(BLOB_PREFIX.as_bytes())
                 && *found == checksum(key, contents)[..CHECKSUM_LEN]
         })
@@ -167,6 +164,10 @@ pub struct StorageItem {
 }
 
 impl StorageItem {
+    /// The version of the storage format that this library writes. A host must not modify stored
+    /// state that was written in a newer format.
+    pub const FORMAT_VERSION: u8 = 2;
+
     /// Prefix of the keys of large values, which the node loads on demand. At a start, the host may
     /// pass any non-empty value in place of the stored one.
     pub const BLOB_PREFIX: &str = BLOB_PREFIX;

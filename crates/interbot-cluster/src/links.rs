@@ -8,8 +8,8 @@ use core::net::{IpAddr, SocketAddr};
 use core::time::Duration;
 
 use bytes::Bytes;
+use interbot::address::share_source_prefix;
 use interbot::internal::protocol::link::CloseCode;
-use interbot::internal::util::address::share_source_prefix;
 use interbot::internal::util::backoff;
 use interbot::internal::util::token_bucket::{Rate, TokenBucket};
 use interbot::macros::debug;

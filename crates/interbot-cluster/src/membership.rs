@@ -10,9 +10,9 @@ use alloc::vec::Vec;
 use core::net::SocketAddr;
 
 use bytes::Bytes;
+use interbot::address::is_public;
 use interbot::internal::protocol::link::PeerError;
 use interbot::internal::storage;
-use interbot::internal::util::address::is_public;
 use interbot::macros::{debug, trace, warn};
 use interbot::{BotId, Instant, LinkId};
 

@@ -21,13 +21,6 @@ pub fn check_address(address: &str) -> Result<(), Error> {
     address.parse::<Address>().map(drop)
 }
 
-/// Returns `true` if `address` cannot be reached from the internet, because its host is `localhost`
-/// or a private, loopback, link-local or carrier-grade NAT address. Names are not resolved.
-#[must_use]
-pub fn is_private_address(address: &str) -> bool {
-    interbot::internal::util::address::is_private_address(address)
-}
-
 /// Returns the IP address from which this computer currently reaches `remote`. No packet is sent.
 fn source_ip(unspecified: impl Into<IpAddr>, remote: impl Into<IpAddr>) -> Option<IpAddr> {
     let socket = UdpSocket::bind((unspecified.into(), 0)).ok()?;

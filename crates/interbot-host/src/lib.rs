@@ -74,9 +74,7 @@ mod tls;
 pub mod transport;
 mod url;
 
-pub use address::{
-    AddressFilter, check_address, is_private_address, reachable_address, reachable_addresses,
-};
+pub use address::{AddressFilter, check_address, reachable_address, reachable_addresses};
 pub use data_dir::DataDir;
 /// The `interbot` crate, whose types appear in this API.
 pub use interbot;

@@ -3,7 +3,7 @@
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-use interbot::internal::util::address::is_public;
+use interbot::address::is_public;
 use interbot_host::AddressFilter;
 use interbot_host::transport::BoxFuture;
 use iroh::dns::{BoxIter, DnsError, Resolver, TxtRecordData};

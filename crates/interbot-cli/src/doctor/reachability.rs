@@ -8,8 +8,9 @@ use std::io;
 use futures_util::future::join_all;
 use hex::FromHex;
 use interbot::CommunityId;
+use interbot::address::is_private_address;
 use interbot::client::Bot;
-use interbot_host::{Address, is_private_address, transport};
+use interbot_host::{Address, transport};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 

@@ -1,7 +1,8 @@
 //! The settings for iroh and its relays. A program without the feature `iroh` rejects them.
 
 use interbot::Invitation;
-use interbot_host::{Address, Builder, is_private_address};
+use interbot::address::is_private_address;
+use interbot_host::{Address, Builder};
 #[cfg(feature = "iroh")]
 use {
     interbot_iroh::{IrohConfig, RelayAddress, RelayMonitor},

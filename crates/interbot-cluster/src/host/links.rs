@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use interbot::address::source_prefix;
 use interbot::api::Error;
 use interbot::internal::protocol::link::{Link, LinkKind, LinkStep, LinkTimeouts, PeerParams};
-use interbot::internal::util::address::source_prefix;
 use interbot::link::{CloseCode, CloseReason};
 use interbot::{BotId, ChannelBinding, LinkId};
 use interbot_host::random_seed;

@@ -9,9 +9,9 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use futures_executor::block_on;
+use interbot::address::AddressList;
 use interbot::api::{self, Error};
 use interbot::client::Driver;
-use interbot::internal::util::address_list::AddressList;
 use interbot::{Action, Input, Instant, LinkId, LinkPath, Node, Output};
 use tokio::sync::mpsc;
 use tokio::task::{AbortHandle, JoinSet};

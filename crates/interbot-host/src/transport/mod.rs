@@ -30,7 +30,7 @@ use std::{fmt, io};
 
 pub use futures_util::future::BoxFuture;
 #[doc(inline)]
-pub use interbot::internal::node::Roster;
+pub use interbot::Roster;
 use interbot::{BotId, ChannelBinding};
 use tokio::io::{AsyncRead, AsyncWrite};
 

@@ -17,12 +17,13 @@ use std::{fmt, fs, io};
 
 use interbot::api::{Error, ErrorKind};
 use interbot::bytes::Bytes;
-use interbot::internal::storage::FORMAT_VERSION;
 use interbot::{BotId, Identity, StorageItem};
 
 use self::database::{Database, Failure, catch_damage};
 use super::Storage;
 use crate::files::{self, DirLock};
+
+const FORMAT_VERSION: u8 = StorageItem::FORMAT_VERSION;
 
 /// The [`Storage`] in a bot's data directory, as returned by
 /// [`DataDir::storage`](crate::DataDir::storage).

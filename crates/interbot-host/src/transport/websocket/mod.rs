@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use interbot::ChannelBinding;
-use interbot::internal::util::address::is_public;
+use interbot::address::is_public;
 use rustls::ClientConfig;
 use tokio::io::AsyncWriteExt;
 use tokio::sync::OnceCell;
