@@ -17,9 +17,10 @@ use std::sync::Mutex;
 use interbot::crypto::{Aead, CipherSuite, CryptoProvider, Ephemeral, RustCrypto, Signer};
 use interbot::internal::protocol::membership::consensus::Statement;
 use interbot::internal::protocol::membership::{
-    Block, BlockBody, Certificate, Change, Choice, CommittedBlock, Genesis, Ledger, MemberRole,
-    Operation, Proof, QuorumSignatures, Rules, SignedOperation, Transaction,
+    Block, BlockBody, Certificate, CommittedBlock, Operation, QuorumSignatures, SignedOperation,
+    Transaction,
 };
+use interbot::membership::{Change, Choice, Genesis, Ledger, MemberRole, Proof, Rules};
 use interbot::{BotId, CommunityId, Identity, UnixMillis};
 use interbot_testkit::timing::{self, Case, take_turns};
 use zeroize::Zeroizing;

@@ -160,9 +160,12 @@ pub mod crypto;
 mod identity;
 mod ids;
 #[doc(hidden)]
+pub mod internal;
+#[doc(hidden)]
 pub mod macros;
 pub mod manual;
 mod node;
+#[allow(unnameable_types, reason = "`internal` names only what its users name")]
 mod protocol;
 #[cfg(feature = "recording")]
 pub mod recording;
@@ -172,27 +175,6 @@ mod storage;
 mod time;
 mod util;
 mod wire;
-
-/// The parts that this repository's tests, benchmarks, fuzz targets and other protocols share with
-/// the library. They are not part of the public API, and may change in any release.
-#[doc(hidden)]
-pub mod internal {
-    pub mod node {
-        pub use crate::node::*;
-    }
-    pub mod protocol {
-        pub use crate::protocol::*;
-    }
-    pub mod storage {
-        pub use crate::storage::*;
-    }
-    pub mod util {
-        pub use crate::util::*;
-    }
-    pub mod wire {
-        pub use crate::wire::*;
-    }
-}
 
 /// The `bytes` crate, whose types appear in this API.
 pub use bytes;

@@ -96,7 +96,7 @@ pub fn encode_item(local_id: &BotId, key: &[u8], body: &[u8]) -> Bytes {
 }
 
 /// Returns the bot id in the header of a stored value, without verifying the checksum.
-pub fn item_bot_id(value: &[u8]) -> Option<BotId> {
+pub(crate) fn item_bot_id(value: &[u8]) -> Option<BotId> {
     BotId::from_bytes(*value.get(1..)?.first_chunk()?).ok()
 }
 
@@ -146,7 +146,7 @@ pub(crate) fn is_from_newer_version(StorageItem { key, value }: &StorageItem) ->
 ///
 /// [`Node::open`](crate::Node::open) needs only the keys of these items. To save memory, a
 /// host may pass any non-empty value in place of the stored one.
-pub const BLOB_PREFIX: &str = "data/blob/";
+pub(crate) const BLOB_PREFIX: &str = "data/blob/";
 
 /// The key prefixes of the items that change often, and whose loss the protocol tolerates. Listing
 /// these and not the others makes a new kind of item essential unless it is added here.

@@ -11,9 +11,9 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use interbot::crypto::CryptoProvider;
 use interbot::internal::protocol::membership::{
-    Bootstrap, Choice, Ledger, LinkAccess, MemberRole, Membership, MembershipAction,
-    MembershipEvent, MembershipMessage,
+    Bootstrap, LinkAccess, Membership, MembershipAction, MembershipEvent, MembershipMessage,
 };
+use interbot::membership::{Choice, Ledger, MemberRole};
 use interbot::sim::InsecureCrypto;
 use interbot::{BotId, Instant, LinkId, Now, UnixMillis};
 

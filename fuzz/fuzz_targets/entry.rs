@@ -11,8 +11,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use interbot::crypto::{Aead, CipherSuite, CryptoProvider, Ephemeral, RustCrypto, Signer};
+use interbot::data::Quota;
 use interbot::internal::protocol::data::store::{EntryStore, MergeOutcome, StoreAction};
-use interbot::internal::protocol::data::{DataPolicy, MergeKind, Quota, SignedEntry, Value, Namespace};
+use interbot::internal::protocol::data::{DataPolicy, MergeKind, Namespace, SignedEntry, Value};
 use interbot::{BotId, CommunityId, Identity, UnixMillis};
 use libfuzzer_sys::fuzz_target;
 use zeroize::Zeroizing;

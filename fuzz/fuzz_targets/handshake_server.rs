@@ -1,7 +1,7 @@
 //! Fuzzes the server side of the handshake against an on-path attacker.
 #![no_main]
 
-use interbot::internal::protocol::link::Side;
+use interbot::link::Side;
 use interbot_fuzz::handshake::{Input, run};
 use libfuzzer_sys::fuzz_target;
 

@@ -19,9 +19,10 @@ use interbot::internal::protocol::broadcast::{
     Envelope, MessageId, Plumtree, PlumtreeAction, PlumtreeMessage,
 };
 use interbot::internal::protocol::heads::{Epoch, HeadAction, HeadMessage, HeadVersion, Heads};
-use interbot::internal::protocol::overlay::{Overlay, OverlayAction, OverlayMessage, Topology};
-use interbot::{BotId, CommunityId, Identity, Instant, LinkId, Now, UnixMillis};
+use interbot::internal::protocol::overlay::{Overlay, OverlayAction, OverlayMessage};
 use interbot::overlay::OverlayConfig;
+use interbot::overlay::Topology;
+use interbot::{BotId, CommunityId, Identity, Instant, LinkId, Now, UnixMillis};
 use libfuzzer_sys::fuzz_target;
 use stats_alloc::{INSTRUMENTED_SYSTEM, Region, StatsAlloc};
 

@@ -8,12 +8,12 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use arbitrary::Arbitrary;
-use interbot::internal::protocol::link::{
-    ChallengeCache, KEY_LIFETIME, Link, LinkKind, LinkStep, LinkTimeouts, MAX_MESSAGE_LEN,
-    PeerError, Side,
+use interbot::internal::protocol::link::KEY_LIFETIME;
+use interbot::link::{
+    ChallengeCache, Link, LinkKind, LinkStep, LinkTimeouts, MAX_MESSAGE_LEN, PeerError, Side,
 };
-use interbot::{ChannelBinding, Instant};
 use interbot::link::{CloseCode, CloseReason};
+use interbot::{ChannelBinding, Instant};
 use interbot_fuzz::edit::{Edit, apply};
 use interbot_fuzz::keys::{HandshakeOptions, LOW_MEMBER, NODE, handshake_config, id};
 use interbot_fuzz::monitor::{Admission, MonitoredLink};

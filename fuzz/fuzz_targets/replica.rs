@@ -14,10 +14,16 @@ use std::time::Duration;
 use arbitrary::Arbitrary;
 use bytes::{Bytes, BytesMut};
 use interbot::crypto::CryptoProvider;
+use interbot::data::Quota;
 use interbot::internal::protocol::data::replica::{DataMessageError, SyncState};
 use interbot::internal::protocol::data::store::EntryStore;
-use interbot::internal::protocol::data::{DataAction, DataMessage, DataPolicy, EntryVersion, Quota, Replica, SignedEntry, TreeEntry, TreeKeyHasher, Value, sync, Namespace};
+use interbot::internal::protocol::data::{
+    DataAction, DataMessage, DataPolicy, Namespace, Replica, SignedEntry, TreeKeyHasher, Value,
+    sync,
+};
 use interbot::internal::wire::CborWriter;
+use interbot::merkle::EntryVersion;
+use interbot::merkle::TreeEntry;
 use interbot::{BotId, Instant, LinkId, Now, UnixMillis};
 use interbot_fuzz::crypto::HashCrypto;
 use interbot_fuzz::keys::{HIGH_MEMBER, LOW_MEMBER, NODE, NON_MEMBER, community, id, identity};

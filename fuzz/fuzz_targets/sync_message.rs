@@ -5,7 +5,7 @@
 //! entry, and that neither side modifies the store.
 #![no_main]
 
-use interbot::internal::protocol::data::sync::{MAX_SYNC_MESSAGE_LEN, SyncInitiator, respond};
+use interbot::merkle::{MAX_SYNC_MESSAGE_LEN, SyncInitiator, respond};
 use interbot_fuzz::sync::{Store, common, response_to};
 use libfuzzer_sys::fuzz_target;
 

@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 
 use arbitrary::Arbitrary;
-use interbot::internal::protocol::data::sync::{SyncInitiator, SyncOutcome, respond};
+use interbot::merkle::{SyncInitiator, SyncOutcome, respond};
 use interbot_fuzz::sync::{EntrySpec, Store, common};
 use libfuzzer_sys::fuzz_target;
 

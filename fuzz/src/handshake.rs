@@ -9,9 +9,9 @@
 use std::time::Duration;
 
 use arbitrary::Arbitrary;
-use interbot::internal::protocol::link::{ChallengeCache, Link, LinkKind, LinkTimeouts, Side};
-use interbot::{ChannelBinding, Instant};
 use interbot::link::CloseCode;
+use interbot::link::{ChallengeCache, Link, LinkKind, LinkTimeouts, Side};
+use interbot::{ChannelBinding, Instant};
 
 use crate::edit::{Edit, apply};
 use crate::keys::{

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
 
 use interbot::crypto::{CryptoProvider, RustCrypto};
-use interbot::internal::protocol::link::HandshakeConfig;
+use interbot::link::HandshakeConfig;
 use interbot::{BotId, CommunityId, Identity};
 
 use crate::crypto::HashCrypto;

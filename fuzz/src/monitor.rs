@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use interbot::internal::protocol::link::{Link, LinkStep, Side};
 use interbot::Instant;
 use interbot::link::{CloseCode, CloseReason};
+use interbot::link::{Link, LinkStep, Side};
 
 /// A server's decision about an incoming handshake.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -17,11 +17,12 @@ use std::time::Duration;
 
 use arbitrary::Arbitrary;
 use bytes::{Bytes, BytesMut};
+use interbot::MAX_POST_BODY;
 use interbot::api::{self, ErrorKind, Json, RequestId, Response};
 use interbot::crypto::CryptoProvider;
 use interbot::internal::node::Event;
 use interbot::internal::protocol::broadcast::{
-    DeliveryCursors, MAX_POST_BODY, Post, PostCounter, PostId, PostSequencer,
+    DeliveryCursors, Post, PostCounter, PostId, PostSequencer,
 };
 use interbot::internal::protocol::link_table::limits::SEND_WINDOW_BYTES;
 use interbot::link::{ChallengeCache, CloseCode, CloseReason, Link, LinkKind, LinkTimeouts, Side};

@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 
 use arbitrary::Arbitrary;
 use bytes::Bytes;
-use interbot::internal::protocol::data::sync::{ReceivedEntry, SyncStore};
-use interbot::internal::protocol::data::{EntryHash, EntryVersion, Tree, TreeEntry, TreeKey};
+use interbot::merkle::{EntryHash, EntryVersion, TreeKey};
+use interbot::merkle::{ReceivedEntry, SyncStore};
+use interbot::merkle::{Tree, TreeEntry};
 use sha2::{Digest, Sha256};
 
 /// The fuzzed parameters of a Merkle tree entry, designed so that key prefixes, hashes and versions

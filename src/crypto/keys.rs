@@ -30,22 +30,19 @@ const SMALL_ORDER: [[u8; 32]; 5] = [
 /// Returns `true` if the y-coordinate of an encoded Ed25519 point is less than 2^255 − 19.
 ///
 /// Among such encodings, only points of small order can have more than one.
-#[doc(hidden)]
-pub fn is_canonical(bytes: &[u8; 32]) -> bool {
+pub(crate) fn is_canonical(bytes: &[u8; 32]) -> bool {
     let top = bytes[31] & 0x7f;
     !(top == 0x7f && bytes[1..31].iter().all(|b| *b == 0xff) && bytes[0] >= 0xed)
 }
 
 /// Returns `true` if a canonical Ed25519 encoding denotes a point of small order.
-#[doc(hidden)]
-pub fn is_small_order(bytes: &[u8; 32]) -> bool {
+pub(crate) fn is_small_order(bytes: &[u8; 32]) -> bool {
     let mut y = *bytes;
     y[31] &= 0x7f;
     SMALL_ORDER.contains(&y)
 }
 
 /// Returns `true` if an encoded Ed25519 point is canonical and not of small order (rule L-6).
-#[doc(hidden)]
 pub fn is_wire_key(bytes: &[u8; 32]) -> bool {
     is_canonical(bytes) && !is_small_order(bytes)
 }

@@ -7,26 +7,24 @@
 //! HPKE has a default implementation that a provider may replace. SHA-256 and HKDF-SHA-256 are not
 //! pluggable.
 
-mod end_to_end;
+pub(crate) mod end_to_end;
+pub(crate) mod hash;
 #[cfg(any(test, feature = "sim"))]
 mod insecure;
 #[cfg(feature = "std")]
 mod key_cache;
-mod keys;
+pub(crate) mod keys;
+pub(crate) mod random;
 mod rust_crypto;
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::fmt;
 
-use chacha20::ChaCha20Rng;
-use chacha20::rand_core::{Rng as _, SeedableRng as _};
-use hkdf::Hkdf;
-use sha2::{Digest, Sha256};
 use zeroize::Zeroizing;
 
-#[doc(hidden)]
-pub use end_to_end::{HPKE_OVERHEAD, HpkeSealer, SealPurpose};
+pub(crate) use end_to_end::{HPKE_OVERHEAD, HpkeSealer, SealPurpose};
+pub(crate) use hash::{expand, extract, sha256};
 #[cfg(any(test, feature = "sim"))]
 pub use insecure::InsecureCrypto;
 #[cfg(test)]
@@ -34,8 +32,8 @@ pub(crate) use insecure::{InsecureSigner, tests::CountingCrypto};
 #[cfg(feature = "std")]
 pub use key_cache::CachingRustCrypto;
 pub use keys::passes_strict_checks;
-#[doc(hidden)]
-pub use keys::{is_canonical, is_small_order, is_wire_key};
+pub(crate) use keys::{is_canonical, is_small_order, is_wire_key};
+pub(crate) use random::Random;
 pub use rust_crypto::RustCrypto;
 
 /// Length in bytes of an AEAD authentication tag, in both cipher suites.
@@ -159,103 +157,6 @@ fn nonce(counter: u64) -> [u8; 12] {
     let mut nonce = [0; 12];
     nonce[4..].copy_from_slice(&counter.to_be_bytes());
     nonce
-}
-
-/// Returns the SHA-256 hash of the concatenation of `parts`.
-#[doc(hidden)]
-pub fn sha256(parts: &[&[u8]]) -> [u8; 32] {
-    let mut hash = Sha256::new();
-    for part in parts {
-        hash.update(part);
-    }
-    hash.finalize().into()
-}
-
-/// Computes HKDF-Extract with SHA-256 (RFC 5869).
-#[doc(hidden)]
-pub fn extract(salt: &[u8], ikm: &[u8]) -> Zeroizing<[u8; 32]> {
-    Zeroizing::new(Hkdf::<Sha256>::extract(Some(salt), ikm).0.into())
-}
-
-/// Fills `out` by HKDF-Expand with SHA-256 (RFC 5869), using the concatenation of `info`.
-///
-/// # Panics
-///
-/// Panics if `out` is longer than 8,160 bytes.
-#[doc(hidden)]
-pub fn expand(prk: &[u8; 32], info: &[&[u8]], out: &mut [u8]) {
-    Hkdf::<Sha256>::from_prk(prk)
-        .expect("a PRK of 32 bytes is long enough for SHA-256")
-        .expand_multi_info(info, out)
-        .expect("HKDF output is at most 255 blocks long");
-}
-
-/// A deterministic, cryptographically secure random number generator (ChaCha20).
-///
-/// Each state machine derives its own generator from the host's seed, so that its use of
-/// randomness does not affect the values that other state machines get.
-#[doc(hidden)]
-pub struct Random {
-    stream: ChaCha20Rng,
-}
-
-impl Random {
-    /// Derives an independent random number generator for `purpose` from `seed`.
-    pub fn derive(seed: &[u8; 32], purpose: &str) -> Self {
-        let mut key = Zeroizing::new([0; 32]);
-        expand(
-            &extract(b"interbot random", seed),
-            &[purpose.as_bytes()],
-            &mut key[..],
-        );
-        Self::from_seed(&key)
-    }
-
-    /// Creates a random number generator that is keyed directly with `seed`.
-    pub fn from_seed(seed: &[u8; 32]) -> Self {
-        Self {
-            stream: ChaCha20Rng::from_seed(*seed),
-        }
-    }
-
-    /// Fills `out` with random bytes. Use [`Self::secret`] for keys.
-    pub fn fill(&mut self, out: &mut [u8]) {
-        self.stream.fill_bytes(out);
-    }
-
-    /// Returns 32 random bytes that are zeroed on drop.
-    pub fn secret(&mut self) -> Zeroizing<[u8; 32]> {
-        let mut secret = Zeroizing::new([0; 32]);
-        self.stream.fill_bytes(&mut secret[..]);
-        secret
-    }
-
-    /// Returns a uniformly distributed `u64`.
-    pub fn u64(&mut self) -> u64 {
-        self.stream.next_u64()
-    }
-
-    /// Returns a uniformly distributed integer in `0..bound`, or 0 if `bound` is 0.
-    pub fn below(&mut self, bound: u64) -> u64 {
-        // Multiply-shift reduction. The bias is at most bound / 2^64, which is negligible.
-        u64::try_from((u128::from(self.u64()) * u128::from(bound)) >> 64)
-            .expect("the upper half of a u128 fits in a u64")
-    }
-
-    /// Removes random elements from `items` until at most `max_len` remain. Does not preserve
-    /// order.
-    pub fn retain_sample<T>(&mut self, items: &mut Vec<T>, max_len: usize) {
-        while items.len() > max_len {
-            let index = self.below(items.len() as u64);
-            items.swap_remove(usize::try_from(index).unwrap_or(0));
-        }
-    }
-}
-
-impl fmt::Debug for Random {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Random(…)")
-    }
 }
 
 #[cfg(test)]

@@ -8,7 +8,6 @@ use crate::identity::BotId;
 use crate::protocol::broadcast::BroadcastStats;
 use crate::protocol::commands::Commands;
 use crate::protocol::data::EntryStore;
-use crate::protocol::data::replica::DataStatus;
 use crate::protocol::heads::Heads;
 use crate::protocol::link_table::LinkInfo;
 use crate::protocol::membership::{Evidence, Health, JoinState, Ledger, SlotPriority};
@@ -138,12 +137,6 @@ impl Node {
         self.core.store()
     }
 
-    /// Takes `&mut self` because the Merkle root is computed on demand.
-    #[must_use]
-    pub fn data_status(&mut self) -> DataStatus {
-        self.core.replica().status()
-    }
-
     /// Returns all links in order of creation, including those that are not open yet.
     pub fn links(&self) -> impl Iterator<Item = LinkInfo> {
         let broadcast = &self.core.machines().broadcast;
@@ -166,10 +159,5 @@ impl Node {
     #[must_use]
     pub fn pending_posts(&self) -> usize {
         self.core.machines().broadcast.pending_posts()
-    }
-
-    #[must_use]
-    pub fn is_online(&self, member: &BotId) -> bool {
-        self.core.members().presence(member) == crate::api::Presence::Online
     }
 }

@@ -52,10 +52,10 @@ use self::core::Core;
 use self::requests::Requests;
 use crate::api::{self, Request, RequestId};
 use crate::identity::BotId;
-pub use crate::ids::LinkId;
+pub(crate) use crate::ids::LinkId;
 use crate::macros::redacted_debug;
 use crate::protocol::link::ChannelBinding;
-pub use crate::protocol::link_table::{Limits, LinkInfo, LinkPath};
+pub use crate::protocol::link_table::{Limits, LinkPath};
 pub use crate::storage::StorageItem;
 use crate::time::Now;
 

@@ -26,15 +26,15 @@
 //! There are two exceptions. A [`link`] is driven by `step`. [`broadcast`] batches its writes, so
 //! `persist_cursors` must be called after each input.
 
-pub mod broadcast;
-pub mod claims;
-pub mod commands;
-pub mod data;
-pub mod heads;
-pub mod link;
-pub mod link_table;
-pub mod membership;
-pub mod overlay;
+pub(crate) mod broadcast;
+pub(crate) mod claims;
+pub(crate) mod commands;
+pub(crate) mod data;
+pub(crate) mod heads;
+pub(crate) mod link;
+pub(crate) mod link_table;
+pub(crate) mod membership;
+pub(crate) mod overlay;
 pub(crate) mod writes;
 
 use core::time::Duration;

@@ -15,7 +15,7 @@ pub fn delay(min: Duration, max: Duration, failures: u32, random: &mut Random) -
 }
 
 /// Returns a random delay between two thirds of `max` and `max`.
-pub fn at_most(max: Duration, random: &mut Random) -> Duration {
+pub(crate) fn at_most(max: Duration, random: &mut Random) -> Duration {
     let jitter = u64::try_from(max.as_nanos() / 3).unwrap_or(u64::MAX).max(1);
     max.saturating_sub(Duration::from_nanos(random.below(jitter)))
 }

@@ -1,9 +1,9 @@
 //! Small data structures that several state machines share.
 
-pub mod address;
-pub mod address_list;
-pub mod backoff;
-pub mod head_order;
-pub mod replay_window;
-pub mod timers;
-pub mod token_bucket;
+pub(crate) mod address;
+pub(crate) mod address_list;
+pub(crate) mod backoff;
+pub(crate) mod head_order;
+pub(crate) mod replay_window;
+pub(crate) mod timers;
+pub(crate) mod token_bucket;

@@ -18,7 +18,7 @@ const WORDS: usize = 8;
 impl ReplayWindow {
     /// The number of sequence numbers that the anti-replay window covers, which bounds how far
     /// messages may be reordered.
-    pub const WIDTH: u64 = 64 * WORDS as u64;
+    pub(crate) const WIDTH: u64 = 64 * WORDS as u64;
 
     /// Returns the state of the anti-replay window: the highest accepted sequence number (0 if
     /// none), and a bitmap in which bit k is set if the number k below it was accepted.
@@ -30,7 +30,7 @@ impl ReplayWindow {
     /// Returns `true` if the anti-replay window rejects the sequence number `seq`, because it was
     /// already accepted, is too old or is 0.
     #[must_use]
-    pub const fn is_seen(&self, seq: u64) -> bool {
+    pub(crate) const fn is_seen(&self, seq: u64) -> bool {
         if seq == 0 {
             return true;
         }

@@ -78,7 +78,7 @@ impl TokenBucket {
     /// Returns by how many whole tokens the bucket's balance was negative at its last update, or 0
     /// if it was not negative.
     #[must_use]
-    pub fn debt(&self) -> u64 {
+    pub(crate) fn debt(&self) -> u64 {
         u64::try_from((-self.level).max(0) / TOKEN).unwrap_or(u64::MAX)
     }
 

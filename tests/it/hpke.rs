@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use interbot::crypto::{CryptoProvider, HPKE_OVERHEAD, HpkeSealer, RustCrypto, SealPurpose};
+use interbot::crypto::{CryptoProvider, RustCrypto};
+use interbot::internal::crypto::{HPKE_OVERHEAD, HpkeSealer, SealPurpose};
 use interbot::{CommunityId, Identity};
 use interbot_testkit::vectors::{check, hex};
 use serde_json::json;

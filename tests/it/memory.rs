@@ -8,11 +8,11 @@ use allocation_counter::measure;
 use bytes::Bytes;
 use interbot::crypto::RustCrypto;
 use interbot::internal::protocol::broadcast::{DeliveryCursors, PostCounter, PostSequencer};
-use interbot::internal::protocol::link::{
-    ChallengeCache, HandshakeConfig, Link, LinkKind, LinkStep, LinkTimeouts, PeerParams,
-};
 use interbot::internal::protocol::link_table::limits::{
     BROADCAST_QUEUE_MAX_BYTES, SEND_WINDOW_BYTES,
+};
+use interbot::link::{
+    ChallengeCache, HandshakeConfig, Link, LinkKind, LinkStep, LinkTimeouts, PeerParams,
 };
 use interbot::{ChannelBinding, CommunityId, Input, Instant, LinkId};
 

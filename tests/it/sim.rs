@@ -8,7 +8,7 @@ use std::time::Duration;
 use interbot::api::{self, ErrorKind, WarningKind};
 use interbot::internal::node::Event;
 use interbot::internal::protocol::broadcast::Post;
-use interbot::internal::protocol::link::{CloseCode, CloseReason, PeerError, Side};
+use interbot::link::{CloseCode, CloseReason, PeerError, Side};
 use interbot::overlay::Topology;
 use interbot::sim::{Attack, BotRef, FaultPoint, Network, PathConfig, RestartOutcome};
 use interbot::{Action, BotId, Instant, Monitor, Options, Output};

@@ -8,10 +8,10 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use interbot::crypto::sha256;
+use interbot::Rate;
+use interbot::internal::crypto::sha256;
 use interbot::internal::protocol::broadcast::{MessageId, PlumtreeAction, PlumtreeMessage};
-use interbot::internal::protocol::link::{CloseCode, PeerError};
-use interbot::internal::util::token_bucket::Rate;
+use interbot::link::{CloseCode, PeerError};
 use interbot::macros::{debug, trace};
 use interbot::{BotId, LinkId};
 

@@ -7,8 +7,9 @@ use alloc::vec::Vec;
 use core::net::{IpAddr, Ipv6Addr, SocketAddr};
 
 use bytes::Bytes;
-use interbot::crypto::{is_wire_key, sha256};
-use interbot::internal::wire::{DecodeError, FixedReader};
+use interbot::DecodeError;
+use interbot::internal::crypto::{is_wire_key, sha256};
+use interbot::internal::wire::FixedReader;
 use interbot::{BotId, CommunityId};
 
 use super::election::Term;

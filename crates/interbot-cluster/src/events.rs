@@ -6,7 +6,7 @@ use core::net::{IpAddr, SocketAddr};
 use core::time::Duration;
 
 use bytes::Bytes;
-use interbot::internal::protocol::link::CloseCode;
+use interbot::link::CloseCode;
 use interbot::{BotId, CommunityId, LinkId};
 
 /// The configuration of one bot in a cluster network.
@@ -72,7 +72,7 @@ pub struct Incoming {
     /// The peer's source address.
     pub ip: IpAddr,
     /// The credentials that the connecting peer presented in its handshake parameters
-    /// ([`PeerParams`](interbot::internal::protocol::link::PeerParams)).
+    /// ([`PeerParams`](interbot::link::PeerParams)).
     pub credentials: Bytes,
     /// The round-trip time measured in the handshake.
     pub round_trip: Duration,

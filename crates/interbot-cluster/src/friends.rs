@@ -14,9 +14,10 @@ use core::net::SocketAddr;
 use core::time::Duration;
 
 use bytes::Bytes;
-use interbot::internal::protocol::link::CloseCode;
+use interbot::DecodeError;
 use interbot::internal::storage;
-use interbot::internal::wire::{DecodeError, FixedReader};
+use interbot::internal::wire::FixedReader;
+use interbot::link::CloseCode;
 use interbot::macros::debug;
 use interbot::{BotId, LinkId, Now};
 

@@ -9,7 +9,7 @@ use alloc::vec::Vec;
 use core::net::IpAddr;
 use core::time::Duration;
 
-use interbot::internal::protocol::link::CloseCode;
+use interbot::link::CloseCode;
 use interbot::macros::debug;
 use interbot::{BotId, LinkId, Now};
 

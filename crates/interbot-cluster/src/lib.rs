@@ -76,13 +76,15 @@ use alloc::vec::Vec;
 use core::net::{IpAddr, SocketAddr};
 
 use bytes::Bytes;
-use interbot::crypto::{CryptoProvider, Random, Signer, sha256};
+use interbot::Rate;
+use interbot::crypto::{CryptoProvider, Signer};
+use interbot::internal::crypto::{Random, sha256};
 use interbot::internal::protocol::broadcast::Plumtree;
-use interbot::internal::protocol::link::PeerError;
 use interbot::internal::storage;
 use interbot::internal::util::timers::Deadlines;
-use interbot::internal::util::token_bucket::{Rate, TokenBucket};
+use interbot::internal::util::token_bucket::TokenBucket;
 use interbot::internal::wire::MessageKind;
+use interbot::link::PeerError;
 use interbot::macros::{debug, redacted_debug, warn};
 use interbot::{BotId, Identity, Instant, LinkId, Now};
 

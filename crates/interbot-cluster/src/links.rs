@@ -8,10 +8,11 @@ use core::net::{IpAddr, SocketAddr};
 use core::time::Duration;
 
 use bytes::Bytes;
+use interbot::Rate;
 use interbot::address::share_source_prefix;
-use interbot::internal::protocol::link::CloseCode;
 use interbot::internal::util::backoff;
-use interbot::internal::util::token_bucket::{Rate, TokenBucket};
+use interbot::internal::util::token_bucket::TokenBucket;
+use interbot::link::CloseCode;
 use interbot::macros::debug;
 use interbot::{BotId, LinkId, Now};
 use subtle::ConstantTimeEq;

@@ -11,8 +11,8 @@ use core::net::SocketAddr;
 
 use bytes::Bytes;
 use interbot::address::is_public;
-use interbot::internal::protocol::link::PeerError;
 use interbot::internal::storage;
+use interbot::link::PeerError;
 use interbot::macros::{debug, trace, warn};
 use interbot::{BotId, Instant, LinkId};
 

@@ -8,12 +8,13 @@ use core::ops::RangeInclusive;
 
 use bytes::{Bytes, BytesMut};
 use interbot::BotId;
-use interbot::crypto::{HPKE_OVERHEAD, is_wire_key};
+use interbot::DecodeError;
+use interbot::internal::crypto::{HPKE_OVERHEAD, is_wire_key};
 use interbot::internal::wire::number::cluster::{
     ACK, AVAILABILITY, BALLOT, CONTROLLERS, DIRECTORY, EQUIVOCATION, EXPECT, JOIN, JOIN_STATUS,
     LOOKUP, POLL, REFERRAL, RENEW, REQUEST_VOTE, SEALED, STALE_TERM, TEXT, VOTE,
 };
-use interbot::internal::wire::{CborError, CborReader, CborWriter, DecodeError, FixedReader};
+use interbot::internal::wire::{CborError, CborReader, CborWriter, FixedReader};
 
 use super::directory::{
     ClusterId, ClusterMember, DirectoryVersion, MAX_CLUSTER_SIZE, SignedDirectory, address_bytes,

@@ -10,7 +10,7 @@ use alloc::vec::Vec;
 use core::net::SocketAddr;
 use core::time::Duration;
 
-use interbot::internal::protocol::link::CloseCode;
+use interbot::link::CloseCode;
 use interbot::macros::debug;
 use interbot::{BotId, LinkId};
 

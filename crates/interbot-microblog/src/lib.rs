@@ -52,8 +52,9 @@ use core::net::SocketAddr;
 use core::time::Duration;
 
 use bytes::Bytes;
-use interbot::crypto::Random;
-use interbot::internal::util::token_bucket::{Rate, TokenBucket};
+use interbot::Rate;
+use interbot::internal::crypto::Random;
+use interbot::internal::util::token_bucket::TokenBucket;
 use interbot::macros::debug;
 use interbot::{Instant, Now};
 

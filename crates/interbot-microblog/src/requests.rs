@@ -7,7 +7,7 @@ use core::time::Duration;
 
 use bytes::Bytes;
 use interbot::Instant;
-use interbot::crypto::Random;
+use interbot::internal::crypto::Random;
 use interbot::internal::util::timers::Deadlines;
 
 use super::names::BlogName;

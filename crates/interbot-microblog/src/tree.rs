@@ -7,7 +7,7 @@ use core::fmt;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use interbot::UnixMillis;
-use interbot::crypto::sha256;
+use interbot::internal::crypto::sha256;
 use thiserror::Error;
 
 /// Maximum number of children of an inner Merkle tree node, as the protocol defines it.

@@ -3,7 +3,7 @@
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use interbot::crypto::Random;
+use interbot::internal::crypto::Random;
 use serde_json::{Value, json};
 
 use crate::MessageError;

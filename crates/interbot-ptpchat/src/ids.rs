@@ -6,7 +6,7 @@ use alloc::sync::Arc;
 use core::cmp::Ordering;
 use core::fmt;
 
-use interbot::crypto::sha256;
+use interbot::internal::crypto::sha256;
 
 /// Maximum length of a node's name in bytes. The reference implementation has no limit.
 pub(super) const MAX_NAME_LEN: usize = 32;

@@ -10,7 +10,8 @@ use alloc::vec::Vec;
 
 use chacha20poly1305::aead::{Aead, KeyInit, Payload};
 use chacha20poly1305::{XChaCha20Poly1305, XNonce};
-use interbot::crypto::{CryptoProvider, Random, Signer, expand, extract};
+use interbot::crypto::{CryptoProvider, Signer};
+use interbot::internal::crypto::{Random, expand, extract};
 use interbot::internal::util::replay_window::ReplayWindow;
 use interbot::{Identity, UnixMillis};
 use serde_json::{Value, json};

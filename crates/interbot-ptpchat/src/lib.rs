@@ -84,8 +84,10 @@ use core::fmt;
 use core::net::SocketAddr;
 use core::time::Duration;
 
-use interbot::crypto::{CryptoProvider, Random};
-use interbot::internal::util::token_bucket::{Rate, TokenBucket};
+use interbot::Rate;
+use interbot::crypto::CryptoProvider;
+use interbot::internal::crypto::Random;
+use interbot::internal::util::token_bucket::TokenBucket;
 use interbot::macros::{debug, trace};
 use interbot::{Identity, Instant, Now};
 

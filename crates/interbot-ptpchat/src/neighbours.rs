@@ -6,7 +6,8 @@ use alloc::vec::Vec;
 use core::net::SocketAddr;
 use core::time::Duration;
 
-use interbot::internal::util::token_bucket::{Rate, TokenBucket};
+use interbot::Rate;
+use interbot::internal::util::token_bucket::TokenBucket;
 use interbot::macros::debug;
 use interbot::{Instant, Now};
 use serde_json::{Value, json};

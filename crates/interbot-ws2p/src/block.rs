@@ -8,7 +8,7 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::fmt::Write as _;
 
-use interbot::crypto::sha256;
+use interbot::internal::crypto::sha256;
 use serde_json::{Map, Value};
 
 use crate::text::is_single_line;

@@ -8,7 +8,8 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::fmt::Write as _;
 
-use interbot::crypto::{CryptoProvider, Signer, sha256};
+use interbot::crypto::{CryptoProvider, Signer};
+use interbot::internal::crypto::sha256;
 use serde_json::{Map, Value, json};
 
 use crate::block::content_hash;

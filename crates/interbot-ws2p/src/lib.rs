@@ -117,7 +117,8 @@ use alloc::vec::Vec;
 use core::fmt;
 use core::time::Duration;
 
-use interbot::crypto::{CryptoProvider, Random, Signer};
+use interbot::crypto::{CryptoProvider, Signer};
+use interbot::internal::crypto::Random;
 use interbot::internal::util::timers::Deadlines;
 use interbot::macros::debug;
 use interbot::{Identity, Instant, LinkId};

@@ -7,8 +7,9 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use interbot::crypto::sha256;
-use interbot::internal::util::token_bucket::{Rate, TokenBucket};
+use interbot::Rate;
+use interbot::internal::crypto::sha256;
+use interbot::internal::util::token_bucket::TokenBucket;
 use interbot::macros::{debug, trace, warn};
 use interbot::{Instant, LinkId};
 use serde::Deserialize;

@@ -7,7 +7,7 @@ use core::str::FromStr;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use interbot::Identity;
-use interbot::crypto::sha256;
+use interbot::internal::crypto::sha256;
 use zeroize::Zeroizing;
 
 /// A string is not in the format that Duniter uses. The field names the expected format.

@@ -197,7 +197,7 @@ redacted_debug!(Post: id());
 serde_as_encoded!(Post, Self::message, |bytes| Self::decode(&bytes));
 
 /// Maximum size of an envelope's body in bytes (17 KiB), enough for the largest command message.
-pub const MAX_ENVELOPE_BODY: usize = 17 * 1024;
+pub(crate) const MAX_ENVELOPE_BODY: usize = 17 * 1024;
 
 const ENVELOPE_KIND: SignedKind = SignedKind {
     number: ENVELOPE,

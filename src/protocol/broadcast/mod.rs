@@ -39,14 +39,13 @@ use bytes::{Bytes, BytesMut};
 pub use cursors::DeliveryCursors;
 use envelope::EnvelopeState;
 use horizon::Horizon;
-pub use message::{
-    Envelope, EnvelopeSeq, MAX_ENVELOPE_BODY, MAX_POST_BODY, MAX_TOPIC_LEN, Post, PostId,
-};
+pub use message::{Envelope, EnvelopeSeq, MAX_POST_BODY, MAX_TOPIC_LEN, Post, PostId};
 use outgoing::OutgoingPosts;
 pub(crate) use persist::BadStorageItem;
-pub use plumtree::{MAX_IDS, MessageId, ModeVersion, Plumtree, PlumtreeAction, PlumtreeMessage};
-pub use reorder::{PostDelivery, ReorderBuffer};
-pub use sequencer::{PostCounter, PostSequencer, PostVerdict};
+pub use plumtree::{MessageId, Plumtree, PlumtreeAction, PlumtreeMessage};
+pub(crate) use reorder::PostDelivery;
+pub(crate) use sequencer::PostVerdict;
+pub use sequencer::{PostCounter, PostSequencer};
 
 use crate::crypto::CryptoProvider;
 use crate::identity::{BotId, CommunityId, Identity};
@@ -63,7 +62,7 @@ const MAX_HEAD_LAG: u32 = 6;
 
 /// An output of [`Broadcast`]. The enum is exhaustive because the caller must handle every variant.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum BroadcastAction {
+pub(crate) enum BroadcastAction {
     /// An action of the [`Plumtree`] broadcast tree that the caller must perform, such as
     /// forwarding a message.
     Plumtree(PlumtreeAction),
@@ -137,7 +136,7 @@ pub enum PublishError {
 
 /// The rate limits that [`Broadcast`] applies to each author.
 #[derive(Clone, Copy, Debug)]
-pub struct AuthorLimits {
+pub(crate) struct AuthorLimits {
     /// Number of posts and envelopes that are accepted in 10 seconds, where each full KiB counts as
     /// one more message (P-15).
     pub messages: usize,
@@ -147,7 +146,7 @@ pub struct AuthorLimits {
 
 /// What the newest HEAD of an author says about its posts and envelopes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct AuthorStatus {
+pub(crate) struct AuthorStatus {
     /// The incarnation in the HEAD.
     pub incarnation: u64,
     /// The sequence number of the HEAD.
@@ -183,7 +182,7 @@ impl AuthorStatus {
 /// close the link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("envelope has an invalid signature")]
-pub struct ForgedEnvelope;
+pub(crate) struct ForgedEnvelope;
 
 /// Broadcast state of an open link to a member.
 struct MemberLink {
@@ -195,7 +194,7 @@ struct MemberLink {
 
 /// The broadcast state machine, which publishes, validates, forwards and delivers application posts
 /// and signed command messages (envelopes).
-pub struct Broadcast {
+pub(crate) struct Broadcast {
     local_id: BotId,
     sequencer: PostSequencer,
     horizon: Horizon,
@@ -221,8 +220,8 @@ impl Broadcast {
     /// Creates a broadcast state machine without stored state.
     ///
     /// `incarnation` is the incarnation in this bot's HEADs.
-    #[must_use]
-    pub fn new(
+    #[cfg(test)]
+    pub(crate) fn new(
         now: Now,
         crypto: Arc<dyn CryptoProvider>,
         identity: &Identity,
@@ -236,7 +235,7 @@ impl Broadcast {
 
     /// Restores a broadcast state machine from storage items, which may be in any order.
     ///
-    /// Items with unrelated keys are ignored. See [`Broadcast::new`] for the other arguments.
+    /// Items with unrelated keys are ignored. `incarnation` is the one in this bot's HEADs.
     ///
     /// # Errors
     ///
@@ -288,7 +287,13 @@ impl Broadcast {
 
     /// Handles a newly opened link to the member `peer`. `rtt` is the round-trip time of the
     /// handshake.
-    pub fn handle_link_up(&mut self, now: Instant, link: LinkId, peer: BotId, rtt: Duration) {
+    pub(crate) fn handle_link_up(
+        &mut self,
+        now: Instant,
+        link: LinkId,
+        peer: BotId,
+        rtt: Duration,
+    ) {
         self.delete_shutdown_item();
         self.plumtree.handle_link_up(now, link, rtt);
         self.links.insert(
@@ -304,7 +309,7 @@ impl Broadcast {
     }
 
     /// Handles the closing of a link by discarding its broadcast state.
-    pub fn handle_link_down(&mut self, now: Instant, link: LinkId) {
+    pub(crate) fn handle_link_down(&mut self, now: Instant, link: LinkId) {
         self.plumtree.handle_link_down(now, link);
         self.links.remove(&link);
     }
@@ -315,7 +320,7 @@ impl Broadcast {
     /// says whether neighbours have confirmed that this bot's stored state is its latest (H-13.3).
     ///
     /// The caller must close the link if the result is [`PostVerdict::Forged`].
-    pub fn handle_post(
+    pub(crate) fn handle_post(
         &mut self,
         clocks: Now,
         link: LinkId,
@@ -394,7 +399,7 @@ impl Broadcast {
     /// # Errors
     ///
     /// Returns [`ForgedEnvelope`] if the signature is invalid. The caller must close the link.
-    pub fn handle_envelope(
+    pub(crate) fn handle_envelope(
         &mut self,
         now: Instant,
         link: LinkId,
@@ -468,19 +473,24 @@ impl Broadcast {
 
     /// Handles a new HEAD of `author`. The posts that it reports become a gap unless they arrive in
     /// time (P-19).
-    pub fn handle_posts_reported(&mut self, now: Instant, author: BotId, status: AuthorStatus) {
+    pub(crate) fn handle_posts_reported(
+        &mut self,
+        now: Instant,
+        author: BotId,
+        status: AuthorStatus,
+    ) {
         let id = status.reported_post(author);
         self.sequencer.reorder.await_reported(now, id, status.age);
     }
 
     /// Handles a Plumtree control message (GRAFT, PRUNE or IHAVE) received on `link`.
-    pub fn handle_message(&mut self, now: Instant, link: LinkId, message: PlumtreeMessage) {
+    pub(crate) fn handle_message(&mut self, now: Instant, link: LinkId, message: PlumtreeMessage) {
         self.plumtree.handle_message(now, link, message);
     }
 
     /// Runs the broadcast timers that are due at `now`, for out-of-order posts and for Plumtree.
     /// Early or repeated calls are harmless.
-    pub fn handle_timeout(&mut self, now: Instant) {
+    pub(crate) fn handle_timeout(&mut self, now: Instant) {
         self.sequencer.reorder.handle_timeout(now);
         self.plumtree.handle_timeout(now);
     }
@@ -489,7 +499,7 @@ impl Broadcast {
     ///
     /// Broadcasts the local posts and delivers the received posts that were waiting for those
     /// writes.
-    pub fn handle_persisted(&mut self, now: Instant, write: u64) {
+    pub(crate) fn handle_persisted(&mut self, now: Instant, write: u64) {
         // P-4: a post is sent only after its sequence number is durable.
         while let Some(post) = self.outgoing.pop_durable(now, write) {
             self.outbox.push_back(BroadcastAction::Published(post.id()));
@@ -513,12 +523,12 @@ impl Broadcast {
     }
 
     /// Handles confirmation that the local post with sequence number `seq` was sent on some link.
-    pub fn handle_post_sent(&mut self, seq: u64) {
+    pub(crate) fn handle_post_sent(&mut self, seq: u64) {
         self.outgoing.mark_sent(seq);
     }
 
     /// Replaces the set of members whose posts and envelopes are accepted.
-    pub fn set_members(&mut self, members: Arc<BTreeSet<BotId>>) {
+    pub(crate) fn set_members(&mut self, members: Arc<BTreeSet<BotId>>) {
         self.envelopes.retain_members(&members);
         self.horizon.retain_members(&members);
         self.sequencer.set_members(members);
@@ -528,7 +538,7 @@ impl Broadcast {
     /// missed (P-20). Call this after all links are closed.
     ///
     /// `is_previous_run_confirmed` is as in [`handle_post`](Self::handle_post).
-    pub fn persist_shutdown(&mut self, now: Now, is_previous_run_confirmed: bool) {
+    pub(crate) fn persist_shutdown(&mut self, now: Now, is_previous_run_confirmed: bool) {
         self.persist_cursors();
         let shutdown = self.horizon.shutdown(now, is_previous_run_confirmed);
         self.persist(persist::shutdown_item(&self.local_id, shutdown));
@@ -536,12 +546,12 @@ impl Broadcast {
     }
 
     /// Makes `link` eager (it carries full messages) or lazy (it carries only message ids).
-    pub fn set_eager(&mut self, now: Instant, link: LinkId, is_eager: bool) {
+    pub(crate) fn set_eager(&mut self, now: Instant, link: LinkId, is_eager: bool) {
         self.plumtree.set_eager(now, link, is_eager);
     }
 
     /// Returns the next broadcast action, or `None` if there is none.
-    pub fn poll(&mut self) -> Option<BroadcastAction> {
+    pub(crate) fn poll(&mut self) -> Option<BroadcastAction> {
         self.outbox
             .pop_front()
             .or_else(|| self.plumtree.poll().map(BroadcastAction::Plumtree))
@@ -552,7 +562,7 @@ impl Broadcast {
     ///
     /// The backlog holds only posts that are too old to be announced to a new neighbour, so no
     /// neighbour would request them (P-5).
-    pub fn next_message(&mut self, now: Instant, link: LinkId) -> Option<Post> {
+    pub(crate) fn next_message(&mut self, now: Instant, link: LinkId) -> Option<Post> {
         let member_link = self.links.get_mut(&link)?;
         let post = self
             .outgoing
@@ -569,7 +579,7 @@ impl Broadcast {
     ///
     /// Call this after processing each input. Returns `true` if there are actions to
     /// [`poll`](Self::poll).
-    pub fn persist_cursors(&mut self) -> bool {
+    pub(crate) fn persist_cursors(&mut self) -> bool {
         for cursor in self.sequencer.reorder.begin_write() {
             self.cursor_write = Some(self.persist(persist::cursor_item(&self.local_id, cursor)));
         }
@@ -578,7 +588,7 @@ impl Broadcast {
 
     /// Returns when [`Broadcast::handle_timeout`] is next due, or `None` if no timer is running.
     #[must_use]
-    pub fn wake_at(&self) -> Option<Instant> {
+    pub(crate) fn wake_at(&self) -> Option<Instant> {
         let deadlines = [self.sequencer.reorder.wake_at(), self.plumtree.wake_at()];
         deadlines.into_iter().flatten().min()
     }
@@ -587,7 +597,13 @@ impl Broadcast {
     ///
     /// `topic` must not exceed [`MAX_TOPIC_LEN`] bytes, and `body` [`MAX_POST_BODY`] bytes.
     /// `incarnation` is the incarnation in this bot's latest HEAD.
-    pub fn publish(&mut self, now: Now, topic: &str, body: &[u8], incarnation: u64) -> PostId {
+    pub(crate) fn publish(
+        &mut self,
+        now: Now,
+        topic: &str,
+        body: &[u8],
+        incarnation: u64,
+    ) -> PostId {
         self.author_rates
             .charge(now.instant, self.local_id, body.len());
         // H-8: the incarnation increases at run time if the bot detects that it lost its state.
@@ -606,7 +622,7 @@ impl Broadcast {
     /// (S-2.3).
     ///
     /// Call this before shutdown, because a stopped bot cannot serve GRAFT requests.
-    pub fn flush_own_posts(&mut self) {
+    pub(crate) fn flush_own_posts(&mut self) {
         if !self.links.is_empty() {
             let ids: Vec<MessageId> = self
                 .outgoing
@@ -622,7 +638,7 @@ impl Broadcast {
     ///
     /// `head_version` is the incarnation and the sequence number of this bot's latest HEAD. `via`
     /// is the neighbour that delivered the newest HEAD of `to`.
-    pub fn send_envelope(
+    pub(crate) fn send_envelope(
         &mut self,
         now: Instant,
         to: Option<BotId>,
@@ -638,27 +654,27 @@ impl Broadcast {
     /// Returns `true` if `link` is open and is an eager Plumtree link, which carries full broadcast
     /// messages instead of only their ids.
     #[must_use]
-    pub fn is_eager(&self, link: LinkId) -> bool {
+    pub(crate) fn is_eager(&self, link: LinkId) -> bool {
         self.plumtree.is_eager(link)
     }
 
     /// Returns `true` if so many received posts are waiting for storage that the caller should stop
     /// reading from links.
     #[must_use]
-    pub const fn is_full(&self) -> bool {
+    pub(crate) const fn is_full(&self) -> bool {
         self.sequencer.reorder.is_full()
     }
 
     /// Returns the number and total body size in bytes of the local posts that are waiting for
     /// storage.
     #[must_use]
-    pub fn unpersisted_posts(&self) -> (usize, usize) {
+    pub(crate) fn unpersisted_posts(&self) -> (usize, usize) {
         self.outgoing.unpersisted()
     }
 
     /// Returns the number of durable local posts that have not been sent on any link.
     #[must_use]
-    pub fn pending_posts(&self) -> usize {
+    pub(crate) fn pending_posts(&self) -> usize {
         self.outgoing.unsent().len()
     }
 
@@ -668,14 +684,14 @@ impl Broadcast {
     /// aligned with ours, so one of theirs can overlap two of ours. We therefore send at most half
     /// of the limit per window, which keeps receivers from dropping our posts (P-15).
     #[must_use]
-    pub fn rate_limited_until(&self, now: Instant) -> Option<Instant> {
+    pub(crate) fn rate_limited_until(&self, now: Instant) -> Option<Instant> {
         self.author_rates
             .limited_until(now, &self.local_id, self.author_rate_limit / 2)
     }
 
     /// Returns the cumulative broadcast counters.
     #[must_use]
-    pub const fn stats(&self) -> BroadcastStats {
+    pub(crate) const fn stats(&self) -> BroadcastStats {
         BroadcastStats {
             missed: self.plumtree.missed(),
             ..self.stats
@@ -685,7 +701,7 @@ impl Broadcast {
     /// Returns the post sequencer, which numbers this bot's posts and tracks the last post accepted
     /// from each author.
     #[must_use]
-    pub const fn sequencer(&self) -> &PostSequencer {
+    pub(crate) const fn sequencer(&self) -> &PostSequencer {
         &self.sequencer
     }
 

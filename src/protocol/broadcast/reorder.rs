@@ -45,7 +45,7 @@ const MIN_REPORTED_POSTS_WAIT: Duration = Duration::from_secs(10);
 
 /// What the reorder buffer hands to the application, in each author's order.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum PostDelivery {
+pub(crate) enum PostDelivery {
     /// A post, and the link on which it arrived.
     Post(Post, LinkId),
     /// Consecutive posts of one author that will never be delivered (P-19).
@@ -146,7 +146,7 @@ impl ReorderBuffer {
     /// whenever one of those arrives (P-7).
     ///
     /// This allows for one GRAFT that times out and a retry with another neighbour.
-    pub const REORDER_TIMEOUT: Duration = Duration::from_secs(3);
+    pub(crate) const REORDER_TIMEOUT: Duration = Duration::from_secs(3);
 
     pub(super) fn new(cursors: DeliveryCursors) -> Self {
         Self {
@@ -187,7 +187,7 @@ impl ReorderBuffer {
 
     /// Notes that a HEAD of age `age` reports `id` as its author's latest post. If that post does
     /// not arrive in time, the posts up to it are reported as a gap (P-19).
-    pub fn await_reported(&mut self, now: Instant, id: PostId, age: Duration) {
+    pub(crate) fn await_reported(&mut self, now: Instant, id: PostId, age: Duration) {
         if self.distance(&id) == 0 {
             return;
         }
@@ -300,7 +300,7 @@ impl ReorderBuffer {
     /// Completes the write started by [`ReorderBuffer::begin_write`], and yields the posts and gaps
     /// to deliver.
     #[must_use = "these posts are yielded only once"]
-    pub fn finish_write(&mut self) -> impl Iterator<Item = PostDelivery> {
+    pub(crate) fn finish_write(&mut self) -> impl Iterator<Item = PostDelivery> {
         let usage = &mut self.ready_usage;
         self.ready
             .drain(..mem::take(&mut self.in_flight))
@@ -310,7 +310,7 @@ impl ReorderBuffer {
     /// Returns `true` if so many posts are waiting for storage that the caller should stop reading
     /// from links.
     #[must_use]
-    pub const fn is_full(&self) -> bool {
+    pub(crate) const fn is_full(&self) -> bool {
         self.ready_usage.exceeds(&MAX_READY)
     }
 

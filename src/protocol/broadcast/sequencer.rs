@@ -40,7 +40,7 @@ impl PostCounter {
 
 /// The result of validating a received post (P-6).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum PostVerdict {
+pub(crate) enum PostVerdict {
     /// The post is valid and new. [Insert](ReorderBuffer::insert) it for delivery and forward it.
     New,
     /// The post was already accepted, is older than its author's last accepted post, or is this
@@ -104,7 +104,7 @@ impl PostSequencer {
 
     /// Raises the incarnation (restart) number that this bot puts in its future posts to
     /// `incarnation`. A lower value has no effect.
-    pub fn raise_incarnation(&mut self, incarnation: u64) {
+    pub(crate) fn raise_incarnation(&mut self, incarnation: u64) {
         if incarnation > self.counter.incarnation {
             self.counter.incarnation = incarnation;
             self.signed = 0;
@@ -142,7 +142,7 @@ impl PostSequencer {
 
     /// Validates a received post without changing state, running the cheapest checks first (P-6).
     #[must_use]
-    pub fn classify(&self, post: &Post) -> PostVerdict {
+    pub(crate) fn classify(&self, post: &Post) -> PostVerdict {
         let id = post.id();
         if id.author != self.local_id && !self.members.contains(&id.author) {
             PostVerdict::NonMember
@@ -159,12 +159,6 @@ impl PostSequencer {
     #[must_use]
     pub const fn counter(&self) -> PostCounter {
         self.counter
-    }
-
-    /// Returns the id of the last accepted post of each author.
-    #[must_use]
-    pub const fn cursors(&self) -> &DeliveryCursors {
-        &self.reorder.cursors
     }
 }
 

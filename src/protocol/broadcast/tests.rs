@@ -8,6 +8,7 @@ use bytes::Bytes;
 
 use super::*;
 use crate::crypto::RustCrypto;
+use crate::protocol::broadcast::plumtree::ModeVersion;
 use crate::time::UnixMillis;
 use crate::wire::CborError;
 

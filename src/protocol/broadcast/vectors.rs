@@ -10,6 +10,7 @@ use smallvec::SmallVec;
 
 use super::*;
 use crate::crypto::RustCrypto;
+use crate::protocol::broadcast::plumtree::ModeVersion;
 use crate::protocol::overlay::{Contact, OverlayMessage, Position, Role, RootHeartbeat, ShortId};
 use crate::wire::CborWriter;
 

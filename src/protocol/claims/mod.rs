@@ -24,11 +24,10 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use contest::Contest;
-pub use events::{ClaimAction, ClaimError, ClaimUpdate, Ticket};
-pub use message::{
-    Announcement, ClaimMessage, MAX_ANNOUNCEMENTS, MAX_CLAIM_DURATION, TaskId, TaskState,
-};
-pub use table::MAX_STORED_ANNOUNCEMENTS;
+pub(crate) use events::ClaimError;
+pub use events::{ClaimAction, ClaimUpdate, Ticket};
+pub(crate) use message::{Announcement, MAX_ANNOUNCEMENTS, MAX_CLAIM_DURATION};
+pub use message::{ClaimMessage, TaskId, TaskState};
 use table::{ClaimTable, StoredClaim};
 
 use crate::identity::BotId;
@@ -39,11 +38,11 @@ use crate::time::{Instant, Now, UnixMillis};
 use crate::util::timers::Deadlines;
 
 /// How long a claimant waits for competing bids before it takes a task (C-4).
-pub const BIDDING_WINDOW: Duration = Duration::from_millis(600);
+pub(crate) const BIDDING_WINDOW: Duration = Duration::from_millis(600);
 /// The shortest lease that this bot takes. A lease is renewed three times per period.
-pub const MIN_LEASE: Duration = Duration::from_secs(1);
+pub(crate) const MIN_LEASE: Duration = Duration::from_secs(1);
 /// Maximum number of this bot's claims that are waiting or held.
-pub const MAX_CLAIMS: usize = 4_096;
+pub(crate) const MAX_CLAIMS: usize = 4_096;
 
 /// Minimum interval between two CLAIMS messages. Announcements in between are batched (C-2.3).
 const SEND_INTERVAL: Duration = Duration::from_millis(25);

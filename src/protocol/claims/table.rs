@@ -9,7 +9,7 @@ use crate::time::{Instant, UnixMillis};
 
 /// Maximum number of announcements that a bot stores, of all members together. A full table takes
 /// about 12 MB.
-pub const MAX_STORED_ANNOUNCEMENTS: usize = 1 << 16;
+pub(crate) const MAX_STORED_ANNOUNCEMENTS: usize = 1 << 16;
 
 /// A member's latest announcement for one task.
 #[derive(Clone, Copy, Debug)]

@@ -15,7 +15,7 @@ use crate::macros::trace;
 use crate::time::Instant;
 
 /// Maximum number of outgoing remote command calls that can be in progress at the same time.
-pub const MAX_CALLS: usize = 256;
+pub(crate) const MAX_CALLS: usize = 256;
 
 /// The delay before a call is first retransmitted. It doubles with each further attempt.
 const INITIAL_RETRY_INTERVAL: Duration = Duration::from_secs(2);

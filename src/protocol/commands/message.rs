@@ -11,11 +11,11 @@ use crate::wire::{CborError, CborReader, CborWriter};
 /// Maximum size in bytes of a call's arguments, and of its result.
 ///
 /// The protocol treats both as opaque bytes. By convention each is one CBOR value.
-pub const MAX_PAYLOAD: usize = 16 * 1024;
+pub(crate) const MAX_PAYLOAD: usize = 16 * 1024;
 /// Maximum size in bytes of an encoded [`CommandMessage`].
-pub const MAX_COMMAND_MESSAGE: usize = MAX_PAYLOAD + 256;
+pub(crate) const MAX_COMMAND_MESSAGE: usize = MAX_PAYLOAD + 256;
 /// Maximum timeout of a call in milliseconds: 24 hours.
-pub const MAX_CALL_TIMEOUT_MS: u64 = 24 * 60 * 60 * 1000;
+pub(crate) const MAX_CALL_TIMEOUT_MS: u64 = 24 * 60 * 60 * 1000;
 
 // The space that is reserved for a result must also hold an error message.
 const _: () = assert!(MAX_SHORT_TEXT < MAX_PAYLOAD);
@@ -97,7 +97,7 @@ pub enum CallStatus {
 impl CallStatus {
     /// Returns `true` if no other status can follow this one.
     #[must_use]
-    pub const fn is_final(&self) -> bool {
+    pub(crate) const fn is_final(&self) -> bool {
         !matches!(self, Self::Accepted | Self::Busy | Self::ClockSkew)
     }
 

@@ -33,20 +33,19 @@ use core::time::Duration;
 use bytes::Bytes;
 use zeroize::Zeroizing;
 
-pub use client::MAX_CALLS;
+pub(crate) use client::MAX_CALLS;
 use client::OpenCall;
 use dedup::DedupTable;
+pub(crate) use events::{CallError, Invocation, RespondError};
 pub use events::{
-    CallError, CallRequest, CallTarget, CommandAction, CommandEvent, HandlerResult, Invocation,
-    InvocationId, RespondError,
+    CallRequest, CallTarget, CommandAction, CommandEvent, HandlerResult, InvocationId,
 };
 pub use limits::CommandLimits;
-pub use message::{
-    Call, CallId, CallStatus, CommandMessage, Cookie, MAX_CALL_TIMEOUT_MS, MAX_COMMAND_MESSAGE,
-    MAX_PAYLOAD,
-};
+pub(crate) use message::{Call, CallStatus, MAX_CALL_TIMEOUT_MS, MAX_PAYLOAD};
+pub use message::{CallId, CommandMessage, Cookie};
 use server::RateLimits;
-pub use text::{CommandName, InvalidCommandName, MAX_NAME, MAX_SHORT_TEXT, ShortText};
+pub(crate) use text::InvalidCommandName;
+pub use text::{CommandName, ShortText};
 
 use crate::crypto::Random;
 use crate::identity::BotId;
@@ -56,7 +55,7 @@ use crate::protocol::writes::{AfterWrite, WriteSequence};
 use crate::time::{Instant, Now, UnixMillis};
 
 /// Maximum number of registered commands that are tracked for each other member.
-pub const MAX_COMMANDS_PER_MEMBER: usize = 256;
+pub(crate) const MAX_COMMANDS_PER_MEMBER: usize = 256;
 
 /// How often expired entries are evicted from the deduplication table.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(3_600);
@@ -68,47 +67,6 @@ const RETENTION_MS: u64 = 24 * 60 * 60 * 1000;
 ///
 /// After each input, drain [`poll`](Self::poll). Call [`handle_timeout`](Self::handle_timeout) at
 /// [`wake_at`](Self::wake_at).
-///
-/// # Examples
-///
-/// ```
-/// use interbot::internal::protocol::commands::*;
-/// use interbot::{Identity, Instant, Now, UnixMillis};
-///
-/// let ids = [1, 2].map(|seed| Identity::from_seed([seed; 32]).id());
-/// let now = Now { instant: Instant::ZERO, wall: UnixMillis(1_760_000_000_000) };
-/// let mut bots = ids.map(|id| Commands::new(id, [7; 32], now));
-/// for bot in &mut bots {
-///     bot.set_members(now, ids);
-/// }
-///
-/// let uptime = CommandName::new("uptime")?;
-/// bots[1].register_command(uptime.clone(), "how long the bot has been running");
-/// let cbor_null = &[0xf6][..];
-/// let cbor_42 = &[0x18, 42][..];
-/// bots[0].call(now, CallRequest::new(CallTarget::One(ids[1]), uptime, cbor_null))?;
-///
-/// let mut statuses = Vec::new();
-/// for index in [0, 1, 0] {
-///     while let Some(action) = bots[index].poll() {
-///         match action {
-///             // A real host signs the message, and the receiver verifies the signature.
-///             CommandAction::Send { message, .. } => {
-///                 bots[1 - index].handle_message(now, ids[index], message);
-///             }
-///             // A real host makes the item durable first.
-///             CommandAction::Persist { write, .. } => bots[index].handle_persisted(now, write),
-///             CommandAction::Notify(CommandEvent::Invocation(invocation)) => {
-///                 bots[index].respond(now, &invocation.id, HandlerResult::Done(cbor_42.into()))?;
-///             }
-///             CommandAction::Notify(CommandEvent::Status { status, .. }) => statuses.push(status),
-///             CommandAction::Notify(_) => {}
-///         }
-///     }
-/// }
-/// assert_eq!(statuses, [CallStatus::Accepted, CallStatus::Done(cbor_42.into())]);
-/// # Ok::<(), Box<dyn std::error::Error>>(())
-/// ```
 pub struct Commands {
     local_id: BotId,
     random: Random,
@@ -195,7 +153,7 @@ impl Commands {
     }
 
     /// Replaces the default limits on incoming calls.
-    pub fn set_limits(&mut self, limits: CommandLimits) {
+    pub(crate) fn set_limits(&mut self, limits: CommandLimits) {
         self.limits = limits;
         self.dedup.max_bytes_per_caller = limits.max_stored_bytes_per_caller;
         self.dedup.max_total_bytes = limits.max_stored_bytes;
@@ -221,7 +179,7 @@ impl Commands {
     }
 
     /// Handles a call whose command the owner does not let `from` run (K-5).
-    pub fn handle_forbidden_call(&mut self, now: Now, from: BotId, call: Call) {
+    pub(crate) fn handle_forbidden_call(&mut self, now: Now, from: BotId, call: Call) {
         self.update_clock(now);
         if self.admit_message(from) {
             self.handle_call(from, call, false);
@@ -325,18 +283,18 @@ impl Commands {
     }
 
     /// Unregisters a command. Later calls of it get [`CallStatus::UnknownCommand`].
-    pub fn unregister_command(&mut self, name: &str) {
+    pub(crate) fn unregister_command(&mut self, name: &str) {
         self.registered.remove(name);
     }
 
     /// Returns this bot's registered commands with their help texts, for advertising to members.
-    pub fn registered_commands(&self) -> impl Iterator<Item = (&CommandName, &ShortText)> {
+    pub(crate) fn registered_commands(&self) -> impl Iterator<Item = (&CommandName, &ShortText)> {
         self.registered.iter()
     }
 
     /// Returns `true` if `member` advertises the command `name`.
     #[must_use]
-    pub fn has_remote_command(&self, member: &BotId, name: &str) -> bool {
+    pub(crate) fn has_remote_command(&self, member: &BotId, name: &str) -> bool {
         self.remote_commands
             .get(member)
             .is_some_and(|names| names.contains(name))

@@ -5,9 +5,9 @@ use core::borrow::Borrow;
 use core::fmt;
 
 /// Maximum length of a [`CommandName`] in bytes.
-pub const MAX_NAME: usize = 32;
+pub(crate) const MAX_NAME: usize = 32;
 /// Maximum length of a [`ShortText`] in bytes, chosen to fit in an IRC message with its prefix.
-pub const MAX_SHORT_TEXT: usize = 400;
+pub(crate) const MAX_SHORT_TEXT: usize = 400;
 
 /// The name of a command, which matches `[a-z][a-z0-9.-]{0,31}`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -19,7 +19,7 @@ pub const MAX_KEY_LEN: usize = 128;
 /// Maximum length in bytes of a value that is stored inline in its signed entry (1 KiB).
 ///
 /// Inline values are held in memory. Longer ones are blobs, which are read from storage on demand.
-pub const MAX_INLINE_LEN: usize = 1024;
+pub(crate) const MAX_INLINE_LEN: usize = 1024;
 /// Maximum length of a value in the replicated key-value store, in bytes (65,024). A value and its
 /// signed entry together fit in 64 KiB.
 pub const MAX_VALUE_LEN: usize = 64 * 1024 - 512;
@@ -476,7 +476,7 @@ impl fmt::Debug for SignedEntry {
 
 /// Returns `true` if `key` is 1 to [`MAX_KEY_LEN`] bytes long and has no control characters.
 #[must_use]
-pub fn is_valid_key(key: &str) -> bool {
+pub(crate) fn is_valid_key(key: &str) -> bool {
     (1..=MAX_KEY_LEN).contains(&key.len()) && !key.chars().any(char::is_control)
 }
 
@@ -525,7 +525,7 @@ impl TreeKeyHasher {
 
     /// Returns the key under which a signed entry is stored in the Merkle tree.
     #[must_use]
-    pub fn tree_key_of(&self, signed: &SignedEntry) -> TreeKey {
+    pub(crate) fn tree_key_of(&self, signed: &SignedEntry) -> TreeKey {
         let shard = signed.counter_shard().map_or(0, |shard| shard.id);
         self.shard_key(signed.namespace(), &signed.author(), signed.key(), shard)
     }

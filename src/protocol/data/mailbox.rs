@@ -82,7 +82,7 @@ struct SenderQueue {
 
 /// Tracks the direct messages for this bot, and deletes the entries that have served their purpose.
 #[derive(Debug)]
-pub struct Mailbox {
+pub(crate) struct Mailbox {
     local_id: BotId,
     /// The start of the key of every entry that is addressed to this bot.
     local_prefix: String,
@@ -96,7 +96,7 @@ pub struct Mailbox {
 impl Mailbox {
     /// Creates a mailbox that is empty until it is [opened](Self::open).
     #[must_use]
-    pub fn new(local_id: BotId) -> Self {
+    pub(crate) fn new(local_id: BotId) -> Self {
         Self {
             local_id,
             local_prefix: format!("{local_id}/"),
@@ -108,7 +108,7 @@ impl Mailbox {
 
     /// Returns the id for a new message to `recipient`. `random` keeps it unique across restarts
     ///
-    pub fn next_id(&mut self, now: Now, recipient: BotId, random: u64) -> MailId {
+    pub(crate) fn next_id(&mut self, now: Now, recipient: BotId, random: u64) -> MailId {
         self.last_sent = (now.wall.0 << 16).max(self.last_sent.saturating_add(1));
         MailId {
             peer: recipient,
@@ -120,7 +120,7 @@ impl Mailbox {
     /// synchronised: before that, a restored bot may lack its own acknowledgements.
     ///
     /// Returns `true` if this call has built the index.
-    pub fn open(&mut self, now: Now, replica: &mut Replica) -> bool {
+    pub(crate) fn open(&mut self, now: Now, replica: &mut Replica) -> bool {
         if core::mem::replace(&mut self.is_open, true) {
             return false;
         }
@@ -142,7 +142,7 @@ impl Mailbox {
 
     /// Handles a change of an entry in `_mail` or `_ack`. Returns the member
     /// whose [deliverable](Self::deliverable) messages may have changed.
-    pub fn handle_change(
+    pub(crate) fn handle_change(
         &mut self,
         now: Now,
         replica: &mut Replica,
@@ -156,12 +156,12 @@ impl Mailbox {
     }
 
     /// Iterates over the members that have messages for this bot.
-    pub fn senders(&self) -> impl Iterator<Item = BotId> {
+    pub(crate) fn senders(&self) -> impl Iterator<Item = BotId> {
         self.senders.keys().copied()
     }
 
     /// Iterates over the messages of `sender` that may be delivered now, oldest first.
-    pub fn deliverable(&self, sender: BotId) -> impl Iterator<Item = MailId> {
+    pub(crate) fn deliverable(&self, sender: BotId) -> impl Iterator<Item = MailId> {
         self.senders
             .get(&sender)
             .into_iter()
@@ -180,14 +180,14 @@ impl Mailbox {
 
     /// Returns `true` if the index lists `id` as a message for this bot that is not acknowledged.
     #[must_use]
-    pub fn is_unacknowledged(&self, id: MailId) -> bool {
+    pub(crate) fn is_unacknowledged(&self, id: MailId) -> bool {
         let queue = self.senders.get(&id.peer);
         queue.is_some_and(|queue| queue.unacknowledged.contains(&id.number))
     }
 
     /// Returns the entry of a message for this bot, or `None` if it is deleted, expired or unknown.
     #[must_use]
-    pub fn message(&self, now: Now, replica: &Replica, id: MailId) -> Option<SignedEntry> {
+    pub(crate) fn message(&self, now: Now, replica: &Replica, id: MailId) -> Option<SignedEntry> {
         entry(
             now,
             replica,
@@ -203,7 +203,7 @@ impl Mailbox {
     /// # Errors
     ///
     /// Returns the store's error if this bot cannot write at present.
-    pub fn acknowledge(
+    pub(crate) fn acknowledge(
         &self,
         now: Now,
         replica: &mut Replica,

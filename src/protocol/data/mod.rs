@@ -19,21 +19,23 @@
 mod clock;
 mod entry;
 mod ids;
-pub mod mailbox;
+pub(crate) mod mailbox;
 mod namespace;
 mod policy;
-pub mod replica;
-pub mod store;
-pub mod sync;
-pub mod tree;
+pub(crate) mod replica;
+pub(crate) mod store;
+pub(crate) mod sync;
+pub(crate) mod tree;
 
 pub(crate) use clock::MAX_AHEAD_MS;
-pub use entry::{
-    MAX_INLINE_LEN, MAX_KEY_LEN, MAX_VALUE_LEN, SignedEntry, TreeKeyHasher, Value, is_valid_key,
-};
-pub use ids::{EntryHash, EntryVersion, TreeKey, ValueHash};
-pub use namespace::{InvalidNamespace, MergeKind, Namespace};
+pub(crate) use entry::is_valid_key;
+pub use entry::{MAX_KEY_LEN, MAX_VALUE_LEN, SignedEntry, TreeKeyHasher, Value};
+pub(crate) use ids::ValueHash;
+pub use ids::{EntryHash, EntryVersion, TreeKey};
+pub(crate) use namespace::InvalidNamespace;
+pub use namespace::{MergeKind, Namespace};
 pub use policy::{DataPolicy, Quota};
-pub use replica::{DataAction, DataEvent, DataMessage, Replica};
-pub use store::EntryStore;
-pub use tree::{Insertion, Prefix, Root, Tree, TreeChange, TreeEntry};
+pub(crate) use replica::DataEvent;
+pub use replica::{DataAction, DataMessage, Replica};
+pub(crate) use store::EntryStore;
+pub(crate) use tree::Root;

@@ -13,10 +13,10 @@ use crate::ids::hash_id;
 use crate::wire::{DecodeError, FixedReader};
 
 /// Maximum size of encoded bot info in bytes. Every bot stores the bot info of every member.
-pub const MAX_INFO_LEN: usize = 2_048;
+pub(crate) const MAX_INFO_LEN: usize = 2_048;
 /// Maximum number of addresses, of features and of commands that a member may list in its published
 /// metadata ([`BotInfo`]).
-pub const MAX_LIST_LEN: usize = 32;
+pub(crate) const MAX_LIST_LEN: usize = 32;
 
 hash_id! {
     /// Identifies encoded bot info: its SHA-256 hash, truncated to 16 bytes.
@@ -29,8 +29,7 @@ hash_id! {
 
 impl BotInfoHash {
     /// The all-zero hash, which a HEAD contains if its author publishes no metadata.
-    #[doc(hidden)]
-    pub const NONE: Self = Self([0; 16]);
+    pub(crate) const NONE: Self = Self([0; 16]);
 
     /// Computes the hash of the encoded bot info `info`.
     #[must_use]

@@ -14,14 +14,14 @@ use crate::wire::number::head::{
 use crate::wire::{CborError, CborReader, CborWriter};
 
 /// Maximum number of HEADs in one message. About 11 kB, which limits head-of-line blocking.
-pub const MAX_HEADS_PER_MESSAGE: usize = 64;
+pub(crate) const MAX_HEADS_PER_MESSAGE: usize = 64;
 /// Maximum number of HEADs that one anti-entropy SUMMARIES message may list.
-pub const MAX_SUMMARIES: usize = 256;
+pub(crate) const MAX_SUMMARIES: usize = 256;
 /// Maximum number of members that one request for HEADs (GET_HEADS) may name, and of hashes in one
 /// request for bot info (GET_INFO).
-pub const MAX_REQUESTED: usize = 64;
+pub(crate) const MAX_REQUESTED: usize = 64;
 /// Maximum number of buckets into which anti-entropy divides the HEAD table.
-pub const MAX_BUCKETS: usize = 1_024;
+pub(crate) const MAX_BUCKETS: usize = 1_024;
 
 /// A HEAD as it is gossiped, with an unsigned hop count and age that each relay updates (H-14).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

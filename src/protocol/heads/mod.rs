@@ -36,16 +36,16 @@ use core::time::Duration;
 use bytes::{Bytes, BytesMut};
 
 use clock::ClockCheck;
-pub use events::{ForgedHead, Freshness, HeadAction, HeadEntry, HeadEvent, ReceiveStats};
-pub use info::{BotInfo, BotInfoError, BotInfoHash, CommandInfo, MAX_INFO_LEN, MAX_LIST_LEN};
+pub(crate) use events::{ForgedHead, HeadEntry, HeadEvent, ReceiveStats};
+pub use events::{Freshness, HeadAction};
+pub(crate) use info::{BotInfo, BotInfoError, BotInfoHash, CommandInfo};
 use info_cache::InfoCache;
-pub use message::{
-    DigestParams, HeadMessage, HeadSummary, MAX_BUCKETS, MAX_HEADS_PER_MESSAGE, MAX_REQUESTED,
-    MAX_SUMMARIES, RelayedHead,
-};
+pub(crate) use message::MAX_REQUESTED;
+pub use message::{HeadMessage, RelayedHead};
 use peers::HeadPeer;
 use publish::LocalHead;
-pub use state::{Epoch, HEAD_LEN, Head, HeadState, HeadVersion, RawHead};
+pub use state::{Epoch, HEAD_LEN, HeadVersion, RawHead};
+pub(crate) use state::{Head, HeadState};
 use table::{HeadTable, TableEntry};
 
 use crate::crypto::{CryptoProvider, Random, Signer};
@@ -87,7 +87,7 @@ impl Heads {
     /// (H-7.2).
     ///
     /// The first HEAD of a batch starts the timer, and later ones do not extend it.
-    pub const RELAY_DELAY: Duration = Duration::from_millis(20);
+    pub(crate) const RELAY_DELAY: Duration = Duration::from_millis(20);
     /// The largest step of the wall clock, in milliseconds, that does not trigger a HEAD (H-3.1).
     const MAX_SILENT_CLOCK_STEP_MS: u64 = 2_000;
 
@@ -234,7 +234,7 @@ impl Heads {
 
     /// Sets the number of further links that this bot advertises it will accept. A new status
     /// report is published only if the number changes to or from zero (H-3.1).
-    pub fn set_free_slots(&mut self, now: Now, free: u8) {
+    pub(crate) fn set_free_slots(&mut self, now: Now, free: u8) {
         self.advance_time(now);
         if (free == 0) == (self.local.state.free_slots == 0) {
             self.local.state.free_slots = free;
@@ -268,7 +268,7 @@ impl Heads {
 
     /// Sets the capability flags that this bot advertises in its HEAD. They are the same flags as
     /// in the link handshake.
-    pub fn set_capabilities(&mut self, now: Now, capabilities: u8) {
+    pub(crate) fn set_capabilities(&mut self, now: Now, capabilities: u8) {
         self.advance_time(now);
         self.local.update(|state| state.capabilities = capabilities);
         self.run_due_tasks();
@@ -281,7 +281,8 @@ impl Heads {
     ///
     /// Returns [`BotInfoError`] if `info` exceeds a size limit. The previous bot info then stays in
     /// effect.
-    pub fn set_info(&mut self, now: Now, info: &BotInfo) -> Result<(), BotInfoError> {
+    #[cfg(test)]
+    pub(crate) fn set_info(&mut self, now: Now, info: &BotInfo) -> Result<(), BotInfoError> {
         self.set_info_bytes(now, info.to_bytes()?);
         Ok(())
     }

@@ -176,7 +176,7 @@ impl LocalHead {
 
 impl Heads {
     /// Key of the storage item that holds the version of this bot's latest HEAD.
-    pub const STORAGE_KEY: &[u8] = b"heads/incarnation";
+    pub(crate) const STORAGE_KEY: &[u8] = b"heads/incarnation";
 
     /// Persists a new incarnation. No HEAD is published until that write is durable (H-2.2).
     pub(super) fn persist_incarnation(&mut self) {

@@ -48,7 +48,7 @@ impl Epoch {
     /// Returns the identifier (epoch) of a static member list, for a community that has no
     /// membership ledger. The order of `members` is irrelevant.
     #[must_use]
-    pub fn of_list<'a>(members: impl IntoIterator<Item = &'a BotId>) -> Self {
+    pub(crate) fn of_list<'a>(members: impl IntoIterator<Item = &'a BotId>) -> Self {
         let mut members: Vec<&[u8]> = members
             .into_iter()
             .map(|member| &member.as_bytes()[..])

@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use super::table::{HeadTable, TableEntry, bucket_of};
 use super::*;
 use crate::crypto::RustCrypto;
+use crate::protocol::heads::message::DigestParams;
 use crate::time::UnixMillis;
 
 const TIME: u64 = 1_800_000_000;

@@ -10,14 +10,14 @@ use crate::macros::redacted_debug;
 use crate::wire::{DecodeError, FixedReader};
 
 /// The version of the wire protocol. It is negotiated in the handshake and bound into every key.
-pub const VERSION: u8 = 1;
+pub(crate) const VERSION: u8 = 1;
 
 /// Maximum length in bytes of [`PeerParams::credentials`].
-pub const MAX_CREDENTIALS_LEN: usize = 1024;
+pub(crate) const MAX_CREDENTIALS_LEN: usize = 1024;
 
 /// Maximum length in bytes of the challenge string that a client sends in the handshake (rule
 /// L-24).
-pub const MAX_CHALLENGE_LEN: usize = 256;
+pub(crate) const MAX_CHALLENGE_LEN: usize = 256;
 
 /// Length of the truncated HMAC in CONNECT.
 pub(super) const TAG_LEN: usize = 16;

@@ -41,10 +41,8 @@ use handshake::{
 use keepalive::Keepalive;
 pub use keepalive::KeepaliveConfig;
 pub use key_schedule::ChannelBinding;
-pub use message::{
-    Capabilities, LinkKind, MAX_CHALLENGE_LEN, MAX_CREDENTIALS_LEN, PeerParams, VERSION,
-};
-pub use records::{KEY_LIFETIME, RECORDS_PER_KEY};
+pub use message::{Capabilities, LinkKind, PeerParams};
+pub use records::KEY_LIFETIME;
 use records::{MAX_FIRST_RECORD, Plaintext};
 
 use crate::crypto::Random;

@@ -21,7 +21,7 @@ use crate::wire::{DecodeError, FixedReader, FrameKind, HEADER_LEN, MAX_PLAINTEXT
 /// that announces the next key (rule L-40).
 ///
 /// This is far below the usage limits of AES-GCM (RFC 9001, appendix B.1).
-pub const RECORDS_PER_KEY: u64 = 1 << 20;
+pub(crate) const RECORDS_PER_KEY: u64 = 1 << 20;
 
 /// Age at which a sender replaces its record key, which limits what a key compromise exposes (rule
 /// L-40).

@@ -16,6 +16,7 @@ use crate::crypto::{
     CipherSuite, CryptoProvider, RustCrypto, TAG_LEN, expand, extract, is_wire_key,
 };
 use crate::identity::{BotId, CommunityId, IdError, Identity};
+use crate::protocol::link::message::VERSION;
 use crate::wire::{CborError, CborReader, FrameError, HEADER_LEN, put_header};
 use interbot_testkit::vectors::{array, check, committed, hex, unhex};
 

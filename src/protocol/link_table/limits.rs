@@ -8,39 +8,39 @@ use crate::protocol::link::LinkTimeouts;
 use crate::util::token_bucket::Rate;
 
 /// Maximum number of peers to which the owner can ask the node to keep a link.
-pub const MAX_DIAL_TARGETS: usize = 64;
+pub(crate) const MAX_DIAL_TARGETS: usize = 64;
 /// Time that the host may take to open an outbound stream, including TLS.
-pub const DIAL_TIMEOUT: Duration = Duration::from_secs(30);
+pub(crate) const DIAL_TIMEOUT: Duration = Duration::from_secs(30);
 /// Delay before the first redial. It doubles with each failure, and has a jitter of ±50 %.
-pub const BACKOFF_MIN: Duration = Duration::from_secs(1);
+pub(crate) const BACKOFF_MIN: Duration = Duration::from_secs(1);
 /// Maximum delay between redials, before jitter.
-pub const BACKOFF_MAX: Duration = Duration::from_secs(600);
+pub(crate) const BACKOFF_MAX: Duration = Duration::from_secs(600);
 /// Maximum time between the starts of two dials to a peer while the node has no open link. It
 /// overrides the backoff, but not the peer's retry-after or its penalty.
-pub const ISOLATED_REDIAL_INTERVAL: Duration = Duration::from_secs(30);
+pub(crate) const ISOLATED_REDIAL_INTERVAL: Duration = Duration::from_secs(30);
 /// Time that a link must stay open to reset the backoff.
-pub const BACKOFF_RESET_AFTER: Duration = Duration::from_secs(60);
+pub(crate) const BACKOFF_RESET_AFTER: Duration = Duration::from_secs(60);
 /// Number of encrypted bytes per link that may await the host's confirmation of a write.
 pub const SEND_WINDOW_BYTES: usize = 32 * 1024;
 /// Size of a link's queued broadcasts above which the link is congested.
-pub const QUEUE_HIGH_BYTES: usize = 32 * 1024;
+pub(crate) const QUEUE_HIGH_BYTES: usize = 32 * 1024;
 /// Size of a link's queue below which congestion ends, and state machines are asked for more.
-pub const QUEUE_LOW_BYTES: usize = 8 * 1024;
+pub(crate) const QUEUE_LOW_BYTES: usize = 8 * 1024;
 /// Size of a link's queued messages other than broadcasts above which the link is closed.
-pub const QUEUE_MAX_BYTES: usize = 1024 * 1024;
+pub(crate) const QUEUE_MAX_BYTES: usize = 1024 * 1024;
 /// Size of a link's queued broadcasts above which the link is closed. It exceeds the 4 MiB of
 /// recent posts that a peer can request at once.
 pub const BROADCAST_QUEUE_MAX_BYTES: usize = 8 << 20;
 /// Interval in which a link with queued messages must write [`STALL_MIN_BYTES`]. Each link adds up
 /// to 50 % of jitter, so that links which stall together are not redialled at once.
-pub const STALL_TIMEOUT: Duration = Duration::from_secs(10);
+pub(crate) const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// Number of bytes that a link with queued messages must write in each [`STALL_TIMEOUT`].
-pub const STALL_MIN_BYTES: usize = 16 * 1024;
+pub(crate) const STALL_MIN_BYTES: usize = 16 * 1024;
 /// Number of this bot's posts that may wait for storage. Further ones are held.
-pub const MAX_UNPERSISTED_POSTS: usize = 1024;
+pub(crate) const MAX_UNPERSISTED_POSTS: usize = 1024;
 /// Size of this bot's posts that may wait for storage. They are sent together when the write
 /// completes, so they must fit into the send queues.
-pub const MAX_UNPERSISTED_BYTES: usize = 256 * 1024;
+pub(crate) const MAX_UNPERSISTED_BYTES: usize = 256 * 1024;
 
 /// Limits on the memory, connections and CPU time that peers can make a node use.
 ///

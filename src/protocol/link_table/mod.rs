@@ -6,7 +6,7 @@
 
 mod entry;
 mod lifecycle;
-pub mod limits;
+pub(crate) mod limits;
 mod path;
 mod penalties;
 mod send_queue;
@@ -19,7 +19,7 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
 pub(crate) use entry::{LinkEntry, LinkPurpose, LinkStage, RestrictedLink};
-pub use lifecycle::{AcceptError, DialError, OutputQueueFull};
+pub(crate) use lifecycle::{AcceptError, DialError, OutputQueueFull};
 pub use limits::Limits;
 pub use path::LinkPath;
 use penalties::Penalties;

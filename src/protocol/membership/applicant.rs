@@ -66,7 +66,7 @@ impl JoinState {
 
     /// Returns `true` if the application has ended without success. A new invitation is required.
     #[must_use]
-    pub const fn is_failure(self) -> bool {
+    pub(crate) const fn is_failure(self) -> bool {
         matches!(
             self,
             Self::InvalidInvitation | Self::Rejected | Self::LedgerMismatch

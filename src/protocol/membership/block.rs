@@ -16,7 +16,7 @@ use crate::ids::hash_id;
 use crate::wire::{Codec, enum_codec, struct_codec};
 
 /// Maximum length of an encoded block in bytes, without its certificate (M-21).
-pub const MAX_BLOCK_LEN: usize = 8 * 1024;
+pub(crate) const MAX_BLOCK_LEN: usize = 8 * 1024;
 
 /// The Bech32m prefix of a checkpoint's text form.
 const CHECKPOINT_PREFIX: Hrp = Hrp::parse_unchecked("ibotcp");
@@ -122,7 +122,7 @@ impl Block {
 
     /// Returns `true` if this is a recovery block.
     #[must_use]
-    pub const fn is_recovery(&self) -> bool {
+    pub(crate) const fn is_recovery(&self) -> bool {
         matches!(self.body, BlockBody::Recover(_))
     }
 }

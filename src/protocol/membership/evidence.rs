@@ -102,7 +102,7 @@ impl Evidence {
     /// If `false`, the voter's signature is in the certificates of two different blocks. That
     /// proves that the ledger has forked, but an honest voter can be misled into signing both.
     #[must_use]
-    pub const fn is_equivocation(&self) -> bool {
+    pub(crate) const fn is_equivocation(&self) -> bool {
         self.first.0.round == self.second.0.round
     }
 

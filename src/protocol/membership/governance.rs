@@ -27,9 +27,9 @@ use crate::time::UnixMillis;
 use crate::wire::Codec;
 
 /// Maximum number of proposals per author in the state, including void ones (M-10).
-pub const MAX_PROPOSALS_PER_AUTHOR: usize = 4;
+pub(crate) const MAX_PROPOSALS_PER_AUTHOR: usize = 4;
 /// Maximum number of times that a voter can vote on one proposal (M-11).
-pub const MAX_VOTE_REVISION: u8 = 3;
+pub(crate) const MAX_VOTE_REVISION: u8 = 3;
 
 /// The reason why a transaction cannot be executed in a given state of the ledger.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]

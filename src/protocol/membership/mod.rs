@@ -21,13 +21,13 @@ mod applicant;
 mod block;
 mod bootstrap;
 mod codec;
-pub mod consensus;
+pub(crate) mod consensus;
 mod engine;
 mod events;
 mod evidence;
 mod genesis;
 mod gossip;
-pub mod governance;
+pub(crate) mod governance;
 mod health;
 mod inventory;
 mod invitation;
@@ -58,9 +58,7 @@ use bytes::{Bytes, BytesMut};
 pub use admission::{JoinRequest, SignedJoinRequest};
 pub use applicant::JoinState;
 use applicant::{Applicant, Application, LedgerProgress};
-pub use block::{
-    Block, BlockBody, BlockId, Certificate, Checkpoint, CommittedBlock, MAX_BLOCK_LEN,
-};
+pub use block::{Block, BlockBody, BlockId, Certificate, Checkpoint, CommittedBlock};
 pub use bootstrap::Bootstrap;
 pub use codec::{MAX_NAME_LEN, MAX_REASON_LEN, Signature};
 use engine::{Engine, LocalKey, Reconciliation};
@@ -70,7 +68,8 @@ pub use genesis::{Genesis, GenesisDraft, InvalidGenesis};
 use gossip::GossipLink;
 pub use governance::{InvalidBlock, InvalidTransaction};
 pub use health::{Health, NextStep};
-pub use invitation::{Invitation, InvitationOptions, InviteError, Token, TokenHash};
+pub use invitation::{Invitation, InvitationOptions, Token};
+pub(crate) use invitation::{InviteError, TokenHash};
 pub use ledger::Ledger;
 pub use message::{
     GossipItem, GossipLane, ItemId, JoinStatus, MAX_IDS_PER_MESSAGE, MAX_PAYLOAD_LEN,
@@ -88,9 +87,9 @@ pub use state::{
 };
 pub(crate) use store::StoredCommunity;
 use store::{ActionQueue, StoredMembership};
-pub use submissions::SubmissionId;
+pub(crate) use submissions::SubmissionId;
 use sync::Fetch;
-pub use text::{ParseCodeError, strip_irc_formatting};
+pub use text::ParseCodeError;
 pub use transaction::{
     Attestation, Change, Choice, Departure, MemberRole, Observation, Operation,
     ParseProposalIdError, ProposalHash, ProposalId, QuorumSignatures, SignedOperation, Transaction,
@@ -164,7 +163,7 @@ pub struct Membership {
 
 impl Membership {
     /// The prefix of the keys of all storage items that this state machine writes.
-    pub const STORAGE_PREFIX: &'static [u8] = b"membership/";
+    pub(crate) const STORAGE_PREFIX: &'static [u8] = b"membership/";
 
     /// Starts the state machine from its storage `items`, or from `bootstrap` if there are none.
     ///
@@ -539,7 +538,7 @@ impl Membership {
     /// Returns the handshake credentials for a restricted link with `peer`: the hash of the
     /// invitation's token if that peer is the inviter, and otherwise nothing.
     #[must_use]
-    pub fn credentials_for(&self, peer: &BotId) -> Bytes {
+    pub(crate) fn credentials_for(&self, peer: &BotId) -> Bytes {
         match &self.applicant {
             Some(applicant) if self.inviter() == Some(*peer) => {
                 Bytes::copy_from_slice(&applicant.application.invitation.token().hash().0)
@@ -550,13 +549,13 @@ impl Membership {
 
     /// Returns the addresses in the invitation that this bot is using or last used.
     #[must_use]
-    pub fn invitation_addresses(&self) -> &[String] {
+    pub(crate) fn invitation_addresses(&self) -> &[String] {
         &self.invitation_addresses
     }
 
     /// Returns the inviter and the hash of the token, unless this bot's application has ended.
     #[must_use]
-    pub fn open_application(&self) -> Option<(BotId, [u8; 32])> {
+    pub(crate) fn open_application(&self) -> Option<(BotId, [u8; 32])> {
         let applicant = self.applicant.as_ref();
         let applicant = applicant.filter(|applicant| !applicant.state().is_failure())?;
         let invitation = &applicant.application.invitation;
@@ -598,7 +597,7 @@ impl Membership {
     }
 
     /// Returns the token hashes of this bot's invitations that are neither used nor expired.
-    pub fn unused_invitations(&self, wall: UnixMillis) -> impl Iterator<Item = TokenHash> {
+    pub(crate) fn unused_invitations(&self, wall: UnixMillis) -> impl Iterator<Item = TokenHash> {
         let engine = self.engine.iter();
         engine.flat_map(move |engine| engine.invitations.redeemable(wall))
     }
@@ -614,14 +613,14 @@ impl Membership {
     /// Returns the time from which the caller should open consensus links, or `None`
     /// if this bot is not waiting for a block (M-59).
     #[must_use]
-    pub fn stalled_at(&self) -> Option<Instant> {
+    pub(crate) fn stalled_at(&self) -> Option<Instant> {
         self.engine.as_ref()?.stalled_at()
     }
 
     /// Returns `true` if the peer on `link` has announced a tip other than this bot's, and its
     /// ledger is not known to conflict. One of the two then has blocks to fetch (M-59.3).
     #[must_use]
-    pub fn is_syncing(&self, link: LinkId) -> bool {
+    pub(crate) fn is_syncing(&self, link: LinkId) -> bool {
         self.peers.get(&link).is_some_and(|peer| {
             let tip = peer.status.map(|status| status.tip);
             tip.is_some() && tip != self.last_tip && !peer.sync.is_diverged()
@@ -631,7 +630,7 @@ impl Membership {
     /// Returns `true` if a timer for a voting period or an absence is due. The caller should then
     /// call [`set_present`](Self::set_present) before [`handle_timeout`](Self::handle_timeout).
     #[must_use]
-    pub fn is_tick_due(&self, now: Instant) -> bool {
+    pub(crate) fn is_tick_due(&self, now: Instant) -> bool {
         self.engine
             .as_ref()
             .and_then(|engine| engine.observer.wake_at(engine.state()))

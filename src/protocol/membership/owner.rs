@@ -300,7 +300,7 @@ impl Membership {
 
     /// Returns the online time that remains of an open proposal's voting period on this bot.
     #[must_use]
-    pub fn voting_time_left(&self, now: Instant, number: u64) -> Option<Duration> {
+    pub(crate) fn voting_time_left(&self, now: Instant, number: u64) -> Option<Duration> {
         let engine = self.engine.as_ref()?;
         engine.state().proposal(number)?;
         engine.observer.time_left(now, engine.state(), number)

@@ -76,7 +76,7 @@ pub(super) fn decode(
 
 /// Returns `text` without IRC formatting codes, including the digits of colour codes.
 #[must_use]
-pub fn strip_irc_formatting(text: &str) -> String {
+pub(crate) fn strip_irc_formatting(text: &str) -> String {
     let mut segments = text.split(IRC_COLOUR);
     let mut plain = String::from(segments.next().unwrap_or_default());
     plain.extend(segments.map(skip_colours));

@@ -39,7 +39,7 @@ pub(super) const STORAGE_KEY: &[u8] = b"overlay/addresses";
 
 /// Who has supplied a member's addresses. A greater origin is more reliable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Origin {
+pub(crate) enum Origin {
     /// Another member, which may lie.
     SecondHand,
     /// This bot's owner, directly or with an invitation.

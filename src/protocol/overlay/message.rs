@@ -17,7 +17,7 @@ use crate::wire::{CborError, CborReader, CborWriter};
 /// This is far above the depth of a tree with fan-out 8.
 pub const MAX_PATH_LEN: usize = 32;
 /// Maximum number of member addresses in one CONTACTS message.
-pub const MAX_CONTACTS: usize = 8;
+pub(crate) const MAX_CONTACTS: usize = 8;
 
 /// Domain separation string for the signatures on root heartbeats.
 const DOMAIN: &[u8] = b"interbot heartbeat 1\0";

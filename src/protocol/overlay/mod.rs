@@ -34,16 +34,15 @@ use core::time::Duration;
 use bytes::Bytes;
 
 use address_book::AddressBook;
-pub use address_book::Origin;
+pub(crate) use address_book::Origin;
 use discovery::Discovery;
 use eclipse::EclipseDetector;
 use heartbeat::HeartbeatAuth;
-pub use link_state::Neighbour;
+pub(crate) use link_state::Neighbour;
 use link_state::OverlayLink;
 use local_pause::LocalPauseDetector;
-pub use message::{
-    Contact, MAX_CONTACTS, MAX_PATH_LEN, OverlayMessage, Position, Role, RootHeartbeat, ShortId,
-};
+pub(crate) use message::MAX_CONTACTS;
+pub use message::{Contact, MAX_PATH_LEN, OverlayMessage, Position, Role, RootHeartbeat, ShortId};
 use partition::Partition;
 use penalty::PenalizedPeers;
 
@@ -247,7 +246,7 @@ impl Overlay {
 
     /// Enables the signing and verification of the heartbeats that roots issue (N-1.3).
     #[must_use]
-    pub fn with_signing(
+    pub(crate) fn with_signing(
         mut self,
         identity: &Identity,
         community: CommunityId,
@@ -272,7 +271,7 @@ impl Overlay {
     ///
     /// The counter then exceeds those of earlier incarnations, which peers may have marked as
     /// expired.
-    pub fn init_heartbeat_counter(&mut self, wall: UnixMillis) {
+    pub(crate) fn init_heartbeat_counter(&mut self, wall: UnixMillis) {
         self.partition
             .raise_counter(u32::try_from(wall.0 / 60_000).unwrap_or_default());
     }
@@ -434,7 +433,7 @@ impl Overlay {
     }
 
     /// Adds a member's addresses to the address book.
-    pub fn add_contact(&mut self, now: Instant, contact: Contact, origin: Origin) {
+    pub(crate) fn add_contact(&mut self, now: Instant, contact: Contact, origin: Origin) {
         self.advance_time(now);
         self.insert_contact(contact, origin);
         self.run_due_tasks();
@@ -474,13 +473,13 @@ impl Overlay {
     /// Returns the addresses that the address book has for `peer` and their origin, or `None` if it
     /// has none.
     #[must_use]
-    pub fn addresses_of(&self, peer: &BotId) -> Option<(&AddressList, Origin)> {
+    pub(crate) fn addresses_of(&self, peer: &BotId) -> Option<(&AddressList, Origin)> {
         self.address_book.addresses(peer)
     }
 
     /// Returns the configured maximum number of this bot's children in the spanning tree.
     #[must_use]
-    pub fn max_children(&self) -> usize {
+    pub(crate) fn max_children(&self) -> usize {
         self.config.children.into()
     }
 
@@ -528,12 +527,6 @@ impl Overlay {
     /// Iterates over all linked members, including those on short-lived discovery links.
     pub fn peers(&self) -> impl Iterator<Item = BotId> {
         self.links.iter().map(|state| state.peer)
-    }
-
-    /// Returns the id of the local bot.
-    #[must_use]
-    pub const fn local_id(&self) -> BotId {
-        self.local_id
     }
 
     /// Returns the overlay root: the elected leader whose id identifies this bot's network
@@ -587,7 +580,7 @@ impl Overlay {
 
     /// Consumes the overlay at shutdown, and returns the address book's storage item if it has
     /// unsaved changes.
-    pub fn unsaved_item(&self) -> Option<(Bytes, Bytes)> {
+    pub(crate) fn unsaved_item(&self) -> Option<(Bytes, Bytes)> {
         self.address_book.is_dirty.then(|| self.storage_item())
     }
 

@@ -100,7 +100,8 @@ fn state_of_newer_version_is_refused() {
     let mut hosts = Hosts::founder();
     hosts.run(SECOND);
     let contents = [&[2][..], id(ANN).as_bytes()].concat();
-    let checksum = interbot::crypto::sha256(&[b"interbot storage item\0future\0", &contents]);
+    let checksum =
+        interbot::internal::crypto::sha256(&[b"interbot storage item\0future\0", &contents]);
     hosts.hosts[ANN]
         .disk
         .insert("future".into(), [&contents, &checksum[..8]].concat().into());

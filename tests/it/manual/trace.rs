@@ -11,7 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use interbot::crypto::{Aead, CipherSuite, CryptoProvider, Ephemeral, RustCrypto, Signer};
 use interbot::internal::protocol::broadcast::{DeliveryCursors, PostCounter, PostSequencer};
-use interbot::internal::protocol::link::{
+use interbot::link::{
     ChallengeCache, CloseCode, HandshakeConfig, Link, LinkKind, LinkStep, LinkTimeouts, PeerParams,
 };
 use interbot::{ChannelBinding, CommunityId, Identity, Instant};

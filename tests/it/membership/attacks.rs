@@ -5,9 +5,10 @@ use std::collections::BTreeSet;
 
 use interbot::internal::protocol::membership::consensus::{ConsensusMessage, VoteKind};
 use interbot::internal::protocol::membership::{
-    BlockId, Bootstrap, Change, Checkpoint, CheckpointPreview, Choice, Departure, GossipItem,
-    InvitationOptions, MemberRole, MembershipEvent, MembershipMessage, SlotPriority, Token,
+    Bootstrap, CheckpointPreview, Departure, GossipItem, InvitationOptions, MembershipEvent,
+    MembershipMessage, SlotPriority, Token,
 };
+use interbot::membership::{BlockId, Change, Checkpoint, Choice, MemberRole};
 
 use super::harness::{Community, MINUTE, SECOND, Simulation, admission};
 

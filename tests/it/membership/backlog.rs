@@ -10,9 +10,10 @@ use interbot::crypto::{Aead, CipherSuite, CryptoProvider, Ephemeral, Signer};
 use interbot::internal::protocol::membership::consensus::{Statement, VoteKind};
 use interbot::internal::protocol::membership::{
     Attestation, Block, BlockBody, Certificate, CommittedBlock, GossipItem, GossipLane, ItemId,
-    Ledger, MembershipMessage, MembershipState, OFFER_WINDOW, Observation, QuorumSignatures, Rules,
+    MembershipMessage, OFFER_WINDOW, Observation, QuorumSignatures,
 };
 use interbot::internal::wire::Codec;
+use interbot::membership::{Ledger, MembershipState, Rules};
 use interbot::sim::InsecureCrypto;
 use zeroize::Zeroizing;
 

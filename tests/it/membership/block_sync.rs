@@ -3,11 +3,11 @@
 
 use interbot::internal::protocol::membership::consensus::VoteKind;
 use interbot::internal::protocol::membership::{
-    Block, BlockBody, BlockId, Certificate, Checkpoint, Choice, CommittedBlock, Evidence,
-    InvalidBlock, LinkAccess, MAX_PAYLOAD_LEN, MembershipEvent, MembershipMessage,
-    MembershipViolation, QuorumSignatures,
+    Block, BlockBody, Certificate, CommittedBlock, Evidence, LinkAccess, MAX_PAYLOAD_LEN,
+    MembershipEvent, MembershipMessage, MembershipViolation, QuorumSignatures,
 };
 use interbot::internal::wire::Codec;
+use interbot::membership::{BlockId, Checkpoint, Choice, InvalidBlock};
 
 use super::harness::{
     Community, MINUTE, SECOND, Script, Simulation, admission, proposal_item, vote_item,

@@ -9,10 +9,11 @@ use std::time::Duration;
 
 use interbot::internal::protocol::membership::consensus::VoteKind::{Precommit, Prevote};
 use interbot::internal::protocol::membership::{
-    Attestation, BlockId, Choice, GossipItem, GossipLane, InvalidTransaction, ItemId,
-    MembershipMessage, MembershipViolation, OFFER_WINDOW, Observation, Operation, SignedOperation,
+    Attestation, GossipItem, GossipLane, ItemId, MembershipMessage, MembershipViolation,
+    OFFER_WINDOW, Observation, Operation, SignedOperation,
 };
 use interbot::internal::wire::Codec;
+use interbot::membership::{BlockId, Choice, InvalidTransaction};
 use sha2::{Digest, Sha256};
 
 use super::harness::{Community, MINUTE, SECOND, Simulation, admission, proposal_item, vote_item};

@@ -22,13 +22,15 @@ use interbot::internal::protocol::membership::consensus::{
     BlockProposal, ConsensusMessage, ConsensusVote, RoundStep, Statement, VoteKind,
 };
 use interbot::internal::protocol::membership::{
-    Block, BlockBody, BlockId, Bootstrap, Change, Checkpoint, Choice, Genesis, GossipItem,
-    GossipLane, ItemId, Ledger, LinkAccess, MAX_IDS_PER_MESSAGE, MAX_PAYLOAD_LEN, MemberRole,
-    Membership, MembershipAction, MembershipEvent, MembershipMessage, MembershipState,
-    MembershipViolation, Operation, ProposalId, Rules, Signature, SignedOperation, Transaction,
-    ValidatorIndex,
+    Block, BlockBody, Bootstrap, GossipItem, GossipLane, ItemId, LinkAccess, MAX_IDS_PER_MESSAGE,
+    MAX_PAYLOAD_LEN, Membership, MembershipAction, MembershipEvent, MembershipMessage,
+    MembershipViolation, Operation, Signature, SignedOperation, Transaction, ValidatorIndex,
 };
 use interbot::internal::wire::Codec;
+use interbot::membership::{
+    BlockId, Change, Checkpoint, Choice, Genesis, Ledger, MemberRole, MembershipState, ProposalId,
+    Rules,
+};
 use interbot::sim::InsecureCrypto;
 use interbot::{BotId, Identity, Instant, LinkId, Now, UnixMillis};
 pub(super) use interbot_testkit::network::Simulation;

@@ -3,9 +3,10 @@
 //!
 //! The harness fails a test as soon as an honest bot equivocates or sends an unlogged message.
 
+use interbot::internal::protocol::membership::GossipItem;
 use interbot::internal::protocol::membership::consensus::VoteKind::{Precommit, Prevote};
 use interbot::internal::protocol::membership::consensus::{ConsensusMessage, Statement};
-use interbot::internal::protocol::membership::{GossipItem, Rules};
+use interbot::membership::Rules;
 
 use super::harness::{
     Community, DAY, ItemFilter, LOG_PREFIX, MINUTE, SECOND, Simulation, admission, has_proposal,

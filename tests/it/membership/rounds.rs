@@ -8,9 +8,10 @@ use interbot::internal::protocol::membership::consensus::{
     ConsensusMessage, ConsensusVote, Polka, RoundStep, Statement,
 };
 use interbot::internal::protocol::membership::{
-    Block, BlockBody, Change, Choice, GossipItem, InvalidBlock, MemberRole, MembershipMessage,
-    MembershipViolation, ProposalOutcome, QuorumSignatures, Rules, Transaction,
+    Block, BlockBody, GossipItem, MembershipMessage, MembershipViolation, QuorumSignatures,
+    Transaction,
 };
+use interbot::membership::{Change, Choice, InvalidBlock, MemberRole, ProposalOutcome, Rules};
 
 use super::harness::{
     Community, DAY, MINUTE, SECOND, Simulation, admission, has_proposal, proposal_item, vote_item,

@@ -7,10 +7,11 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::time::Duration;
 
+use interbot::internal::protocol::membership::GossipItem;
 use interbot::internal::protocol::membership::consensus::{
     ConsensusMessage, RoundStep, Statement, VoteKind,
 };
-use interbot::internal::protocol::membership::{Checkpoint, GossipItem};
+use interbot::membership::Checkpoint;
 use interbot_testkit::network::Rng;
 
 use super::harness::{Community, ItemFilter, MINUTE, SECOND, Simulation, admission};

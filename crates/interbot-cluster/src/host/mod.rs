@@ -14,7 +14,7 @@ use std::{fmt, format, io};
 use bytes::{Bytes, BytesMut};
 use interbot::api::{Error, ErrorKind};
 use interbot::crypto::RustCrypto;
-use interbot::internal::protocol::link::{ChallengeCache, HandshakeConfig, PeerParams};
+use interbot::link::{ChallengeCache, HandshakeConfig, PeerParams};
 use interbot::{BotId, Identity, LinkId, Now, StorageItem};
 use interbot_host::transport::{self, Connection, DialTarget, TcpTransport, Transport};
 use interbot_host::{AddressFilter, Clock, Storage, has_aes, random_seed};

@@ -3,7 +3,8 @@
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use interbot::crypto::{CryptoProvider, Random, RustCrypto};
+use interbot::crypto::{CryptoProvider, RustCrypto};
+use interbot::internal::crypto::Random;
 use interbot_testkit::network::Simulation;
 
 use super::SECOND;

@@ -7,7 +7,7 @@ use core::time::Duration;
 
 use bytes::Bytes;
 use interbot::crypto::{CryptoProvider, RustCrypto};
-use interbot::internal::protocol::link::CloseCode;
+use interbot::link::CloseCode;
 use interbot::{BotId, Identity};
 use interbot_testkit::network::Simulation;
 

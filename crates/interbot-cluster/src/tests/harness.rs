@@ -12,7 +12,7 @@ use core::time::Duration;
 
 use bytes::Bytes;
 use interbot::crypto::RustCrypto;
-use interbot::internal::protocol::link::{CloseCode, PeerError};
+use interbot::link::{CloseCode, PeerError};
 use interbot::{BotId, CommunityId, Identity, Instant, LinkId, Now, UnixMillis};
 use interbot_testkit::network::{Input, Link, LinkConfig, Payload, Simulation, TestNetwork};
 

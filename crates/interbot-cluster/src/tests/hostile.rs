@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 use core::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use interbot::crypto::{CryptoProvider, RustCrypto};
-use interbot::internal::protocol::link::{CloseCode, PeerError};
+use interbot::link::{CloseCode, PeerError};
 use interbot::{BotId, Identity};
 use interbot_testkit::network::Simulation;
 

@@ -4,7 +4,7 @@ use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
 use interbot::BotId;
-use interbot::internal::protocol::link::CloseCode;
+use interbot::link::CloseCode;
 use interbot_testkit::network::Simulation;
 
 use super::SECOND;

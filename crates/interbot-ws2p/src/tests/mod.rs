@@ -182,7 +182,7 @@ pub(super) fn heads_frame(heads: &[Value]) -> String {
 pub(super) fn stamp(number: u64) -> Blockstamp {
     Blockstamp {
         number,
-        hash: interbot::crypto::sha256(&[&number.to_be_bytes()]),
+        hash: interbot::internal::crypto::sha256(&[&number.to_be_bytes()]),
     }
 }
 

@@ -1,7 +1,7 @@
 //! Tests against vectors from Duniter and its clients, and against a recorded WebSocket session
 //! with Duniter 1.8.6.
 
-use interbot::crypto::sha256;
+use interbot::internal::crypto::sha256;
 use serde::Deserialize;
 
 use super::*;

@@ -6,7 +6,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use interbot::LinkId;
-use interbot::crypto::sha256;
+use interbot::internal::crypto::sha256;
 use interbot::macros::{debug, trace};
 use serde_json::Value;
 

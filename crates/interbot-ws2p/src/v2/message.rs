@@ -12,7 +12,8 @@ use alloc::vec;
 use alloc::vec::Vec;
 use core::fmt;
 
-use interbot::crypto::{CryptoProvider, Signer, sha256};
+use interbot::crypto::{CryptoProvider, Signer};
+use interbot::internal::crypto::sha256;
 use serde::de::{Error as _, SeqAccess, Visitor};
 use serde::ser::SerializeTuple as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};

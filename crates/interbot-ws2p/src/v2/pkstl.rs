@@ -20,7 +20,8 @@ use alloc::vec::Vec;
 use chacha20poly1305::aead::{Aead, Payload};
 use chacha20poly1305::{ChaCha20Poly1305, KeyInit as _};
 use hmac::{Hmac, Mac};
-use interbot::crypto::{CryptoProvider, sha256};
+use interbot::crypto::CryptoProvider;
+use interbot::internal::crypto::sha256;
 use sha2::Sha384;
 use zeroize::Zeroizing;
 

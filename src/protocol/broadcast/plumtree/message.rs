@@ -10,7 +10,7 @@ use crate::wire::number::plumtree::{GRAFT, IHAVE, PRUNE};
 use crate::wire::{CborError, CborReader, CborWriter};
 
 /// Maximum number of message ids in one GRAFT or IHAVE.
-pub const MAX_IDS: usize = 64;
+pub(crate) const MAX_IDS: usize = 64;
 
 /// Identifier of a broadcast message: the first 8 bytes of its signature.
 ///

@@ -31,7 +31,10 @@ use smallvec::SmallVec;
 
 pub(crate) use cache::{ANNOUNCE_PERIOD, MAX_CACHE_ENTRIES};
 use cache::{MessageCache, PeerSet};
-pub use message::{MAX_IDS, MessageId, ModeVersion, PlumtreeMessage};
+pub(crate) use message::MAX_IDS;
+#[cfg(test)]
+pub(crate) use message::ModeVersion;
+pub use message::{MessageId, PlumtreeMessage};
 use missing::{MissingMessage, MissingSet};
 use peer::{PeerSlots, PlumtreePeer};
 
@@ -228,7 +231,7 @@ impl Plumtree {
     ///
     /// Exempts the sender from withholding detection, because the same message may later be
     /// accepted from another peer (S-6.3).
-    pub fn handle_premature(&mut self, now: Instant, link_id: LinkId) {
+    pub(crate) fn handle_premature(&mut self, now: Instant, link_id: LinkId) {
         self.advance_time(now);
         if let Some(peer) = self
             .peers
@@ -329,7 +332,7 @@ impl Plumtree {
     }
 
     /// Sends the given cached messages to every peer that lacks them, as if each had sent GRAFT.
-    pub fn push_to_all(&mut self, ids: &[MessageId]) {
+    pub(crate) fn push_to_all(&mut self, ids: &[MessageId]) {
         let peers: Vec<(usize, LinkId)> = self
             .peers
             .iter()
@@ -351,7 +354,7 @@ impl Plumtree {
 
     /// Returns `true` if a peer has announced the message and it has not been received.
     #[must_use]
-    pub fn is_missing(&self, message_id: MessageId) -> bool {
+    pub(crate) fn is_missing(&self, message_id: MessageId) -> bool {
         self.missing.contains(message_id)
     }
 
@@ -363,7 +366,7 @@ impl Plumtree {
 
     /// Returns `true` if the cache holds a message other than `bytes` under `message_id`. An author
     /// can give two of its messages the same id (S-3.1).
-    pub fn is_collision(&mut self, message_id: MessageId, bytes: &Bytes) -> bool {
+    pub(crate) fn is_collision(&mut self, message_id: MessageId, bytes: &Bytes) -> bool {
         let entry = self.cache.get_mut(message_id);
         entry.is_some_and(|entry| !entry.bytes.is_empty() && entry.bytes != bytes)
     }
@@ -394,7 +397,7 @@ impl Plumtree {
 
     /// Returns `true` if the link is open and carries full messages, not only their ids.
     #[must_use]
-    pub fn is_eager(&self, link_id: LinkId) -> bool {
+    pub(crate) fn is_eager(&self, link_id: LinkId) -> bool {
         self.peers
             .iter()
             .any(|(_, peer)| peer.id == link_id && peer.is_eager())

@@ -6,6 +6,7 @@ use stateright::{Checker, Model, Property};
 
 use super::*;
 use crate::crypto::InsecureCrypto;
+use crate::protocol::broadcast::reorder::ReorderBuffer;
 
 /// Model-checks that an author's posts are delivered in order and at most once, even if the author
 /// restarts, the network reorders and duplicates them, and the receiver crashes.

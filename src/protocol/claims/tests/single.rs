@@ -3,6 +3,7 @@
 use super::ClaimUpdate::{Aborted, AlreadyDone, Finished, Lost, Won};
 use super::TaskState::{Bid, Done, Held, Released};
 use super::*;
+use crate::protocol::claims::table::MAX_STORED_ANNOUNCEMENTS;
 
 fn sent(state: TaskState, lifetime_ms: u64, bid_ms: u64) -> ClaimAction {
     ClaimAction::Broadcast(message(state, lifetime_ms, bid_ms))

@@ -5,6 +5,7 @@ use proptest::prelude::*;
 use serde_json::json;
 
 use super::*;
+use crate::protocol::commands::text::MAX_NAME;
 use crate::wire::{CborWriter, MessageKind};
 
 /// Returns valid command messages of every kind and call status, each with a description.

@@ -14,7 +14,7 @@ use crate::wire::{CborError, CborReader, CborWriter, Codec};
 
 /// Maximum length of an encoded data replication message (16 KiB). It keeps a large value on a slow
 /// link from delaying broadcast posts for long.
-pub const MAX_DATA_MESSAGE_LEN: usize = 16 * 1024;
+pub(crate) const MAX_DATA_MESSAGE_LEN: usize = 16 * 1024;
 /// Maximum length of a message's variable-size content, leaving room for the CBOR framing.
 pub(super) const MAX_PAYLOAD_LEN: usize = MAX_DATA_MESSAGE_LEN - 256;
 /// Maximum number of hashes in one blob request.

@@ -43,15 +43,16 @@ use core::time::Duration;
 use bytes::{Bytes, BytesMut};
 
 use blobs::{BlobFetchers, BlobIndex, BlobServer, RestoredBlobs};
-pub use events::{DataAction, DataEvent, DataStatus, MergeReport, ReplicaDivergence, SyncState};
-pub use message::{BlobFragment, DataMessage, MAX_DATA_MESSAGE_LEN};
+pub use events::{DataAction, SyncState};
+pub(crate) use events::{DataEvent, DataStatus, MergeReport};
+pub use message::DataMessage;
 use neighbours::DataNeighbours;
 use outbox::DataOutbox;
 use peers::DataPeer;
 use push::{Outgoing, PushLimits};
 use queries::RootQueries;
 use receive::EntryOrigin;
-pub use root_query::{RootQuery, RootQueryId, RootReport, RootSummary};
+pub(crate) use root_query::RootSummary;
 use round::SyncRound;
 use send_queues::DataSendQueues;
 use session::SyncSession;
@@ -416,7 +417,7 @@ impl Replica {
     ///
     /// Returns [`WriteError::CounterOverflow`] if the total would leave the range of `i64`, and
     /// other variants as for [`put`](Self::put). Nothing is changed.
-    pub fn increment(
+    pub(crate) fn increment(
         &mut self,
         now: Now,
         namespace: Namespace,
@@ -440,7 +441,7 @@ impl Replica {
 
     /// Loads a blob from storage, or from a neighbour if the stored copy is corrupted. The result
     /// is emitted as [`DataEvent::Blob`].
-    pub fn load_blob(&mut self, now: Now, hash: ValueHash) {
+    pub(crate) fn load_blob(&mut self, now: Now, hash: ValueHash) {
         self.update_time(now);
         self.blobs.load_for_application(hash, &mut self.out);
         self.drive();
@@ -466,7 +467,7 @@ impl Replica {
     ///
     /// Returns 0 if no neighbour replicates data.
     #[must_use]
-    pub fn pending_blobs(&self) -> usize {
+    pub(crate) fn pending_blobs(&self) -> usize {
         if self.neighbours.has_replica() {
             self.blobs.pending_count(self.now.instant)
         } else {

@@ -281,7 +281,7 @@ impl ScanCursor {
 /// All writes to a key, and the value that results from them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct Provenance {
+pub(crate) struct Provenance {
     /// The value that a read of the key returns.
     pub effective: Option<ResolvedValue>,
     /// The signed entries for the key, most recent write first. Each can be verified independently.

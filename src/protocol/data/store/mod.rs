@@ -32,9 +32,10 @@ use alloc::collections::{BTreeMap, VecDeque};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-pub use events::{
-    ChangeCause, CounterChange, MergeOutcome, Provenance, RejectReason, ResolvedValue, ScanCursor,
-    ScanItem, StoreAction, StoreEvent, ValueChange, ValueSource, WriteError,
+pub use events::{ChangeCause, MergeOutcome, StoreAction};
+pub(crate) use events::{
+    CounterChange, Provenance, RejectReason, ResolvedValue, ScanCursor, ScanItem, StoreEvent,
+    ValueChange, ValueSource, WriteError,
 };
 
 use self::blob_refs::BlobRefs;

@@ -107,7 +107,7 @@ impl EntryStore {
     /// If several values qualify, the one with the most voters wins, and then the one with the
     /// smallest hash.
     #[must_use]
-    pub fn endorsed(
+    pub(crate) fn endorsed(
         &self,
         now: UnixMillis,
         namespace: Namespace,
@@ -148,7 +148,7 @@ impl EntryStore {
     ///
     /// To continue a scan, pass the last key that it returned as `after`. The cost is proportional
     /// to the number of keys passed, including those with too few endorsements.
-    pub fn scan_endorsed(
+    pub(crate) fn scan_endorsed(
         &self,
         now: UnixMillis,
         namespace: Namespace,
@@ -231,7 +231,7 @@ impl EntryStore {
     ///
     /// Returns `None` if the key has neither an entry nor a deferred entry.
     #[must_use]
-    pub fn provenance(
+    pub(crate) fn provenance(
         &self,
         now: UnixMillis,
         namespace: Namespace,
@@ -260,7 +260,7 @@ impl EntryStore {
 
     /// Iterates over the future-dated entries that are held back until their timestamp is reached
     /// (E-6).
-    pub fn deferred(&self) -> impl Iterator<Item = &SignedEntry> {
+    pub(crate) fn deferred(&self) -> impl Iterator<Item = &SignedEntry> {
         self.deferred.iter().map(|(_, deferred)| &deferred.signed)
     }
 

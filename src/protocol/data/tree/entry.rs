@@ -74,7 +74,7 @@ pub enum Insertion {
 /// A hypothetical insertion or removal in a Merkle tree, whose effect on the root hash
 /// [`Tree::root_after`](super::Tree::root_after) can predict.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum TreeChange {
+pub(crate) enum TreeChange {
     /// Sets a key's entry in the Merkle tree, even if the tree has a newer one.
     Put(TreeEntry),
     /// Removes a key's entry from the Merkle tree, if there is one.
@@ -94,7 +94,7 @@ impl TreeChange {
 ///
 /// Bits are counted from the most significant bit of the first byte.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Prefix {
+pub(crate) struct Prefix {
     /// The bits of the key prefix, padded with zeros to a full key.
     first: TreeKey,
     bits: u16,
@@ -102,7 +102,7 @@ pub struct Prefix {
 
 impl Prefix {
     /// The empty prefix, which identifies the whole tree.
-    pub const ALL: Self = Self {
+    pub(crate) const ALL: Self = Self {
         first: TreeKey([0; 32]),
         bits: 0,
     };
@@ -110,7 +110,7 @@ impl Prefix {
     /// Returns the prefix that consists of the first `bits` bits of `key`. Values above 256 are
     /// treated as 256.
     #[must_use]
-    pub fn new(key: &TreeKey, bits: u16) -> Self {
+    pub(crate) fn new(key: &TreeKey, bits: u16) -> Self {
         let bits = bits.min(256);
         let mut first = *key;
         for (offset, byte) in (0..).step_by(8).zip(&mut first.0) {
@@ -123,26 +123,26 @@ impl Prefix {
 
     /// Returns the length of the prefix in bits, which is the depth of its subtree.
     #[must_use]
-    pub const fn bits(&self) -> u16 {
+    pub(crate) const fn bits(&self) -> u16 {
         self.bits
     }
 
     /// Returns the smallest key that starts with this prefix.
     #[must_use]
-    pub const fn first(&self) -> &TreeKey {
+    pub(crate) const fn first(&self) -> &TreeKey {
         &self.first
     }
 
     /// Returns `true` if `key` starts with this prefix.
     #[must_use]
-    pub fn contains(&self, key: &TreeKey) -> bool {
+    pub(crate) fn contains(&self, key: &TreeKey) -> bool {
         Self::new(key, self.bits).first == self.first
     }
 
     /// Returns this prefix extended by a 0 bit and by a 1 bit, or `None` if it is already 256 bits
     /// long.
     #[must_use]
-    pub fn children(&self) -> Option<[Self; 2]> {
+    pub(crate) fn children(&self) -> Option<[Self; 2]> {
         if self.bits == 256 {
             return None;
         }

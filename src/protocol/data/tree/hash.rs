@@ -11,7 +11,7 @@ use crate::ids::hash_id;
 ///
 /// Smaller buckets would use more memory per entry, and larger ones would make updates slower. The
 /// value affects the root, so it is part of the protocol.
-pub const MAX_BUCKET_LEN: usize = 16;
+pub(crate) const MAX_BUCKET_LEN: usize = 16;
 
 hash_id! {
     /// The 32-byte root of a [`Tree`](super::Tree).
@@ -27,15 +27,15 @@ hash_id! {
 /// A subtree hash, including its count, can be trusted if a trusted root or parent hash was
 /// computed from it (T-4).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct SubtreeHash(pub [u8; 32]);
+pub(crate) struct SubtreeHash(pub [u8; 32]);
 
 impl SubtreeHash {
     /// The hash of an empty subtree: 32 zero bytes.
-    pub const EMPTY: Self = Self([0; 32]);
+    pub(crate) const EMPTY: Self = Self([0; 32]);
 
     /// Returns the number of entries in the subtree.
     #[must_use]
-    pub const fn count(&self) -> u32 {
+    pub(crate) const fn count(&self) -> u32 {
         u32::from_be_bytes([self.0[28], self.0[29], self.0[30], self.0[31]])
     }
 
@@ -44,7 +44,7 @@ impl SubtreeHash {
     /// Returns `None` if the keys are not strictly ascending, or if a key does not start with
     /// `prefix` (T-3).
     #[must_use]
-    pub fn from_entries(entries: &[TreeEntry], prefix: &Prefix) -> Option<Self> {
+    pub(crate) fn from_entries(entries: &[TreeEntry], prefix: &Prefix) -> Option<Self> {
         let sorted = entries.is_sorted_by(|a, b| a.key < b.key);
         let in_subtree = [entries.first(), entries.last()]
             .into_iter()
@@ -72,13 +72,13 @@ impl SubtreeHash {
     /// The children must have more than [`MAX_BUCKET_LEN`] entries in total. A smaller subtree is a
     /// bucket, whose hash must be computed with [`from_entries`](Self::from_entries).
     #[must_use]
-    pub fn from_children(left: &Self, right: &Self) -> Self {
+    pub(crate) fn from_children(left: &Self, right: &Self) -> Self {
         BranchHasher::new(&[*left, *right]).finish()
     }
 
     /// Returns the Merkle root of a tree, given that `self` is the subtree hash of its top node.
     #[must_use]
-    pub fn root(&self) -> Root {
+    pub(crate) fn root(&self) -> Root {
         let mut blocks = const { padded::<1>(b"interbot tree 1\0", 48) };
         blocks[0][16..48].copy_from_slice(&self.0);
         Root(words_to_bytes(sha256(&blocks)))

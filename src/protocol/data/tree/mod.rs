@@ -18,8 +18,10 @@ mod trie;
 
 use alloc::vec::Vec;
 
-pub use entry::{Insertion, Prefix, TreeChange, TreeEntry};
-pub use hash::{MAX_BUCKET_LEN, Root, SubtreeHash};
+pub use entry::{Insertion, TreeEntry};
+pub(crate) use entry::{Prefix, TreeChange};
+pub use hash::Root;
+pub(crate) use hash::SubtreeHash;
 pub(crate) use sketch::{
     EstimatorCells, KeyFingerprint, MAX_CELLS, SketchCache, SketchCodec, SketchShape,
 };
@@ -135,8 +137,7 @@ impl Tree {
     ///
     /// If several changes affect one key, the last one applies. The cost is similar to that of
     /// making the changes.
-    #[doc(hidden)]
-    pub fn root_after(&mut self, changes: &[TreeChange]) -> Root {
+    pub(crate) fn root_after(&mut self, changes: &[TreeChange]) -> Root {
         self.subtree_hash_after(&Prefix::ALL, changes).root()
     }
 
@@ -144,8 +145,7 @@ impl Tree {
     /// `prefix`.
     ///
     /// Two trees have the same entries under a prefix exactly if these hashes are equal.
-    #[doc(hidden)]
-    pub fn subtree_hash(&mut self, prefix: &Prefix) -> SubtreeHash {
+    pub(crate) fn subtree_hash(&mut self, prefix: &Prefix) -> SubtreeHash {
         self.trie.refresh();
         self.trie.subtree_hash(prefix)
     }
@@ -191,8 +191,7 @@ impl Tree {
     }
 
     /// Iterates over the entries whose keys start with `prefix`, in ascending key order.
-    #[doc(hidden)]
-    pub fn iter_prefix(&self, prefix: &Prefix) -> impl Iterator<Item = TreeEntry> + use<'_> {
+    pub(crate) fn iter_prefix(&self, prefix: &Prefix) -> impl Iterator<Item = TreeEntry> + use<'_> {
         self.trie.iter_prefix(prefix).copied()
     }
 

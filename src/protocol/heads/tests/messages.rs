@@ -4,6 +4,7 @@ use bytes::BytesMut;
 use proptest::prelude::*;
 
 use super::*;
+use crate::protocol::heads::message::{DigestParams, HeadSummary};
 use crate::wire::MessageKind;
 
 fn any_params() -> impl Strategy<Value = DigestParams> {

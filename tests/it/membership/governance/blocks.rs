@@ -4,10 +4,12 @@ use interbot::internal::protocol::membership::Choice::Yes;
 use interbot::internal::protocol::membership::MemberStatus::{Learner, Validator};
 use interbot::internal::protocol::membership::consensus::{Statement, VoteKind};
 use interbot::internal::protocol::membership::{
-    Block, BlockBody, BlockId, Certificate, Checkpoint, CommittedBlock, Departure, InvalidBlock,
-    InvalidTransaction, MemberRole, Operation, ProposalOutcome, governance,
+    Block, BlockBody, Certificate, CommittedBlock, Departure, Operation, governance,
 };
 use interbot::internal::wire::Codec;
+use interbot::membership::{
+    BlockId, Checkpoint, InvalidBlock, InvalidTransaction, MemberRole, ProposalOutcome,
+};
 use interbot::sim::InsecureCrypto;
 
 use super::chain::{Chain, admit, key, remove, set_role, signatures};

@@ -5,10 +5,12 @@ use std::sync::LazyLock;
 use interbot::crypto::Signer;
 use interbot::internal::protocol::membership::consensus::Statement;
 use interbot::internal::protocol::membership::{
-    Block, BlockBody, BlockId, Certificate, Change, Choice, CommittedBlock, Departure, Genesis,
-    GenesisDraft, InvalidBlock, InvalidTransaction, Ledger, Member, MemberRole, MemberStatus,
-    MembershipEvent, MembershipState, Observation, Operation, ProposalId, ProposalOutcome,
-    QuorumSignatures, Rules, SignedOperation, Transaction, governance,
+    Block, BlockBody, Certificate, CommittedBlock, Departure, MembershipEvent, Observation,
+    Operation, QuorumSignatures, SignedOperation, Transaction, governance,
+};
+use interbot::membership::{
+    BlockId, Change, Choice, Genesis, GenesisDraft, InvalidBlock, InvalidTransaction, Ledger,
+    Member, MemberRole, MemberStatus, MembershipState, ProposalId, ProposalOutcome, Rules,
 };
 use interbot::sim::InsecureCrypto;
 use interbot::{BotId, Identity, UnixMillis};

@@ -8,9 +8,9 @@ use interbot::internal::protocol::membership::ProposalOutcome::{
     Inapplicable, Passed, Rejected, Superseded,
 };
 use interbot::internal::protocol::membership::{
-    Change, Departure, MAX_MEMBERS, MemberRole, Operation, ProposalId, Rules, SignedOperation,
-    Transaction,
+    Departure, MAX_MEMBERS, Operation, SignedOperation, Transaction,
 };
+use interbot::membership::{Change, MemberRole, ProposalId, Rules};
 use interbot::{Identity, UnixMillis};
 
 use super::chain::{CUTOFF, Chain, admit, key, remove, rules_with, set_role, signer};

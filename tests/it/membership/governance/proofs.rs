@@ -1,11 +1,12 @@
 //! Proofs of decisions (M-56).
 
 use interbot::internal::protocol::membership::Choice::Yes;
-use interbot::internal::protocol::membership::{
-    BlockBody, BlockId, Checkpoint, CommittedBlock, Decision, InvalidBlock, InvalidGenesis,
-    InvalidProof, InvalidTransaction, Proof, ProposalOutcome,
-};
+use interbot::internal::protocol::membership::{BlockBody, CommittedBlock};
 use interbot::internal::wire::Codec;
+use interbot::membership::{
+    BlockId, Checkpoint, Decision, InvalidBlock, InvalidGenesis, InvalidProof, InvalidTransaction,
+    Proof, ProposalOutcome,
+};
 use interbot::sim::InsecureCrypto;
 
 use super::chain::{Chain, admit, key, remove};

@@ -4,9 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use interbot::BotId;
 use interbot::internal::protocol::membership::{
-    Change, Choice, Departure, FaultModel, MemberRole, MemberStatus, MembershipEvent,
-    MembershipState, Observation, Operation, Proof, Proposal, ProposalId, ProposalOutcome, Rules,
-    Transaction,
+    Departure, MembershipEvent, Observation, Operation, Transaction,
+};
+use interbot::membership::{
+    Change, Choice, FaultModel, MemberRole, MemberStatus, MembershipState, Proof, Proposal,
+    ProposalId, ProposalOutcome, Rules,
 };
 use interbot::sim::InsecureCrypto;
 use proptest::prelude::*;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use interbot::BotId;
-use interbot::internal::protocol::membership::{
+use interbot::membership::{
     Change, FaultModel, Genesis, GenesisDraft, InvalidGenesis, InvalidRules, MemberStatus, Rules,
 };
 use interbot::sim::InsecureCrypto;

@@ -7,9 +7,9 @@ use interbot::internal::protocol::membership::MemberStatus::{
     Candidate, Learner, Suspended, Validator,
 };
 use interbot::internal::protocol::membership::{
-    Change, Departure, InvalidBlock, MemberRole, MembershipEvent, Observation, Operation,
-    ProposalId, ProposalOutcome, Rules, SignedOperation, StatusCause, Transaction,
+    Departure, MembershipEvent, Observation, Operation, SignedOperation, StatusCause, Transaction,
 };
+use interbot::membership::{Change, InvalidBlock, MemberRole, ProposalId, ProposalOutcome, Rules};
 
 use super::chain::{CUTOFF, Chain, admit, key, remove, rules_with, set_role, signer, weak_key};
 

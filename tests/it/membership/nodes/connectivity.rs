@@ -2,8 +2,8 @@
 //! consensus (M-58 to M-60). Every block needs all three honest validators.
 
 use interbot::internal::protocol::heads::{HeadMessage, RawHead, RelayedHead};
-use interbot::internal::protocol::link::{LinkKind, Side};
 use interbot::internal::protocol::overlay::{Contact, OverlayMessage};
+use interbot::link::{LinkKind, Side};
 use interbot::sim::PathConfig;
 
 use super::*;

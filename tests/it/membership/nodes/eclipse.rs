@@ -1,10 +1,10 @@
 //! A malicious validator that makes itself the only neighbour of all others, and relays everything
 //! except membership messages (M-58, M-59).
 
-use interbot::internal::protocol::link::Capabilities;
 use interbot::internal::protocol::overlay::{
     MAX_PATH_LEN, OverlayMessage, Position, Role, RootHeartbeat, ShortId,
 };
+use interbot::link::Capabilities;
 
 use super::*;
 

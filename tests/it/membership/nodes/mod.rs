@@ -18,11 +18,13 @@ use interbot::api::{self, ErrorKind, InvitedRole, Json, Method, ProposedChange};
 use interbot::internal::node::Event;
 use interbot::internal::protocol::data::{Namespace, Value};
 use interbot::internal::protocol::membership::{
-    Change, Checkpoint, Choice, Genesis, GossipItem, Health, Invitation, JoinState, Ledger,
-    MemberRole, MemberStatus, MembershipEvent, MembershipMessage, MembershipState, NextStep,
-    ProposalId, ProposalOutcome, Rules,
+    GossipItem, Health, JoinState, MembershipEvent, MembershipMessage, NextStep,
 };
 use interbot::internal::wire::Codec;
+use interbot::membership::{
+    Change, Checkpoint, Choice, Genesis, Invitation, Ledger, MemberRole, MemberStatus,
+    MembershipState, ProposalId, ProposalOutcome, Rules,
+};
 use interbot::sim::{Attack, BotRef, InsecureCrypto, Network, RestartOutcome};
 use interbot::{BotId, Instant, Monitor, Node, Options, Start, UnixMillis};
 

@@ -1,6 +1,7 @@
 //! Recovery by checkpoint (rules M-23 and M-55).
 
-use interbot::internal::protocol::membership::{BlockId, CheckpointPreview, MembershipError};
+use interbot::internal::protocol::membership::{CheckpointPreview, MembershipError};
+use interbot::membership::BlockId;
 
 use super::*;
 

@@ -3,8 +3,8 @@
 use std::sync::Mutex;
 
 use interbot::bytes::Bytes;
-use interbot::internal::protocol::membership::{BlockId, Proof};
 use interbot::internal::wire::MessageKind;
+use interbot::membership::{BlockId, Proof};
 use interbot::sim::Adversary;
 use interbot::{Direction, LinkId};
 

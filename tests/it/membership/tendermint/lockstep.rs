@@ -7,8 +7,9 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
+use interbot::internal::protocol::membership::ValidatorIndex;
 use interbot::internal::protocol::membership::consensus::{ConsensusParams, RoundStep, VoteKind};
-use interbot::internal::protocol::membership::{Rules, ValidatorIndex};
+use interbot::membership::Rules;
 use interbot_testkit::network::Rng;
 
 use super::malachite::Malachite;

@@ -7,10 +7,10 @@ mod malachite;
 mod model_check;
 mod mutant;
 
-use interbot::internal::protocol::membership::Rules;
 use interbot::internal::protocol::membership::consensus::{
     ConsensusInput, ConsensusOutput, ConsensusParams, Tendermint,
 };
+use interbot::membership::Rules;
 
 use mutant::{Fault, Mutant};
 

@@ -10,8 +10,9 @@
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Mutex;
 
+use interbot::internal::protocol::membership::ValidatorIndex;
 use interbot::internal::protocol::membership::consensus::{ConsensusParams, RoundStep, VoteKind};
-use interbot::internal::protocol::membership::{Rules, ValidatorIndex};
+use interbot::membership::Rules;
 use stateright::{Checker, HasDiscoveries, Model, Property};
 
 use super::mutant::Fault;

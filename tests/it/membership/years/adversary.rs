@@ -3,9 +3,9 @@
 
 use interbot::internal::protocol::membership::consensus::{ConsensusMessage, VoteKind};
 use interbot::internal::protocol::membership::{
-    Attestation, Block, BlockBody, Change, Choice, GossipItem, MembershipState, Observation,
-    Operation, Transaction,
+    Attestation, Block, BlockBody, GossipItem, Observation, Operation, Transaction,
 };
+use interbot::membership::{Change, Choice, MembershipState};
 use interbot::{BotId, UnixMillis};
 
 use super::super::harness::leader;

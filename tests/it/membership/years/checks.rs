@@ -1,8 +1,7 @@
 //! The properties that a run checks in addition to the invariants of the harness.
 
-use interbot::internal::protocol::membership::{
-    Choice, Decision, MemberStatus, MembershipEvent, MembershipMessage, ProposalOutcome,
-};
+use interbot::internal::protocol::membership::{MembershipEvent, MembershipMessage};
+use interbot::membership::{Choice, Decision, MemberStatus, ProposalOutcome};
 
 use super::*;
 

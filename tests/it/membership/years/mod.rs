@@ -14,9 +14,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use interbot::BotId;
-use interbot::internal::protocol::membership::{
-    Checkpoint, Choice, Ledger, ProposalId, ProposalOutcome, Rules,
-};
+use interbot::membership::{Checkpoint, Choice, Ledger, ProposalId, ProposalOutcome, Rules};
 
 use super::harness::{Community, DAY, MINUTE, SECOND, Simulation, admission};
 

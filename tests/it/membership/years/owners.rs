@@ -1,8 +1,7 @@
 //! What the honest owners do: propose, vote, invite, recover and follow checkpoints.
 
-use interbot::internal::protocol::membership::{
-    Bootstrap, Change, Choice, InvitationOptions, MembershipState, Proposal, Token,
-};
+use interbot::internal::protocol::membership::{Bootstrap, InvitationOptions, Token};
+use interbot::membership::{Change, Choice, MembershipState, Proposal};
 
 use super::*;
 

@@ -9,7 +9,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use interbot::Instant;
-use interbot::internal::util::token_bucket::{Rate, TokenBucket};
+use interbot::Rate;
+use interbot::internal::util::token_bucket::TokenBucket;
 use interbot::macros::debug;
 use interbot_microblog::{BlogDatagram, BlogHash, BlogKey, BlogMessage, BlogName, BlogPublicKey};
 use serde_json::{Value, json};

@@ -10,7 +10,8 @@ use alloc::string::{String, ToString};
 use alloc::vec;
 use alloc::vec::Vec;
 
-use interbot::crypto::{RustCrypto, sha256};
+use interbot::crypto::RustCrypto;
+use interbot::internal::crypto::sha256;
 use interbot::{Instant, LinkId};
 use interbot_testkit::vectors::{committed, hex, unhex};
 

@@ -5,6 +5,7 @@ use interbot_testkit::network::{Interceptor, Rng, Simulation};
 use super::network::*;
 use super::*;
 use crate::crypto::InsecureCrypto;
+use crate::protocol::data::replica::root_query::{RootQuery, RootReport};
 use crate::protocol::data::{EntryVersion, Quota, Root, TreeKeyHasher};
 use crate::wire::{Codec, FixedReader};
 

@@ -8,6 +8,7 @@ use interbot_testkit::network::{Input, Interceptor, Link, LinkConfig, Simulation
 use super::*;
 use crate::crypto::InsecureCrypto;
 use crate::protocol::data::Quota;
+use crate::protocol::data::replica::message::MAX_DATA_MESSAGE_LEN;
 use crate::wire::MessageKind;
 
 /// The wall-clock time at which a test starts, in Unix milliseconds.

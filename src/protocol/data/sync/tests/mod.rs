@@ -13,7 +13,8 @@ use bytes::Bytes;
 
 use super::*;
 use crate::crypto::sha256;
-use crate::protocol::data::{EntryHash, EntryVersion, Insertion, TreeKey};
+use crate::protocol::data::tree::Insertion;
+use crate::protocol::data::{EntryHash, EntryVersion, TreeKey};
 
 const SEED: [u8; 32] = [7; 32];
 

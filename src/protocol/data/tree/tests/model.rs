@@ -8,6 +8,7 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 
 use super::*;
+use crate::protocol::data::tree::hash::MAX_BUCKET_LEN;
 
 /// Computes a subtree hash directly from its definition in the specification.
 fn reference_hash(entries: &[TreeEntry], depth: usize) -> [u8; 32] {

@@ -1,0 +1,148 @@
+//! What this repository's tests, benchmarks, fuzz targets and other protocols need beyond the public
+//! API. It may change in any release.
+//!
+//! The modules mirror the private ones. They list only what is used outside this crate, so that the
+//! compiler reports all other unused code.
+
+pub mod crypto {
+    pub use crate::crypto::end_to_end::{HPKE_OVERHEAD, HpkeSealer, SealPurpose};
+    pub use crate::crypto::hash::{expand, extract, sha256};
+    pub use crate::crypto::keys::is_wire_key;
+    pub use crate::crypto::random::Random;
+}
+
+pub mod node {
+    pub use crate::node::{Event, Stats};
+}
+
+pub mod protocol {
+    pub mod broadcast {
+        pub use crate::protocol::broadcast::{
+            DeliveryCursors, Envelope, EnvelopeSeq, MessageId, Plumtree, PlumtreeAction,
+            PlumtreeMessage, Post, PostCounter, PostId, PostSequencer,
+        };
+    }
+
+    pub mod claims {
+        pub use crate::protocol::claims::{
+            ClaimAction, ClaimMessage, ClaimUpdate, Claims, TaskId, TaskState, Ticket,
+        };
+    }
+
+    pub mod commands {
+        pub use crate::protocol::commands::{
+            CallId, CallRequest, CallTarget, CommandAction, CommandEvent, CommandMessage,
+            CommandName, Commands, Cookie, HandlerResult, InvocationId, ShortText,
+        };
+    }
+
+    pub mod data {
+        pub use crate::protocol::data::{
+            DataAction, DataMessage, DataPolicy, MergeKind, Namespace, Replica, SignedEntry,
+            TreeKeyHasher, Value,
+        };
+
+        pub mod mailbox {
+            pub use crate::protocol::data::mailbox::{
+                MAX_ACKNOWLEDGEMENTS, MAX_UNACKNOWLEDGED, MailId,
+            };
+        }
+
+        pub mod replica {
+            pub use crate::protocol::data::replica::{DataMessageError, SyncState};
+        }
+
+        pub mod store {
+            pub use crate::protocol::data::store::{EntryStore, MergeOutcome, StoreAction};
+        }
+
+        pub mod sync {
+            pub use crate::protocol::data::sync::respond;
+        }
+    }
+
+    pub mod heads {
+        pub use crate::protocol::heads::{
+            Epoch, Freshness, HEAD_LEN, HeadAction, HeadMessage, HeadVersion, Heads, RawHead,
+            RelayedHead,
+        };
+    }
+
+    pub mod link {
+        pub use crate::protocol::link::KEY_LIFETIME;
+    }
+
+    pub mod link_table {
+        pub mod limits {
+            pub use crate::protocol::link_table::limits::{
+                BROADCAST_QUEUE_MAX_BYTES, SEND_WINDOW_BYTES,
+            };
+        }
+    }
+
+    pub mod membership {
+        pub use crate::protocol::membership::{
+            Attestation, Block, BlockBody, BlockId, Bootstrap, Certificate, Change, Checkpoint,
+            CheckpointPreview, Choice, CommittedBlock, Departure, Evidence, FaultModel, Genesis,
+            GenesisDraft, GossipItem, GossipLane, Health, InvalidBlock, InvalidTransaction,
+            Invitation, InvitationOptions, ItemId, JoinRequest, JoinState, JoinStatus, Ledger,
+            LinkAccess, MAX_IDS_PER_MESSAGE, MAX_MEMBERS, MAX_PAYLOAD_LEN, MAX_VOTERS, Member,
+            MemberRole, MemberStatus, Membership, MembershipAction, MembershipError,
+            MembershipEvent, MembershipMessage, MembershipState, MembershipViolation, NextStep,
+            OFFER_WINDOW, Observation, Operation, Proof, Proposal, ProposalId, ProposalOutcome,
+            QuorumSignatures, Rules, Signature, SignedJoinRequest, SignedOperation, SlotPriority,
+            StatusCause, Thresholds, Token, Transaction, ValidatorIndex,
+        };
+
+        pub mod consensus {
+            pub use crate::protocol::membership::consensus::{
+                BlockProposal, ConsensusInput, ConsensusMessage, ConsensusOutput, ConsensusParams,
+                ConsensusVote, Polka, RoundStep, Statement, Tendermint, VoteKind,
+            };
+        }
+
+        pub mod governance {
+            pub use crate::protocol::membership::governance::execute;
+        }
+    }
+
+    pub mod overlay {
+        pub use crate::protocol::overlay::{
+            Contact, MAX_PATH_LEN, Overlay, OverlayAction, OverlayMessage, Position, Role,
+            RootHeartbeat, ShortId,
+        };
+    }
+}
+
+pub mod storage {
+    pub use crate::storage::{ItemError, RestoreError, decode_item, encode_item, item_key};
+}
+
+pub mod util {
+    pub mod backoff {
+        pub use crate::util::backoff::delay;
+    }
+
+    pub mod head_order {
+        pub use crate::util::head_order::{HeadOrder, compare_heads};
+    }
+
+    pub mod replay_window {
+        pub use crate::util::replay_window::ReplayWindow;
+    }
+
+    pub mod timers {
+        pub use crate::util::timers::Deadlines;
+    }
+
+    pub mod token_bucket {
+        pub use crate::util::token_bucket::TokenBucket;
+    }
+}
+
+pub mod wire {
+    pub use crate::wire::{
+        CborError, CborReader, CborWriter, Codec, FixedReader, Frame, FrameError, FrameKind,
+        FrameReader, HEADER_LEN, MAX_PLAINTEXT, MessageKind, number, put_header,
+    };
+}
