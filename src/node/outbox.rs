@@ -54,7 +54,7 @@ impl Outbox {
     }
 
     pub(super) fn is_half_full(&self) -> bool {
-        self.outputs.len() >= self.capacity / 2
+        self.outputs.len() >= self.capacity.div_ceil(2)
     }
 
     pub(super) fn notify(&mut self, event: Event) {
