@@ -185,6 +185,10 @@ pub fn check_host(host: &mut impl HostUnderTest) -> Result<(), HostDefect> {
     check.step("reconnecting after a restart", applicant.ready())?;
     check.step("stopping a bot", applicant.stop())?;
 
+    // Only the founder is certain to have deleted items. A host that keeps them must be noticed
+    // here, because a snapshot with such items would suggest an early confirmation.
+    check.step("stopping a bot", founder.stop())?;
+    let founder = check.start(FOUNDER, Start::Resume)?;
     for slot in SNAPSHOT_SLOTS {
         check.audit.snapshot_at_next_confirmation(FOUNDER, slot);
         let write = founder.map::<usize>("check").put("snapshot", &slot);
