@@ -67,11 +67,11 @@ pub enum RecorderError {
 /// A [`Monitor`] that records one node from its start until it is dropped. Clones share the same
 /// recording.
 #[derive(Clone)]
-pub struct Recorder(Arc<Mutex<State>>);
+pub struct Recorder(Arc<Mutex<RecorderState>>);
 
 type Writer = BufWriter<Box<dyn Write + Send>>;
 
-struct State {
+struct RecorderState {
     writer: Result<Writer, RecorderError>,
     has_node: bool,
 }
@@ -83,7 +83,7 @@ impl Recorder {
     /// becomes idle. Writes happen inside the node's methods, so a slow writer slows the node down.
     #[must_use]
     pub fn new(writer: impl Write + Send + 'static) -> Self {
-        Self(Arc::new(Mutex::new(State {
+        Self(Arc::new(Mutex::new(RecorderState {
             writer: Ok(BufWriter::new(Box::new(writer))),
             has_node: false,
         })))
@@ -95,7 +95,7 @@ impl Recorder {
         self.lock().writer.as_ref().err().cloned()
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, RecorderState> {
         // A panic cannot leave the buffer inconsistent.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -12,7 +12,7 @@ use core::time::Duration;
 use super::adversary::{Actor, Adversary, AdversaryConfig, Attack};
 use super::host::RestartOutcome;
 use super::network::{BotRef, Network};
-use super::observation::{Observation, Probe};
+use super::observation::{Probe, SimObservation};
 use crate::api::{self, Error, ErrorKind, Method, NamedBot, Request, RequestId, Response, Rules};
 use crate::node::{Node, Options, Start};
 use crate::protocol::membership::{Genesis, Invitation};
@@ -283,7 +283,7 @@ impl Network {
             panic!("bot {} is down or an adversary", bot.0)
         };
         let id = node.request(now, request);
-        self.observe(bot.0, Observation::Request(id, copy));
+        self.observe(bot.0, SimObservation::Request(id, copy));
         id
     }
 
@@ -300,10 +300,10 @@ impl Network {
         self.drain(bot.0);
         let observations = self.observations.as_mut()?;
         let position = observations.iter().rposition(|(other, seen)| {
-            *other == bot.0 && matches!(seen, Observation::Response(other, _) if *other == id)
+            *other == bot.0 && matches!(seen, SimObservation::Response(other, _) if *other == id)
         });
         match observations.remove(position?)? {
-            (_, Observation::Response(_, result)) => result.map(M::output).transpose(),
+            (_, SimObservation::Response(_, result)) => result.map(M::output).transpose(),
             _ => None,
         }
     }

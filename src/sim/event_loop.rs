@@ -10,7 +10,7 @@ use super::adversary::Actor;
 use super::bots::Delivered;
 use super::host::FaultPoint;
 use super::network::{BotRef, Network, SimEvent};
-use super::observation::Observation;
+use super::observation::SimObservation;
 use super::random_index;
 use super::stream::{Pipe, Stream, StreamEnd};
 use crate::node::{Action, DialAddress, Input, LinkId, Output};
@@ -106,7 +106,7 @@ impl Network {
         };
         self.hosts[bot].store(item, bytes);
         if torn {
-            self.observe(bot, Observation::StorageLost);
+            self.observe(bot, SimObservation::StorageLost);
         }
         if torn || self.hosts[bot].cold.crash_at == Some(FaultPoint::AfterPersist) {
             return self.power_off(bot);
@@ -424,12 +424,14 @@ impl Network {
     fn execute(&mut self, bot: usize, action: Action) {
         let now = self.now;
         match action {
-            Action::Respond { id, result } => self.observe(bot, Observation::Response(id, result)),
+            Action::Respond { id, result } => {
+                self.observe(bot, SimObservation::Response(id, result))
+            }
             Action::Deliver {
                 subscription,
                 event,
-            } => self.observe(bot, Observation::Delivery(subscription, event)),
-            Action::Stopped => self.observe(bot, Observation::Stopped),
+            } => self.observe(bot, SimObservation::Delivery(subscription, event)),
+            Action::Stopped => self.observe(bot, SimObservation::Stopped),
             Action::Send { link, bytes } => {
                 let Some((index, side)) = self.hosts[bot].streams.get(link) else {
                     return;
@@ -513,24 +515,24 @@ impl Network {
     }
 
     /// Queues `observation` for the `Sim`, or else adds it to the history of `bot`.
-    pub(super) fn observe(&mut self, bot: usize, observation: Observation) {
+    pub(super) fn observe(&mut self, bot: usize, observation: SimObservation) {
         if let Some(observations) = &mut self.observations {
             return observations.push_back((bot, observation));
         }
         let (at, host) = (self.now, &mut self.hosts[bot].cold);
         match observation {
-            Observation::Stopped => self.power_off(bot),
-            Observation::Response(id, result) => {
+            SimObservation::Stopped => self.power_off(bot),
+            SimObservation::Response(id, result) => {
                 host.responses.insert(id, result);
             }
-            Observation::Delivery(subscription, event) if self.store_events => {
+            SimObservation::Delivery(subscription, event) if self.store_events => {
                 host.delivered.push(Delivered {
                     at,
                     subscription,
                     event,
                 });
             }
-            Observation::Protocol(event) if self.store_events => host.events.push((at, event)),
+            SimObservation::Protocol(event) if self.store_events => host.events.push((at, event)),
             _ => {}
         }
     }

@@ -13,7 +13,7 @@ use sha2::{Digest, Sha256};
 
 use super::adversary::{Actor, Adversary, Attack};
 use super::host::{FaultPoint, SimHost};
-use super::observation::Observation;
+use super::observation::SimObservation;
 use super::path::{Latency, PathConfig};
 use super::stream::Stream;
 use crate::api::{self, Json, RequestId};
@@ -101,11 +101,11 @@ pub struct Network {
     pub(super) crypto: Arc<dyn CryptoProvider>,
     /// What has happened on each bot and waits for a [`Sim`](super::Sim) to process it. Without
     /// one this is `None`, and the hosts keep a history instead.
-    pub(super) observations: Option<VecDeque<(usize, Observation)>>,
+    pub(super) observations: Option<VecDeque<(usize, SimObservation)>>,
     /// The channel through which the monitors of the nodes report.
     pub(super) probes: (
-        mpsc::Sender<(usize, Observation)>,
-        mpsc::Receiver<(usize, Observation)>,
+        mpsc::Sender<(usize, SimObservation)>,
+        mpsc::Receiver<(usize, SimObservation)>,
     ),
     pub(super) hosts: Vec<SimHost>,
     pub(super) index_by_id: BTreeMap<BotId, usize>,
@@ -540,7 +540,7 @@ impl Network {
     pub fn erase_items(&mut self, bot: BotRef, prefix: &[u8]) {
         let disk = &mut self.hosts[bot.0].cold.disk;
         disk.retain(|key, _| !key.starts_with(prefix));
-        self.observe(bot.0, Observation::StorageLost);
+        self.observe(bot.0, SimObservation::StorageLost);
     }
 
     /// Returns the durable storage items of `bot`, ordered by key.
@@ -566,7 +566,7 @@ impl Network {
             host.cold.backup.clone()
         };
         host.cold.disk_full_until = self.now;
-        self.observe(bot.0, Observation::StorageLost);
+        self.observe(bot.0, SimObservation::StorageLost);
     }
 
     /// Gives `bot` a new address, which it advertises from its next start. Dials to its previous

@@ -11,7 +11,7 @@ use crate::protocol::broadcast::Post;
 
 /// Something that has happened on the host of an honest bot.
 #[derive(Debug)]
-pub(super) enum Observation {
+pub(super) enum SimObservation {
     /// The bot was asked to execute a request.
     Request(RequestId, Request),
     Response(RequestId, Result<Response, Error>),
@@ -31,11 +31,11 @@ pub(super) enum Observation {
 pub(super) struct Probe {
     pub(super) bot: usize,
     pub(super) id: BotId,
-    pub(super) sink: mpsc::Sender<(usize, Observation)>,
+    pub(super) sink: mpsc::Sender<(usize, SimObservation)>,
 }
 
 impl Probe {
-    fn report(&self, observation: Observation) {
+    fn report(&self, observation: SimObservation) {
         // The receiver is gone only while the network is being dropped.
         let _ = self.sink.send((self.bot, observation));
     }
@@ -43,7 +43,7 @@ impl Probe {
 
 impl Monitor for Probe {
     fn on_event(&self, event: &Event) {
-        self.report(Observation::Protocol(event.clone()));
+        self.report(SimObservation::Protocol(event.clone()));
     }
 
     fn on_message(&self, _: LinkId, _: Option<BotId>, direction: Direction, message: &Bytes) {
@@ -51,7 +51,7 @@ impl Monitor for Probe {
             && let Ok(post) = Post::decode(message)
             && post.id().author == self.id
         {
-            self.report(Observation::PostSent(post));
+            self.report(SimObservation::PostSent(post));
         }
     }
 }

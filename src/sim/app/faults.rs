@@ -12,7 +12,7 @@ use crate::client::Bot;
 use crate::sim::adversary::Attack;
 use crate::sim::host::FaultPoint;
 use crate::sim::network::{BotRef, Network};
-use crate::sim::observation::Observation;
+use crate::sim::observation::SimObservation;
 use crate::sim::path::Latency;
 use crate::storage::StorageItem;
 
@@ -326,7 +326,7 @@ impl Sim {
         self.crash(bot);
         self.disturb(bot, "disk replaced by a backup", |net, bot| {
             net.hosts[bot.0].cold.disk.clone_from(&backup.0);
-            net.observe(bot.0, Observation::StorageLost);
+            net.observe(bot.0, SimObservation::StorageLost);
         });
     }
 

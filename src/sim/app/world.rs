@@ -23,7 +23,7 @@ use crate::node::{Options, Start};
 use crate::sim::adversary::Actor;
 use crate::sim::invariants::{Checker, StartInfo, Violation};
 use crate::sim::network::{BotRef, Network};
-use crate::sim::observation::Observation;
+use crate::sim::observation::SimObservation;
 use crate::sim::path::{Latency, PathConfig};
 use crate::time::Instant;
 
@@ -32,7 +32,7 @@ pub(super) type ApplicationMain =
     Rc<dyn Fn(Bot) -> Pin<Box<dyn Future<Output = Result<(), Error>>>>>;
 
 /// Adjusts the options of a bot that is starting.
-type OptionsHook = Box<dyn Fn(&mut Options)>;
+type ConfigureHook = Box<dyn Fn(&mut Options)>;
 /// Called with the bot's index for every request of an application.
 type RequestObserver = Box<dyn FnMut(usize, &Request)>;
 
@@ -68,7 +68,7 @@ pub(super) struct World {
     pub(super) timers: BTreeMap<Instant, Vec<Waker>>,
     pub(super) watchdog: Watchdog,
     pub(super) applications: Vec<ApplicationMain>,
-    pub(super) configure: Option<OptionsHook>,
+    pub(super) configure: Option<ConfigureHook>,
     pub(super) observer: Option<RequestObserver>,
     pub(super) rules: Rules,
     pub(super) journal: Journal,
@@ -230,21 +230,21 @@ impl World {
         has_progressed
     }
 
-    fn pass_to_application(&mut self, index: usize, seen: Observation) {
+    fn pass_to_application(&mut self, index: usize, seen: SimObservation) {
         let (at, process) = (self.net.now(), &mut self.processes[index]);
         let Some(driver) = &mut process.driver else {
             return;
         };
         match seen {
-            Observation::Response(id, result) => {
+            SimObservation::Response(id, result) => {
                 self.journal.add_response(at, &process.name, id, &result);
                 driver.respond(id, result);
             }
-            Observation::Delivery(id, event) if !self.checker.owns_subscription(index, id) => {
+            SimObservation::Delivery(id, event) if !self.checker.owns_subscription(index, id) => {
                 self.journal.add_event(at, &process.name, &event);
                 driver.deliver(id, event);
             }
-            Observation::Stopped => {
+            SimObservation::Stopped => {
                 if let Some(driver) = process.driver.take() {
                     driver.close(Ok(()));
                 }

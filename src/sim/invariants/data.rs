@@ -17,7 +17,7 @@ use crate::identity::{BotId, CommunityId};
 use crate::node::Event;
 use crate::protocol::membership::MembershipEvent;
 use crate::sim::network::{BotRef, Network};
-use crate::sim::observation::Observation;
+use crate::sim::observation::SimObservation;
 use crate::time::{Instant, UnixMillis};
 
 /// A write that is this much later than another one must win even if its author never saw the
@@ -63,7 +63,7 @@ struct Write {
 
 /// The writes to one slot, in the order of their requests.
 #[derive(Default)]
-struct History {
+struct SlotHistory {
     writes: Vec<Write>,
     /// The writes that each bot knows, and that its next write supersedes.
     known: BTreeMap<usize, BTreeSet<usize>>,
@@ -72,15 +72,15 @@ struct History {
 }
 
 /// A request whose response tells the model something.
-enum Awaited {
+enum AwaitedResponse {
     Write(Slot, usize),
     Read(Slot),
 }
 
 #[derive(Default)]
 pub(super) struct DataModel {
-    slots: BTreeMap<Slot, History>,
-    awaited: BTreeMap<(usize, RequestId), Awaited>,
+    slots: BTreeMap<Slot, SlotHistory>,
+    awaited: BTreeMap<(usize, RequestId), AwaitedResponse>,
     /// The bots that some ledger has removed. The others do not accept their writes.
     removed: BTreeSet<usize>,
     /// The latest wall clock of any write. An entry from the future is deferred (E-6).
@@ -92,7 +92,7 @@ pub(super) struct DataModel {
 impl DataModel {
     pub(super) fn on_start(&mut self, bot: usize) {
         self.awaited.retain(|(other, _), _| *other != bot);
-        for History { writes, known, .. } in self.slots.values_mut() {
+        for SlotHistory { writes, known, .. } in self.slots.values_mut() {
             if let Some(known) = known.get_mut(&bot) {
                 known.retain(|write| writes[*write].holders.contains(&bot));
             }
@@ -104,21 +104,21 @@ impl DataModel {
         net: &mut Network,
         subjects: &Subjects,
         bot: usize,
-        seen: &Observation,
+        seen: &SimObservation,
     ) {
         match seen {
-            Observation::Request(id, request) => {
+            SimObservation::Request(id, request) => {
                 let awaited = self.on_request(net, subjects, bot, request);
                 self.awaited
                     .extend(awaited.map(|awaited| ((bot, *id), awaited)));
             }
-            Observation::Response(id, result) => {
+            SimObservation::Response(id, result) => {
                 if let (Some(awaited), Ok(response)) = (self.awaited.remove(&(bot, *id)), result) {
                     self.on_response(bot, awaited, response);
                 }
             }
-            Observation::StorageLost => self.forget_disk(net, bot),
-            Observation::Protocol(Event::Membership(event)) => {
+            SimObservation::StorageLost => self.forget_disk(net, bot),
+            SimObservation::Protocol(Event::Membership(event)) => {
                 if let MembershipEvent::MemberChanged { member, status, .. } = &**event
                     && let Some(&member) = net.index_by_id.get(member)
                 {
@@ -142,7 +142,7 @@ impl DataModel {
         subjects: &Subjects,
         bot: usize,
         request: &Request,
-    ) -> Option<Awaited> {
+    ) -> Option<AwaitedResponse> {
         let slot = |kind, namespace: &str, key: &str, author: Option<BotId>| Slot {
             community: subjects.bots[bot].community,
             namespace: namespace.into(),
@@ -152,7 +152,7 @@ impl DataModel {
         match request {
             Request::Get(get) => {
                 let slot = slot(get.kind, &get.namespace, &get.key, get.author);
-                return Some(Awaited::Read(slot));
+                return Some(AwaitedResponse::Read(slot));
             }
             Request::Put(put) => {
                 let slot = slot(put.kind, &put.namespace, &put.key, None);
@@ -183,7 +183,7 @@ impl DataModel {
         slot: Slot,
         value: Option<Json>,
         can_expire: bool,
-    ) -> Awaited {
+    ) -> AwaitedResponse {
         let history = self.slots.entry(slot.clone()).or_default();
         let id = history.writes.len();
         let known = history.known.insert(bot, [id].into());
@@ -201,12 +201,12 @@ impl DataModel {
         });
         history.checked = None;
         self.latest_write = self.latest_write.max(wall);
-        Awaited::Write(slot, id)
+        AwaitedResponse::Write(slot, id)
     }
 
-    fn on_response(&mut self, bot: usize, awaited: Awaited, response: &Response) {
+    fn on_response(&mut self, bot: usize, awaited: AwaitedResponse, response: &Response) {
         match (awaited, response) {
-            (Awaited::Write(slot, id), Response::Put(()) | Response::Delete(true)) => {
+            (AwaitedResponse::Write(slot, id), Response::Put(()) | Response::Delete(true)) => {
                 if let Some(history) = self.slots.get_mut(&slot)
                     && !self.removed.contains(&bot)
                 {
@@ -214,7 +214,7 @@ impl DataModel {
                     history.checked = None;
                 }
             }
-            (Awaited::Read(slot), Response::Get(Some(entry))) => {
+            (AwaitedResponse::Read(slot), Response::Get(Some(entry))) => {
                 if let Some(history) = self.slots.get_mut(&slot)
                     && let Some(id) = history.only_write_of(&entry.value)
                 {
@@ -311,7 +311,7 @@ impl DataModel {
     }
 }
 
-impl History {
+impl SlotHistory {
     fn only_write_of(&self, value: &Json) -> Option<usize> {
         let ids = 0..self.writes.len();
         let mut ids = ids.filter(|id| self.writes[*id].value.as_ref() == Some(value));

@@ -14,7 +14,7 @@ use crate::node::Event;
 use crate::protocol::link::LinkKind;
 use crate::protocol::membership::{Change, MembershipEvent, Proof, StatusCause};
 use crate::sim::network::{BotRef, Network};
-use crate::sim::observation::Observation;
+use crate::sim::observation::SimObservation;
 use crate::time::Instant;
 
 #[derive(Default)]
@@ -52,27 +52,27 @@ impl LedgerModel {
         subjects: &Subjects,
         posts: &PostModel,
         bot: usize,
-        seen: &Observation,
+        seen: &SimObservation,
     ) -> Verdict {
         match seen {
-            Observation::Request(_, Request::Vote(vote)) if vote.choice == Choice::Yes => {
+            SimObservation::Request(_, Request::Vote(vote)) if vote.choice == Choice::Yes => {
                 let number = vote.proposal.trim_start_matches('#').split(':').next();
                 let number = number.and_then(|number| number.parse().ok());
                 self.yes_votes.extend(number.map(|number| (bot, number)));
             }
-            Observation::Request(_, Request::ConfirmCheckpoint(_)) => {
+            SimObservation::Request(_, Request::ConfirmCheckpoint(_)) => {
                 self.recovered.insert(subjects.bots[bot].community);
             }
-            Observation::StorageLost => {
+            SimObservation::StorageLost => {
                 self.amnesiac.insert(bot);
                 for (_, holders) in self.blocks.values_mut() {
                     holders.remove(&bot);
                 }
             }
-            Observation::Protocol(Event::Membership(event)) => {
+            SimObservation::Protocol(Event::Membership(event)) => {
                 return self.on_event(net, subjects, bot, event);
             }
-            Observation::Protocol(Event::LinkUp {
+            SimObservation::Protocol(Event::LinkUp {
                 peer,
                 kind: LinkKind::Member | LinkKind::Consensus,
                 ..
@@ -80,7 +80,7 @@ impl LedgerModel {
                 let message = format!("opened a member link with the removed {peer:?}");
                 return Invariant::Revocation.violated(bot, message);
             }
-            Observation::Protocol(Event::Post { post, .. }) => {
+            SimObservation::Protocol(Event::Post { post, .. }) => {
                 let id = post.id();
                 if let Some(removed_at) = self.removals.get(&(bot, id.author))
                     && posts.sent_at(&id) > Some(*removed_at)

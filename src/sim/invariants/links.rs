@@ -9,14 +9,14 @@ use crate::identity::BotId;
 use crate::node::{Event, LinkId};
 use crate::protocol::link::LinkKind;
 use crate::sim::network::{BotRef, Network};
-use crate::sim::observation::Observation;
+use crate::sim::observation::SimObservation;
 use crate::time::Instant;
 use crate::util::token_bucket::Rate;
 
 /// A link has one burst at first, and may run into a debt of four more (P-9).
 const MAX_BURSTS: u64 = 5;
 
-struct MemberLink {
+struct ObservedLink {
     peer: BotId,
     opened_at: Instant,
     /// The same instant on the host's clock.
@@ -25,15 +25,15 @@ struct MemberLink {
 }
 
 /// The links of one run of a bot.
-struct Links {
+struct BotLinks {
     rate: Rate,
-    open: BTreeMap<LinkId, MemberLink>,
+    open: BTreeMap<LinkId, ObservedLink>,
     closed: BTreeSet<LinkId>,
 }
 
 #[derive(Default)]
 pub(super) struct LinkModel {
-    bots: BTreeMap<usize, Links>,
+    bots: BTreeMap<usize, BotLinks>,
     /// The number of requests for a permanent link, on all bots.
     pub(super) pinned: usize,
 }
@@ -41,14 +41,14 @@ pub(super) struct LinkModel {
 impl LinkModel {
     pub(super) fn on_start(&mut self, bot: usize, rate: Rate) {
         let (open, closed) = Default::default();
-        self.bots.insert(bot, Links { rate, open, closed });
+        self.bots.insert(bot, BotLinks { rate, open, closed });
     }
 
-    pub(super) fn observe(&mut self, net: &Network, bot: usize, seen: &Observation) -> Verdict {
-        if let Observation::Request(_, Request::Connect(_)) = seen {
+    pub(super) fn observe(&mut self, net: &Network, bot: usize, seen: &SimObservation) -> Verdict {
+        if let SimObservation::Request(_, Request::Connect(_)) = seen {
             self.pinned += 1;
         }
-        let (Observation::Protocol(event), Some(links)) = (seen, self.bots.get_mut(&bot)) else {
+        let (SimObservation::Protocol(event), Some(links)) = (seen, self.bots.get_mut(&bot)) else {
             return Ok(());
         };
         let inconsistent = |message| Invariant::LinkConsistency.violated(bot, message);
@@ -65,7 +65,7 @@ impl LinkModel {
                 if links.open.values().any(|other| other.peer == *peer) {
                     return inconsistent(format!("opened a second link with {peer:?}"));
                 }
-                let state = MemberLink {
+                let state = ObservedLink {
                     peer: *peer,
                     opened_at: net.now(),
                     opened_at_local: net.local_time(bot),

@@ -1,6 +1,6 @@
 //! The safety and liveness properties that every [`Sim`](super::Sim) checks.
 //!
-//! The [`Checker`] follows the [`Observation`]s of a run, and so finds a violation of safety at the
+//! The [`Checker`] follows the [`SimObservation`]s of a run, and so finds a violation of safety at the
 //! instant at which it happens. Liveness is what [`Sim::settle`](super::Sim::settle) waits for. It
 //! is read from the bots with the same requests that an application can use.
 //!
@@ -29,7 +29,7 @@ use self::ledger::LedgerModel;
 use self::links::LinkModel;
 use self::posts::PostModel;
 use super::network::{BotRef, Network};
-use super::observation::Observation;
+use super::observation::SimObservation;
 use crate::api::{self, Request, RequestId};
 use crate::identity::{BotId, CommunityId};
 use crate::node::{Event, Options};
@@ -233,7 +233,12 @@ impl Checker {
     }
 
     /// Updates the models with an observation of `bot`, and checks the safety properties.
-    pub(super) fn observe(&mut self, net: &mut Network, bot: usize, seen: &Observation) -> Verdict {
+    pub(super) fn observe(
+        &mut self,
+        net: &mut Network,
+        bot: usize,
+        seen: &SimObservation,
+    ) -> Verdict {
         let subjects = &self.subjects;
         if changes_members(seen) {
             self.posts.on_members_changed(net);
@@ -290,10 +295,10 @@ impl Checker {
 }
 
 /// Returns `true` if the bots may disagree for a while on who is a member.
-fn changes_members(seen: &Observation) -> bool {
+fn changes_members(seen: &SimObservation) -> bool {
     match seen {
-        Observation::Request(_, request) => matches!(request, Request::SetMembers(_)),
-        Observation::Protocol(Event::Membership(event)) => matches!(
+        SimObservation::Request(_, request) => matches!(request, Request::SetMembers(_)),
+        SimObservation::Protocol(Event::Membership(event)) => matches!(
             **event,
             MembershipEvent::MemberChanged { status: None, .. }
                 | MembershipEvent::CheckpointAdopted(_)

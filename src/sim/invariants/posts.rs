@@ -17,7 +17,7 @@ use crate::identity::BotId;
 use crate::node::Event;
 use crate::protocol::broadcast::{Post, PostId};
 use crate::sim::network::{BotRef, Network};
-use crate::sim::observation::Observation;
+use crate::sim::observation::SimObservation;
 use crate::time::Instant;
 
 /// How long a post may be on an open link, because a full send queue drains slowly.
@@ -115,24 +115,24 @@ impl PostModel {
         net: &Network,
         subjects: &Subjects,
         bot: usize,
-        seen: &Observation,
+        seen: &SimObservation,
     ) -> Verdict {
         let receiver = self.receivers.entry(bot).or_default();
         match seen {
-            Observation::Request(id, Request::Publish(post)) => {
+            SimObservation::Request(id, Request::Publish(post)) => {
                 self.on_publish(net, bot, *id, (post.topic.clone(), post.body.clone()));
             }
-            Observation::Response(id, result) => self.on_response(bot, *id, result.is_ok()),
-            Observation::PostSent(post) => return self.on_sent(net, bot, post),
-            Observation::Protocol(Event::Post { post, .. }) => {
+            SimObservation::Response(id, result) => self.on_response(bot, *id, result.is_ok()),
+            SimObservation::PostSent(post) => return self.on_sent(net, bot, post),
+            SimObservation::Protocol(Event::Post { post, .. }) => {
                 receiver.accepted.push_back(post.clone());
             }
-            Observation::Delivery(id, event) if *id == subjects.bots[bot].posts => match event {
+            SimObservation::Delivery(id, event) if *id == subjects.bots[bot].posts => match event {
                 api::Event::Post(post) => return self.on_delivery(net, subjects, bot, post),
                 api::Event::PostGap { from, .. } => receiver.gaps.push((net.now(), from.id)),
                 _ => {}
             },
-            Observation::StorageLost => {
+            SimObservation::StorageLost => {
                 receiver.epoch += 1;
                 receiver.next_position.clear();
             }

@@ -12,7 +12,7 @@ use crate::client::Bot;
 use crate::node::{Event, Input, LinkId, Monitor};
 use crate::protocol::broadcast::Post;
 use crate::protocol::membership::{BlockId, MembershipEvent, StatusCause};
-use crate::sim::observation::Observation;
+use crate::sim::observation::SimObservation;
 use crate::sim::{Attack, BotRef, Fault, Network, Sim};
 use crate::time::Now;
 
@@ -38,7 +38,7 @@ fn expect(invariant: Invariant, message: &str, test: impl AsyncFnOnce(&Sim, [Bot
     );
 }
 
-fn plant(sim: &Sim, bot: usize, observation: Observation) {
+fn plant(sim: &Sim, bot: usize, observation: SimObservation) {
     sim.with_network(|net| net.observe(bot, observation));
 }
 
@@ -46,7 +46,7 @@ fn plant_membership(sim: &Sim, bot: usize, event: MembershipEvent) {
     plant(
         sim,
         bot,
-        Observation::Protocol(Event::Membership(Box::new(event))),
+        SimObservation::Protocol(Event::Membership(Box::new(event))),
     );
 }
 
@@ -55,8 +55,8 @@ fn plant_membership(sim: &Sim, bot: usize, event: MembershipEvent) {
 fn intercept(
     sim: &Sim,
     duration: Duration,
-    intercept: impl Fn(usize, &Observation) -> bool,
-) -> Vec<Observation> {
+    intercept: impl Fn(usize, &SimObservation) -> bool,
+) -> Vec<SimObservation> {
     sim.with_network(|net| {
         net.run_for(duration);
         let observations = net.observations.take().unwrap_or_default().into_iter();
@@ -71,15 +71,15 @@ fn intercept(
 /// knows, with the link on which it has arrived.
 fn intercept_post(sim: &Sim, body: &[u8]) -> (Post, LinkId) {
     sim.with_network(|net| net.publish(BotRef(ANN), body));
-    let is_post = |bot, seen: &Observation| {
+    let is_post = |bot, seen: &SimObservation| {
         bot == BOB
             && matches!(
                 seen,
-                Observation::Protocol(Event::Post { .. }) | Observation::Delivery(..)
+                SimObservation::Protocol(Event::Post { .. }) | SimObservation::Delivery(..)
             )
     };
     match intercept(sim, SECOND, is_post).remove(0) {
-        Observation::Protocol(Event::Post { post, link }) => (post, link),
+        SimObservation::Protocol(Event::Post { post, link }) => (post, link),
         other => panic!("{other:?}"),
     }
 }
@@ -91,11 +91,15 @@ fn plant_delivery(sim: &Sim, (post, link): (Post, LinkId)) {
         topic: post.topic().into(),
         body: Json::from_raw(post.body()),
     };
-    plant(sim, BOB, Observation::Protocol(Event::Post { post, link }));
     plant(
         sim,
         BOB,
-        Observation::Delivery(RequestId(1), api::Event::Post(delivered)),
+        SimObservation::Protocol(Event::Post { post, link }),
+    );
+    plant(
+        sim,
+        BOB,
+        SimObservation::Delivery(RequestId(1), api::Event::Post(delivered)),
     );
 }
 
@@ -118,12 +122,12 @@ fn tampered(post: &Post, flips_signature: bool) -> Post {
 /// Takes the event with which a member link of bob reopens.
 fn intercept_link_up(sim: &Sim, bob: &Bot) -> Event {
     sim.reset_connections(bob);
-    let is_link_up = |bot, seen: &Observation| {
+    let is_link_up = |bot, seen: &SimObservation| {
         bot == BOB
-            && matches!(seen, Observation::Protocol(Event::LinkUp { kind, .. }) if *kind == crate::protocol::link::LinkKind::Member)
+            && matches!(seen, SimObservation::Protocol(Event::LinkUp { kind, .. }) if *kind == crate::protocol::link::LinkKind::Member)
     };
     match intercept(sim, 20 * SECOND, is_link_up).remove(0) {
-        Observation::Protocol(event) => event,
+        SimObservation::Protocol(event) => event,
         other => panic!("{other:?}"),
     }
 }
@@ -135,7 +139,7 @@ fn repeated_post_is_found() {
             let post = intercept_post(sim, b"once");
             plant_delivery(sim, post.clone());
             if has_lost_storage {
-                plant(sim, BOB, Observation::StorageLost);
+                plant(sim, BOB, SimObservation::StorageLost);
             }
             plant_delivery(sim, post);
         });
@@ -181,7 +185,7 @@ fn reordered_posts_are_found() {
 fn reused_post_id_is_found() {
     expect(UniquePostIds, "sent two posts", async |sim, _| {
         let (post, _) = intercept_post(sim, b"original");
-        plant(sim, ANN, Observation::PostSent(tampered(&post, true)));
+        plant(sim, ANN, SimObservation::PostSent(tampered(&post, true)));
     });
 }
 
@@ -204,7 +208,7 @@ fn second_link_with_a_peer_is_found() {
                 if let Event::LinkUp { link, .. } = &mut link_up {
                     *link = LinkId(id);
                 }
-                plant(sim, BOB, Observation::Protocol(link_up.clone()));
+                plant(sim, BOB, SimObservation::Protocol(link_up.clone()));
             }
         },
     );
@@ -227,7 +231,11 @@ fn exceeded_rate_limit_is_found() {
         let (post, link) = intercept_post(sim, b"flood");
         for _ in 0..100_000 {
             let post = post.clone();
-            plant(sim, BOB, Observation::Protocol(Event::Post { post, link }));
+            plant(
+                sim,
+                BOB,
+                SimObservation::Protocol(Event::Post { post, link }),
+            );
         }
     });
 }
@@ -294,7 +302,7 @@ fn excess_links_are_found() {
         sim.with_network(|net| net.bots().skip(1).for_each(|bot| net.dial(BotRef(0), bot)));
         // The checker does not learn that these links were asked for.
         intercept(&sim, SECOND, |_, seen| {
-            matches!(seen, Observation::Request(..))
+            matches!(seen, SimObservation::Request(..))
         });
         sim.sleep(600 * SECOND).await;
         sim.settle().await;
@@ -404,7 +412,7 @@ fn vote_that_no_owner_gave_is_found() {
             let (proposal, choice) = ("1".into(), Choice::Yes);
             sim.with_network(|net| net.request(BotRef(BOB), api::Vote { proposal, choice }));
             intercept(sim, Duration::ZERO, |_, seen| {
-                matches!(seen, Observation::Request(..))
+                matches!(seen, SimObservation::Request(..))
             });
             cat.vote(1, Choice::Yes).detach();
             sim.settle().await;

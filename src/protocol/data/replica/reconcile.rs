@@ -11,7 +11,7 @@ use super::queries::QueryVerdict;
 use super::query_routing::{NextHop, SAMPLING_THRESHOLD, is_sampled};
 use super::receive::EntryOrigin;
 use super::root_query::{RootQuery, RootReport, RootSummary};
-use super::round::{COLLECTION_DELAY, RoundStep, RoundTally};
+use super::round::{COLLECTION_DELAY, RoundTally, SyncRoundStep};
 use super::session::SyncSession;
 use super::watermark::max_cutoff;
 use super::{DataEvent, DataMessageError, MergeReport, Replica, SyncState};
@@ -256,14 +256,14 @@ impl Replica {
             .round
             .advance(now, others, |cutoff| self.store.root_at(cutoff))
         {
-            RoundStep::Query => self.send_root_query(),
-            RoundStep::CollectReports if self.session.is_none() => {
+            SyncRoundStep::Query => self.send_root_query(),
+            SyncRoundStep::CollectReports if self.session.is_none() => {
                 if let Some(link) = self.mismatching_neighbour() {
                     self.start_session(link);
                 }
             }
-            RoundStep::Evaluate if self.session.is_none() => self.evaluate_round(),
-            RoundStep::Wait | RoundStep::CollectReports | RoundStep::Evaluate => {}
+            SyncRoundStep::Evaluate if self.session.is_none() => self.evaluate_round(),
+            SyncRoundStep::Wait | SyncRoundStep::CollectReports | SyncRoundStep::Evaluate => {}
         }
     }
 

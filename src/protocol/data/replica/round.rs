@@ -72,7 +72,7 @@ enum Phase {
 
 /// What a round needs next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum RoundStep {
+pub(super) enum SyncRoundStep {
     Wait,
     /// Flood a root query.
     Query,
@@ -256,7 +256,7 @@ impl SyncRound {
         now: Instant,
         others: usize,
         root_at: impl FnOnce(EntryVersion) -> Option<Root>,
-    ) -> RoundStep {
+    ) -> SyncRoundStep {
         match self.phase {
             Phase::Idle { until } if until <= now => {
                 self.queries_sent = 0;
@@ -264,27 +264,27 @@ impl SyncRound {
                 self.query_unless_rate_limited(now)
             }
             Phase::QueryScheduled { until } if until <= now => self.query_unless_rate_limited(now),
-            Phase::Idle { .. } | Phase::QueryScheduled { .. } => RoundStep::Wait,
+            Phase::Idle { .. } | Phase::QueryScheduled { .. } => SyncRoundStep::Wait,
             Phase::Querying { until } => {
                 if until > now && !self.is_decided(others, root_at) {
-                    return RoundStep::CollectReports;
+                    return SyncRoundStep::CollectReports;
                 }
                 self.phase = Phase::Syncing;
-                RoundStep::Evaluate
+                SyncRoundStep::Evaluate
             }
-            Phase::Syncing => RoundStep::Evaluate,
+            Phase::Syncing => SyncRoundStep::Evaluate,
         }
     }
 
     // ---- Queries and reports ----
 
-    fn query_unless_rate_limited(&mut self, now: Instant) -> RoundStep {
+    fn query_unless_rate_limited(&mut self, now: Instant) -> SyncRoundStep {
         match self.query_times[0].map(|before| before + QUERY_PAIR_INTERVAL) {
             Some(until) if now < until => {
                 self.phase = Phase::QueryScheduled { until };
-                RoundStep::Wait
+                SyncRoundStep::Wait
             }
-            _ => RoundStep::Query,
+            _ => SyncRoundStep::Query,
         }
     }
 
