@@ -554,6 +554,10 @@ impl Network {
             return;
         };
         let gap_nanos = before.as_nanos().saturating_sub(self.now.as_nanos());
+        if gap_nanos == 0 {
+            // A timer may be due at this instant, and would then fire out of its turn.
+            return;
+        }
         let bot = random_index(rng, self.hosts.len());
         // The wall clock has whole milliseconds.
         let after_ms = rng.below((gap_nanos / 1_000_000).max(1));
