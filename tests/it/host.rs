@@ -106,10 +106,12 @@ pub(crate) struct Host {
 impl Host {
     /// Opens the node of the key `bot` without stored state, and executes its first actions.
     pub(crate) fn start(options: Options, bot: u8, seed: u8) -> Self {
-        Self::open(options, bot, seed, []).expect("the options are valid")
+        let mut host = Self::open(options, bot, seed, []).expect("the options are valid");
+        host.drain(T0);
+        host
     }
 
-    /// Like [`start`](Self::start), with the stored `items`.
+    /// Opens the node of the key `bot` from the stored `items`.
     pub(crate) fn open(
         mut options: Options,
         bot: u8,
@@ -119,9 +121,7 @@ impl Host {
         let events = Arc::new(EventLog::default());
         options.monitors.push(events.clone());
         let node = Node::open(options, &identity(bot), [seed; 32], clocks(T0), items)?;
-        let mut host = Self { node, events };
-        host.drain(T0);
-        Ok(host)
+        Ok(Self { node, events })
     }
 
     pub(crate) fn try_accept(&mut self, now: Instant) -> Result<LinkId, Error> {

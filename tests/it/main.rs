@@ -19,7 +19,6 @@ mod memory;
 mod messaging;
 mod modules;
 mod network;
-mod posting;
 mod posts;
 mod recording;
 mod sim;
@@ -33,3 +32,8 @@ const ROOT: &str = env!("CARGO_MANIFEST_DIR");
 
 /// The time in the posts that tests sign themselves. It is after the start of every test node.
 const POST_TIME: interbot::UnixMillis = interbot::UnixMillis(2_000_000_000_000);
+
+/// Makes a simulated bot advertise no address, so that it has only the links that a test dials.
+fn unadvertised(options: &mut interbot::Options) {
+    options.addresses.clear();
+}

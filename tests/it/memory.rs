@@ -24,17 +24,11 @@ fn community() -> CommunityId {
     CommunityId::from_name("test")
 }
 
-/// Runs `attack` against a node, and returns how many heap bytes the node retains afterwards.
-/// Memory held by the attacking test code is not counted.
+/// Runs `attack` against a node, and returns how many heap bytes the node retains afterwards, beyond
+/// those of a node that has just started. Memory held by the attacking test code is not counted.
 fn retained_bytes(attack: impl FnOnce(&mut Host)) -> i64 {
-    let mut kept = None;
-    let counted = measure(|| {
-        let mut node = Host::start(fixed_members(&[1, 2, 3]), 1, 9);
-        attack(&mut node);
-        kept = Some(node);
-    });
-    drop(kept);
-    counted.bytes_current
+    let mut node = Host::start(fixed_members(&[1, 2, 3]), 1, 9);
+    measure(|| attack(&mut node)).bytes_current
 }
 
 /// Polls the node under test until it is idle, and returns the bytes that it sent on `link`. If

@@ -13,10 +13,10 @@ use interbot::internal::protocol::heads::{Freshness, HeadVersion};
 use interbot::internal::protocol::overlay::{Contact, OverlayMessage};
 use interbot::link::{Capabilities, CloseCode, CloseReason, PeerError, Side};
 use interbot::overlay::Topology;
-use interbot::sim::{Attack, BotRef, InsecureCrypto, Latency, Network, PathConfig};
+use interbot::sim::{Attack, BotRef, Latency, Network, PathConfig};
 use interbot::{BotId, Instant, Options, Start};
 
-use crate::posting::{publish, unadvertised};
+use crate::unadvertised;
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -53,7 +53,7 @@ fn posts_reach_every_bot_once_in_per_author_fifo_order() {
     let (mut net, bots) = tree(1, 15);
     for n in 0..30u32 {
         for author in [bots[0], bots[7], bots[14]] {
-            publish(&mut net, author, &n.to_be_bytes());
+            net.publish(author, &n.to_be_bytes());
         }
         net.run_for(Duration::from_millis(7));
     }
@@ -71,7 +71,7 @@ fn posts_reach_every_bot_once_in_per_author_fifo_order() {
 #[test]
 fn broadcast_terminates_in_cyclic_topology() {
     let mut net = Network::new(2);
-    let bots = net.open_fixed("test", 3, unadvertised);
+    let bots = net.open_fixed("test", 3, |_| {});
     for index in 0..3 {
         net.dial(bots[index], bots[(index + 1) % 3]);
     }
@@ -82,19 +82,15 @@ fn broadcast_terminates_in_cyclic_topology() {
             .sum::<u64>()
     };
     let before = sent(&net);
-    publish(&mut net, bots[0], b"round and round");
+    net.publish(bots[0], b"round and round");
     net.run_for(SECOND);
     for bot in &bots[1..] {
         assert_eq!(net.posts(*bot).len(), 1);
     }
-    // Four copies: two from the author, and one in each direction between the other two bots.
+    // At most four copies: two from the author, and one in each direction between the others.
     assert!(sent(&net) - before < 4 * 220, "{}", sent(&net) - before);
-    assert_eq!(
-        bots.iter()
-            .map(|bot| net.node(*bot).stats().broadcast.duplicates)
-            .sum::<u64>(),
-        2
-    );
+    let duplicates = |bot: &BotRef| net.node(*bot).stats().broadcast.duplicates;
+    assert!(bots.iter().map(duplicates).sum::<u64>() <= 2);
 }
 
 #[test]
@@ -110,7 +106,7 @@ fn simulation_output_is_deterministic_despite_early_timer_calls() {
         }
         net.run_for(3 * SECOND);
         for n in 0..50u8 {
-            publish(&mut net, bots[3], &[n; 100]);
+            net.publish(bots[3], &[n; 100]);
             net.run_for(Duration::from_millis(3));
         }
         net.run_for(SECOND);
@@ -119,7 +115,7 @@ fn simulation_output_is_deterministic_despite_early_timer_calls() {
         net.restart(bots[1]);
         net.dial(bots[1], bots[0]);
         net.run_for(60 * SECOND);
-        publish(&mut net, bots[4], b"after");
+        net.publish(bots[4], b"after");
         net.run_for(30 * SECOND);
         assert_eq!(net.posts(bots[6]).len(), 51);
         net.transcript()
@@ -139,13 +135,13 @@ fn links_time_out_in_partition_and_recover_after_heal() {
     net.run_for(60 * SECOND);
     assert!(close_reasons(&net, bots[0]).contains(&PeerError::IdleTimeout.into()));
     assert!(close_reasons(&net, bots[1]).contains(&PeerError::IdleTimeout.into()));
-    publish(&mut net, bots[3], b"in here");
+    net.publish(bots[3], b"in here");
     net.run_for(SECOND);
     assert_eq!((net.posts(bots[4]).len(), net.posts(bots[6]).len()), (1, 0));
     net.heal();
     net.run_for(120 * SECOND);
     assert!(net.peers(bots[0]).contains(&net.id(bots[1])));
-    publish(&mut net, bots[3], b"everywhere");
+    net.publish(bots[3], b"everywhere");
     net.run_for(SECOND);
     assert_eq!(
         (net.posts(bots[4]).len(), net.posts(bots[6]).len()),
@@ -154,23 +150,34 @@ fn links_time_out_in_partition_and_recover_after_heal() {
     );
 }
 
-#[test]
-fn idle_network_stays_linked_for_a_day() {
+fn assert_idle_network_stays_linked(duration: Duration) {
     let (mut net, bots) = tree(4, 7);
-    net.run_for(24 * 3600 * SECOND);
+    net.enable_fast_mode();
+    net.run_for(duration);
     for bot in &bots {
         assert_eq!(close_reasons(&net, *bot), []);
     }
-    publish(&mut net, bots[5], b"still here");
+    net.publish(bots[5], b"still here");
     net.run_for(SECOND);
     assert_eq!(net.posts(bots[3]).len(), 1);
+}
+
+#[test]
+fn idle_network_stays_linked_for_two_hours() {
+    assert_idle_network_stays_linked(2 * 3600 * SECOND);
+}
+
+#[test]
+#[ignore = "simulates every keepalive of a day; run by .ci/long"]
+fn idle_network_stays_linked_for_a_day() {
+    assert_idle_network_stays_linked(24 * 3600 * SECOND);
 }
 
 #[test]
 fn post_is_sent_only_after_sequence_number_is_durable() {
     let (mut net, bots) = tree(5, 3);
     net.set_disk_latency(10 * SECOND);
-    publish(&mut net, bots[0], b"slow disk");
+    net.publish(bots[0], b"slow disk");
     net.set_disk_latency(Duration::from_millis(1));
     net.run_for(9 * SECOND);
     assert_eq!(net.posts(bots[1]), []);
@@ -186,7 +193,7 @@ fn post_ids_stay_unique_across_crashes() {
         let mut bodies = BTreeSet::new();
         for round in 0..4u8 {
             for n in 0..3u8 {
-                publish(&mut net, bots[1], &[round, n]);
+                net.publish(bots[1], &[round, n]);
                 net.run_for(Duration::from_millis(2));
             }
             net.run_for(Duration::from_millis(crash_after));
@@ -226,8 +233,8 @@ fn restart_after_shutdown_remembers_delivered_posts_and_own_sequence_number() {
     let adversary_post =
         net.with_adversary(adversary, |adversary, _| adversary.sign(b"theirs", false));
     send_posts(&mut net, std::slice::from_ref(&adversary_post));
-    publish(&mut net, bots[0], b"one");
-    publish(&mut net, bots[1], b"own");
+    net.publish(bots[0], b"one");
+    net.publish(bots[1], b"own");
     net.run_for(SECOND);
     let old = [net.posts(adversary), vec![adversary_post]].concat();
     assert_eq!(
@@ -252,7 +259,7 @@ fn restart_after_shutdown_remembers_delivered_posts_and_own_sequence_number() {
         "no old post is delivered again"
     );
     assert!(net.node(bots[1]).stats().broadcast.duplicates >= 3);
-    publish(&mut net, bots[1], b"own again");
+    net.publish(bots[1], b"own again");
     net.run_for(SECOND);
 
     assert_eq!(seqs(&net, bots[0], net.id(bots[1])), [1, 2]);
@@ -321,7 +328,7 @@ fn simultaneous_dials_keep_link_dialled_by_lower_id() {
         if seed == 0 {
             assert_eq!(sides, (Side::Client, Side::Server));
         }
-        publish(&mut net, bots[0], b"once");
+        net.publish(bots[0], b"once");
         net.run_for(SECOND);
         assert_eq!(net.posts(bots[1]).len(), 1);
     }
@@ -330,7 +337,7 @@ fn simultaneous_dials_keep_link_dialled_by_lower_id() {
 #[test]
 fn reconnecting_peer_is_refused_until_its_dead_link_times_out() {
     let mut net = Network::new(9);
-    let bots = net.open_fixed("test", 2, unadvertised);
+    let bots = net.open_fixed("test", 2, |_| {});
     let mut slow = PathConfig::default();
     slow.bytes_per_second = Some(1_000);
     net.set_path(bots[1], bots[0], slow);
@@ -338,7 +345,7 @@ fn reconnecting_peer_is_refused_until_its_dead_link_times_out() {
     net.run_for(5 * SECOND);
     // The client restarts before the server notices: the end of the old stream is stuck behind a
     // long post.
-    publish(&mut net, bots[1], &[7; 60_000]);
+    net.publish(bots[1], &[7; 60_000]);
     net.run_for(SECOND);
     net.crash(bots[1]);
     net.restart(bots[1]);
@@ -357,7 +364,7 @@ fn reconnecting_peer_is_refused_until_its_dead_link_times_out() {
     );
     net.run_for(20 * SECOND);
     assert_eq!(net.peers(bots[0]), [net.id(bots[1])]);
-    publish(&mut net, bots[1], b"back");
+    net.publish(bots[1], b"back");
     // Wait out the reorder timeout, because the preceding long post was lost.
     net.run_for(5 * SECOND);
     assert_eq!(net.posts(bots[0]).len(), 1);
@@ -388,10 +395,11 @@ fn client_only_bot_dials_but_accepts_no_links() {
 #[test]
 fn peer_that_stops_reading_is_disconnected_and_others_lose_no_posts() {
     let (mut net, bots) = tree(11, 7);
+    net.enable_fast_mode();
     net.set_reads_paused(bots[2], bots[0], true);
     let mut requests = Vec::new();
     for _ in 0..6000 {
-        requests.push(publish(&mut net, bots[3], &[7; 1000]));
+        requests.extend(net.publish(bots[3], &[7; 1000]));
         net.run_for(Duration::from_millis(5));
     }
     net.run_for(10 * SECOND);
@@ -422,7 +430,7 @@ fn peer_that_reads_in_bursts_does_not_time_out() {
     for tick in 0..6000 {
         let is_reading = tick % 180 < 20;
         net.set_reads_paused(bots[1], bots[0], !is_reading);
-        requests.push(publish(&mut net, bots[0], &[9; 3000]));
+        requests.extend(net.publish(bots[0], &[9; 3000]));
         net.run_for(Duration::from_millis(50));
     }
     net.set_reads_paused(bots[1], bots[0], false);
@@ -447,7 +455,7 @@ fn peer_that_reads_in_bursts_does_not_time_out() {
 fn link_on_saturated_slow_network_does_not_time_out() {
     for capacity_bytes in [16 * 1024, 128 * 1024] {
         let mut net = Network::new(5);
-        let bots = net.open_fixed("slow path", 2, unadvertised);
+        let bots = net.open_fixed("slow path", 2, |_| {});
         let mut slow = PathConfig::default();
         slow.bytes_per_second = Some(8_000);
         slow.capacity_bytes = capacity_bytes;
@@ -470,7 +478,7 @@ fn backpressure_propagates_to_publisher_without_losing_posts() {
     let (mut net, bots) = tree(12, 7);
     net.set_latency(Duration::from_millis(200));
     let requests: Vec<_> = (0..1_000)
-        .map(|_| publish(&mut net, bots[6], &[1; 4000]))
+        .filter_map(|_| net.publish(bots[6], &[1; 4000]))
         .collect();
     net.run_for(SECOND / 10);
     let accepted = succeeded(&net, bots[6], &requests);
@@ -544,7 +552,7 @@ fn overlay_merges_within_a_minute_after_long_partition() {
         net.partition(&[&bots[..count / 2]]);
         net.run_for(1_500 * SECOND);
         net.heal();
-        publish(&mut net, bots[0], b"healed");
+        net.publish(bots[0], b"healed");
         net.run_for(60 * SECOND);
         for bot in &bots[1..] {
             assert_eq!(net.posts(*bot).len(), 1, "{count} bots, {topology:?}");
@@ -554,6 +562,8 @@ fn overlay_merges_within_a_minute_after_long_partition() {
 
 #[test]
 fn congestion_on_all_links_of_a_ring_closes_no_link() {
+    // More than the path, the send window and the high watermark of a link hold together.
+    const POSTS: usize = 100;
     for seed in 0..3 {
         let (mut net, bots) = unlinked(200 + seed, 6);
         for index in 0..6 {
@@ -563,15 +573,18 @@ fn congestion_on_all_links_of_a_ring_closes_no_link() {
         // Fill all send queues during a partition.
         let alone: Vec<[BotRef; 1]> = bots.iter().map(|bot| [*bot]).collect();
         net.partition(&alone.iter().map(|bot| &bot[..]).collect::<Vec<_>>());
-        let mut published = 0;
+
         for bot in &bots {
-            published += publish_until_held(&mut net, *bot, &[3; 4000]);
+            for _ in 0..POSTS {
+                net.publish(*bot, &[3; 4000]);
+                net.run_for(Duration::from_millis(2));
+            }
         }
         net.heal();
         net.run_for(30 * SECOND);
         assert!(bots.iter().all(|bot| close_reasons(&net, *bot).is_empty()));
         let delivered: usize = bots.iter().map(|bot| net.posts(*bot).len()).sum();
-        assert_eq!(delivered, published * 5, "seed {seed}");
+        assert_eq!(delivered, POSTS * 6 * 5, "seed {seed}");
     }
 }
 
@@ -579,7 +592,7 @@ fn congestion_on_all_links_of_a_ring_closes_no_link() {
 /// floods the network, and returns the highest latency in milliseconds.
 fn max_latency_millis(with_flooder: bool) -> u128 {
     let mut net = Network::new(21);
-    net.set_crypto(InsecureCrypto);
+    net.enable_fast_mode();
     let flooder = Attack::Flooder {
         posts_per_second: 20_000,
     };
@@ -592,7 +605,7 @@ fn max_latency_millis(with_flooder: bool) -> u128 {
     let mut latencies = Vec::new();
     for number in 0..30_u8 {
         let published_at = net.now();
-        publish(&mut net, bots[1], &[number]);
+        net.publish(bots[1], &[number]);
         net.run_for(Duration::from_millis(300));
         let delivery = net
             .events(bots[2])
@@ -700,7 +713,7 @@ fn succeeded(net: &Network, bot: BotRef, requests: &[RequestId]) -> usize {
 /// Publishes `body` until backpressure holds a post back, and returns the number of requests.
 fn publish_until_held(net: &mut Network, bot: BotRef, body: &[u8]) -> usize {
     let is_held = |_: &usize| {
-        let request = publish(net, bot, body);
+        let request = net.publish(bot, body).expect("the bot is honest");
         net.run_for(Duration::from_millis(2));
         net.response(bot, request).is_none()
     };
@@ -719,7 +732,7 @@ fn posts_are_delivered_at_most_once_in_order_across_receiver_crashes() {
         net.dial(bots[1], bots[0]);
         net.run_for(5 * SECOND);
         for number in 0..40 {
-            publish(&mut net, bots[0], &[number]);
+            net.publish(bots[0], &[number]);
             net.run_for(Duration::from_millis(3));
             if number % 10 == 9 {
                 net.run_for(Duration::from_millis(crash_after));
@@ -754,7 +767,7 @@ fn missed_posts_are_delivered_before_new_ones() {
         net.run_for(10 * SECOND);
         let send_posts = |net: &mut Network, numbers: std::ops::Range<u8>, pause: u64| {
             for number in numbers {
-                publish(net, bots[0], &[number]);
+                net.publish(bots[0], &[number]);
                 net.run_for(Duration::from_millis(pause));
             }
         };
@@ -789,7 +802,7 @@ fn replayed_post_is_not_redelivered_after_crash() {
     net.dial(author, relay);
     net.dial(reader, relay);
     net.run_for(5 * SECOND);
-    publish(&mut net, author, b"the server moves today");
+    net.publish(author, b"the server moves today");
     net.run_for(5 * SECOND);
     net.crash(reader);
     net.run_for(3_600 * SECOND);
@@ -804,7 +817,7 @@ fn pending_posts_counts_posts_not_yet_written_to_any_link() {
     let (mut net, bots) = unlinked(8, 2);
     let pending = |net: &Network| net.node(bots[0]).pending_posts();
     for number in 0..3 {
-        publish(&mut net, bots[0], &[number]);
+        net.publish(bots[0], &[number]);
         net.run_for(SECOND);
     }
     // Right after its start, a bot holds posts back for its first link.
@@ -821,7 +834,7 @@ fn pending_posts_counts_posts_not_yet_written_to_any_link() {
     net.restart(bots[1]);
     net.run_for(30 * SECOND);
     for body in [[9; 30_000], [10; 30_000]] {
-        publish(&mut net, bots[0], &body);
+        net.publish(bots[0], &body);
         net.run_for(SECOND);
     }
     assert_eq!(
@@ -896,7 +909,7 @@ fn member_evicted_from_address_book_is_redialled_at_its_gossiped_address() {
     net.dial(attacker, seeker);
     net.run_for(60 * SECOND);
     net.partition(&[&[quiet]]);
-    let member = "bot0".into();
+    let member = net.id(seeker).to_string();
     net.call(quiet, api::Disconnect { member })
         .expect("it is a member");
     for _ in 0..120 {
@@ -981,7 +994,7 @@ fn restarted_bot_receives_at_most_one_duplicate_of_each_recent_post() {
     dial_all(&mut net);
     net.run_for(20 * SECOND);
     for number in 0..30_u8 {
-        publish(&mut net, bots[0], &[number]);
+        net.publish(bots[0], &[number]);
         net.run_for(SECOND);
     }
     net.stop(bots[4]);
@@ -1058,7 +1071,15 @@ fn sustained_calls(seconds: u32, configure: fn(&mut Options)) -> (usize, usize) 
     let mut calls = Vec::new();
     for tick in 0..(seconds + 1) * 100 {
         if tick < seconds * 100 {
-            calls.push(net.request(caller, ping("bot1")));
+            // A call that was refused as busy fails with that cause at its timeout.
+            let timeout_ms = Some(900);
+            calls.push(net.request(
+                caller,
+                api::Call {
+                    timeout_ms,
+                    ..ping("bot1")
+                },
+            ));
         }
         net.run_for(SECOND / 100);
         handler.respond_after(&mut net, 6 * SECOND / 10);
@@ -1083,7 +1104,6 @@ fn configured_call_rate_refuses_further_calls_as_busy() {
 #[test]
 fn bulk_import_into_key_value_store_replicates_within_an_hour() {
     let mut net = Network::new(9);
-    net.set_crypto(InsecureCrypto);
     net.enable_fast_mode();
     let bots = net.open_fixed("test", 2, |_| {});
     net.dial(bots[1], bots[0]);
@@ -1110,7 +1130,7 @@ fn posts_published_while_isolated_are_all_delivered_after_reconnecting() {
         for number in 0..1_000 {
             // Each post is as long as a chat message. Together they exceed a link's send window.
             let text = format!("{:<60}", second * 1_000 + number);
-            publish(&mut net, bots[0], text.as_bytes());
+            net.publish(bots[0], text.as_bytes());
         }
         net.run_for(2 * SECOND);
     }

@@ -2,17 +2,18 @@
 //! slow members.
 #![cfg(feature = "sim")]
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use interbot::MAX_TOPIC_LEN;
 use interbot::api::{self, ErrorKind, Json};
+use interbot::bytes::Bytes;
 use interbot::internal::node::Event;
 use interbot::link::PeerError;
 use interbot::sim::{Attack, BotRef, Network, PathConfig};
+use interbot::{MAX_TOPIC_LEN, StorageItem};
 
 use crate::host::{Host, T0, fixed_members};
-use crate::posting::{self, unadvertised};
+use crate::unadvertised;
 
 const SECOND: Duration = Duration::from_secs(1);
 const HOUR_MS: i64 = 3_600_000;
@@ -33,7 +34,7 @@ fn star<const N: usize>(seed: u64) -> (Network, [BotRef; N]) {
 fn publish(net: &mut Network, author: BotRef, count: usize, bytes: usize) {
     let mut last = None;
     for _ in 0..count {
-        last = Some(posting::publish(net, author, &vec![7; bytes]));
+        last = Some(net.publish(author, &vec![7; bytes]));
     }
     while last.is_some_and(|last| net.response(author, last).is_none()) {
         net.run_for(SECOND / 10);
@@ -183,19 +184,24 @@ fn replay_by_only_neighbour_repeats_no_post_after_storage_loss() {
 
 #[test]
 fn starts_from_one_backup_with_same_clock_use_different_post_ids() {
-    // The counter holds the id of the next post.
-    let next_counter = |mut node: Host| {
+    // Starts from `disk`, publishes a post, and returns the new contents of the disk.
+    let run = |mut disk: BTreeMap<Bytes, StorageItem>, seed| {
+        let node = Host::open(fixed_members(&[1]), 1, seed, disk.values().cloned());
+        let mut node = node.expect("the disk is intact");
         node.request(T0, api::Publish::default());
-        let mut written = node.drain(T0).written.into_iter();
-        let counter = written.rfind(|item| item.key == "posts/counter");
-        counter.expect("the counter is written")
+        for item in node.drain(T0).written {
+            disk.insert(item.key.clone(), item);
+        }
+        disk
     };
-    let backup = next_counter(Host::start(fixed_members(&[1]), 1, 0));
-    let counters = (1..=20).map(|seed| {
-        let restored = Host::open(fixed_members(&[1]), 1, seed, [backup.clone()]);
-        next_counter(restored.expect("the backup is intact")).value
-    });
-    assert_eq!(counters.collect::<BTreeSet<_>>().len(), 20);
+    let backup = run(BTreeMap::new(), 0);
+    // The counter holds the id of the next post.
+    let counter = |seed| {
+        run(backup.clone(), seed)[&b"posts/counter"[..]]
+            .value
+            .clone()
+    };
+    assert_eq!((1..=20).map(counter).collect::<BTreeSet<_>>().len(), 20);
 }
 
 #[test]
@@ -254,7 +260,7 @@ fn last_posts_of_author_that_left_are_reported_after_long_partition() {
 fn assert_prompt_delivery(net: &mut Network, author: BotRef, reader: BotRef, seconds: u64) {
     let before = net.node(reader).stats().broadcast.posts;
     for number in 1..=10 * seconds {
-        posting::publish(net, author, &[7; 8_000]);
+        net.publish(author, &[7; 8_000]);
         net.run_for(SECOND / 10);
         assert_eq!(net.node(reader).stats().broadcast.posts, before + number);
     }

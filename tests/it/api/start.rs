@@ -99,7 +99,11 @@ fn application_without_ledger_is_replaced_by_invitation_to_another_community() {
 fn state_of_newer_version_is_refused() {
     let mut hosts = Hosts::founder();
     hosts.run(SECOND);
-    let contents = [&[2][..], id(ANN).as_bytes()].concat();
+    let contents = [
+        &[interbot::StorageItem::FORMAT_VERSION + 1][..],
+        id(ANN).as_bytes(),
+    ]
+    .concat();
     let checksum =
         interbot::internal::crypto::sha256(&[b"interbot storage item\0future\0", &contents]);
     hosts.hosts[ANN]

@@ -117,8 +117,11 @@ fn validators_whose_links_pass_through_a_slow_forwarder_commit_and_exchange_addr
     commit_despite(&mut community, 0, 2 * MINUTE, delay_member_links);
 
     advertise(&mut community, 0, &["elsewhere"]);
-    let info = community.node(1).heads().info(&id(0));
-    assert_eq!(info.expect("the info has arrived").endpoints, ["elsewhere"]);
+    // A request for the info may go to a slow link, and is repeated on another (H-12.3).
+    community.wait(MINUTE, |community| {
+        let info = community.node(1).heads().info(&id(0));
+        info.is_some_and(|info| info.endpoints == ["elsewhere"])
+    });
 }
 
 #[test]

@@ -47,7 +47,7 @@ fn applicant_gets_no_posts_or_data_before_admission() {
     let applicant = community.apply(invitation);
     community.run(10 * SECOND);
     community.put(0, "secret", "value");
-    publish(&mut community.net, bot(0), b"secret");
+    community.net.publish(bot(0), b"secret");
     community.run(5 * MINUTE);
     assert_eq!(community.ledger(applicant).tip(), community.ledger(0).tip());
     assert!(

@@ -28,8 +28,6 @@ use interbot::membership::{
 use interbot::sim::{Attack, BotRef, InsecureCrypto, Network, RestartOutcome};
 use interbot::{BotId, Instant, Monitor, Node, Options, Start, UnixMillis};
 
-use crate::posting::publish;
-
 const SECOND: Duration = Duration::from_secs(1);
 const MINUTE: Duration = Duration::from_secs(60);
 const HOUR: Duration = Duration::from_secs(60 * 60);
@@ -504,7 +502,7 @@ impl Community {
     #[track_caller]
     fn assert_connected(&mut self, from: usize, to: usize) {
         let text = format!("from {from} at {:?}", self.net.now());
-        publish(&mut self.net, bot(from), text.as_bytes());
+        self.net.publish(bot(from), text.as_bytes());
         self.put(from, &text, "yes");
         self.wait(MINUTE, |community| {
             community.has_post(to, &text) && community.get(to, &text).is_some()

@@ -5,7 +5,7 @@ use std::sync::Mutex;
 use interbot::bytes::Bytes;
 use interbot::internal::wire::MessageKind;
 use interbot::membership::{BlockId, Proof};
-use interbot::sim::Adversary;
+
 use interbot::{Direction, LinkId};
 
 use super::*;
@@ -41,14 +41,6 @@ impl Monitor for Wiretap {
     }
 }
 
-/// Makes `adversary` send a post on all its links.
-fn post(adversary: &mut Adversary, now: Instant, body: &[u8]) {
-    let post = adversary.sign(body, false);
-    for (link, _) in adversary.links().collect::<Vec<_>>() {
-        adversary.send(now, link, &post);
-    }
-}
-
 #[test]
 fn removed_member_that_keeps_links_and_claims_later_height_is_cut_off() {
     let (thief, honest) = (0, [1, 2, 3]);
@@ -56,9 +48,7 @@ fn removed_member_that_keeps_links_and_claims_later_height_is_cut_off() {
     let mut community = Community::with(4, Some(thief), Some(wiretap.clone()));
     // An adversary dates its posts in the future, so a bot that has just started may skip them.
     community.run(7 * MINUTE);
-    community.net.with_adversary(bot(thief), |adversary, now| {
-        post(adversary, now, b"as a member")
-    });
+    community.net.publish(bot(thief), b"as a member");
     community.put(1, "topic", "public");
     community.run(SECOND);
     assert!(community.has_post(2, "as a member"));
@@ -81,10 +71,8 @@ fn removed_member_that_keeps_links_and_claims_later_height_is_cut_off() {
     assert_eq!(community.net.peers(bot(thief)).len(), 3);
     for _ in 0..6 {
         community.send(thief, &claim);
-        community.net.with_adversary(bot(thief), |adversary, now| {
-            post(adversary, now, b"after the removal")
-        });
-        publish(&mut community.net, bot(3), b"secret");
+        community.net.publish(bot(thief), b"after the removal");
+        community.net.publish(bot(3), b"secret");
         community.put(3, "secret", "value");
         community.run(SECOND);
     }
@@ -117,7 +105,7 @@ fn writes_of_member_that_missed_its_removal_have_no_effect() {
     community.net.partition(&[&[bot(thief)]]);
     let removal = community.removal(thief);
     community.put(thief, "topic", "defaced");
-    publish(&mut community.net, bot(thief), b"spam");
+    community.net.publish(bot(thief), b"spam");
     let proposal = community.pass(&honest, removal);
     community.put(0, "secret", "value");
     community.net.heal();

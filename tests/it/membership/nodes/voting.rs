@@ -376,7 +376,7 @@ fn amendment_changes_data_quota_on_all_members() {
 fn founders_linked_in_a_star_commit_first_block_right_after_startup_delay() {
     for author in 0..5 {
         let mut net = Network::new(46);
-        let bots = net.open_founders(Rules::default(), 5, crate::posting::unadvertised);
+        let bots = net.open_founders(Rules::default(), 5, |_| {});
         for bot in &bots[1..] {
             net.dial(*bot, bots[0]);
         }
