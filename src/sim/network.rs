@@ -13,7 +13,7 @@ use sha2::{Digest, Sha256};
 
 use super::adversary::{Actor, Adversary, Attack};
 use super::host::{FaultPoint, SimHost};
-use super::observation::SimObservation;
+use super::observation::{BotObservation, SimObservation};
 use super::path::{Latency, PathConfig};
 use super::stream::Stream;
 use crate::api::{self, Json, RequestId};
@@ -101,12 +101,9 @@ pub struct Network {
     pub(super) crypto: Arc<dyn CryptoProvider>,
     /// What has happened on each bot and waits for a [`Sim`](super::Sim) to process it. Without
     /// one this is `None`, and the hosts keep a history instead.
-    pub(super) observations: Option<VecDeque<(usize, SimObservation)>>,
+    pub(super) observations: Option<VecDeque<BotObservation>>,
     /// The channel through which the monitors of the nodes report.
-    pub(super) probes: (
-        mpsc::Sender<(usize, SimObservation)>,
-        mpsc::Receiver<(usize, SimObservation)>,
-    ),
+    pub(super) probes: (mpsc::Sender<BotObservation>, mpsc::Receiver<BotObservation>),
     pub(super) hosts: Vec<SimHost>,
     pub(super) index_by_id: BTreeMap<BotId, usize>,
     /// The open simulated connections. Vacant indices are listed in `free_streams` and reused.
@@ -612,17 +609,6 @@ impl Network {
     #[doc(hidden)]
     pub fn events(&self, bot: BotRef) -> &[(Instant, Event)] {
         &self.hosts[bot.0].cold.events
-    }
-
-    /// Discards the history of events that the simulated bots have emitted and stops collecting it,
-    /// to save memory in benchmarks.
-    #[doc(hidden)]
-    pub fn disable_event_history(&mut self) {
-        self.store_events = false;
-        for host in &mut self.hosts {
-            host.cold.events.clear();
-            host.cold.delivered.clear();
-        }
     }
 
     /// Returns the posts delivered to the simulated `bot` across all its restarts, in delivery

@@ -9,8 +9,15 @@ use crate::identity::BotId;
 use crate::node::{Direction, Event, LinkId, Monitor};
 use crate::protocol::broadcast::Post;
 
+/// An observation, with the index of its bot.
+pub(super) type BotObservation = (usize, SimObservation);
+
 /// Something that has happened on the host of an honest bot.
 #[derive(Debug)]
+#[expect(
+    clippy::large_enum_variant,
+    reason = "each is consumed within one step"
+)]
 pub(super) enum SimObservation {
     /// The bot was asked to execute a request.
     Request(RequestId, Request),

@@ -437,7 +437,7 @@ impl Soak {
 }
 
 async fn run<const FOUNDERS: usize>(sim: Sim, seed: u64, episodes: &[Episode]) -> usize {
-    if seed % 2 == 0 {
+    if seed.is_multiple_of(2) {
         // Only the time with a quorum counts, so that no period of the default length ever ends.
         let mut rules = Rules::default();
         rules.voting_period = 20 * MINUTE;

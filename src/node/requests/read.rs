@@ -130,7 +130,6 @@ pub(super) fn endorsed_entry(
     let endorsers = core
         .store()
         .endorsements(core.now().wall, namespace, key)
-        .into_iter()
         .filter(|signed| signed.value().as_ref() == Some(&resolved.value))
         .map(|signed| core.members().named(signed.author()))
         .collect();

@@ -113,20 +113,6 @@ pub enum HeadEvent {
 }
 
 impl HeadEvent {
-    /// Returns the name of the event's variant in `snake_case`, for logs and traces.
-    #[must_use]
-    pub const fn name(&self) -> &'static str {
-        match self {
-            Self::Appeared { .. } => "appeared",
-            Self::InfoAvailable { .. } => "info_available",
-            Self::MembershipMismatch { .. } => "membership_mismatch",
-            Self::Equivocation { .. } => "equivocation",
-            Self::RollbackDetected { .. } => "rollback_detected",
-            Self::DuplicateIdentity { .. } => "duplicate_identity",
-            Self::ClockSkew { .. } => "clock_skew",
-        }
-    }
-
     /// Returns the member that the event is about.
     #[must_use]
     pub const fn member(&self) -> BotId {

@@ -48,22 +48,6 @@ pub enum JoinState {
 }
 
 impl JoinState {
-    /// Returns the name of the state in `snake_case`, for logs and traces.
-    #[must_use]
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Connecting => "connecting",
-            Self::Downloading => "downloading",
-            Self::Pending => "pending",
-            Self::Voting { .. } => "voting",
-            Self::ConfirmationRequired => "confirmation_required",
-            Self::InvalidInvitation => "invalid_invitation",
-            Self::Rejected => "rejected",
-            Self::LedgerMismatch => "ledger_mismatch",
-            Self::Member => "member",
-        }
-    }
-
     /// Returns `true` if the application has ended without success. A new invitation is required.
     #[must_use]
     pub(crate) const fn is_failure(self) -> bool {

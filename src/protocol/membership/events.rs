@@ -140,29 +140,6 @@ pub enum MembershipEvent {
     CheckpointAdopted(Checkpoint),
 }
 
-impl MembershipEvent {
-    /// Returns the name of the event's variant in `snake_case`, for logs and traces.
-    #[must_use]
-    pub const fn name(&self) -> &'static str {
-        match self {
-            Self::Proposed(_) => "proposed",
-            Self::Reminder(_) => "reminder",
-            Self::Voted { .. } => "voted",
-            Self::Decided(_) => "decided",
-            Self::MemberChanged { .. } => "member_changed",
-            Self::Committed(_) => "committed",
-            Self::SubmissionCommitted { .. } => "submission_committed",
-            Self::SubmissionFailed { .. } => "submission_failed",
-            Self::JoinRequested(_) => "join_requested",
-            Self::JoinProgress(_) => "join_progress",
-            Self::Misbehaviour(_) => "misbehaviour",
-            Self::CheckpointFetched(_) => "checkpoint_fetched",
-            Self::CheckpointUnavailable(_) => "checkpoint_unavailable",
-            Self::CheckpointAdopted(_) => "checkpoint_adopted",
-        }
-    }
-}
-
 /// The reason why a node refused a request about membership. The request had no effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]

@@ -90,23 +90,6 @@ pub enum DataEvent {
     },
 }
 
-impl DataEvent {
-    /// Returns the kind of event as a lower-case token, for logs and traces.
-    #[must_use]
-    pub const fn name(&self) -> &'static str {
-        match self {
-            Self::Store(_) => "store",
-            Self::State(_) => "state",
-            Self::Progress { .. } => "progress",
-            Self::Merged(_) => "merged",
-            Self::Blob { .. } => "blob",
-            Self::BlobCorrupted { .. } => "blob_corrupted",
-            Self::Diverged(_) => "diverged",
-            Self::QuotaMismatch { .. } => "quota_mismatch",
-        }
-    }
-}
-
 /// Progress of the local replica towards being synchronised with the community.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
@@ -137,20 +120,6 @@ pub enum SyncState {
         /// is 0 if the community has no other member.
         confirmations: u32,
     },
-}
-
-impl SyncState {
-    /// Returns the state as a lower-case token, for logs and traces.
-    #[must_use]
-    pub const fn name(&self) -> &'static str {
-        match self {
-            Self::NoPeers => "no_peers",
-            Self::Querying => "querying",
-            Self::Fetching { .. } => "fetching",
-            Self::Confirming => "confirming",
-            Self::Synchronised { .. } => "synchronised",
-        }
-    }
 }
 
 /// Counts of the entries that sync sessions delivered, by outcome.
