@@ -52,6 +52,7 @@ use peers::DataPeer;
 use push::{Outgoing, PushLimits};
 use queries::RootQueries;
 use receive::EntryOrigin;
+#[cfg(any(test, feature = "sim"))]
 pub(crate) use root_query::RootSummary;
 use round::SyncRound;
 use send_queues::DataSendQueues;
