@@ -34,7 +34,7 @@ fn star<const N: usize>(seed: u64) -> (Network, [BotRef; N]) {
 fn publish(net: &mut Network, author: BotRef, count: usize, bytes: usize) {
     let mut last = None;
     for _ in 0..count {
-        last = Some(net.publish(author, &vec![7; bytes]));
+        last = net.publish(author, &vec![7; bytes]);
     }
     while last.is_some_and(|last| net.response(author, last).is_none()) {
         net.run_for(SECOND / 10);
