@@ -10,7 +10,8 @@ use crate::crypto::CryptoProvider;
 use crate::identity::BotId;
 use crate::ids::serde_as_encoded;
 #[cfg(feature = "serde")]
-use crate::wire::{Codec, struct_codec};
+use crate::wire::Codec;
+use crate::wire::struct_codec;
 
 /// Two conflicting consensus messages that one voter signed at the same height.
 ///
