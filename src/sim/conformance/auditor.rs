@@ -27,7 +27,7 @@ const GRACE_PERIOD: Duration = Duration::from_secs(8);
 const EPHEMERAL_KEY: core::ops::Range<usize> = 13..42;
 
 type Items = BTreeMap<Bytes, Bytes>;
-type Verdict = Result<(), (HostDefectKind, String)>;
+type AuditResult = Result<(), (HostDefectKind, String)>;
 
 /// Something that a host owes its node.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -164,14 +164,14 @@ impl Audit {
 }
 
 impl Observations {
-    fn report(&mut self, slot: usize, verdict: Verdict) {
+    fn report(&mut self, slot: usize, verdict: AuditResult) {
         if let Err((kind, message)) = verdict {
             let message = format!("in slot {slot}, {message}");
             self.defect.get_or_insert(HostDefect { kind, message });
         }
     }
 
-    fn check_start(&mut self, slot: usize, items: &[StorageItem]) -> Verdict {
+    fn check_start(&mut self, slot: usize, items: &[StorageItem]) -> AuditResult {
         self.accounts.insert(slot, Account::default());
         let items = items
             .iter()
@@ -205,7 +205,7 @@ impl Observations {
         })
     }
 
-    fn check_input(&mut self, slot: usize, now: Instant, input: &Input) -> Verdict {
+    fn check_input(&mut self, slot: usize, now: Instant, input: &Input) -> AuditResult {
         let overdue_at = self.elapsed + GRACE_PERIOD;
         let account = self.accounts.entry(slot).or_default();
         let before = core::mem::replace(&mut account.now, now);
@@ -244,7 +244,7 @@ impl Observations {
         Ok(())
     }
 
-    fn check_output(&mut self, slot: usize, output: &Output) -> Verdict {
+    fn check_output(&mut self, slot: usize, output: &Output) -> AuditResult {
         let overdue_at = self.elapsed + GRACE_PERIOD;
         let account = self.accounts.entry(slot).or_default();
         let storage = self.storage.entry(slot).or_default();
@@ -306,7 +306,7 @@ impl Observations {
     }
 
     /// Both nodes are honest, so a protocol error means that the host has damaged the stream.
-    fn check_close_reason(&self, reason: &CloseReason) -> Verdict {
+    fn check_close_reason(&self, reason: &CloseReason) -> AuditResult {
         let CloseReason::PeerError(error) = reason else {
             return Ok(());
         };
@@ -344,7 +344,7 @@ impl Account {
         self.overdue_at.remove(&Obligation::Written(link));
     }
 
-    fn check_written(&mut self, link: LinkId, len: usize, overdue_at: Duration) -> Verdict {
+    fn check_written(&mut self, link: LinkId, len: usize, overdue_at: Duration) -> AuditResult {
         let unwritten = self.unwritten.entry(link).or_default();
         let Some(rest) = unwritten.checked_sub(len) else {
             let message =
@@ -356,7 +356,7 @@ impl Account {
         Ok(())
     }
 
-    fn check_persisted(&mut self, PersistId(id): PersistId, overdue_at: Duration) -> Verdict {
+    fn check_persisted(&mut self, PersistId(id): PersistId, overdue_at: Duration) -> AuditResult {
         let (confirmed, requested) = (self.last_confirmed, self.last_write);
         if !(confirmed..=requested).contains(&id) {
             let message = format!(
@@ -370,7 +370,7 @@ impl Account {
         Ok(())
     }
 
-    fn check_loaded(&mut self, key: &Bytes, value: Option<&Bytes>) -> Verdict {
+    fn check_loaded(&mut self, key: &Bytes, value: Option<&Bytes>) -> AuditResult {
         let loads = self.loads.entry(key.clone()).or_default();
         let answers = loads.pop_front().unwrap_or_default();
         if loads.is_empty() {
@@ -400,7 +400,7 @@ struct Auditor {
 }
 
 impl Auditor {
-    fn check(&self, check: impl FnOnce(&mut Observations) -> Verdict) {
+    fn check(&self, check: impl FnOnce(&mut Observations) -> AuditResult) {
         let mut seen = self.audit.lock();
         let verdict = check(&mut seen);
         seen.report(self.slot, verdict);
