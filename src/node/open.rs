@@ -195,7 +195,7 @@ impl Node {
     ///   another key;
     /// - [`UnsupportedVersion`](ErrorKind::UnsupportedVersion) if a newer version wrote them;
     /// - [`StorageCorrupted`](ErrorKind::StorageCorrupted) if the membership ledger is damaged.
-    ///   Other damage causes only a [`Warning`].
+    ///   Other damage causes only a [`Warning`](crate::api::Warning).
     ///
     /// # Examples
     ///

@@ -135,7 +135,7 @@ pub enum ClusterEvent {
     /// This bot entered a cluster, or the cluster's members changed. Carries the keys of all
     /// members.
     ///
-    /// Pass them to [`Node::set_members`](interbot::Node::set_members) to run a community inside
+    /// Pass them to [`SetMembers`](interbot::api::SetMembers) to run a community inside
     /// the cluster. [`directory`](super::Cluster::directory) has the details.
     MembersChanged(Vec<BotId>),
     /// The cluster has a new controller.

@@ -63,7 +63,7 @@ pub struct Announcement {
     pub bid_at: UnixMillis,
 }
 
-/// A CLAIMS message: 1 to [`MAX_ANNOUNCEMENTS`] announcements, sent in an envelope for all members.
+/// A CLAIMS message: 1 to `MAX_ANNOUNCEMENTS` announcements, sent in an envelope for all members.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClaimMessage(pub Vec<Announcement>);
 

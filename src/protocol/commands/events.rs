@@ -117,7 +117,7 @@ pub struct Invocation {
     pub deadline: Instant,
 }
 
-/// The result of executing an [`Invocation`].
+/// The result of executing an invocation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub enum HandlerResult {

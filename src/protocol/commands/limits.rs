@@ -5,7 +5,7 @@ use crate::util::token_bucket::Rate;
 /// Limits on the command calls that other members can make this bot serve or relay.
 ///
 /// Start from [`CommandLimits::default`] and change individual fields. A call above a limit gets
-/// the status [`Busy`](super::CallStatus::Busy), and its caller retries until the call times out.
+/// the status `Busy`, and its caller retries until the call times out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]

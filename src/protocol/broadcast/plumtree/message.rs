@@ -55,7 +55,7 @@ pub enum PlumtreeMessage {
         /// The link's mode counter, by which the two peers order concurrent mode changes. The
         /// sender increments it only if the link was lazy.
         version: ModeVersion,
-        /// Ids of the requested messages: at most [`MAX_IDS`], possibly none.
+        /// Ids of the requested messages: at most `MAX_IDS`, possibly none.
         ids: Vec<MessageId>,
     },
     /// Plumtree's PRUNE message, which makes the link lazy (it carries only message ids).
@@ -72,7 +72,7 @@ pub enum PlumtreeMessage {
     /// The first control message on a link is an IHAVE, possibly empty. A peer that never sends a
     /// control message is assumed to support only flooding (S-1).
     IHave {
-        /// Ids of the announced messages: at most [`MAX_IDS`].
+        /// Ids of the announced messages: at most `MAX_IDS`.
         ids: SmallVec<[MessageId; 2]>,
     },
 }

@@ -83,8 +83,8 @@ enum Removal {
 /// | --- | --- | --- |
 /// | values | [`get`](Self::get) | [`scan`](Self::scan) |
 /// | counters | [`counter`](Self::counter) | [`scan_counters`](Self::scan_counters) |
-/// | values on which voters agree | [`endorsed`](Self::endorsed) | [`scan_endorsed`](Self::scan_endorsed) |
-/// | who wrote what | [`provenance`](Self::provenance), [`history`](Self::history) | |
+/// | values on which voters agree | `endorsed` | `scan_endorsed` |
+/// | who wrote what | `provenance`, [`history`](Self::history) | |
 ///
 /// Writes go through the [`Node`](crate::Node), which also replicates them.
 pub struct EntryStore {
