@@ -510,7 +510,7 @@ impl Network {
                     .map(|item| item.value.clone())
                     .filter(|value| !value.is_empty());
                 self.input(bot, Input::Loaded(key, value));
-            } // The monitor reports these.
+            }
         }
     }
 

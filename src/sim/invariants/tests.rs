@@ -299,7 +299,13 @@ fn excess_links_are_found() {
         sim.configure(|options| options.overlay.children = 1);
         sim.fixed_community(names.each_ref().map(|name| &**name))
             .await;
-        sim.with_network(|net| net.bots().skip(1).for_each(|bot| net.dial(BotRef(0), bot)));
+        // An overlay closes a surplus link unless its own owner has asked for it.
+        sim.with_network(|net| {
+            for bot in net.bots().skip(1) {
+                net.dial(BotRef(0), bot);
+                net.dial(bot, BotRef(0));
+            }
+        });
         // The checker does not learn that these links were asked for.
         intercept(&sim, SECOND, |_, seen| {
             matches!(seen, SimObservation::Request(..))
@@ -401,7 +407,7 @@ fn vote_that_no_owner_gave_is_found() {
     expect(
         MembershipIsVoted,
         "that bob never gave",
-        async |sim, [ann, _, cat]| {
+        async |sim, [ann, _, _]| {
             let admission = ProposedChange::Admit {
                 bot: Network::identity_of(3).id(),
                 role: api::MemberRole::Learner,
@@ -414,8 +420,8 @@ fn vote_that_no_owner_gave_is_found() {
             intercept(sim, Duration::ZERO, |_, seen| {
                 matches!(seen, SimObservation::Request(..))
             });
-            cat.vote(1, Choice::Yes).detach();
-            sim.settle().await;
+            // Two votes of three decide.
+            sim.sleep(10 * SECOND).await;
         },
     );
 }
