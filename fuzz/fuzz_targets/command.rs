@@ -11,7 +11,10 @@ use std::alloc::System;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::{Bytes, BytesMut};
-use interbot::internal::protocol::commands::{CallId, CallTarget, CommandAction, CommandMessage, Commands, Cookie, HandlerResult, InvocationId, ShortText, CallRequest, CommandEvent, CommandName};
+use interbot::internal::protocol::commands::{
+    CallId, CallRequest, CallTarget, CommandAction, CommandEvent, CommandMessage, CommandName,
+    Commands, Cookie, HandlerResult, InvocationId, ShortText,
+};
 use interbot::{BotId, Identity, Instant, Now, UnixMillis};
 use libfuzzer_sys::fuzz_target;
 use stats_alloc::{INSTRUMENTED_SYSTEM, Region, StatsAlloc};
