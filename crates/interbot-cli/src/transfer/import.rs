@@ -24,7 +24,7 @@ const BATCH_LEN: usize = 100;
 
 #[derive(Args)]
 pub(crate) struct ImportArgs {
-    /// The namespace, such as facts
+    /// The namespace, such as facts. The chat commands use chat-facts, chat-karma and chat-bans
     namespace: String,
     /// The file, or - for standard input
     file: PathBuf,
@@ -59,9 +59,9 @@ impl ImportArgs {
             .unwrap_or(Format::Jsonl)
             .read(&text)
             .map_err(|error| {
-                error
-                    .context(self.file.display())
-                    .with_hint("nothing was written; `interbot help import` describes the formats")
+                error.context(self.file.display()).with_hint(
+                    "nothing was written; check --format, and see `interbot help import`",
+                )
             })?;
         let is_kind_guessed =
             self.default_kind().is_none() && rows.iter().any(|row| row.kind.is_none());

@@ -225,7 +225,10 @@ impl DataVerb {
                 key,
                 kind,
             }) => {
-                let missing = no_value(&namespace, &key);
+                let mut missing = no_value(&namespace, &key);
+                if Kind::existing(session, &namespace).await? == [Kind::Counter] {
+                    missing = missing.with_hint("it has counters, which can only be added to");
+                }
                 if !session
                     .request(api::Delete {
                         namespace,
