@@ -7,7 +7,7 @@
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
-use bytes::{BufMut, Bytes};
+use bytes::Bytes;
 
 use super::LinkContext;
 use crate::identity::BotId;
@@ -15,7 +15,7 @@ use crate::node::open::StartContext;
 use crate::protocol::heads::HeadVersion;
 use crate::storage;
 use crate::util::address_list::AddressList;
-use crate::wire::FixedReader;
+use crate::wire::Codec;
 
 /// Prefix of the keys of the storage items, of which there is one per voter.
 const KEY_PREFIX: &str = "voters/addresses/";
@@ -89,19 +89,10 @@ fn item_key(voter: &BotId) -> Bytes {
 }
 
 fn encode(voter: &BotId, version: HeadVersion, addresses: &AddressList) -> Vec<u8> {
-    let mut body = voter.as_bytes().to_vec();
-    body.put_u64(version.incarnation);
-    body.put_u32(version.seq);
-    body.put_slice(addresses.as_bytes());
-    body
+    [&(*voter, version).encoded()[..], addresses.as_bytes()].concat()
 }
 
 fn decode(body: &[u8]) -> Option<(BotId, (HeadVersion, AddressList))> {
-    let mut reader = FixedReader::new(body);
-    let voter = BotId::from_bytes_unchecked(*reader.array().ok()?);
-    let version = HeadVersion {
-        incarnation: reader.u64().ok()?,
-        seq: reader.u32().ok()?,
-    };
-    Some((voter, (version, AddressList::decode(reader.rest())?)))
+    let ((voter, version), addresses) = Codec::decode_prefix(body).ok()?;
+    Some((voter, (version, AddressList::decode(addresses)?)))
 }
