@@ -46,10 +46,10 @@ fn next_incarnation(wall: UnixMillis, previous: u64, random: &mut Random) -> u64
 
 /// What a bot remembers of its own HEADs across a restart (H-13).
 #[derive(Default)]
-struct StoredHead {
-    version: HeadVersion,
-    unknown_ranges: Vec<Range<HeadVersion>>,
-    rollback_detected: bool,
+pub(super) struct StoredHead {
+    pub(super) version: HeadVersion,
+    pub(super) unknown_ranges: Vec<Range<HeadVersion>>,
+    pub(super) rollback_detected: bool,
 }
 
 struct_codec!(StoredHead {

@@ -6,7 +6,9 @@ use proptest::prelude::*;
 use super::network::{HeadsSim, START, community, head, id, identity, members, relayed};
 use super::*;
 use crate::crypto::CountingCrypto;
+use crate::protocol::heads::publish::StoredHead;
 use crate::time::UnixMillis;
+use crate::wire::Codec;
 
 const INCARNATION: u64 = START << 22;
 
@@ -372,11 +374,11 @@ fn status_report_is_not_sent_before_incarnation_number_is_durable() {
 #[test]
 fn own_status_report_with_unknown_version_reveals_storage_rollback() {
     let stored = |incarnation: u64, seq: u32| {
-        crate::storage::encode_item(
-            &id(0),
-            Heads::STORAGE_KEY,
-            &[&incarnation.to_be_bytes()[..], &seq.to_be_bytes()].concat(),
-        )
+        let stored = StoredHead {
+            version: HeadVersion { incarnation, seq },
+            ..StoredHead::default()
+        };
+        crate::storage::encode_item(&id(0), Heads::STORAGE_KEY, &stored.encoded())
     };
     let known = stored(INCARNATION - 100, 3);
     for (stored, version, is_rollback) in [
