@@ -135,6 +135,7 @@ fn module_graph_is_acyclic() {
 fn no_module_imports_from_higher_layer() {
     let protocol = Path::new(crate::ROOT).join("src/protocol");
     let layer = |module: &str| match module {
+        "internal" => 6,
         "sim" => 5,
         "client" | "recording" => 4,
         "node" => 3,
