@@ -103,7 +103,11 @@ export class Api {
   /**
    * Writes up to 1,000 values, and responds when all are durable.
    *
-   * The batch is not atomic. A rejected entry is reported, and does not affect the others.
+   * The batch is not atomic. A rejected entry is reported, and does not affect the others. An
+   * entry that has expired is skipped.
+   *
+   * In a namespace of counters, each value is a 64-bit integer, and the bot adds what the total
+   * that it sees lacks of that. Increments that it has not received yet count in addition.
    */
   putBatch(params: types.PutBatchParams, options?: RequestOptions): Promise<types.BatchReport> {
     return this.#client.request("put_batch", params, options);
@@ -181,6 +185,18 @@ export class Api {
   /** Lists the namespaces that have at least one value, ordered by kind and name. */
   namespaces(options?: RequestOptions): Promise<Array<types.NamespaceInfo>> {
     return this.#client.request("namespaces", {}, options);
+  }
+
+  /**
+   * Lists the members that have not confirmed within the last 15 seconds that they have the
+   * same data as this bot, and asks them again.
+   *
+   * The response comes at once. Repeat the request until the list is empty to be sure that no
+   * member holds writes which this bot lacks, other than those of the last few seconds. In a
+   * large community, only a sample of the members is asked.
+   */
+  compareData(options?: RequestOptions): Promise<Array<types.NamedBot>> {
+    return this.#client.request("compare_data", {}, options);
   }
 
   /**

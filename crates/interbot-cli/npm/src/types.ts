@@ -829,6 +829,12 @@ export interface BatchEntry {
   value: unknown;
   /** The time at which the value expires, or `null` if it does not. */
   expires_at?: UnixMillis | null;
+  /**
+   * Dates the value back to this time, or to 0 if its age is unknown. It then loses to every
+   * later write of another member that this bot has not received yet. It still replaces what
+   * this bot has received, if the batch's mode permits. Counters ignore the date.
+   */
+  written_at?: UnixMillis | null;
 }
 
 /** The keys that a `PutBatch` may overwrite. */
@@ -849,7 +855,7 @@ export interface RejectedEntry {
 export interface BatchReport {
   /** The number of entries that were written. */
   written: number;
-  /** The keys that were skipped because of the batch's mode. */
+  /** The keys that were skipped because of the batch's mode, or because they had expired. */
   skipped: Array<string>;
   /** The entries that could not be written. */
   rejected: Array<RejectedEntry>;

@@ -269,6 +269,11 @@ class Api:
         """Writes up to 1,000 values, and responds when all are durable.
 
         The batch is not atomic. A rejected entry is reported, and does not affect the others.
+        An entry that has expired is skipped.
+
+        In a namespace of counters, each value is a 64-bit integer, and the bot adds what the
+        total that it sees lacks of that. Increments that it has not received yet count in
+        addition.
 
         Args:
             namespace: The name of the namespace: 1 to 32 lower-case ASCII letters, digits and
@@ -558,6 +563,24 @@ class Api:
             {},
             {},
             list[types.NamespaceInfo],
+        )
+        return reply
+
+    async def compare_data(
+        self,
+    ) -> list[types.NamedBot]:
+        """Lists the members that have not confirmed within the last 15 seconds that they have
+        the same data as this bot, and asks them again.
+
+        The response comes at once. Repeat the request until the list is empty to be sure that
+        no member holds writes which this bot lacks, other than those of the last few seconds.
+        In a large community, only a sample of the members is asked.
+        """
+        reply: list[types.NamedBot] = await self._client.request(
+            "compare_data",
+            {},
+            {},
+            list[types.NamedBot],
         )
         return reply
 
@@ -1684,6 +1707,7 @@ class BlockingApi(Wrapper):
     scan_endorsed = blocking(Api.scan_endorsed)
     watch_endorsed = blocking_subscription(Api.watch_endorsed)
     namespaces = blocking(Api.namespaces)
+    compare_data = blocking(Api.compare_data)
     publish = blocking(Api.publish)
     subscribe = blocking_subscription(Api.subscribe)
     send = blocking(Api.send)

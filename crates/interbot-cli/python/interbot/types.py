@@ -834,6 +834,11 @@ class BatchEntry:
     """The value, at most 65,024 bytes when encoded."""
     expires_at: UnixMillis | None = None
     """The time at which the value expires, or `None` if it does not."""
+    written_at: UnixMillis | None = None
+    """Dates the value back to this time, or to 0 if its age is unknown. It then loses to every
+    later write of another member that this bot has not received yet. It still replaces what
+    this bot has received, if the batch's mode permits. Counters ignore the date.
+    """
 
 
 WriteMode: TypeAlias = Literal["overwrite", "skip_existing", "skip_existing_and_deleted"]
@@ -857,7 +862,7 @@ class BatchReport:
     written: int
     """The number of entries that were written."""
     skipped: list[str]
-    """The keys that were skipped because of the batch's mode."""
+    """The keys that were skipped because of the batch's mode, or because they had expired."""
     rejected: list[RejectedEntry]
     """The entries that could not be written."""
 
