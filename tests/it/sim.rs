@@ -580,14 +580,27 @@ fn run_overlay(topology: Topology, adversaries: &[Attack]) -> Network {
     let mut net = Network::new(1);
     net.enable_fast_mode();
     let attack = |index: usize| Some(adversaries[index.checked_sub(9)?]);
+    let is_withholding = matches!(adversaries, [Attack::SelectiveForwarder { .. }, ..]);
     let bots = net.open_fixed_with("test", 9 + adversaries.len(), attack, move |options| {
         (options.overlay.topology, options.overlay.children) = (topology, 3);
-        add_contact(options);
+        // A bot keeps its first contact as its parent.
+        if is_withholding && options.addresses == ["8"] {
+            let adversary = Network::identity_of(9).id();
+            options.peers.push((adversary, "9".into()));
+        } else {
+            add_contact(options);
+        }
     });
     for (index, adversary) in bots[9..].iter().enumerate() {
         net.dial(*adversary, bots[index + 1]);
     }
-    net.run_for(120 * SECOND);
+    net.run_for(60 * SECOND);
+    if is_withholding {
+        let parent = net.node(bots[8]).overlay().parent();
+        assert_eq!(parent, Some(net.id(bots[9])));
+        net.dial(bots[8], bots[7]);
+    }
+    net.run_for(60 * SECOND);
     if let [Attack::DuplicateIdentity { .. }] = adversaries {
         // A clone starts later than its original.
         net.restart(bots[9]);
