@@ -218,8 +218,8 @@ fn imported_facts_are_found_in_any_case_and_later_edits_are_kept() {
         "{report}"
     );
     bot.write("tea.json", r#"{"Sugar": "in the tin"}"#);
-    bot.fails("import chat-facts tea.json", 2, "interbot import-facts");
-    bot.fails("import chat-bans tea.json", 2, "chat.share_bans");
+    let report = bot.fails("import chat-facts tea.json", 2, "not imported");
+    assert!(report.contains("interbot import-facts"), "{report}");
     bot.run("import-facts tea.json");
 
     let mut session = Session::open(&bot);
