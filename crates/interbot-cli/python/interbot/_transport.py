@@ -167,6 +167,8 @@ else:
             ours, theirs = socket.socketpair()
             with theirs, contextlib.ExitStack() as on_failure:
                 on_failure.enter_context(ours)
+                # After `socket.setdefaulttimeout`, new sockets are non-blocking, also in the child.
+                theirs.setblocking(True)
                 process = subprocess.Popen(
                     command,
                     stdin=theirs.fileno(),

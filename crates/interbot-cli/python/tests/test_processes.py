@@ -60,6 +60,16 @@ class Application(unittest.TestCase):
         self.addCleanup(bot.close)
         return bot
 
+    def test_bot_runs_in_an_application_with_a_default_socket_timeout(self) -> None:
+        application = self.start("""
+            import socket
+            socket.setdefaulttimeout(10)
+            with interbot.blocking.open("state") as bot:
+                time.sleep(0.5)
+                print(bot.counter("karma").add("tea"))
+        """)
+        self.assertEqual(self.read(application), "1")
+
     def test_asyncio_bot_closes_beside_a_process_pool(self) -> None:
         application = self.start("""
             def use_bot():
