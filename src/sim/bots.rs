@@ -10,6 +10,7 @@ use core::fmt::Display;
 use core::time::Duration;
 
 use super::adversary::{Actor, Adversary, AdversaryConfig, Attack};
+use super::contract::NodeContract;
 use super::host::RestartOutcome;
 use super::network::{BotRef, Network};
 use super::observation::{Probe, SimObservation};
@@ -244,8 +245,12 @@ impl Network {
             id: host.identity.id(),
             sink: self.probes.0.clone(),
         }));
+        let contract = Arc::new(NodeContract::default());
+        options.monitors.push(Arc::clone(&contract) as _);
         let items = host.disk.values().cloned();
-        Node::open(options, &host.identity, seed, now, items)
+        let node = Node::open(options, &host.identity, seed, now, items)?;
+        self.hosts[bot.0].cold.contract = contract;
+        Ok(node)
     }
 
     /// Runs an adversary on the host of `bot`, which must be down.
@@ -326,19 +331,41 @@ impl Network {
     /// Panics if `bot` is down or an adversary, or does not answer within an hour.
     #[track_caller]
     pub fn call<M: Method>(&mut self, bot: BotRef, request: M) -> Result<M::Output, Error> {
-        let (id, deadline) = (self.request(bot, request), self.now + CALL_TIMEOUT);
+        let id = self.request(bot, request);
+        let Some(result) = self.wait_for(bot, id, CALL_TIMEOUT) else {
+            panic!("bot {} does not answer `{}`", bot.0, M::NAME)
+        };
+        self.hosts[bot.0].cold.responses.remove(&id);
+        Ok(M::output(result?).expect("a response has the type of its request"))
+    }
+
+    /// Runs the network until `bot` has answered the [`request`](Self::request) `id`, and returns
+    /// the response, or `None` if that would take longer than `timeout`.
+    ///
+    /// If the bot crashes first, the response is an error of the kind `Stopped`.
+    pub fn wait_for(
+        &mut self,
+        bot: BotRef,
+        id: RequestId,
+        timeout: Duration,
+    ) -> Option<Result<Response, Error>> {
+        let deadline = self.now + timeout;
         loop {
-            if let Some(result) = self.hosts[bot.0].cold.responses.remove(&id) {
-                return Ok(M::output(result?).expect("a response has the type of its request"));
+            if let Some(result) = self.response(bot, id) {
+                return Some(result.clone());
             }
             if !self.is_up(bot) {
-                return Err(Error::stopped());
+                return Some(Err(Error::stopped()));
             }
-            let Some(next) = self.next_event_at().filter(|next| *next <= deadline) else {
-                panic!("bot {} does not answer `{}`", bot.0, M::NAME)
-            };
+            let next = self.next_event_at().filter(|next| *next <= deadline)?;
             self.run_until(next);
         }
+    }
+
+    /// Returns the number of requests that `bot` has not answered since its latest start.
+    #[must_use]
+    pub fn unanswered(&self, bot: BotRef) -> usize {
+        self.hosts[bot.0].cold.contract.unanswered()
     }
 
     /// Opens a subscription on `bot` now if it is up, and again at each of its later starts.

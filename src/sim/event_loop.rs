@@ -13,7 +13,7 @@ use super::network::{BotRef, Network, SimEvent};
 use super::observation::SimObservation;
 use super::random_index;
 use super::stream::{Pipe, Stream, StreamEnd};
-use crate::node::{Action, DialAddress, Input, LinkId, Output};
+use crate::node::{Action, Input, LinkId, Output};
 use crate::protocol::link::ChannelBinding;
 use crate::time::{Instant, Now, UnixMillis};
 
@@ -79,7 +79,7 @@ impl Network {
 
     fn on_write_done(&mut self, bot: usize) {
         let now = self.now;
-        if self.hosts[bot].cold.disk_full_until > now {
+        if self.is_disk_full(BotRef(bot)) {
             return;
         }
         while !self.hosts[bot].paused
@@ -122,12 +122,12 @@ impl Network {
                 .cold
                 .pending_dials
                 .iter()
-                .position(|(at, ..)| *at <= now)
+                .position(|dial| dial.done_at <= now)
             else {
                 return;
             };
-            let (_, link, to) = self.hosts[bot].cold.pending_dials.remove(index);
-            self.connect(bot, link, to);
+            let dial = self.hosts[bot].cold.pending_dials.remove(index);
+            self.finish_dial(bot, dial);
         }
     }
 
@@ -285,7 +285,7 @@ impl Network {
         }
     }
 
-    fn drop_stream_if_done(&mut self, index: usize) {
+    pub(super) fn drop_stream_if_done(&mut self, index: usize) {
         if self.streams[index]
             .as_ref()
             .is_some_and(|stream| stream.ends.iter().all(|end| !end.alive))
@@ -314,13 +314,14 @@ impl Network {
         Some(from.bot)
     }
 
-    fn connect(&mut self, from: usize, link: LinkId, to: usize) {
+    /// Opens the stream of `link`. Returns `false` if `to` cannot be reached, or refuses.
+    pub(super) fn connect(&mut self, from: usize, link: LinkId, to: usize) -> bool {
         let reachable = to < self.hosts.len()
             && self.is_reachable(from, to)
             && self.is_reachable(to, from)
             && !self.hosts[to].paused;
         let Some(accepted_link) = reachable.then(|| self.accept(to)).flatten() else {
-            return self.notify_disconnected(from, link);
+            return false;
         };
         let ends = [(from, link), (to, accepted_link)].map(|(bot, link)| StreamEnd {
             bot,
@@ -338,8 +339,7 @@ impl Network {
         self.hosts[from].streams.insert(link, index, 0);
         self.hosts[to].streams.insert(accepted_link, index, 1);
         self.drain(to);
-        self.input(from, Input::Dialled(link, ChannelBinding::None));
-        self.drain(from);
+        true
     }
 
     fn accept(&mut self, bot: usize) -> Option<LinkId> {
@@ -443,7 +443,7 @@ impl Network {
                 self.hosts[bot]
                     .cold
                     .pending_dials
-                    .retain(|(_, dialled, _)| *dialled != link);
+                    .retain(|dial| dial.link != link);
                 let Some((index, side)) = self.hosts[bot].streams.remove(link) else {
                     return;
                 };
@@ -462,22 +462,7 @@ impl Network {
             }
             Action::Dial {
                 link, addresses, ..
-            } => {
-                let resolve = |DialAddress { address, .. }: DialAddress| {
-                    let index = address.split('/').next()?.parse().ok();
-                    index
-                        .filter(|to| *to < self.hosts.len() && self.address(BotRef(*to)) == address)
-                };
-                // Outdated or unknown addresses map to an invalid index, so the dial fails.
-                let to = addresses
-                    .into_iter()
-                    .find_map(resolve)
-                    .unwrap_or(usize::MAX);
-                let latency = self.path_between(bot, to).latency;
-                let at = now + latency.sample(&mut self.rng);
-                self.hosts[bot].cold.pending_dials.push((at, link, to));
-                self.schedule(at, SimEvent::dial_done(bot));
-            }
+            } => self.start_dial(bot, link, addresses),
             Action::PauseReading { link } => self.set_paused(bot, link, true),
             Action::ResumeReading { link } => self.set_paused(bot, link, false),
             Action::Persist { id, item } => {
@@ -496,21 +481,13 @@ impl Network {
                     self.input(bot, Input::Persisted(id));
                 }
             }
-            Action::Load { key } => {
-                // A load sees the latest write, even if that is not yet durable.
-                let cold = &self.hosts[bot].cold;
-                let newest = cold
-                    .pending_writes
-                    .iter()
-                    .rev()
-                    .map(|(.., item)| item)
-                    .find(|item| item.key == key);
-                let item = newest.or_else(|| cold.disk.get(&key[..]));
-                let value = item
-                    .map(|item| item.value.clone())
-                    .filter(|value| !value.is_empty());
-                self.input(bot, Input::Loaded(key, value));
-            }
+            Action::Load { key } => match &mut self.hosts[bot].cold.stalled_loads {
+                Some(loads) => loads.push(key),
+                None => {
+                    let value = self.hosts[bot].load(&key);
+                    self.input(bot, Input::Loaded(key, value));
+                }
+            },
         }
     }
 
@@ -521,7 +498,6 @@ impl Network {
         }
         let (at, host) = (self.now, &mut self.hosts[bot].cold);
         match observation {
-            SimObservation::Stopped => self.power_off(bot),
             SimObservation::Response(id, result) => {
                 host.responses.insert(id, result);
             }

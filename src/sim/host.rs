@@ -2,17 +2,22 @@
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::string::String;
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::time::Duration;
 
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::adversary::{Actor, Attack};
 use super::bots::{Delivered, OptionsHook};
 use super::clock::SimClock;
+use super::contract::NodeContract;
+use super::routes::PendingDial;
 use crate::api::{Error, Request, RequestId, Response};
 use crate::identity::Identity;
-use crate::node::{Event, LinkId, Node, PersistId, StorageItem};
+use crate::node::{DialAddress, Event, LinkId, Node, PersistId, StorageItem};
 use crate::time::Instant;
 
 /// When an injected crash happens, relative to the simulated node's next disk write.
@@ -78,8 +83,15 @@ pub(super) struct HostColdState {
     pub(super) address_changes: u32,
     /// The writes that are not durable yet, in order, each with its completion time.
     pub(super) pending_writes: Vec<(Instant, PersistId, StorageItem)>,
-    /// The dials in progress, each as completion time, link and index of the target.
-    pub(super) pending_dials: Vec<(Instant, LinkId, usize)>,
+    /// The keys of the loads that wait for a stalled disk, or `None` if it is not stalled.
+    pub(super) stalled_loads: Option<Vec<Bytes>>,
+    pub(super) pending_dials: Vec<PendingDial>,
+    /// The prefixes of the addresses that the host can dial, or `None` if it can dial all.
+    pub(super) transports: Option<Vec<String>>,
+    /// The dials since the latest start.
+    pub(super) dials: Vec<Vec<DialAddress>>,
+    /// Checks the latest run of the node.
+    pub(super) contract: Arc<NodeContract>,
     pub(super) paused_until: Instant,
     pub(super) crash_at: Option<FaultPoint>,
     /// The offset of the wall clock from the true time, in milliseconds.
@@ -108,7 +120,11 @@ impl SimHost {
             disk_full_until: Instant::ZERO,
             address_changes: 0,
             pending_writes: Vec::new(),
+            stalled_loads: None,
             pending_dials: Vec::new(),
+            transports: None,
+            dials: Vec::new(),
+            contract: Arc::default(),
             paused_until: Instant::ZERO,
             crash_at: None,
             clock_offset_ms: 0,
@@ -146,9 +162,18 @@ impl SimHost {
         self.streams = StreamTable::default();
         self.paused = false;
         self.cold.pending_writes.clear();
+        self.cold.stalled_loads = None;
         self.cold.pending_dials.clear();
         self.cold.paused_until = Instant::ZERO;
         self.cold.crash_at = None;
+    }
+
+    /// Returns the latest value that was written for `key`, even if that is not yet durable.
+    pub(super) fn load(&self, key: &[u8]) -> Option<Bytes> {
+        let mut pending = self.cold.pending_writes.iter().rev().map(|(.., item)| item);
+        let newest = pending.find(|item| item.key == key);
+        let item = newest.or_else(|| self.cold.disk.get(key))?;
+        Some(item.value.clone()).filter(|value| !value.is_empty())
     }
 
     /// Writes a storage item to the simulated disk, with its value truncated to `len` bytes to
@@ -185,6 +210,10 @@ impl StreamTable {
         let index = self.find(link).ok()?;
         let (_, stream, side) = self.0.remove(index);
         Some((stream, side))
+    }
+
+    pub(super) fn links(&self) -> impl Iterator<Item = LinkId> {
+        self.0.iter().map(|(link, ..)| *link)
     }
 
     pub(super) fn into_streams(self) -> impl Iterator<Item = (usize, usize)> {

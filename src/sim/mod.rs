@@ -74,7 +74,8 @@
 //! # Driving a network by hand
 //!
 //! A [`Network`] runs only when it is told to. In between, a test sends requests and injects
-//! faults. It is the engine under [`Sim`], and does not check the invariants itself.
+//! faults. It is the engine under [`Sim`]. Of the library's promises it checks only that each
+//! request is answered once, and that a node which stops leaves nothing open.
 //!
 //! ```
 //! use std::time::Duration;
@@ -103,8 +104,8 @@
 //!
 //! | Component | Model | Faults |
 //! | --- | --- | --- |
-//! | Network | ordered streams with [latency, bandwidth and backpressure](PathConfig) | partitions, one-way blocks, resets, address changes |
-//! | Disk | key-value store whose writes complete in order after a delay | lost and torn writes, full disk, restore from backup, total loss |
+//! | Network | ordered streams with [latency, bandwidth and backpressure](PathConfig) | partitions, one-way blocks, resets, address changes, [wrong routes](AddressRoute) |
+//! | Disk | key-value store whose writes complete in order after a delay | lost and torn writes, full or stalled disk, restore from backup, total loss |
 //! | Clocks | a monotonic and a wall clock per host | jumps, drift, offsets |
 //! | Process | one node and its application, which take no CPU time | crashes at each [`FaultPoint`], pauses, restarts |
 //! | Members | a static list, or join/leave voting | Byzantine [`Attack`]s |
@@ -126,6 +127,7 @@ mod app;
 mod bots;
 mod clock;
 mod conformance;
+mod contract;
 mod event_loop;
 #[cfg(feature = "arbitrary")]
 mod fuzz;
@@ -135,6 +137,7 @@ mod network;
 mod observation;
 mod panics;
 mod path;
+mod routes;
 #[cfg(feature = "proptest")]
 pub mod strategies;
 mod stream;
@@ -154,6 +157,7 @@ pub use host::{FaultPoint, RestartOutcome};
 pub use invariants::{Invariant, Violation};
 pub use network::{BotRef, Network};
 pub use path::{Latency, PathConfig};
+pub use routes::AddressRoute;
 
 pub use crate::crypto::InsecureCrypto;
 use crate::crypto::Random;

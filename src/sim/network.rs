@@ -15,6 +15,7 @@ use super::adversary::{Actor, Adversary, Attack};
 use super::host::{FaultPoint, SimHost};
 use super::observation::{BotObservation, SimObservation};
 use super::path::{Latency, PathConfig};
+use super::routes::AddressRoute;
 use super::stream::Stream;
 use crate::api::{self, Json, RequestId};
 use crate::crypto::{CryptoProvider, InsecureCrypto, Random};
@@ -112,6 +113,8 @@ pub struct Network {
     pub(super) queue: BinaryHeap<Reverse<(Instant, SimEvent)>>,
     pub(super) default_path: PathConfig,
     paths: BTreeMap<(usize, usize), PathConfig>,
+    /// The addresses whose route is not the default.
+    pub(super) routes: BTreeMap<String, AddressRoute>,
     pub(super) disk_latency: Latency,
     /// The partition number of each bot. Only bots with the same number can communicate.
     partitions: Vec<usize>,
@@ -152,6 +155,7 @@ impl Network {
             queue: BinaryHeap::new(),
             default_path: PathConfig::default(),
             paths: BTreeMap::new(),
+            routes: BTreeMap::new(),
             disk_latency: Latency::Fixed { ms: 1 },
             partitions: Vec::new(),
             blocked: BTreeSet::new(),
@@ -237,9 +241,9 @@ impl Network {
         self.split_reads = false;
     }
 
-    /// Adds a host that has a key and an empty disk, but no node until
-    /// [`power_on`](Self::power_on).
-    pub(super) fn add_stopped_host(&mut self) -> BotRef {
+    /// Adds a bot that is down and has an empty disk. To start it, [`reconfigure`](Self::reconfigure)
+    /// and [`restart`](Self::restart) it.
+    pub fn add_stopped_host(&mut self) -> BotRef {
         let index = self.hosts.len();
         self.index_by_id.insert(identity(index).id(), index);
         self.hosts.push(SimHost::new(identity(index)));
@@ -253,6 +257,7 @@ impl Network {
         host.actor = Some(actor);
         host.cold.crash_at = None;
         host.cold.responses.clear();
+        host.cold.dials.clear();
         self.disturb();
         self.drain(bot);
     }
@@ -281,7 +286,8 @@ impl Network {
     /// Returns `true` if `bot` is honest and has not crashed or stopped.
     #[must_use]
     pub fn is_up(&self, bot: BotRef) -> bool {
-        matches!(self.hosts[bot.0].actor, Some(Actor::Node(_)))
+        let host = &self.hosts[bot.0];
+        matches!(host.actor, Some(Actor::Node(_))) && !host.cold.contract.has_stopped()
     }
 
     /// Returns the attack that `bot` carries out, or `None` if it is honest.
@@ -408,6 +414,35 @@ impl Network {
         }
     }
 
+    /// Makes the open connections of `bot` lose all bytes from now on, without telling either end.
+    /// That is what a change of its IP address does.
+    pub fn drop_packets(&mut self, bot: BotRef) {
+        self.disturb();
+        for (index, _) in core::mem::take(&mut self.hosts[bot.0].streams).into_streams() {
+            let Some(stream) = &mut self.streams[index] else {
+                continue;
+            };
+            for end in stream.ends.iter_mut().filter(|end| end.alive) {
+                end.alive = false;
+                self.hosts[end.bot].streams.remove(end.link);
+            }
+            self.drop_stream_if_done(index);
+        }
+    }
+
+    /// Returns the links for which the host of `bot` has an open connection.
+    #[doc(hidden)]
+    pub fn connections(&self, bot: BotRef) -> impl Iterator<Item = LinkId> {
+        self.hosts[bot.0].streams.links()
+    }
+
+    /// Passes `input` to `bot` as if its host had produced it, whether or not that is possible.
+    #[doc(hidden)]
+    pub fn inject(&mut self, bot: BotRef, input: Input) {
+        self.input(bot.0, input);
+        self.drain(bot.0);
+    }
+
     /// Returns `true` if `stream` exists, and neither of its hosts is paused. A paused host could
     /// not be notified of a reset.
     fn is_breakable(&self, stream: usize) -> bool {
@@ -530,6 +565,38 @@ impl Network {
         let until = self.now + duration;
         self.hosts[bot.0].cold.disk_full_until = until;
         self.schedule(until, SimEvent::write_done(bot.0));
+    }
+
+    /// Stalls the disk of `bot`, or ends the stall. In between, no write becomes durable and no load
+    /// completes. A crash also ends it.
+    pub fn set_disk_stalled(&mut self, bot: BotRef, is_stalled: bool) {
+        self.disturb();
+        let stalled_loads = &mut self.hosts[bot.0].cold.stalled_loads;
+        if is_stalled {
+            stalled_loads.get_or_insert_default();
+            return;
+        }
+        // In reverse, because a host may complete loads in any order.
+        for key in stalled_loads.take().into_iter().flatten().rev() {
+            let value = self.hosts[bot.0].load(&key);
+            self.inject(bot, Input::Loaded(key, value));
+        }
+        self.schedule(self.now, SimEvent::write_done(bot.0));
+    }
+
+    /// Returns the number of loads of `bot` that wait for its stalled disk.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn stalled_loads(&self, bot: BotRef) -> usize {
+        let loads = self.hosts[bot.0].cold.stalled_loads.as_ref();
+        loads.map_or(0, Vec::len)
+    }
+
+    /// Writes `item` to the disk of `bot` without telling its node. An empty value deletes the key.
+    #[doc(hidden)]
+    pub fn overwrite_item(&mut self, bot: BotRef, item: StorageItem) {
+        self.hosts[bot.0].store(item, usize::MAX);
+        self.observe(bot.0, SimObservation::StorageLost);
     }
 
     /// Deletes the storage items of `bot` whose keys start with `prefix`.
@@ -682,8 +749,10 @@ impl Network {
         !self.hosts[bot.0].cold.pending_writes.is_empty()
     }
 
+    /// Returns `true` if no write of `bot` can complete at present.
     pub(super) fn is_disk_full(&self, bot: BotRef) -> bool {
-        self.hosts[bot.0].cold.disk_full_until > self.now
+        let host = &self.hosts[bot.0].cold;
+        host.disk_full_until > self.now || host.stalled_loads.is_some()
     }
 
     /// Notes that a fault begins or ends.

@@ -167,8 +167,8 @@ const STD_ALLOWLIST: &[(&str, &[&str])] = &[
         &["use std::sync::{Mutex, MutexGuard, PoisonError};"],
     ),
     (
-        "src/sim/fuzz/hostile_host.rs",
-        &["use std::sync::{Mutex, PoisonError};"],
+        "src/sim/contract.rs",
+        &["use std::sync::{Mutex, MutexGuard, PoisonError};"],
     ),
     // A failure names its test and the location of the panic, and an environment variable replays
     // it.

@@ -387,7 +387,9 @@ impl Adversary {
         match input {
             Input::Dialled(link, binding) => self.handle_dialled(now, link, binding),
             Input::Bytes(link, bytes) => self.handle_bytes(now, link, &bytes),
-            Input::Disconnected(link) => self.close_link(now, link, CloseReason::Disconnected),
+            Input::Disconnected(link) | Input::Failed(link, _) | Input::Unsupported(link, _) => {
+                self.close_link(now, link, CloseReason::Disconnected);
+            }
             Input::Timeout => self.handle_timeout(now),
             Input::ShutDown => self.shut_down(now),
             _ => {}

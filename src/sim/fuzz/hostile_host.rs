@@ -1,17 +1,14 @@
 //! A harness that calls a node with any sequence of inputs and requests.
 
-use alloc::collections::BTreeSet;
-use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::time::Duration;
-use std::sync::{Mutex, PoisonError};
 
 use arbitrary::Arbitrary;
 
 use super::targets::RequestTargets;
-use crate::api::{self, Error, Json, Request, RequestId};
+use crate::api::{self, Error, Json, Request};
 use crate::client::{Bot, Command};
-use crate::node::{Action, Input, Monitor, Node, Output};
+use crate::node::{Input, Node, Output};
 use crate::sim::{Sim, SimFailure};
 use crate::time::Now;
 
@@ -63,7 +60,6 @@ impl HostileHost {
     /// one, or cannot restart from its stored state.
     pub fn run(&self) -> Result<(), SimFailure> {
         Sim::try_run(0, async |sim| {
-            sim.configure(|options| options.monitors.push(Arc::new(ResponseCounter::default())));
             let targets = RequestTargets::observe(&sim);
             sim.on_start(application);
             let [ann, bob] = if self.is_voting {
@@ -148,33 +144,4 @@ async fn application(bot: Bot) -> Result<(), Error> {
     let _ = bot.per_author("each").put("key", &small).await;
     let _ = bot.counter("count").add("key", 1).await;
     bot.stopped().await
-}
-
-/// Checks that one run of a node responds exactly once to each request.
-#[derive(Debug, Default)]
-struct ResponseCounter(Mutex<(usize, BTreeSet<RequestId>)>);
-
-impl Monitor for ResponseCounter {
-    fn on_input(&self, _: Now, input: &Input) {
-        if let Input::Request(_) = input {
-            self.0.lock().unwrap_or_else(PoisonError::into_inner).0 += 1;
-        }
-    }
-
-    fn on_output(&self, output: &Output) {
-        let (requests, answered) = &mut *self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        match output {
-            Output::Do(Action::Respond { id, .. }) => {
-                assert!(answered.insert(*id), "{id:?} was answered twice");
-            }
-            Output::Do(Action::Stopped) => {
-                assert_eq!(
-                    answered.len(),
-                    *requests,
-                    "stopped with unanswered requests"
-                );
-            }
-            _ => {}
-        }
-    }
 }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use interbot::api::{self, ErrorKind, Event, LinkState};
 use interbot::overlay::{OverlayConfig, Topology};
+use interbot::sim::AddressRoute;
 use interbot::{Input, LinkPath, Start};
 
 use super::harness::*;
@@ -25,6 +26,14 @@ fn open_links(hosts: &mut Hosts, bot: usize) -> Vec<api::Peer> {
     peers
 }
 
+/// Returns the number of dials of `bot` that had no address with `scheme`.
+fn dials_without(hosts: &Hosts, bot: usize, scheme: &str) -> usize {
+    let dials = hosts.net.dials(at(bot)).iter();
+    dials
+        .filter(|all| !all.iter().any(|one| one.address.starts_with(scheme)))
+        .count()
+}
+
 fn set_addresses(hosts: &mut Hosts, bot: usize, addresses: &[&str]) {
     let addresses = addresses.iter().map(ToString::to_string).collect();
     hosts.ok(bot, api::SetAddresses { addresses });
@@ -34,7 +43,9 @@ fn set_addresses(hosts: &mut Hosts, bot: usize, addresses: &[&str]) {
 fn applicant_joins_at_the_last_of_four_long_addresses() {
     let mut hosts = Hosts::founder();
     let addresses = ["a", "b", "c", "d"].map(|letter| letter.repeat(190));
-    hosts.routes.insert(addresses[3].clone(), Route::To(ANN));
+    hosts
+        .net
+        .set_route(addresses[3].clone(), AddressRoute::To(at(ANN)));
     set_addresses(&mut hosts, ANN, &addresses.each_ref().map(String::as_str));
     let invitation = hosts.ok(ANN, api::Invite::default());
     hosts.start(BOB, join(&invitation));
@@ -82,10 +93,10 @@ fn dial_has_the_owners_addresses_as_trusted_and_the_signed_ones_as_untrusted() {
     hosts.crash(ANN);
     // The second round of dials follows a restart, and uses the stored address book.
     for _ in 0..2 {
-        hosts.hosts[BOB].dials.clear();
+        let earlier = hosts.dials(BOB).len();
         hosts.run(10 * SECOND);
         let expected = [("ann".into(), false), ("far".into(), true)];
-        assert_eq!(hosts.hosts[BOB].dials[..2], expected);
+        assert_eq!(hosts.dials(BOB)[earlier..][..2], expected);
         hosts.ok(BOB, api::Stop {});
         start(&mut hosts, BOB, 2, &[], &[]);
     }
@@ -94,13 +105,13 @@ fn dial_has_the_owners_addresses_as_trusted_and_the_signed_ones_as_untrusted() {
 #[test]
 fn addresses_that_answer_first_but_fail_the_handshake_do_not_starve_the_right_one() {
     let mut hosts = Hosts::default();
-    hosts.routes.insert("silent".into(), Route::Silent);
+    hosts.net.set_route("silent", AddressRoute::Silent);
     start(&mut hosts, ANN, 3, &[], &[]);
     // Cat belongs to another community, and has Ann's private address at Bob's site.
     hosts.start(CAT, create());
     start(&mut hosts, BOB, 3, &[], &["ann", "cat", "silent"]);
     hosts.run(30 * SECOND);
-    assert_eq!(hosts.hosts[BOB].dials[0].0, "silent");
+    assert_eq!(hosts.dials(BOB)[0].0, "silent");
     assert_eq!(
         open_links(&mut hosts, BOB)[0].address.as_deref(),
         Some("ann")
@@ -110,11 +121,11 @@ fn addresses_that_answer_first_but_fail_the_handshake_do_not_starve_the_right_on
 #[test]
 fn address_that_failed_a_handshake_is_retried_when_the_others_are_unreachable() {
     let mut hosts = Hosts::default();
-    hosts.routes.insert("new".into(), Route::Silent);
+    hosts.net.set_route("new", AddressRoute::Silent);
     start(&mut hosts, ANN, 2, &[], &[]);
     start(&mut hosts, BOB, 2, &[], &["dead", "new"]);
     hosts.run(SECOND);
-    hosts.routes.insert("new".into(), Route::To(ANN));
+    hosts.net.set_route("new", AddressRoute::To(at(ANN)));
     hosts.run(30 * SECOND);
     assert_eq!(
         open_links(&mut hosts, BOB)[0].address.as_deref(),
@@ -135,15 +146,15 @@ fn members_with_different_transports_stay_connected_without_retries_or_events() 
         let mut hosts = Hosts::default();
         for (bot, schemes) in SCHEMES.into_iter().enumerate() {
             let urls = |of: usize| schemes.iter().map(move |scheme| format!("{scheme}://{of}"));
-            hosts
-                .routes
-                .extend(urls(bot).map(|url| (url, Route::To(bot))));
+            for url in urls(bot) {
+                hosts.net.set_route(url, AddressRoute::To(at(bot)));
+            }
             let mut options = options(bot, fixed(SCHEMES.len()));
             options.addresses = urls(bot).collect();
             options.peers = urls(ANN).map(|url| (id(ANN), url)).collect();
             options.overlay = OverlayConfig::new(topology, None, 8);
             hosts.open(bot, options).expect("the options are valid");
-            hosts.hosts[bot].schemes = Some(schemes);
+            hosts.net.set_transports(at(bot), schemes);
         }
         let events = hosts.subscribe(CAT, api::Events {});
         hosts.run(60 * SECOND);
@@ -154,7 +165,11 @@ fn members_with_different_transports_stay_connected_without_retries_or_events() 
         hosts.run(5 * SECOND);
         for bot in CAT..SCHEMES.len() {
             assert_eq!(hosts.value(bot, "tea"), Some(json("hot")), "{topology:?}");
-            assert_eq!(hosts.hosts[bot].unsupported_dials, 2, "{topology:?}");
+            assert_eq!(
+                dials_without(&hosts, bot, SCHEMES[bot][0]),
+                2,
+                "{topology:?}"
+            );
         }
         let is_about_other_transport = |event: &Event| matches!(event, Event::LinkDown { peer, .. } if ![id(ANN), id(BOB)].contains(&peer.id));
         assert!(
@@ -169,14 +184,14 @@ fn members_with_different_transports_stay_connected_without_retries_or_events() 
 #[test]
 fn member_that_adds_a_supported_address_is_dialled_again() {
     let mut hosts = Hosts::default();
-    hosts.routes.insert("tcp://bob".into(), Route::To(BOB));
-    hosts.routes.insert("tcp://ann".into(), Route::To(ANN));
+    hosts.net.set_route("tcp://bob", AddressRoute::To(at(BOB)));
+    hosts.net.set_route("tcp://ann", AddressRoute::To(at(ANN)));
     start(&mut hosts, ANN, 3, &["tcp://ann"], &[]);
     start(&mut hosts, BOB, 3, &["ws://bob"], &["tcp://ann"]);
     start(&mut hosts, CAT, 3, &[], &["tcp://ann"]);
-    hosts.hosts[CAT].schemes = Some(&["tcp"]);
+    hosts.net.set_transports(at(CAT), &["tcp"]);
     hosts.run(120 * SECOND);
-    assert_eq!(hosts.hosts[CAT].unsupported_dials, 1);
+    assert_eq!(dials_without(&hosts, CAT, "tcp"), 1);
     set_addresses(&mut hosts, BOB, &["ws://bob", "tcp://bob"]);
     hosts.run(5 * SECOND);
     hosts.crash(ANN);
@@ -188,7 +203,7 @@ fn member_that_adds_a_supported_address_is_dialled_again() {
 fn connect_to_an_unsupported_address_fails_with_the_cause() {
     let mut hosts = Hosts::default();
     hosts.start(ANN, fixed(2));
-    hosts.hosts[ANN].schemes = Some(&["tcp"]);
+    hosts.net.set_transports(at(ANN), &["tcp"]);
     let (member, address) = ("bob".into(), "gopher://bob".into());
     let error = hosts.error(ANN, api::Connect { member, address });
     assert_eq!(error.message, "cannot connect to bob: no transport");
@@ -200,11 +215,11 @@ fn pinned_member_that_has_moved_is_dialled_at_its_signed_address() {
     let (member, address) = ("bob".into(), "bob".into());
     hosts.ok(CAT, api::Connect { member, address });
     hosts.crash(BOB);
-    hosts.routes.insert("bob".into(), Route::Refused);
+    hosts.net.set_route("bob", AddressRoute::Refused);
     // By now Cat's backoff lasts minutes.
     hosts.run(1_200 * SECOND);
-    hosts.routes.insert("moved".into(), Route::To(BOB));
-    hosts.routes.insert("cat".into(), Route::Refused);
+    hosts.net.set_route("moved", AddressRoute::To(at(BOB)));
+    hosts.net.set_route("cat", AddressRoute::Refused);
     start(&mut hosts, BOB, 3, &["moved"], &[]);
     hosts.run(5 * SECOND);
     let links = open_links(&mut hosts, CAT);
@@ -231,9 +246,11 @@ fn link_is_back_within_23_s_of_an_address_change_at_either_end() {
             hosts.ok(BOB, api::Connect { member, address });
         }
         hosts.run((100 + idle_s) * SECOND);
-        hosts.drop_packets(mover);
-        hosts.routes.insert(named(mover).name, Route::Refused);
-        hosts.routes.insert("moved".into(), Route::To(mover));
+        hosts.net.drop_packets(at(mover));
+        hosts
+            .net
+            .set_route(named(mover).name, AddressRoute::Refused);
+        hosts.net.set_route("moved", AddressRoute::To(at(mover)));
         set_addresses(&mut hosts, mover, &["moved"]);
         hosts.run(23 * SECOND);
         let links = open_links(&mut hosts, mover);
@@ -260,12 +277,12 @@ fn peer_shows_the_path_that_the_host_has_last_reported() {
     hosts.ok(BOB, api::Connect { member, address });
     let mut path = LinkPath::new("iroh");
     (path.is_relayed, path.round_trip) = (true, Some(Duration::from_millis(42)));
-    let link = *hosts.hosts[BOB]
-        .links
-        .keys()
+    let link = hosts
+        .net
+        .connections(at(BOB))
         .next()
         .expect("there is a link");
-    hosts.input(BOB, Input::Path(link, path));
+    hosts.net.inject(at(BOB), Input::Path(link, path));
     let peer = open_links(&mut hosts, BOB).remove(0);
     assert_eq!(
         (

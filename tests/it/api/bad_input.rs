@@ -287,16 +287,22 @@ fn impossible_inputs_are_ignored() {
     let mut hosts = Hosts::fixed(2);
     for link in (0..4).chain([u64::MAX]).map(LinkId) {
         for _ in 0..2 {
-            hosts.input(ANN, Input::Written(link, usize::MAX));
+            hosts.net.inject(at(ANN), Input::Written(link, usize::MAX));
         }
     }
-    hosts.input(ANN, Input::Failed(LinkId(u64::MAX), String::new()));
-    hosts.input(ANN, Input::Loaded("unknown".into(), None));
-    hosts.hosts[ANN].is_storage_paused = true;
+    hosts
+        .net
+        .inject(at(ANN), Input::Failed(LinkId(u64::MAX), String::new()));
+    hosts
+        .net
+        .inject(at(ANN), Input::Loaded("unknown".into(), None));
+    hosts.net.set_disk_stalled(at(ANN), true);
     let write = hosts.send(ANN, put("tea", json("hot")));
-    hosts.input(ANN, Input::Persisted(PersistId(u64::MAX)));
+    hosts
+        .net
+        .inject(at(ANN), Input::Persisted(PersistId(u64::MAX)));
     assert_eq!(hosts.response(ANN, write), None);
-    hosts.hosts[ANN].is_storage_paused = false;
+    hosts.net.set_disk_stalled(at(ANN), false);
     hosts.ok(ANN, publish("", json("hello")));
     assert_eq!(hosts.value(BOB, "tea"), Some(json("hot")));
 }
@@ -304,7 +310,7 @@ fn impossible_inputs_are_ignored() {
 #[test]
 fn extreme_wall_clock_causes_no_panic() {
     let mut hosts = Hosts::pair();
-    hosts.hosts[ANN].clock_offset_ms = u64::MAX;
+    hosts.net.set_clock_offset(at(ANN), i64::MAX);
     for request in valid_requests() {
         hosts.send(ANN, request);
         hosts.run(SECOND);
@@ -340,7 +346,7 @@ fn flood_of_requests_or_subscriptions_is_limited() {
 enum Step {
     Request(usize, Box<Request>),
     Wait(u32),
-    ToggleStorage(usize),
+    StallDisk(usize, bool),
 }
 
 fn step() -> impl Strategy<Value = Step> {
@@ -353,14 +359,14 @@ fn step() -> impl Strategy<Value = Step> {
     prop_oneof![
         8 => (0..2_usize, request).prop_map(|(bot, request)| Step::Request(bot, Box::new(request))),
         2 => (0..3_u32).prop_map(Step::Wait),
-        1 => (0..2_usize).prop_map(Step::ToggleStorage),
+        1 => (0..2_usize, any::<bool>()).prop_map(|(bot, is_stalled)| Step::StallDisk(bot, is_stalled)),
     ]
 }
 
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(48))]
 
-    /// The hosts check that no request is answered twice, and that no subscription is left open.
+    /// The network checks that no request is answered twice, and that no subscription is left open.
     #[test]
     fn every_request_is_answered_exactly_once(steps in proptest::collection::vec(step(), 0..50)) {
         let mut hosts = Hosts::founder();
@@ -372,14 +378,14 @@ proptest! {
                     hosts.send(bot, *request);
                 }
                 Step::Wait(seconds) => hosts.run(seconds * SECOND),
-                Step::ToggleStorage(bot) => hosts.hosts[bot].is_storage_paused ^= true,
+                Step::StallDisk(bot, is_stalled) => hosts.net.set_disk_stalled(at(bot), is_stalled),
             }
         }
         for bot in [ANN, BOB] {
-            hosts.hosts[bot].is_storage_paused = false;
+            hosts.net.set_disk_stalled(at(bot), false);
             hosts.send(bot, api::Stop {});
             hosts.run(6 * SECOND);
-            prop_assert_eq!((hosts.unanswered(bot), hosts.hosts[bot].has_stopped), (0, true));
+            prop_assert_eq!((hosts.unanswered(bot), hosts.has_stopped(bot)), (0, true));
         }
     }
 }

@@ -39,18 +39,14 @@ fn scan(hosts: &mut Hosts, kind: MergeKind, limit: Option<u32>) -> Vec<Vec<api::
 }
 
 fn corrupt_blobs(hosts: &mut Hosts, bot: usize) {
-    for (key, value) in &mut hosts.hosts[bot].disk {
-        if key.starts_with(StorageItem::BLOB_PREFIX.as_bytes()) {
-            *value = value.slice(1..);
-        }
-    }
+    hosts.corrupt(bot, StorageItem::BLOB_PREFIX.as_bytes());
 }
 
 #[test]
 fn write_is_answered_only_when_durable() {
     let mut hosts = Hosts::founder();
     hosts.ok(ANN, put("milk", json("cold")));
-    hosts.hosts[ANN].is_storage_paused = true;
+    hosts.net.set_disk_stalled(at(ANN), true);
     hosts.send(ANN, put("tea", json("hot")));
     hosts.send(
         ANN,
@@ -73,7 +69,7 @@ fn write_is_answered_only_when_durable() {
     hosts.run(30 * SECOND);
     assert_eq!(hosts.unanswered(ANN), 5);
 
-    hosts.hosts[ANN].is_storage_paused = false;
+    hosts.net.set_disk_stalled(at(ANN), false);
     assert_eq!(hosts.unanswered(ANN), 0);
     hosts.start(ANN, Start::Resume);
     let values = ["tea", "milk", "coffee"].map(|key| hosts.value(ANN, key));
@@ -95,7 +91,7 @@ fn write_behind_crowded_output_queue_is_answered_only_when_durable() {
 #[test]
 fn entry_has_author_time_and_expiry_on_every_member() {
     let mut hosts = Hosts::fixed(2);
-    let wall = hosts.clocks(ANN).wall;
+    let wall = hosts.ok(ANN, api::GetTime {}).wall;
     hosts.ok(
         ANN,
         api::Put {

@@ -73,6 +73,8 @@ fn third_bot_is_invited_by_second_and_voted_in() {
         format!("This bot votes yes on proposal 2: {summary}.")
     );
     assert_eq!(hosts.failure(CAT, ready), None);
+    // Cat is ready as a learner. A later block promotes her.
+    hosts.run(SECOND);
 
     let events = hosts.events(ANN, events);
     let names = events
@@ -147,9 +149,9 @@ fn receipt_without_quorum_is_pending_and_its_result_follows_a_restart() {
     let mut hosts = Hosts::pair();
     hosts.run(10 * SECOND);
     hosts.crash(BOB);
-    let started = hosts.now;
+    let started = hosts.net.now();
     let receipt = hosts.ok(ANN, amendment());
-    assert_eq!((receipt.proposal, hosts.now), (None, started));
+    assert_eq!((receipt.proposal, hosts.net.now()), (None, started));
     assert_eq!(
         hosts.error(ANN, api::Invite::default()).kind,
         ErrorKind::NoQuorum

@@ -47,7 +47,7 @@ fn posts_wait_under_backpressure_in_order_and_can_be_cancelled() {
     let mut hosts = Hosts::fixed(2);
     let subscription = hosts.subscribe(BOB, api::Subscribe::default());
     let body = |index: usize| json(&format!("{index:060000}"));
-    hosts.hosts[ANN].is_storage_paused = true;
+    hosts.net.set_disk_stalled(at(ANN), true);
     // This is more than the rate limit allows at once.
     let requests: Vec<_> = (0..120)
         .map(|index| hosts.send(ANN, publish("", body(index))))
@@ -61,7 +61,7 @@ fn posts_wait_under_backpressure_in_order_and_can_be_cancelled() {
         },
     );
 
-    hosts.hosts[ANN].is_storage_paused = false;
+    hosts.net.set_disk_stalled(at(ANN), false);
     for (index, request) in requests.into_iter().enumerate() {
         assert_eq!(
             hosts.failure(ANN, request),
@@ -82,9 +82,9 @@ fn post_right_after_start_waits_at_most_five_seconds_for_a_link() {
     let mut hosts = Hosts::fixed(2);
     hosts.crash(BOB);
     hosts.start(ANN, Start::Resume);
-    let started = hosts.now;
+    let started = hosts.net.now();
     hosts.ok(ANN, publish("", json("hello")));
-    assert_eq!(hosts.now.since(started), 5 * SECOND);
+    assert_eq!(hosts.net.now().since(started), 5 * SECOND);
 }
 
 #[test]

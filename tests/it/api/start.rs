@@ -14,14 +14,6 @@ fn open_error(hosts: &mut Hosts, bot: usize, start: Start) -> ErrorKind {
         .kind
 }
 
-fn corrupt(hosts: &mut Hosts, bot: usize, key: &[u8]) {
-    let value = hosts.hosts[bot]
-        .disk
-        .get_mut(key)
-        .expect("the item is stored");
-    *value = value.slice(1..);
-}
-
 #[test]
 fn resume_without_stored_state_fails() {
     assert_eq!(
@@ -65,7 +57,11 @@ fn start_in_another_community_is_refused() {
             ErrorKind::WrongCommunity
         );
     }
-    hosts.hosts[BOB].disk = hosts.hosts[ANN].disk.clone();
+    hosts.net.replace_disk(at(BOB), true);
+    let items: Vec<_> = hosts.net.stored_items(at(ANN)).cloned().collect();
+    for item in items {
+        hosts.net.overwrite_item(at(BOB), item);
+    }
     assert_eq!(
         open_error(&mut hosts, BOB, Start::Resume),
         ErrorKind::WrongCommunity
@@ -106,9 +102,11 @@ fn state_of_newer_version_is_refused() {
     .concat();
     let checksum =
         interbot::internal::crypto::sha256(&[b"interbot storage item\0future\0", &contents]);
-    hosts.hosts[ANN]
-        .disk
-        .insert("future".into(), [&contents, &checksum[..8]].concat().into());
+    let item = interbot::StorageItem {
+        key: "future".into(),
+        value: [&contents, &checksum[..8]].concat().into(),
+    };
+    hosts.net.overwrite_item(at(ANN), item);
     assert_eq!(
         open_error(&mut hosts, ANN, Start::Resume),
         ErrorKind::UnsupportedVersion
@@ -118,7 +116,7 @@ fn state_of_newer_version_is_refused() {
 #[test]
 fn corrupted_settings_cost_a_voted_community_only_a_warning() {
     let mut hosts = Hosts::pair();
-    corrupt(&mut hosts, BOB, SETTINGS_KEY);
+    hosts.corrupt(BOB, SETTINGS_KEY);
     hosts.start(BOB, Start::Resume);
     let events = hosts.subscribe(BOB, api::Events {});
     let events = hosts.events(BOB, events);
@@ -131,7 +129,7 @@ fn corrupted_settings_cost_a_voted_community_only_a_warning() {
 #[test]
 fn corrupted_member_list_is_not_replaced_by_a_new_community() {
     let mut hosts = Hosts::fixed(2);
-    corrupt(&mut hosts, BOB, SETTINGS_KEY);
+    hosts.corrupt(BOB, SETTINGS_KEY);
     assert_eq!(
         open_error(&mut hosts, BOB, create()),
         ErrorKind::StorageCorrupted
@@ -143,16 +141,14 @@ fn corrupted_member_list_is_not_replaced_by_a_new_community() {
 fn resumed_bot_remembers_members_and_trusts_owner_supplied_address() {
     for mut hosts in [Hosts::pair(), Hosts::fixed(2)] {
         // Ann cannot dial Bob, and he has not stored his address book yet.
-        hosts.hosts[BOB]
-            .disk
-            .retain(|key, _| !key.starts_with(b"overlay/"));
+        hosts.net.erase_items(at(BOB), b"overlay/");
         hosts.crash(ANN);
         hosts
             .open(BOB, interbot::Options::default())
             .expect("the bot resumes");
         hosts.start(ANN, Start::Resume);
         hosts.ok(BOB, api::Ready::default());
-        assert_eq!(hosts.hosts[BOB].dials[0], ("ann".into(), false));
+        assert_eq!(hosts.dials(BOB)[0], ("ann".into(), false));
         assert_eq!(hosts.ok(BOB, api::GetStatus {}).bot, named(BOB));
         assert!(
             hosts
@@ -171,7 +167,7 @@ fn resumed_bot_remembers_members_and_trusts_owner_supplied_address() {
 fn address_from_gossip_is_untrusted() {
     let mut hosts = Hosts::fixed(3);
     hosts.run(30 * SECOND);
-    let dials = hosts.hosts.iter().flat_map(|host| &host.dials);
+    let dials = [ANN, BOB, CAT].into_iter().flat_map(|bot| hosts.dials(bot));
     let learnt: Vec<_> = dials.filter(|(address, _)| address != "ann").collect();
     assert!(!learnt.is_empty() && learnt.iter().all(|(_, is_untrusted)| *is_untrusted));
 }
@@ -329,8 +325,12 @@ fn new_addresses_reach_invitations_and_other_members() {
 #[test]
 fn wall_clock_follows_the_host() {
     let mut hosts = Hosts::founder();
-    hosts.hosts[ANN].clock_offset_ms = 3_600_000;
-    assert_eq!(hosts.ok(ANN, api::GetTime {}), hosts.clocks(ANN));
+    hosts.net.set_clock_offset(at(ANN), 3_600_000);
+    let expected = interbot::Now {
+        instant: hosts.net.now(),
+        wall: interbot::UnixMillis(interbot::sim::Network::START_TIME.0 + 3_600_000),
+    };
+    assert_eq!(hosts.ok(ANN, api::GetTime {}), expected);
 }
 
 #[test]
@@ -342,7 +342,7 @@ fn warnings_wait_for_the_first_subscriber_within_a_limit() {
         message: number.to_string(),
     };
     for number in 0..100 {
-        hosts.input(ANN, Input::Warning(warning(number)));
+        hosts.net.inject(at(ANN), Input::Warning(warning(number)));
     }
     let events = hosts.subscribe(ANN, api::Events {});
     let expected: Vec<_> = (36..100).map(warning).map(Event::Warning).collect();
@@ -369,5 +369,5 @@ fn bot_without_advertised_address_accepts_the_bots_that_dial_it() {
     }
     hosts.run(90 * SECOND);
     assert_eq!(hosts.ok(ANN, api::GetStatus {}).links, 2);
-    assert_eq!([BOB, CAT].map(|bot| hosts.hosts[bot].dials.len()), [1, 1]);
+    assert_eq!([BOB, CAT].map(|bot| hosts.dials(bot).len()), [1, 1]);
 }

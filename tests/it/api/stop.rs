@@ -33,11 +33,11 @@ fn stop_answers_every_request_and_ends_every_subscription() {
         ]
     );
     assert_eq!(hosts.events(ANN, watch), [Event::Ended]);
-    assert!(hosts.hosts[ANN].has_stopped);
+    assert!(hosts.has_stopped(ANN));
 
     assert_eq!(hosts.error(ANN, api::GetStatus {}).kind, ErrorKind::Stopped);
     hosts.ok(ANN, api::Stop {});
-    hosts.input(ANN, Input::ShutDown);
+    hosts.net.inject(at(ANN), Input::ShutDown);
     hosts.run(60 * SECOND);
     assert_eq!(hosts.value(BOB, "tea"), Some(blob('t')));
 }
@@ -58,18 +58,19 @@ fn unsent_post_fails_the_stop_after_five_seconds() {
     let mut hosts = Hosts::fixed(2);
     hosts.crash(BOB);
     hosts.ok(ANN, publish("", json("hello")));
-    let started = hosts.now;
+    let started = hosts.net.now();
     assert_eq!(hosts.error(ANN, api::Stop {}).kind, ErrorKind::Unavailable);
-    assert_eq!(hosts.now.since(started), 5 * SECOND);
-    assert!(hosts.hosts[ANN].has_stopped);
+    assert_eq!(hosts.net.now().since(started), 5 * SECOND);
+    assert!(hosts.has_stopped(ANN));
 }
 
 #[test]
 fn sole_member_stops_at_once_despite_its_posts() {
     let mut hosts = Hosts::founder();
     hosts.ok(ANN, publish("", json("hello")));
+    let started = hosts.net.now();
     hosts.ok(ANN, api::Stop {});
-    assert_eq!(hosts.now, interbot::Instant::ZERO);
+    assert_eq!(hosts.net.now(), started);
 }
 
 #[test]
@@ -96,15 +97,12 @@ fn running_command_finishes_and_new_calls_are_refused() {
 #[test]
 fn stop_waits_for_slow_storage_beyond_the_drain_timeout() {
     let mut hosts = Hosts::fixed(2);
-    hosts.hosts[ANN].is_storage_paused = true;
+    hosts.net.set_disk_stalled(at(ANN), true);
     let write = hosts.send(ANN, put("tea", json("hot")));
     let stop = hosts.send(ANN, api::Stop {});
     hosts.run(20 * SECOND);
-    assert_eq!(
-        (hosts.unanswered(ANN), hosts.hosts[ANN].has_stopped),
-        (2, false)
-    );
-    hosts.hosts[ANN].is_storage_paused = false;
+    assert_eq!((hosts.unanswered(ANN), hosts.has_stopped(ANN)), (2, false));
+    hosts.net.set_disk_stalled(at(ANN), false);
     assert_eq!(
         [write, stop].map(|request| hosts.failure(ANN, request)),
         [None, None]
@@ -116,15 +114,15 @@ fn immediate_shutdown_fails_held_requests() {
     let mut hosts = Hosts::default();
     hosts.start(ANN, fixed(2));
     let post = hosts.send(ANN, publish("", json("held")));
-    hosts.input(ANN, Input::ShutDown);
+    hosts.net.inject(at(ANN), Input::ShutDown);
     assert_eq!(hosts.failure(ANN, post), Some(ErrorKind::Stopped));
-    assert!(hosts.hosts[ANN].has_stopped);
+    assert!(hosts.has_stopped(ANN));
 }
 
 #[test]
 fn stop_turns_uncommitted_submission_into_pending_receipt() {
     let mut hosts = Hosts::pair();
-    hosts.hosts[BOB].is_storage_paused = true;
+    hosts.net.set_disk_stalled(at(BOB), true);
     let resign = hosts.send(ANN, api::Resign {});
     hosts.ok(ANN, api::Stop {});
     assert!(

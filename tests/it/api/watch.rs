@@ -74,14 +74,14 @@ fn watch_keeps_order_while_blobs_are_loaded() {
         1 => json(&index.to_string()),
         _ => blob('x'),
     };
-    hosts.hosts[ANN].is_storage_paused = true;
+    hosts.net.set_disk_stalled(at(ANN), true);
     for index in 0..300 {
         hosts.send(ANN, put(&index.to_string(), value(index)));
     }
     assert_eq!(hosts.events(ANN, subscription), []);
-    assert!(hosts.hosts[ANN].loads.len() <= 64);
+    assert!(hosts.net.stalled_loads(at(ANN)) <= 64);
 
-    hosts.hosts[ANN].is_storage_paused = false;
+    hosts.net.set_disk_stalled(at(ANN), false);
     let values = changes(hosts.events(ANN, subscription))
         .into_iter()
         .map(|(value, ..)| value);
@@ -92,13 +92,13 @@ fn watch_keeps_order_while_blobs_are_loaded() {
 fn watch_behind_stuck_storage_reports_dropped_events() {
     let mut hosts = Hosts::founder();
     let subscription = hosts.subscribe(ANN, watch(""));
-    hosts.hosts[ANN].is_storage_paused = true;
+    hosts.net.set_disk_stalled(at(ANN), true);
     hosts.send(ANN, put("first", blob('x')));
     for index in 0..16_390 {
         hosts.send(ANN, put("tea", json(&index.to_string())));
     }
     hosts.run(SECOND);
-    hosts.hosts[ANN].is_storage_paused = false;
+    hosts.net.set_disk_stalled(at(ANN), false);
     let events = hosts.events(ANN, subscription);
     assert_eq!(events[16_384..], [Event::Lagged { count: 7 }]);
 }
@@ -107,8 +107,10 @@ fn watch_behind_stuck_storage_reports_dropped_events() {
 fn cancelled_watch_ends_and_stays_silent() {
     let mut hosts = Hosts::founder();
     let request = hosts.subscribe(ANN, watch(""));
+    hosts.net.set_disk_stalled(at(ANN), true);
     hosts.send(ANN, put("tea", blob('x')));
     hosts.ok(ANN, api::Cancel { request });
+    hosts.net.set_disk_stalled(at(ANN), false);
     hosts.ok(ANN, put("tea", json("hot")));
     assert_eq!(hosts.events(ANN, request), [Event::Ended]);
 }

@@ -1,0 +1,116 @@
+//! Where the addresses of a [`Network`] lead, and which of them a host can dial.
+
+use alloc::format;
+use alloc::string::{String, ToString};
+use alloc::vec::Vec;
+
+use super::network::{BotRef, Network, SimEvent};
+use crate::node::{DialAddress, Input, LinkId};
+use crate::protocol::link::ChannelBinding;
+use crate::protocol::link_table::LinkPath;
+use crate::time::Instant;
+
+/// What happens to a connection to an address. See [`Network::set_route`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum AddressRoute {
+    /// It reaches this bot.
+    To(BotRef),
+    /// It opens, but nobody answers.
+    Silent,
+    /// It is refused.
+    Refused,
+}
+
+/// A dial that the host has not completed yet.
+pub(super) struct PendingDial {
+    pub(super) done_at: Instant,
+    pub(super) link: LinkId,
+    /// The addresses that the host has a transport for, in order.
+    addresses: Vec<String>,
+}
+
+impl Network {
+    /// Sets where later dials of `address` lead.
+    ///
+    /// By default the current [address](Self::address) of each bot leads to it, and all others are
+    /// refused. A dial connects to the first of its addresses that accepts.
+    pub fn set_route(&mut self, address: impl Into<String>, route: AddressRoute) {
+        self.disturb();
+        self.routes.insert(address.into(), route);
+    }
+
+    /// Lets the host of `bot` dial only URLs with one of `schemes`, such as `tcp`. It reports a dial
+    /// without such an address as [unsupported](Input::Unsupported).
+    pub fn set_transports(&mut self, bot: BotRef, schemes: &[&str]) {
+        let prefixes = schemes.iter().map(|scheme| format!("{scheme}://"));
+        self.hosts[bot.0].cold.transports = Some(prefixes.collect());
+    }
+
+    /// Returns the addresses of each dial of `bot` since its latest start. Under a
+    /// [`Sim`](super::Sim), no history is kept.
+    #[must_use]
+    pub fn dials(&self, bot: BotRef) -> &[Vec<DialAddress>] {
+        &self.hosts[bot.0].cold.dials
+    }
+
+    fn route(&self, address: &str) -> AddressRoute {
+        let default = || {
+            let bot = BotRef(address.split('/').next()?.parse().ok()?);
+            (bot.0 < self.hosts.len() && self.address(bot) == address)
+                .then_some(AddressRoute::To(bot))
+        };
+        let route = self.routes.get(address).copied();
+        route.or_else(default).unwrap_or(AddressRoute::Refused)
+    }
+
+    /// Starts a dial, which takes one latency of the path to the first bot among `addresses`.
+    pub(super) fn start_dial(&mut self, bot: usize, link: LinkId, addresses: Vec<DialAddress>) {
+        let host = &mut self.hosts[bot].cold;
+        let is_supported = |address: &String| {
+            let prefixes = host.transports.as_deref();
+            prefixes.is_none_or(|all| all.iter().any(|prefix| address.starts_with(prefix)))
+        };
+        let all = addresses.iter().map(|one| one.address.clone());
+        let supported: Vec<_> = all.filter(is_supported).collect();
+        if self.store_events && self.observations.is_none() {
+            host.dials.push(addresses);
+        }
+        let path = supported.iter().find_map(|one| match self.route(one) {
+            AddressRoute::To(peer) => Some(self.path_between(bot, peer.0)),
+            AddressRoute::Silent | AddressRoute::Refused => None,
+        });
+        let latency = path.unwrap_or(self.default_path).latency;
+        let done_at = self.now + latency.sample(&mut self.rng);
+        self.hosts[bot].cold.pending_dials.push(PendingDial {
+            done_at,
+            link,
+            addresses: supported,
+        });
+        self.schedule(done_at, SimEvent::dial_done(bot));
+    }
+
+    /// Connects to the first address of `dial` that accepts, and tells `bot` the outcome.
+    pub(super) fn finish_dial(&mut self, bot: usize, dial: PendingDial) {
+        let PendingDial {
+            link, addresses, ..
+        } = dial;
+        let winner = addresses.iter().find(|one| match self.route(one) {
+            AddressRoute::To(peer) => self.connect(bot, link, peer.0),
+            AddressRoute::Silent => true,
+            AddressRoute::Refused => false,
+        });
+        let outcome = match (winner, addresses.first()) {
+            (Some(address), _) => {
+                let mut path = LinkPath::new("sim");
+                path.address = Some(address.to_string());
+                self.input(bot, Input::Path(link, path));
+                Input::Dialled(link, ChannelBinding::None)
+            }
+            (None, Some(first)) => Input::Failed(link, format!("{first} refused the connection")),
+            (None, None) => Input::Unsupported(link, "no transport".into()),
+        };
+        self.input(bot, outcome);
+        self.drain(bot);
+    }
+}
