@@ -107,10 +107,7 @@ pub mod protocol {
     }
 
     pub mod overlay {
-        pub use crate::protocol::overlay::{
-            Contact, MAX_PATH_LEN, Overlay, OverlayAction, OverlayMessage, Position, Role,
-            RootHeartbeat, ShortId,
-        };
+        pub use crate::protocol::overlay::{Contact, Contacts};
     }
 }
 

@@ -469,11 +469,3 @@ pub mod merkle {
     pub use crate::protocol::data::tree::{Insertion, Root, Tree, TreeEntry};
     pub use crate::protocol::data::{EntryHash, EntryVersion, TreeKey};
 }
-
-/// Settings for the overlay, which chooses a bot's neighbours in hub mode or p2p mode.
-///
-/// They are part of [`Options`], and [`api::ListPeers`] shows the resulting links. Rules N-1 to N-9
-/// of the [specification](manual::network) define the protocol.
-pub mod overlay {
-    pub use crate::protocol::overlay::{OverlayConfig, Topology};
-}

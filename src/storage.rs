@@ -226,7 +226,7 @@ mod tests {
     fn item_is_essential_unless_it_is_known_to_be_replaceable() {
         for (key, is_essential) in [
             ("membership/genesis", true),
-            ("voters/addresses/00", true),
+            ("addresses/00", true),
             ("added/later", true),
             ("membership/log/00", false),
             ("data/entry/00", false),

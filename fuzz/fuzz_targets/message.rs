@@ -9,7 +9,7 @@ use ciborium::Value;
 use interbot::internal::protocol::broadcast::{Envelope, PlumtreeMessage, Post};
 use interbot::internal::protocol::commands::CommandMessage;
 use interbot::internal::protocol::heads::HeadMessage;
-use interbot::internal::protocol::overlay::OverlayMessage;
+use interbot::internal::protocol::overlay::Contacts;
 use interbot::internal::wire::{CborError, CborReader, CborWriter};
 use libfuzzer_sys::fuzz_target;
 
@@ -107,7 +107,7 @@ fuzz_target!(|bytes: &[u8]| {
         decoded.encode(&mut out);
         accepted_by += 1;
     }
-    if let Ok(decoded) = OverlayMessage::decode(&message) {
+    if let Ok(decoded) = Contacts::decode(&message) {
         decoded.encode(&mut out);
         accepted_by += 1;
     }

@@ -1,5 +1,5 @@
-//! Fuzzes one bot's state machines for HEAD gossip (signed member status), Plumtree broadcast and
-//! overlay maintenance with arbitrary messages from members.
+//! Fuzzes one bot's state machines for HEAD gossip (signed member status) and Plumtree broadcast
+//! with arbitrary messages from members.
 //!
 //! Checks that messages have a canonical encoding, that a member's HEAD version never decreases,
 //! that output and memory are bounded, and that the next deadline is in the future.
@@ -19,9 +19,6 @@ use interbot::internal::protocol::broadcast::{
     Envelope, MessageId, Plumtree, PlumtreeAction, PlumtreeMessage,
 };
 use interbot::internal::protocol::heads::{Epoch, HeadAction, HeadMessage, HeadVersion, Heads};
-use interbot::internal::protocol::overlay::{Overlay, OverlayAction, OverlayMessage};
-use interbot::overlay::OverlayConfig;
-use interbot::overlay::Topology;
 use interbot::{BotId, CommunityId, Identity, Instant, LinkId, Now, UnixMillis};
 use libfuzzer_sys::fuzz_target;
 use stats_alloc::{INSTRUMENTED_SYSTEM, Region, StatsAlloc};
@@ -68,13 +65,11 @@ fn community() -> CommunityId {
     CommunityId::from_name("fuzz")
 }
 
-/// The fuzz harness: the HEAD gossip, Plumtree and overlay state machines, connected to each other
-/// as in a real node.
+/// The fuzz harness: the HEAD gossip and Plumtree state machines.
 struct Harness {
     now: Now,
     heads: Heads,
     plumtree: Plumtree,
-    overlay: Overlay,
     /// The index of the member at the other end of each open link.
     links: BTreeMap<LinkId, usize>,
     /// The highest version seen of each member's HEAD (signed status record), to check that
@@ -111,8 +106,7 @@ impl Harness {
                 | HeadAction::PostsReported { .. } => {}
             }
         }
-        loop {
-            if let Some(action) = self.plumtree.poll() {
+            while let Some(action) = self.plumtree.poll() {
                 match action {
                     PlumtreeAction::Forward { bytes, .. } => self.sent_bytes += bytes.len(),
                     PlumtreeAction::Send { message, .. } => {
@@ -124,48 +118,9 @@ impl Harness {
                         );
                         self.sent_bytes += out.split().len();
                     }
-                    PlumtreeAction::ModeChanged { link: id, is_eager } => {
-                        self.overlay.handle_mode_changed(id, is_eager)
-                    }
-                    PlumtreeAction::BacklogAnnounced {
-                        link: id,
-                        has_missing,
-                    } => {
-                        self.overlay
-                            .handle_backlog_announced(self.now.instant, id, has_missing);
-                    }
-                    PlumtreeAction::SoleSource { link: id } => {
-                        self.overlay.handle_sole_source(self.now.instant, id);
-                    }
-                    PlumtreeAction::Withholding { link: id, offences } => {
-                        self.overlay
-                            .handle_withholding(self.now.instant, id, offences);
-                    }
-                }
-            } else if let Some(action) = self.overlay.poll() {
-                match action {
-                    OverlayAction::Send { message, .. } => {
-                        message.encode(&mut out);
-                        assert_eq!(
-                            OverlayMessage::decode(&out),
-                            Ok(message),
-                            "sent message does not round-trip"
-                        );
-                        self.sent_bytes += out.split().len();
-                    }
-                    OverlayAction::Close { link: id, .. } => self.close_link(id),
-                    OverlayAction::Dial { peer, .. } => {
-                        self.overlay.handle_dial_failed(self.now.instant, peer)
-                    }
-                    OverlayAction::SetEager { link: id, is_eager } => {
-                        self.plumtree.set_eager(self.now.instant, id, is_eager);
-                    }
-                    OverlayAction::Persist { .. } | OverlayAction::DialSilent { .. } => {}
-                }
-            } else {
-                break;
-            }
-        }
+                    PlumtreeAction::ModeChanged { .. } => {}
+}
+}
         for entry in self.heads.iter() {
             let previous = self
                 .newest
@@ -176,25 +131,23 @@ impl Harness {
             );
         }
         let deadlines = [
-            Some(self.overlay.wake_at()),
             self.heads.wake_at(),
             self.plumtree.wake_at(),
         ]
         .into_iter()
         .flatten();
         assert!(
-            deadlines.min() > Some(self.now.instant),
+            deadlines.min().is_none_or(|at| at > self.now.instant),
             "deadline is not in the future"
         );
     }
 
-    /// Reports an open link as closed to the HEAD gossip, Plumtree and overlay state machines. Does
-    /// nothing if the link is not open.
+    /// Reports an open link as closed to the HEAD gossip and Plumtree state machines. Does nothing
+    /// if the link is not open.
     fn close_link(&mut self, id: LinkId) {
         if self.links.remove(&id).is_some() {
             self.heads.handle_link_down(self.now, id);
             self.plumtree.handle_link_down(self.now.instant, id);
-            self.overlay.handle_link_down(self.now.instant, id);
         }
     }
 
@@ -204,8 +157,6 @@ impl Harness {
         if self.seen_ids.insert(message_id) {
             self.plumtree
                 .broadcast(self.now.instant, from, message_id, bytes);
-            self.overlay
-                .handle_broadcast(self.now.instant, from.is_none());
         } else if let Some(from) = from {
             self.plumtree
                 .handle_duplicate(self.now.instant, from, message_id);
@@ -221,18 +172,6 @@ impl Harness {
         } else if let Ok(message) = PlumtreeMessage::decode(bytes) {
             message.encode(&mut out);
             self.plumtree.handle_message(self.now.instant, id, message);
-        } else if let Ok(message) = OverlayMessage::decode(bytes) {
-            message.encode(&mut out);
-            let heartbeat = if let OverlayMessage::Position(position) = &message {
-                Some(position.heartbeat)
-            } else {
-                None
-            };
-            if heartbeat.is_none_or(|heartbeat| heartbeat.verify(&community(), &ParityCrypto)) {
-                self.overlay.handle_message(self.now.instant, id, message);
-            } else {
-                self.close_link(id);
-            }
         } else if let Ok(envelope) = Envelope::decode(bytes) {
             out.extend_from_slice(envelope.message());
             self.broadcast(Some(id), envelope.message_id(), bytes);
@@ -266,15 +205,11 @@ fuzz_target!(|input: &[u8]| {
         None,
     );
     heads.set_members(now, Epoch::default(), ids.as_slice().into());
-    let config = OverlayConfig::new(Topology::Hub, Some("here:1".into()), 4);
-    let mut overlay = Overlay::new(identity.id(), config, [2; 32], now.instant);
-    overlay.set_members(now.instant, Arc::new(ids.iter().copied().collect()));
     let (links, newest, seen_ids) = (BTreeMap::new(), BTreeMap::new(), BTreeSet::new());
     let mut harness = Harness {
         now,
         heads,
         plumtree: Plumtree::default(),
-        overlay,
         links,
         newest,
         seen_ids,
@@ -301,7 +236,6 @@ fuzz_target!(|input: &[u8]| {
                 harness.now.wall.0 += ms;
                 harness.heads.handle_timeout(harness.now);
                 harness.plumtree.handle_timeout(harness.now.instant);
-                harness.overlay.handle_timeout(harness.now.instant);
                 received_bytes = 1 << 40;
             }
             6 if harness.links.contains_key(&id) => harness.close_link(id),
@@ -322,13 +256,6 @@ fuzz_target!(|input: &[u8]| {
                 harness
                     .plumtree
                     .handle_link_up(harness.now.instant, id, Duration::from_millis(50));
-                harness.overlay.handle_link_up(
-                    harness.now.instant,
-                    id,
-                    peer,
-                    high % 2 == 0,
-                    high % 4 == 0,
-                );
                 received_bytes = 100_000;
             }
             _ => {}

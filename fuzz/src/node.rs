@@ -45,8 +45,6 @@ use crate::tracker::StreamTracker;
 /// The input of one run of the node fuzz target: a configuration flag and a list of operations.
 #[derive(Arbitrary, Debug)]
 pub struct Input {
-    /// Whether the node accepts two inbound links instead of one.
-    two_inbound: bool,
     ops: Vec<Op>,
 }
 
@@ -187,7 +185,6 @@ fn clocks(instant: Instant) -> Now {
 
 /// Opens the node under test, with limits that are low enough for a short run to reach.
 fn open(
-    two_inbound: bool,
     seed: u8,
     now: Instant,
     disk: &BTreeMap<Bytes, StorageItem>,
@@ -202,7 +199,6 @@ fn open(
     options.monitors.push(events.clone());
     let limits = &mut options.limits;
     limits.max_pending_handshakes = 3;
-    limits.max_inbound_links = Some(if two_inbound { 2 } else { 1 });
     limits.handshake_rate = Rate::new(5, 8);
     limits.link_message_rate = Rate::new(10, 5);
     limits.max_author_posts = 16;
@@ -295,7 +291,6 @@ impl Stream {
 struct Harness {
     node: Node,
     events: Arc<EventLog>,
-    two_inbound: bool,
     now: Instant,
     /// The time at which the node wants its timers fired, as it reported when it was last idle.
     wake_at: Option<Instant>,
@@ -344,11 +339,10 @@ struct Harness {
 /// Panics if the node violates an invariant.
 pub fn run(input: &Input) {
     let now = Instant::from_millis(1_000);
-    let (node, events) = open(input.two_inbound, 1, now, &BTreeMap::new());
+    let (node, events) = open(1, now, &BTreeMap::new());
     let mut harness = Harness {
         node,
         events,
-        two_inbound: input.two_inbound,
         now,
         wake_at: None,
         streams: BTreeMap::new(),
@@ -1178,7 +1172,7 @@ impl Harness {
             self.shut_down_and_check();
         }
         self.incarnation += 1;
-        (self.node, self.events) = open(self.two_inbound, self.incarnation, self.now, &self.disk);
+        (self.node, self.events) = open(self.incarnation, self.now, &self.disk);
         self.delivered.clear();
         self.last_write = 0;
         self.durable = 0;
@@ -1217,6 +1211,6 @@ impl Harness {
         }
         assert!(unconnected.is_empty(), "{unconnected:?} was never dialled");
         self.shut_down_and_check();
-        open(self.two_inbound, 0, self.now, &self.disk);
+        open(0, self.now, &self.disk);
     }
 }

@@ -131,7 +131,8 @@ api_types! {
             /// The authenticated peer.
             peer: NamedBot,
         },
-        /// A link was closed, or an attempt to dial a peer has failed.
+        /// A link was closed, or an attempt to dial a peer has failed. A member that stays
+        /// unreachable is reported once, unless the link was asked for.
         LinkDown {
             /// The peer.
             peer: NamedBot,

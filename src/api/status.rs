@@ -108,7 +108,7 @@ api_types! {
         pub members: u64,
         /// The number of members that are online, including this bot.
         pub online_members: u64,
-        /// The number of open links, except consensus links.
+        /// The number of open links.
         pub links: u64,
         /// The height of the membership ledger, or `None` if there is no ledger.
         pub height: Option<u64>,
@@ -194,9 +194,6 @@ api_types! {
         Open,
         /// The link is open, but only for joining or for synchronising the ledger.
         Restricted,
-        /// The link is open between two voters, but only for deciding blocks. Such links exist in
-        /// addition to the others: briefly every few minutes, and while a block is overdue.
-        Consensus,
     }
 
     /// The counters and gauges of a bot. Counters start at 0 when the bot starts.

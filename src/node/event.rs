@@ -39,8 +39,6 @@ pub enum Event {
         channel_bound: bool,
         /// The parameters that the peer has signed in the handshake.
         params: PeerParams,
-        /// `true` for the links of M-58 and M-59, which the application is not told about.
-        is_routine: bool,
     },
     /// A link was closed, or could not be established. Every link id gets exactly one.
     LinkDown {
@@ -54,8 +52,8 @@ pub enum Event {
         detail: Option<String>,
         /// When the node dials the peer again, or `None` if no redial is scheduled.
         retry_at: Option<Instant>,
-        /// `true` if the application is not told: for the links of M-58 and M-59, and for dials of
-        /// the overlay for which the host has no transport.
+        /// `true` if the application is not told, because the dial was to a drawn target that is
+        /// still unreachable, or for which the host has no transport.
         is_routine: bool,
     },
     /// A post from another member is next in its author's order, and its cursor is durable (P-7).

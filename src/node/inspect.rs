@@ -11,7 +11,6 @@ use crate::protocol::data::EntryStore;
 use crate::protocol::heads::Heads;
 use crate::protocol::link_table::LinkInfo;
 use crate::protocol::membership::{Evidence, Health, JoinState, Ledger, SlotPriority};
-use crate::protocol::overlay::Overlay;
 use crate::time::UnixMillis;
 
 /// The members and their addresses, and this bot's own standing.
@@ -123,11 +122,6 @@ impl Node {
     }
 
     #[must_use]
-    pub fn overlay(&self) -> &Overlay {
-        &self.core.machines().overlay
-    }
-
-    #[must_use]
     pub fn commands(&self) -> &Commands {
         &self.core.machines().commands
     }
@@ -146,7 +140,6 @@ impl Node {
             side: entry.side(),
             open_since: entry.opened_at,
             is_eager: entry.is_open() && broadcast.is_eager(id),
-            is_consensus: entry.is_consensus_link(),
         })
     }
 

@@ -22,11 +22,9 @@ use crate::protocol::membership::{
     Bootstrap, Checkpoint, Health, JoinState, Ledger, LinkAccess, MemberStatus, Membership,
     MembershipState,
 };
-use crate::protocol::overlay::{Contact, Overlay};
 use crate::protocol::{OpenLink, StateMachine};
 use crate::storage::RestoreError;
 use crate::time::Now;
-use crate::util::address_list::AddressList;
 
 /// Identifies one of the node's state machines.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -34,7 +32,6 @@ pub(super) enum MachineId {
     Membership,
     Broadcast,
     Heads,
-    Overlay,
     Commands,
     Claims,
     Data,
@@ -46,7 +43,6 @@ impl MachineId {
         Self::Membership,
         Self::Broadcast,
         Self::Heads,
-        Self::Overlay,
         Self::Commands,
         Self::Claims,
         Self::Data,
@@ -58,7 +54,6 @@ pub(super) struct Machines {
     pub(super) membership: Option<Box<Membership>>,
     pub(super) broadcast: Box<Broadcast>,
     pub(super) heads: Box<Heads>,
-    pub(super) overlay: Box<Overlay>,
     pub(super) commands: Box<Commands>,
     pub(super) claims: Box<Claims>,
     pub(super) data: Box<Replica>,
@@ -90,7 +85,6 @@ impl Machines {
             broadcast,
             heads,
             commands: restore_commands(options, start),
-            overlay: restore_overlay(options, start),
             claims: Box::new(Claims::new(start.identity.id(), start.now)),
             data: restore_replica(options, start),
             local_id: start.identity.id(),
@@ -106,7 +100,6 @@ impl Machines {
             MachineId::Membership => self.membership.as_deref_mut()?,
             MachineId::Broadcast => &mut *self.broadcast,
             MachineId::Heads => &mut *self.heads,
-            MachineId::Overlay => &mut *self.overlay,
             MachineId::Commands => &mut *self.commands,
             MachineId::Claims => &mut *self.claims,
             MachineId::Data => &mut *self.data,
@@ -148,8 +141,8 @@ impl Machines {
         self.status(&self.local_id)
     }
 
-    /// Returns `true` for a voter or candidate, whose links are accepted beyond the limits (M-57).
-    pub(super) fn has_reserved_slot(&self, peer: &BotId) -> bool {
+    /// Returns `true` for a voter or candidate.
+    pub(super) fn may_vote(&self, peer: &BotId) -> bool {
         self.status(peer)
             .is_some_and(|status| status != MemberStatus::Learner)
     }
@@ -167,17 +160,6 @@ impl Machines {
         self.membership
             .as_ref()?
             .health(now.instant, &self.present_members(now))
-    }
-
-    /// Returns the addresses that `member` advertises and its free slots, or `None` if it
-    /// advertises no usable address.
-    pub(super) fn contact(&self, member: &BotId) -> Option<Contact> {
-        let addresses: AddressList = self.heads.info(member)?.endpoints.iter().collect();
-        (!addresses.is_empty()).then_some(Contact {
-            id: *member,
-            addresses,
-            free_slots: self.heads.get(member)?.head.state().free_slots,
-        })
     }
 
     /// Takes the member list from the ledger, or from `fixed` if there is no voting.
@@ -213,7 +195,6 @@ impl Machines {
         self.commands.set_members(now, members());
         self.claims.set_members(now, members());
         self.heads.set_members(now, epoch, members().collect());
-        self.overlay.set_members(now.instant, self.members.clone());
     }
 
     pub(super) fn handle_member_link_up(&mut self, now: Now, link: &OpenLink) {
@@ -221,16 +202,6 @@ impl Machines {
             if let Some(machine) = self.get(id) {
                 machine.handle_link_up(now, link);
             }
-        }
-    }
-
-    /// A consensus link carries only membership and HEAD messages (M-58).
-    pub(super) fn handle_consensus_link_up(&mut self, now: Now, link: &OpenLink) {
-        if let Some(membership) = &mut self.membership {
-            membership.handle_link_up(now, link.id, link.peer, LinkAccess::Member);
-            self.heads
-                .handle_link_up(now, link.id, link.peer, link.is_outbound);
-            self.heads.set_eager(now, link.id, false);
         }
     }
 
@@ -381,7 +352,7 @@ fn restore_broadcast(
     start: &mut StartContext<'_>,
 ) -> Result<Box<Broadcast>, RestoreError> {
     let limits = AuthorLimits {
-        messages: options.limits.max_author_posts,
+        messages: options.limits.author_posts(),
         broadcast_envelopes: options.command_limits.broadcast_rate,
     };
     let (crypto, items) = (start.crypto.clone(), start.stored.take(b"posts/"));
@@ -404,20 +375,6 @@ fn restore_commands(options: &Options, start: &mut StartContext<'_>) -> Box<Comm
     commands.set_limits(options.command_limits);
     start.corrupted_keys.extend(corrupted);
     Box::new(commands)
-}
-
-fn restore_overlay(options: &Options, start: &mut StartContext<'_>) -> Box<Overlay> {
-    let (config, seed) = (options.overlay.clone(), start.seed("neighbours"));
-    let mut overlay = Overlay::new(start.identity.id(), config, seed, start.now.instant)
-        .with_signing(start.identity, start.community, start.crypto.clone());
-    if options.overlay.address.is_none() {
-        overlay.set_addresses(options.addresses.iter().collect());
-    }
-    overlay.init_heartbeat_counter(start.now.wall);
-    for (key, value) in start.stored.take(b"overlay/") {
-        overlay.restore(&key, &value);
-    }
-    Box::new(overlay)
 }
 
 fn restore_replica(options: &Options, start: &mut StartContext<'_>) -> Box<Replica> {

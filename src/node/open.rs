@@ -258,9 +258,9 @@ impl Node {
         if matches!(stored.voted, Some(StoredCommunity::Application(other)) if other != community) {
             items.retain(|item| !item.key.starts_with(Membership::STORAGE_PREFIX));
         }
-        // An address that is new in the options is more current than what the overlay has stored.
-        let mut new_peers = options.peers.clone();
-        new_peers.retain(|(peer, address)| stored.settings.add_peer(*peer, address.clone()));
+        for (peer, address) in &options.peers {
+            stored.settings.add_peer(*peer, address.clone());
+        }
 
         let is_restart = !items.is_empty();
         let start = StartContext {
@@ -276,10 +276,7 @@ impl Node {
             ChosenCommunity::Fixed(_) => None,
             ChosenCommunity::Voted(bootstrap) => Some(bootstrap),
         };
-        let mut core = Core::restore(&options, bootstrap, stored.settings, start)?;
-        for (peer, address) in new_peers.iter().rev() {
-            core.add_owner_contact(*peer, address);
-        }
+        let core = Core::restore(&options, bootstrap, stored.settings, start)?;
         let mut node = Self {
             requests: Requests::new(&core, is_restart),
             core,

@@ -13,7 +13,6 @@ use crate::protocol::commands::CommandLimits;
 use crate::protocol::data::Quota;
 use crate::protocol::link::Capabilities;
 use crate::protocol::membership::{Genesis, Invitation};
-use crate::protocol::overlay::OverlayConfig;
 
 /// The community that a bot is to be a member of.
 ///
@@ -83,8 +82,12 @@ pub struct Options {
     /// What each member may store in the shared data if the member list is fixed. All members
     /// should use the same. With voted membership, the community's rules set the quota instead.
     pub quota: Quota,
-    /// How this bot chooses its neighbours.
-    pub overlay: OverlayConfig,
+    /// Hub mode: the only member that this bot dials, and which it trusts to forward everything.
+    ///
+    /// The bot needs an address of the parent, from [`peers`](Self::peers), its invitation or the
+    /// parent itself. While the parent cannot be reached, and if this is `None`, the bot links with
+    /// members that it draws at random. It accepts links from all members in either case.
+    pub parent: Option<BotId>,
     /// `true` to prefer AES-256-GCM to ChaCha20-Poly1305. Set it if the CPU has AES instructions.
     pub prefer_aes: bool,
     /// The flags that this bot announces in handshakes, such as [`Capabilities::CLIENT_ONLY`].

@@ -18,11 +18,11 @@ const MAX_KNOWN_PEERS: usize = 256;
 
 /// An address of another bot that came from the owner, and not from the network.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct KnownPeer {
-    pub(super) id: BotId,
-    pub(super) address: String,
+struct KnownPeer {
+    id: BotId,
+    address: String,
     /// `true` if the owner wants a permanent link.
-    pub(super) is_pinned: bool,
+    is_pinned: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -101,8 +101,10 @@ impl Settings {
             .filter(|name| !name.is_empty())
     }
 
-    pub(super) fn peers(&self) -> &[KnownPeer] {
-        &self.peers
+    pub(super) fn is_pinned(&self, id: &BotId) -> bool {
+        self.peers
+            .iter()
+            .any(|peer| peer.id == *id && peer.is_pinned)
     }
 
     /// Returns the addresses that the owner has supplied for `peer`, the latest first.
@@ -118,10 +120,10 @@ impl Settings {
             .any(|peer| peer.id == *id && peer.address == address)
     }
 
-    /// Adds an address from the owner. Returns `false` if it was known already.
-    pub(super) fn add_peer(&mut self, id: BotId, address: String) -> bool {
+    /// Adds an address from the owner, unless it is known already.
+    pub(super) fn add_peer(&mut self, id: BotId, address: String) {
         if self.is_known(&id, &address) {
-            return false;
+            return;
         }
         if self.peers.len() >= MAX_KNOWN_PEERS {
             let oldest = self.peers.iter().position(|peer| !peer.is_pinned);
@@ -132,7 +134,6 @@ impl Settings {
             address,
             is_pinned: false,
         });
-        true
     }
 
     /// Makes `address` the only known address of `id`, and asks for a permanent link.

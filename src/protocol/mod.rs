@@ -23,7 +23,8 @@
 //! A state machine numbers its writes when it requests them, and the node when it passes them to
 //! the host. The two orders differ, because the node polls by priority and postpones bulk writes.
 //!
-//! There are two exceptions. A [`link`] is driven by `step`. [`broadcast`] batches its writes, so
+//! There are exceptions. A [`link`] is driven by `step`, and the [`overlay`] by `update`.
+//! [`broadcast`] batches its writes, so
 //! `persist_cursors` must be called after each input.
 
 pub(crate) mod broadcast;
@@ -80,8 +81,6 @@ pub(crate) struct OpenLink {
     pub(crate) peer: BotId,
     /// `true` if this bot dialled the link.
     pub(crate) is_outbound: bool,
-    /// `true` if the host requested a link with this peer, so that the overlay must not close it.
-    pub(crate) is_pinned: bool,
     /// The round-trip time that was measured during the handshake.
     pub(crate) round_trip: Duration,
 }

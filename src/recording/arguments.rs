@@ -17,7 +17,6 @@ use crate::protocol::commands::CommandLimits;
 use crate::protocol::data::Quota;
 use crate::protocol::link::Capabilities;
 use crate::protocol::membership::{Genesis, Invitation};
-use crate::protocol::overlay::OverlayConfig;
 use crate::time::Now;
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -34,7 +33,7 @@ pub(super) struct OpenArguments {
     limits: Limits,
     command_limits: CommandLimits,
     quota: Quota,
-    overlay: OverlayConfig,
+    parent: Option<BotId>,
     prefer_aes: bool,
     capabilities: Capabilities,
 }
@@ -70,7 +69,7 @@ impl OpenArguments {
             limits,
             command_limits,
             quota,
-            overlay,
+            parent,
             prefer_aes,
             capabilities,
         } = options.clone();
@@ -94,7 +93,7 @@ impl OpenArguments {
             limits,
             command_limits,
             quota,
-            overlay,
+            parent,
             prefer_aes,
             capabilities,
         }
@@ -126,7 +125,7 @@ impl OpenArguments {
             limits: self.limits.clone(),
             command_limits: self.command_limits,
             quota: self.quota,
-            overlay: self.overlay.clone(),
+            parent: self.parent,
             prefer_aes: self.prefer_aes,
             capabilities: self.capabilities,
         };

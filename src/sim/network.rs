@@ -197,19 +197,6 @@ impl Network {
         self.set_latency_distribution(PathConfig::fixed(latency).latency);
     }
 
-    /// Sets a fixed latency for both directions of one link of `bot`, as a forwarder on its path
-    /// can. Does nothing if the link is closed.
-    #[doc(hidden)]
-    pub fn set_link_latency(&mut self, bot: BotRef, link: LinkId, latency: Duration) {
-        if let Some((index, _)) = self.hosts[bot.0].streams.get(link)
-            && let Some(stream) = &mut self.streams[index]
-        {
-            for pipe in &mut stream.pipes {
-                pipe.path.latency = PathConfig::fixed(latency).latency;
-            }
-        }
-    }
-
     pub(super) fn set_latency_distribution(&mut self, latency: Latency) {
         self.disturb();
         self.default_path.latency = latency;
@@ -694,13 +681,13 @@ impl Network {
         posts.collect()
     }
 
-    /// Returns the peers that `bot` has an open link with, other than a consensus link.
+    /// Returns the peers that `bot` has an open link with.
     #[must_use]
     pub fn peers(&self, bot: BotRef) -> Vec<BotId> {
         match &self.hosts[bot.0].actor {
             Some(Actor::Node(node)) => node
                 .links()
-                .filter(|link| link.open_since.is_some() && !link.is_consensus)
+                .filter(|link| link.open_since.is_some())
                 .filter_map(|link| link.peer)
                 .collect(),
             Some(Actor::Adversary(adversary)) => adversary.links().map(|(_, peer)| peer).collect(),

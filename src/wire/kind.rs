@@ -61,9 +61,8 @@ table! {
     }
     /// Plumtree control messages.
     Plumtree plumtree { GRAFT = 60 PRUNE = 61 IHAVE = 62 }
-    /// Messages that maintain the overlay network, which determines the bots that link to each
-    /// other.
-    Overlay overlay { POSITION = 63 ROLE = 64 REFUSE = 65 CONTACTS = 66 }
+    /// The addresses of other members, which an inviter sends to its applicant.
+    Contacts contacts { CONTACTS = 66 }
     /// Remote command calls and their responses, which travel inside envelopes.
     Command command { CALL = 70 READY = 71 STATUS = 72 QUERY = 73 }
     /// Bids for tasks and leases on them, which travel inside envelopes.

@@ -19,6 +19,7 @@ mod memory;
 mod messaging;
 mod modules;
 mod network;
+mod overlay;
 mod posts;
 mod recording;
 mod sim;

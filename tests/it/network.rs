@@ -6,13 +6,10 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use interbot::api::{self, ErrorKind, Json, RequestId};
-use interbot::bytes::BytesMut;
 use interbot::internal::node::Event;
 use interbot::internal::protocol::broadcast::Post;
 use interbot::internal::protocol::heads::{Freshness, HeadVersion};
-use interbot::internal::protocol::overlay::{Contact, OverlayMessage};
 use interbot::link::{Capabilities, CloseCode, CloseReason, PeerError, Side};
-use interbot::overlay::Topology;
 use interbot::sim::{Attack, BotRef, Latency, Network, PathConfig};
 use interbot::{BotId, Instant, Options, Start};
 
@@ -509,43 +506,23 @@ fn redial_intervals(net: &Network, bot: BotRef) -> Vec<Duration> {
 }
 
 #[test]
-fn bot_with_another_link_redials_unreachable_peer_with_backoff() {
-    let (mut net, bots) = tree(13, 4);
-    net.crash(bots[0]);
-    net.run_for(3600 * SECOND);
-    let waits = redial_intervals(&net, bots[1]);
-    assert!((7..19).contains(&waits.len()), "{waits:?}");
-    let expected = SECOND / 2..=901 * SECOND;
-    assert!(
-        waits.iter().all(|wait| expected.contains(wait)),
-        "{waits:?}"
-    );
-
-    // The loss of the last link ends the long backoff.
-    net.restart(bots[0]);
-    net.crash(bots[3]);
-    net.run_for(31 * SECOND);
-    assert_eq!(net.peers(bots[1]), [net.id(bots[0])]);
-}
-
-#[test]
-fn bot_without_links_redials_every_30_seconds() {
+fn unreachable_peer_is_redialled_within_30_seconds() {
     let (mut net, bots) = tree(13, 2);
     net.crash(bots[0]);
     net.run_for(3600 * SECOND);
     let waits = redial_intervals(&net, bots[1]);
-    assert!((120..190).contains(&waits.len()), "{waits:?}");
-    assert!(waits.iter().all(|wait| *wait <= 30 * SECOND), "{waits:?}");
+    assert!((160..200).contains(&waits.len()), "{waits:?}");
+    // The backoff starts when a dial has failed, which takes one round trip.
+    let limit = 30 * SECOND + Duration::from_millis(20);
+    assert!(waits.iter().all(|wait| *wait <= limit), "{waits:?}");
 }
 
 #[test]
 fn overlay_merges_within_a_minute_after_long_partition() {
-    for (seed, count) in (0..).zip([2, 2, 3, 4, 6, 10, 10, 16]) {
-        let topology = [Topology::Hub, Topology::PeerToPeer][seed as usize % 2];
+    for (seed, count) in (0..).zip([2, 2, 3, 4, 6, 10, 16, 24]) {
         let mut net = Network::new(seed);
         net.enable_fast_mode();
         let bots = net.open_fixed("test", count, move |options| {
-            options.overlay.topology = topology;
             options.peers = vec![(Network::identity_of(0).id(), "0".into())];
         });
         net.run_for(120 * SECOND);
@@ -555,7 +532,7 @@ fn overlay_merges_within_a_minute_after_long_partition() {
         net.publish(bots[0], b"healed");
         net.run_for(60 * SECOND);
         for bot in &bots[1..] {
-            assert_eq!(net.posts(*bot).len(), 1, "{count} bots, {topology:?}");
+            assert_eq!(net.posts(*bot).len(), 1, "{count} bots");
         }
     }
 }
@@ -884,56 +861,6 @@ fn manual_and_automatic_dials_to_same_peer_result_in_one_link() {
             1
         );
     }
-}
-
-#[test]
-fn member_evicted_from_address_book_is_redialled_at_its_gossiped_address() {
-    let mut net = Network::new(11);
-    let all: Vec<BotId> = (0..100)
-        .map(|index| Network::identity_of(index).id())
-        .collect();
-    let start = Start::Fixed {
-        community: "test".into(),
-        members: all.iter().map(|id| (*id).into()).collect(),
-    };
-    let attack = |index| (index == 2).then_some(Attack::Scripted);
-    let bots = net.open_fixed_with("test", 3, attack, move |options| {
-        options.start = start.clone();
-        // The second bot never learns an address of the first, so it never dials.
-        if options.name == "bot0" {
-            options.addresses.clear();
-        }
-    });
-    let (seeker, quiet, attacker) = (bots[0], bots[1], bots[2]);
-    net.dial(quiet, seeker);
-    net.dial(attacker, seeker);
-    net.run_for(60 * SECOND);
-    net.partition(&[&[quiet]]);
-    let member = net.id(seeker).to_string();
-    net.call(quiet, api::Disconnect { member })
-        .expect("it is a member");
-    for _ in 0..120 {
-        net.run_for(60 * SECOND);
-        // Flood the address book, so that the address of the unreachable member is evicted.
-        for peers in all[3..].chunks(8) {
-            let contacts = peers.iter().map(|id| Contact {
-                id: *id,
-                addresses: "nowhere".into(),
-                free_slots: 1,
-            });
-            let mut bytes = BytesMut::new();
-            OverlayMessage::Contacts(contacts.collect()).encode(&mut bytes);
-            net.with_adversary(attacker, |adversary, now| {
-                for (link, _) in adversary.links().collect::<Vec<_>>() {
-                    adversary.send_raw(now, link, &bytes);
-                }
-            });
-        }
-    }
-    net.crash(attacker);
-    net.heal();
-    net.run_for(1_200 * SECOND);
-    assert_eq!(net.peers(seeker), [net.id(quiet)]);
 }
 
 fn ping(member: &str) -> api::Call {

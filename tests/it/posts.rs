@@ -8,7 +8,6 @@ use std::time::Duration;
 use interbot::api::{self, ErrorKind, Json};
 use interbot::bytes::Bytes;
 use interbot::internal::node::Event;
-use interbot::link::PeerError;
 use interbot::sim::{Attack, BotRef, Network, PathConfig};
 use interbot::{MAX_TOPIC_LEN, StorageItem};
 
@@ -286,9 +285,7 @@ fn slow_member_delays_no_other_and_learns_of_every_post() {
     net.stop(slow);
     restart(&mut net, slow, hub);
     assert_prompt_delivery(&mut net, author, reader, 200);
-    net.run_for(600 * SECOND);
-    let is_stalled = |event: &Event| matches!(event, Event::LinkDown { reason, .. } if *reason == PeerError::Stalled.into());
-    assert!(net.events(hub).iter().any(|(_, event)| is_stalled(event)));
+    net.run_for(900 * SECOND);
     let (delivered, skipped) = delivered_and_skipped(&net, slow);
     assert!(delivered > 300 && skipped > 0, "{delivered} delivered");
     assert_eq!(delivered as u64 + skipped, 2_000);

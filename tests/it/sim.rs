@@ -9,7 +9,6 @@ use interbot::api::{self, ErrorKind, WarningKind};
 use interbot::internal::node::Event;
 use interbot::internal::protocol::broadcast::Post;
 use interbot::link::{CloseCode, CloseReason, PeerError, Side};
-use interbot::overlay::Topology;
 use interbot::sim::{Attack, BotRef, FaultPoint, Network, PathConfig, RestartOutcome};
 use interbot::{Action, BotId, Instant, Monitor, Options, Output};
 
@@ -367,8 +366,10 @@ fn flooder_is_rate_limited() {
     net.run_for(SECOND);
     let posts = net.posts(bots[0]);
     assert!(posts.iter().any(|post| post.id().author == net.id(bots[1])));
-    assert!(posts.len() < 66 * 100 + 700, "{}", posts.len());
-    assert!(posts.len() > 60 * 100, "{}", posts.len());
+    // The author's own limit drops half of what the link lets through.
+    let read = posts.len() as u64 + net.node(bots[0]).stats().broadcast.rate_limited;
+    assert!((60 * 100..66 * 100 + 700).contains(&read), "{read}");
+    assert!(posts.len() <= 8 * 500, "{}", posts.len());
 }
 
 #[test]
@@ -575,32 +576,16 @@ fn mutual_dials_leave_one_link_per_pair_after_faults() {
 
 /// Runs nine honest bots and the given adversaries for five minutes, with a self-organising overlay
 /// and a steady stream of posts, and asserts that every honest bot has delivered all of them.
-fn run_overlay(topology: Topology, adversaries: &[Attack]) -> Network {
+fn run_overlay(adversaries: &[Attack]) -> Network {
     const POSTS: usize = 300;
     let mut net = Network::new(1);
     net.enable_fast_mode();
     let attack = |index: usize| Some(adversaries[index.checked_sub(9)?]);
-    let is_withholding = matches!(adversaries, [Attack::SelectiveForwarder { .. }, ..]);
-    let bots = net.open_fixed_with("test", 9 + adversaries.len(), attack, move |options| {
-        (options.overlay.topology, options.overlay.children) = (topology, 3);
-        // A bot keeps its first contact as its parent.
-        if is_withholding && options.addresses == ["8"] {
-            let adversary = Network::identity_of(9).id();
-            options.peers.push((adversary, "9".into()));
-        } else {
-            add_contact(options);
-        }
-    });
+    let bots = net.open_fixed_with("test", 9 + adversaries.len(), attack, add_contact);
     for (index, adversary) in bots[9..].iter().enumerate() {
         net.dial(*adversary, bots[index + 1]);
     }
-    net.run_for(60 * SECOND);
-    if is_withholding {
-        let parent = net.node(bots[8]).overlay().parent();
-        assert_eq!(parent, Some(net.id(bots[9])));
-        net.dial(bots[8], bots[7]);
-    }
-    net.run_for(60 * SECOND);
+    net.run_for(120 * SECOND);
     if let [Attack::DuplicateIdentity { .. }] = adversaries {
         // A clone starts later than its original.
         net.restart(bots[9]);
@@ -623,14 +608,11 @@ fn run_overlay(topology: Topology, adversaries: &[Attack]) -> Network {
 
 #[test]
 fn signed_status_reports_are_accepted_despite_wrong_sender_clock() {
-    let net = run_overlay(
-        Topology::PeerToPeer,
-        &[
-            Attack::HeadForger,
-            Attack::ClockOffset { days: 2 },
-            Attack::ClockOffset { days: -700 },
-        ],
-    );
+    let net = run_overlay(&[
+        Attack::HeadForger,
+        Attack::ClockOffset { days: 2 },
+        Attack::ClockOffset { days: -700 },
+    ]);
     for bot in net.bots().take(9) {
         let heads = net.node(bot).heads();
         let is_known = |index| heads.get(&Network::identity_of(index).id()).is_some();
@@ -647,7 +629,7 @@ fn signed_status_reports_are_accepted_despite_wrong_sender_clock() {
 
 #[test]
 fn bot_is_notified_if_another_bot_uses_its_identity_key() {
-    let net = run_overlay(Topology::PeerToPeer, &[Attack::DuplicateIdentity { of: 4 }]);
+    let net = run_overlay(&[Attack::DuplicateIdentity { of: 4 }]);
     let detections = |bot: BotRef| {
         let is_match = |event: &api::Event| matches!(event, api::Event::Warning(warning) if warning.kind == WarningKind::DuplicateIdentity);
         let events = net.delivered(bot).iter();
@@ -664,13 +646,10 @@ fn bot_is_notified_if_another_bot_uses_its_identity_key() {
 }
 
 #[test]
-fn idle_spanning_tree_overlay_rarely_opens_new_links() {
+fn idle_overlay_rarely_opens_new_links() {
     let mut net = Network::new(1);
     net.enable_fast_mode();
-    net.open_fixed("test", 25, |options| {
-        options.overlay.children = 3;
-        add_contact(options);
-    });
+    net.open_fixed("test", 25, add_contact);
     net.run_for(7_200 * SECOND);
     let dialled = |bot: BotRef| {
         let is_late = |index: &Instant| net.now().since(*index) < 3_600 * SECOND;
@@ -689,16 +668,16 @@ fn idle_spanning_tree_overlay_rarely_opens_new_links() {
             .count()
     };
     let dialled: Vec<usize> = net.bots().map(dialled).collect();
-    // One discovery link every 4 minutes, plus eclipse checks, because no posts arrive.
+    // One replacement in ten minutes, and as many links that their diallers have dropped.
     assert!(
-        dialled.iter().all(|links| (10..=25).contains(links)),
+        dialled.iter().all(|links| (2..=12).contains(links)),
         "{dialled:?}"
     );
 }
 
 #[test]
 fn sybil_dials_are_refused_without_displacing_members() {
-    let net = run_overlay(Topology::Hub, &[Attack::Sybil { links: 20 }]);
+    let net = run_overlay(&[Attack::Sybil { links: 20 }]);
     assert!(net.peers(BotRef::from_index(9)).is_empty());
     let refused = |bot| {
         close_reasons(&net, bot)
@@ -711,39 +690,16 @@ fn sybil_dials_are_refused_without_displacing_members() {
 
 #[test]
 fn flooder_in_overlay_does_not_prevent_delivery() {
-    for topology in [Topology::Hub, Topology::PeerToPeer] {
-        run_overlay(
-            topology,
-            &[Attack::Flooder {
-                posts_per_second: 50,
-            }],
-        );
-    }
+    run_overlay(&[Attack::Flooder {
+        posts_per_second: 50,
+    }]);
 }
 
 #[test]
-fn tree_parent_that_withholds_posts_is_penalized_and_replaced() {
+fn withholding_members_in_overlay_do_not_prevent_delivery() {
     for drops_one_in in [1, 2] {
-        let net = run_overlay(
-            Topology::Hub,
-            &[Attack::SelectiveForwarder { drops_one_in }; 2],
-        );
-        let adversaries = [9, 10].map(|index| Network::identity_of(index).id());
-        let mut penalized = 0;
-        for overlay in net.bots().take(9).map(|bot| net.node(bot).overlay()) {
-            assert!(
-                overlay.penalized().all(|peer| adversaries.contains(&peer)),
-                "an honest bot was penalized"
-            );
-            assert!(
-                overlay
-                    .parent()
-                    .is_none_or(|parent| !adversaries.contains(&parent)),
-                "a bot kept an adversary as its parent"
-            );
-            penalized += overlay.penalized().count();
-        }
-        assert!(penalized > 0, "no adversary was penalized");
+        let net = run_overlay(&[Attack::SelectiveForwarder { drops_one_in }; 2]);
+        assert!(net.peers(BotRef::from_index(9)).len() > 1, "it was drawn");
     }
 }
 

@@ -8,7 +8,6 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
-use interbot::overlay::Topology;
 use interbot::prelude::*;
 use interbot::sim::{Attack, Fault, FaultPoint, Latency, PathConfig, Script, Sim, strategies};
 use proptest::prelude::*;
@@ -98,15 +97,13 @@ pub(crate) fn running(sim: &Sim) -> Vec<Bot> {
 }
 
 /// Starts `N` bots that each know one address, and lets them discover each other.
-async fn community<const N: usize>(sim: &Sim, topology: Topology) -> Posts {
+async fn community<const N: usize>(sim: &Sim) -> Posts {
     let path = PathConfig::new(Latency::Uniform {
         min_ms: 10,
         max_ms: 100,
     });
     sim.with_network(|net| net.set_default_path(path));
     sim.configure(move |options| {
-        // A small fan-out gives the tree several levels.
-        (options.overlay.topology, options.overlay.children) = (topology, 3);
         let contact = options.peers.get(options.peers.len() / 2).cloned();
         options.peers = contact.into_iter().collect();
     });
@@ -126,7 +123,6 @@ enum Delivery {
 /// Plays `cases` scripts of posts and `faults` on `N` bots, and shrinks one that fails.
 fn play<const N: usize>(
     cases: u32,
-    topology: Topology,
     delivery: Delivery,
     faults: impl Strategy<Value = Fault> + 'static,
     prepare: impl Fn(&Sim),
@@ -140,7 +136,7 @@ fn play<const N: usize>(
     let scripts = strategies::script_with_faults(N as u8, Just(()), faults);
     let result = TestRunner::new_with_rng(config, rng).run(&scripts, |script: Script<()>| {
         Ok(Sim::try_run(script.seed, async |sim| {
-            let posts = community::<N>(&sim, topology).await;
+            let posts = community::<N>(&sim).await;
             prepare(&sim);
             sim.play(&script, |bot, ()| posts.clone().publish(bot))
                 .await;
@@ -169,20 +165,18 @@ fn slow_disks(sim: &Sim) {
 
 #[test]
 fn bots_recover_from_crashes_at_every_fault_point() {
-    play::<12>(4, Topology::Hub, Delivery::BestEffort, crash(), slow_disks);
+    play::<12>(4, Delivery::BestEffort, crash(), slow_disks);
 }
 
 #[test]
 fn bots_rejoin_from_their_stored_state_after_restarts() {
     let forget_addresses = |sim: &Sim| {
         sim.configure(|options| {
-            options.overlay.children = 3;
             options.peers.clear();
         });
     };
     play::<12>(
         4,
-        Topology::Hub,
         Delivery::BestEffort,
         Just(Fault::Restart),
         forget_addresses,
@@ -192,19 +186,19 @@ fn bots_rejoin_from_their_stored_state_after_restarts() {
 #[test]
 fn bots_recover_from_partitions() {
     let faults = prop_oneof![3 => Just(Fault::Partition), 1 => Just(Fault::Heal)];
-    play::<12>(4, Topology::Hub, Delivery::BestEffort, faults, |_| {});
+    play::<12>(4, Delivery::BestEffort, faults, |_| {});
 }
 
 #[test]
 fn bots_recover_from_one_way_partitions() {
     let block = any::<u8>().prop_map(|from| Fault::Block { from });
     let faults = prop_oneof![3 => block, 3 => Just(Fault::BlockInbound), 1 => Just(Fault::Heal)];
-    play::<16>(4, Topology::Hub, Delivery::BestEffort, faults, |_| {});
+    play::<16>(4, Delivery::BestEffort, faults, |_| {});
 }
 
 #[test]
 fn overlay_recovers_from_suspended_hosts() {
-    play::<16>(4, Topology::Hub, Delivery::BestEffort, pause(), |_| {});
+    play::<16>(4, Delivery::BestEffort, pause(), |_| {});
 }
 
 #[test]
@@ -221,51 +215,31 @@ fn bots_recover_from_clocks_that_jump_and_drift() {
     };
     let long_tail =
         |sim: &Sim| sim.with_network(|net| net.set_default_path(PathConfig::new(latency)));
-    play::<10>(4, Topology::Hub, Delivery::BestEffort, faults, long_tail);
+    play::<10>(4, Delivery::BestEffort, faults, long_tail);
 }
 
 #[test]
 fn bots_recover_from_restarts_with_wrong_wall_clocks() {
     let offset = any::<i16>().prop_map(|seconds| Fault::SetClockOffset { seconds });
     let faults = prop_oneof![2 => offset, 1 => crash()];
-    play::<12>(
-        4,
-        Topology::PeerToPeer,
-        Delivery::BestEffort,
-        faults,
-        |_| {},
-    );
+    play::<12>(4, Delivery::BestEffort, faults, |_| {});
 }
 
 #[test]
 fn reset_connections_lose_no_post() {
     let faults = Just(Fault::ResetConnections);
-    play::<16>(4, Topology::PeerToPeer, Delivery::Complete, faults, |_| {});
+    play::<16>(4, Delivery::Complete, faults, |_| {});
 }
 
 #[test]
 fn invariants_hold_under_any_faults() {
-    play::<6>(
-        24,
-        Topology::Hub,
-        Delivery::BestEffort,
-        strategies::any_fault(),
-        |_| {},
-    );
+    play::<6>(24, Delivery::BestEffort, strategies::any_fault(), |_| {});
 }
 
 #[test]
 #[ignore = "takes minutes"]
 fn invariants_hold_under_many_more_faults() {
-    for topology in [Topology::Hub, Topology::PeerToPeer] {
-        play::<8>(
-            1_000,
-            topology,
-            Delivery::BestEffort,
-            strategies::any_fault(),
-            |_| {},
-        );
-    }
+    play::<8>(1_000, Delivery::BestEffort, strategies::any_fault(), |_| {});
 }
 
 /// Lets the running bots take turns to publish one post per second for a minute.
@@ -288,12 +262,12 @@ fn bots_that_start_together_lose_no_post() {
 }
 
 /// Crashes all but `survivors` of `N` bots for good, in the middle of a stream of posts.
-fn mass_crash<const N: usize>(survivors: usize, topology: Topology, delivery: Delivery) {
+fn mass_crash<const N: usize>(survivors: usize, delivery: Delivery) {
     for seed in 1..=2 {
         Sim::run(seed, async |sim| {
-            let posts = community::<N>(&sim, topology).await;
+            let posts = community::<N>(&sim).await;
             publish_for_a_minute(&sim, &posts).await;
-            // The stride is coprime to every `N`, so this picks distinct bots all over the tree.
+            // The stride is coprime to every `N`, so this picks distinct bots all over the overlay.
             for victim in survivors..N {
                 sim.crash(&sim.bots()[(7 * victim + seed as usize) % N]);
             }
@@ -309,24 +283,24 @@ fn mass_crash<const N: usize>(survivors: usize, topology: Topology, delivery: De
 
 #[test]
 fn survivors_lose_no_post_when_a_third_of_the_bots_crash() {
-    mass_crash::<18>(12, Topology::Hub, Delivery::Complete);
+    mass_crash::<18>(12, Delivery::Complete);
 }
 
 #[test]
 fn survivors_reconnect_when_half_of_the_bots_crash() {
-    mass_crash::<20>(10, Topology::PeerToPeer, Delivery::BestEffort);
+    mass_crash::<20>(10, Delivery::BestEffort);
 }
 
 #[test]
 fn survivors_reconnect_when_four_fifths_of_the_bots_crash() {
-    mass_crash::<30>(6, Topology::Hub, Delivery::BestEffort);
+    mass_crash::<30>(6, Delivery::BestEffort);
 }
 
 /// Asserts that no honest post is lost if every third of `N` bots carries out one of `attacks`.
-fn withstand<const N: usize>(topology: Topology, attacks: &[Attack]) {
+fn withstand<const N: usize>(attacks: &[Attack]) {
     for seed in 1..=2 {
         Sim::run(seed, async |sim| {
-            let posts = community::<N>(&sim, topology).await;
+            let posts = community::<N>(&sim).await;
             for (bot, attack) in sim.bots().iter().skip(2).step_by(3).zip(attacks) {
                 sim.corrupt(bot, *attack);
             }
@@ -347,15 +321,12 @@ fn forged_heads_and_sybil_dials_lose_no_post() {
         Attack::ClockOffset { days: -700 },
         Attack::Sybil { links: 5 },
     ];
-    withstand::<15>(Topology::PeerToPeer, &attacks);
+    withstand::<15>(&attacks);
 }
 
 #[test]
-fn parents_that_withhold_posts_lose_none() {
-    withstand::<16>(
-        Topology::Hub,
-        &[Attack::SelectiveForwarder { drops_one_in: 3 }; 2],
-    );
+fn neighbours_that_withhold_posts_lose_none() {
+    withstand::<16>(&[Attack::SelectiveForwarder { drops_one_in: 3 }; 2]);
 }
 
 #[test]
@@ -367,10 +338,6 @@ fn flood_at_ten_times_the_rate_limit_loses_no_other_post() {
         });
         let posts = Posts::subscribe_all(&sim);
         let bots = numbered::<8>(&sim, false).await;
-        // The flooder has one link. With two, honest relays would exceed this limit too.
-        for other in 1..7 {
-            sim.inject(&bots[7], Fault::Block { from: other }).await;
-        }
         sim.corrupt(
             &bots[7],
             Attack::Flooder {
@@ -387,7 +354,7 @@ fn flood_at_ten_times_the_rate_limit_loses_no_other_post() {
 #[test]
 fn equivocated_and_replayed_posts_are_delivered_once_despite_crashes() {
     Sim::run(1, async |sim| {
-        let posts = community::<12>(&sim, Topology::Hub).await;
+        let posts = community::<12>(&sim).await;
         let bots = sim.bots();
         sim.corrupt(&bots[1], Attack::Equivocator);
         sim.corrupt(&bots[11], Attack::Replayer);

@@ -11,8 +11,8 @@ use bytes::{Bytes, BytesMut};
 use interbot::Rate;
 use interbot::internal::crypto::sha256;
 use interbot::internal::protocol::broadcast::{MessageId, PlumtreeAction, PlumtreeMessage};
-use interbot::link::{CloseCode, PeerError};
-use interbot::macros::{debug, trace};
+use interbot::link::PeerError;
+use interbot::macros::trace;
 use interbot::{BotId, LinkId};
 
 use super::Cluster;
@@ -179,14 +179,7 @@ impl Cluster {
                     message.encode(&mut out);
                     self.send_bytes(link, out.freeze());
                 }
-                PlumtreeAction::Withholding {
-                    link,
-                    offences: 3..,
-                } => {
-                    debug!(?link, "controller repeatedly withheld broadcasts");
-                    self.close(link, CloseCode::LowerPriority);
-                }
-                _ => {}
+                PlumtreeAction::ModeChanged { .. } => {}
             }
         }
     }

@@ -58,9 +58,6 @@ impl Core {
             ..self.own_info()
         };
         info.to_bytes()?;
-        self.machines
-            .overlay
-            .set_addresses(info.endpoints.iter().collect());
         // N-9.6: the links that used a withdrawn address are probably dead.
         if self
             .addresses()
@@ -71,7 +68,6 @@ impl Core {
         }
         self.advertisement.info.endpoints = info.endpoints;
         self.publish_info();
-        self.with_links(|links, cx| links.update_free_slots(cx));
         Ok(())
     }
 

@@ -30,7 +30,7 @@ use crate::protocol::commands::Commands;
 use crate::protocol::data::{EntryStore, Replica};
 use crate::protocol::link::ChannelBinding;
 use crate::protocol::link_table::limits::{MAX_UNPERSISTED_BYTES, MAX_UNPERSISTED_POSTS};
-use crate::protocol::link_table::{AcceptError, DialError, LinkPath, OutputQueueFull};
+use crate::protocol::link_table::{AcceptError, LinkPath, OutputQueueFull};
 use crate::protocol::membership::{
     Bootstrap, Invitation, InvitationOptions, InviteError, Membership, MembershipError, Token,
 };
@@ -106,7 +106,6 @@ impl Core {
         // A HEAD has room for only the low byte of the capabilities.
         let [.., low_byte] = options.capabilities.known().bits().to_be_bytes();
         core.machines.heads.set_capabilities(now, low_byte);
-        core.with_links(|links, cx| links.update_free_slots(cx));
         core.publish_info();
         Ok(core)
     }
@@ -125,9 +124,6 @@ impl Core {
     }
 
     pub(super) fn close_all_links(&mut self) {
-        if let Some((key, value)) = self.machines.overlay.unsaved_item() {
-            self.outbox.persist(key, value);
-        }
         self.with_links(Links::close_all);
         let is_confirmed = self.machines.heads.is_previous_run_confirmed();
         self.machines
@@ -168,7 +164,7 @@ impl Core {
             sample: now.wall,
         };
         self.machines.heads.handle_clock_set(self.now, expected);
-        for &id in self.running_machines() {
+        for &id in MachineId::ALL {
             self.dispatch_timeout(id);
         }
         true
@@ -241,7 +237,7 @@ impl Core {
 
     /// Fires the timers that are due.
     pub(super) fn handle_timeout(&mut self) {
-        for &id in self.running_machines() {
+        for &id in MachineId::ALL {
             if self
                 .deadline_of(id)
                 .is_some_and(|at| at <= self.now.instant)
@@ -253,13 +249,11 @@ impl Core {
     }
 
     pub(super) fn wake_at(&mut self) -> Option<Instant> {
-        let links = self.links.wake_at(&self.machines);
+        let links = self.links.wake_at();
         let deferred = self
             .is_deferred
             .then(|| self.now.instant + TIMER_GRANULARITY);
-        let machines = self
-            .running_machines()
-            .filter_map(|id| self.deadline_of(*id));
+        let machines = MachineId::ALL.iter().filter_map(|id| self.deadline_of(*id));
         machines.chain(links).chain(deferred).min()
     }
 
@@ -281,15 +275,6 @@ impl Core {
         Some(self.machines.get(id)?.wake_at(self.now)?.max(earliest))
     }
 
-    /// Returns the state machines to poll, in order of priority. During the shutdown the overlay is
-    /// left out, because it would replace the links that are being closed.
-    fn running_machines(&self) -> impl Iterator<Item = &'static MachineId> + use<> {
-        let is_shutting_down = self.links.is_shutting_down();
-        MachineId::ALL
-            .iter()
-            .filter(move |id| !is_shutting_down || **id != MachineId::Overlay)
-    }
-
     fn with_links<R>(&mut self, call: impl FnOnce(&mut Links, &mut LinkContext<'_>) -> R) -> R {
         let mut cx = LinkContext {
             now: self.now,
@@ -305,10 +290,12 @@ impl Core {
 impl Core {
     /// Does one piece of pending work. Returns `false` if there is none.
     pub(super) fn step(&mut self) -> bool {
-        self.running_machines()
+        MachineId::ALL
+            .iter()
             .any(|id| self.poll_machine(*id).is_some())
             || self.fill_next_link()
             || self.machines.refresh_presence(self.now)
+            || self.with_links(Links::follow_targets)
     }
 
     pub(super) fn poll_event(&mut self) -> Option<Event> {
@@ -451,22 +438,15 @@ impl Core {
     }
 
     /// Keeps a link with the member `peer` from now on, also after restarts.
-    pub(super) fn pin(&mut self, peer: BotId, address: String) -> Result<(), DialError> {
-        self.links.add_target(self.now.instant, peer, &address)?;
-        self.settings.pin_peer(peer, address);
-        self.with_links(Links::dial_targets);
-        self.save_settings();
-        Ok(())
+    pub(super) fn pin(&mut self, peer: BotId, address: String) {
+        self.update_settings(|settings| settings.pin_peer(peer, address));
+        self.with_links(|links, cx| links.retry_now(cx, peer));
     }
 
     /// Stops redialling `peer`, and closes all links with it.
     pub(super) fn unpin(&mut self, peer: BotId) {
         self.update_settings(|settings| settings.set_pinned(&peer, false));
         self.with_links(|links, cx| links.close_links_with(cx, peer));
-    }
-
-    pub(super) fn add_owner_contact(&mut self, peer: BotId, address: &str) {
-        self.with_links(|links, cx| links.add_owner_contact(cx, peer, address));
     }
 
     /// Returns `true` if a post has to wait for storage, the host, congested links (P-10) or the

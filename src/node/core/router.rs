@@ -17,7 +17,7 @@ use crate::crypto::SealPurpose;
 use crate::identity::BotId;
 use crate::ids::LinkId;
 use crate::macros::debug;
-use crate::node::links::{Links, OVERLAY_MESSAGE_TOKENS};
+use crate::node::links::Links;
 use crate::node::machines::MachineId;
 use crate::node::{Action, Event};
 use crate::protocol::broadcast::{
@@ -29,9 +29,9 @@ use crate::protocol::commands::{CommandAction, CommandMessage, CommandName};
 use crate::protocol::data::replica::DataMessageError;
 use crate::protocol::data::{DataAction, DataMessage};
 use crate::protocol::heads::{HeadAction, HeadEvent, HeadMessage, HeadVersion, Heads};
-use crate::protocol::link::{CloseCode, PeerError};
+use crate::protocol::link::PeerError;
+use crate::protocol::link_table::Lane;
 use crate::protocol::membership::{MembershipAction, MembershipMessage, MembershipViolation};
-use crate::protocol::overlay::{DisconnectReason, OverlayAction, OverlayMessage};
 use crate::wire::MessageKind;
 
 // P-9: a message costs one token of its link's rate limit, and one more for each unit of work.
@@ -69,8 +69,9 @@ impl Core {
                 self.on_membership_message(link, bytes)
             }
             MessageKind::Head => self.on_head_message(link, bytes),
-            MessageKind::Overlay => self.on_overlay_message(link, bytes),
             MessageKind::Data => self.on_data_message(link, bytes),
+            // The links handle CONTACTS themselves.
+            MessageKind::Contacts => Err(PeerError::BadMessage),
             // Commands and claims travel only inside envelopes, and clusters use separate links.
             MessageKind::Command | MessageKind::Claim | MessageKind::Cluster => {
                 Err(PeerError::BadMessage)
@@ -147,24 +148,6 @@ impl Core {
         Ok(bytes.len() / HEAD_BYTES_PER_TOKEN + request_tokens)
     }
 
-    fn on_overlay_message(&mut self, link: LinkId, bytes: &Bytes) -> Result<usize, PeerError> {
-        let message = decoded(OverlayMessage::decode(bytes))?;
-        // N-1: a heartbeat with an invalid signature closes the link.
-        if !self.machines.overlay.verify(&message) {
-            return Err(PeerError::BadSignature);
-        }
-        match message {
-            OverlayMessage::Contacts(contacts) => {
-                self.with_links(|links, cx| links.handle_contacts(cx, link, contacts));
-            }
-            message => self
-                .machines
-                .overlay
-                .handle_message(self.now.instant, link, message),
-        }
-        Ok(OVERLAY_MESSAGE_TOKENS)
-    }
-
     fn on_data_message(&mut self, link: LinkId, bytes: &Bytes) -> Result<usize, PeerError> {
         let message = decoded(DataMessage::decode(bytes))?;
         let tokens = match message {
@@ -213,10 +196,6 @@ impl Core {
             MachineId::Heads => {
                 let action = self.machines.heads.poll()?;
                 self.on_head_action(action);
-            }
-            MachineId::Overlay => {
-                let action = self.machines.overlay.poll()?;
-                self.on_overlay_action(action);
             }
             MachineId::Commands => match self.machines.commands.poll()? {
                 CommandAction::Send { to, message } => {
@@ -275,8 +254,6 @@ impl Core {
         self.machines.adopt_members(self.settings.fixed_ids());
         self.with_links(Links::handle_members_changed);
         self.machines.propagate_members(self.now);
-        // The overlay accepts addresses only for the members that it knows.
-        self.with_links(Links::use_owner_addresses);
     }
 
     fn on_broadcast_action(&mut self, action: BroadcastAction) {
@@ -301,17 +278,12 @@ impl Core {
                     debug!(%from, "dropping envelope with malformed body");
                 }
             }
-            BroadcastAction::Activity { is_local } => {
-                self.machines
-                    .overlay
-                    .handle_broadcast(self.now.instant, is_local);
-            }
             BroadcastAction::Plumtree(action) => self.on_plumtree_action(action),
         }
     }
 
     fn on_plumtree_action(&mut self, action: PlumtreeAction) {
-        let (overlay, now) = (&mut self.machines.overlay, self.now.instant);
+        let now = self.now.instant;
         match action {
             PlumtreeAction::Forward { link, bytes } => self.send(MachineId::Broadcast, link, bytes),
             PlumtreeAction::Send { link, message } => {
@@ -321,14 +293,6 @@ impl Core {
             PlumtreeAction::ModeChanged { link, is_eager } => {
                 // H-7: HEADs are forwarded over the eager links.
                 self.machines.heads.set_eager(self.now, link, is_eager);
-                overlay.handle_mode_changed(link, is_eager);
-            }
-            PlumtreeAction::BacklogAnnounced { link, has_missing } => {
-                overlay.handle_backlog_announced(now, link, has_missing);
-            }
-            PlumtreeAction::SoleSource { link } => overlay.handle_sole_source(now, link),
-            PlumtreeAction::Withholding { link, offences } => {
-                overlay.handle_withholding(now, link, offences)
             }
         }
     }
@@ -337,10 +301,7 @@ impl Core {
         let (machines, now) = (&mut self.machines, self.now.instant);
         match action {
             HeadAction::HasMessages(link) => self.links.request_fill(link),
-            // N-6: a differing HEAD digest also shows that the peer has something new.
-            HeadAction::DigestMismatch(link) => {
-                machines.overlay.handle_backlog_announced(now, link, true)
-            }
+            HeadAction::DigestMismatch(_) => {}
             HeadAction::PostsReported { author } => {
                 if let Some(status) = author_status(&machines.heads, &author) {
                     machines
@@ -364,34 +325,11 @@ impl Core {
 
     /// Passes on the addresses and commands in a member's new bot info.
     fn propagate_info(&mut self, member: &BotId) {
-        self.with_links(|links, cx| links.adopt_signed_addresses(cx, member));
+        self.with_links(|links, cx| links.adopt_signed_addresses(cx, *member));
         let info = self.machines.heads.info(member).unwrap_or_default();
         let commands = info.commands.iter();
         let names = commands.filter_map(|command| CommandName::new(&command.name).ok());
         self.machines.commands.set_remote_commands(*member, names);
-    }
-
-    fn on_overlay_action(&mut self, action: OverlayAction) {
-        let now = self.now.instant;
-        self.with_links(|links, cx| match action {
-            OverlayAction::Dial { peer } => links.dial_once(cx, peer),
-            OverlayAction::DialSilent { rotation } => links.dial_silent_member(cx, rotation),
-            OverlayAction::Close { link, reason } => match reason {
-                // S-6, L-53: the peer is not informed of its misbehaviour.
-                DisconnectReason::Withholding => {
-                    links.terminate(cx, link, PeerError::Withholding.into())
-                }
-                DisconnectReason::Full => links.close(cx, link, CloseCode::Full),
-                DisconnectReason::DiscoveryDone => links.close(cx, link, CloseCode::OtherBranch),
-            },
-            OverlayAction::Send { link, message } => {
-                links.send_encoded(now, link, |out| message.encode(out))
-            }
-            OverlayAction::SetEager { link, is_eager } => {
-                cx.machines.broadcast.set_eager(now, link, is_eager)
-            }
-            OverlayAction::Persist { key, value } => _ = cx.outbox.persist(key, value),
-        });
     }
 
     /// Queues a write, and arranges for `machine` to be told when it is durable.
@@ -468,15 +406,18 @@ impl Core {
             return false;
         };
         let mut buffer = BytesMut::new();
-        while self.with_links(|links, cx| links.has_room(cx, link)) {
-            let source = MachineId::ALL.iter().find(|id| {
-                let machine = self.machines.get(**id);
-                machine.is_some_and(|machine| machine.next_message(self.now, link, &mut buffer))
-            });
-            let Some(&source) = source else {
-                break;
-            };
-            self.send(source, link, buffer.split().freeze());
+        let (ledger, others) = MachineId::ALL.split_at(1);
+        for (lane, sources) in [(Lane::Ledger, ledger), (Lane::General, others)] {
+            while self.with_links(|links, cx| links.has_room(cx, link, lane)) {
+                let source = sources.iter().find(|id| {
+                    let machine = self.machines.get(**id);
+                    machine.is_some_and(|machine| machine.next_message(self.now, link, &mut buffer))
+                });
+                let Some(&source) = source else {
+                    break;
+                };
+                self.send(source, link, buffer.split().freeze());
+            }
         }
         true
     }

@@ -1,4 +1,4 @@
-//! What a peer may send on a link (rules L-18, M-46, M-48 and M-58).
+//! What a peer may send on a link (rules L-18, M-46 and M-48).
 
 use alloc::collections::BTreeSet;
 
@@ -10,11 +10,10 @@ use crate::wire::MessageKind;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Access {
     Member,
-    Consensus,
     Restricted {
         is_outbound: bool,
     },
-    /// A member or consensus link of which one end has since been removed.
+    /// A member link of which one end has since been removed.
     Revoked,
 }
 
@@ -38,22 +37,21 @@ impl Access {
                 is_outbound: entry.dialled.is_some(),
             },
             None if !entry.peer().is_some_and(|peer| members.contains(&peer)) => Self::Revoked,
-            None if entry.is_member_link() => Self::Member,
-            None => Self::Consensus,
+            None => Self::Member,
         }
     }
 
     pub(super) const fn verdict(self, kind: MessageKind) -> AccessVerdict {
-        use Access::{Consensus, Member, Restricted, Revoked};
-        use MessageKind::{BlockSync, Head, Join, MembershipGossip, Overlay};
+        use Access::{Member, Restricted, Revoked};
+        use MessageKind::{BlockSync, Contacts, Join};
         match (self, kind) {
             (_, BlockSync) | (Restricted { .. } | Revoked, Join) => AccessVerdict::Dispatch,
-            (Member, Join) => AccessVerdict::Close,
-            (Member, _) | (Consensus, MembershipGossip | Head) => AccessVerdict::Dispatch,
-            (Restricted { is_outbound: true }, Overlay) => AccessVerdict::Fallbacks,
+            (Member, Join | Contacts) => AccessVerdict::Close,
+            (Member, _) => AccessVerdict::Dispatch,
+            (Restricted { is_outbound: true }, Contacts) => AccessVerdict::Fallbacks,
             // M-48: the peer may not know of the removal yet.
             (Revoked, _) => AccessVerdict::Ignore,
-            (Consensus | Restricted { .. }, _) => AccessVerdict::Close,
+            (Restricted { .. }, _) => AccessVerdict::Close,
         }
     }
 }
@@ -67,25 +65,17 @@ mod tests {
     fn each_kind_of_link_carries_only_its_messages() {
         let links = [
             Access::Member,
-            Access::Consensus,
             Access::Restricted { is_outbound: true },
             Access::Restricted { is_outbound: false },
             Access::Revoked,
         ];
-        let members_only = [Dispatch, Close, Close, Close, Ignore];
-        let also_consensus = [Dispatch, Dispatch, Close, Close, Ignore];
+        let members_only = [Dispatch, Close, Close, Ignore];
         for (kind, expected) in [
-            (MessageKind::BlockSync, [Dispatch; 5]),
-            (
-                MessageKind::Join,
-                [Close, Close, Dispatch, Dispatch, Dispatch],
-            ),
-            (MessageKind::MembershipGossip, also_consensus),
-            (MessageKind::Head, also_consensus),
-            (
-                MessageKind::Overlay,
-                [Dispatch, Close, Fallbacks, Close, Ignore],
-            ),
+            (MessageKind::BlockSync, [Dispatch; 4]),
+            (MessageKind::Join, [Close, Dispatch, Dispatch, Dispatch]),
+            (MessageKind::MembershipGossip, members_only),
+            (MessageKind::Head, members_only),
+            (MessageKind::Contacts, [Close, Fallbacks, Close, Ignore]),
             (MessageKind::Post, members_only),
             (MessageKind::Envelope, members_only),
             (MessageKind::Plumtree, members_only),

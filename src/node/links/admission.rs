@@ -21,18 +21,13 @@ use crate::protocol::link::{
     LinkKind, PeerError, PeerParams, Side,
 };
 use crate::protocol::link_table::{
-    AcceptError, LinkEntry, LinkPurpose, LinkStage, OutputQueueFull, RestrictedLink,
+    AcceptError, LinkEntry, LinkStage, OutputQueueFull, RestrictedLink,
 };
 use crate::protocol::membership::Checkpoint;
 use crate::util::token_bucket::TokenBucket;
 
-/// The number of inbound links beyond the overlay's children. They serve bots that use this one as
-/// a backup parent, or that connect briefly to discover peers.
-const EXTRA_OVERLAY_LINKS: usize = 32;
 /// The retry-after for a peer that exceeds the rate limit of handshakes.
 const HANDSHAKE_RETRY_AFTER: Duration = Duration::from_secs(1);
-/// The retry-after for a member that finds no free slot.
-const FULL_RETRY_AFTER: Duration = Duration::from_secs(60);
 /// The retry-after for a peer that finds all restricted links in use.
 const RESTRICTED_RETRY_AFTER: Duration = Duration::from_secs(15);
 
@@ -97,7 +92,7 @@ impl Handshakes {
             credentials,
             ..self.config.params().clone()
         });
-        Arc::new(config.expect("a token hash or a slot fits the credentials"))
+        Arc::new(config.expect("a token hash fits the credentials"))
     }
 
     pub(super) fn retain_members(&mut self, members: &BTreeSet<BotId>) {
@@ -120,16 +115,6 @@ impl Links {
     pub(in crate::node) fn is_client_only(&self) -> bool {
         let capabilities = self.handshakes.config.params().capabilities;
         capabilities.contains(Capabilities::CLIENT_ONLY)
-    }
-
-    /// Updates the number of free slots for the next HEAD.
-    pub(in crate::node) fn update_free_slots(&self, cx: &mut LinkContext<'_>) {
-        let free = if self.is_client_only() {
-            0
-        } else {
-            cx.machines.overlay.free_slots()
-        };
-        cx.machines.heads.set_free_slots(cx.now, free);
     }
 
     /// Creates the server side of a link. At the limit, it evicts a pending handshake.
@@ -196,7 +181,6 @@ impl Links {
         }
         match self.decide_admission(cx, id) {
             AdmissionDecision::Admit { replaces } => {
-                self.table.bind_target(id);
                 if let Some(old) = replaces {
                     self.close(cx, old, CloseCode::Replaced);
                 }
@@ -219,8 +203,7 @@ impl Links {
         }
     }
 
-    /// L-23 gives the order of the checks: membership, penalty, challenge reuse, duplicate link,
-    /// free slots.
+    /// L-23 gives the order of the checks: membership, penalty, challenge reuse, duplicate link.
     fn decide_admission(&mut self, cx: &mut LinkContext<'_>, id: LinkId) -> AdmissionDecision {
         let Some(link) = self.table.get(id).and_then(LinkEntry::link) else {
             return AdmissionDecision::Drop(PeerError::BadFrame);
@@ -232,14 +215,8 @@ impl Links {
             return AdmissionDecision::Refuse(CloseCode::UnknownMember, Duration::ZERO);
         };
         let credentials = proof.params.credentials.clone();
-        match proof.kind {
-            LinkKind::Member => {}
-            LinkKind::Restricted => {
-                return self.decide_restricted_admission(cx, id, peer, &credentials);
-            }
-            LinkKind::Consensus => {
-                return self.decide_consensus_admission(cx, id, peer, &credentials);
-            }
+        if proof.kind == LinkKind::Restricted {
+            return self.decide_restricted_admission(cx, id, peer, &credentials);
         }
         if !cx.is_member(&peer) {
             return AdmissionDecision::Refuse(CloseCode::UnknownMember, Duration::ZERO);
@@ -253,9 +230,6 @@ impl Links {
         if !link.check_challenge(&self.handshakes.challenge_key, seen) {
             return AdmissionDecision::Drop(PeerError::BadChallenge);
         }
-        let for_overlay = 2 * cx.machines.overlay.max_children() + EXTRA_OVERLAY_LINKS;
-        let is_full =
-            self.table.inbound_links() >= self.limits.max_inbound_links.unwrap_or(for_overlay);
         match self.table.find_duplicate(id, peer) {
             // L-54: of two links in opposite directions, the one dialled by the lower id stays.
             Some((old, Side::Client)) if peer < cx.machines.local_id() => {
@@ -265,32 +239,7 @@ impl Links {
             }
             // L-54, L-55: otherwise the existing link stays.
             Some(_) => AdmissionDecision::Refuse(CloseCode::AlreadyConnected, Duration::ZERO),
-            None if is_full && !cx.machines.has_reserved_slot(&peer) => {
-                AdmissionDecision::Refuse(CloseCode::Full, FULL_RETRY_AFTER)
-            }
             None => AdmissionDecision::Admit { replaces: None },
-        }
-    }
-
-    /// Nothing but the two bots' status in the ledger matters, so no third party can cause a
-    /// refusal (M-58.2).
-    fn decide_consensus_admission(
-        &mut self,
-        cx: &LinkContext<'_>,
-        id: LinkId,
-        peer: BotId,
-        credentials: &[u8],
-    ) -> AdmissionDecision {
-        let (Some(slot), Some(entry)) = (Self::consensus_slot(credentials), self.table.get_mut(id))
-        else {
-            return AdmissionDecision::Drop(PeerError::BadFrame);
-        };
-        entry.purpose = LinkPurpose::Consensus(slot);
-        if !cx.is_member(&peer) || !cx.machines.has_reserved_slot(&peer) {
-            return AdmissionDecision::Refuse(CloseCode::UnknownMember, Duration::ZERO);
-        }
-        AdmissionDecision::Admit {
-            replaces: self.inbound_consensus_link(peer, slot),
         }
     }
 
@@ -332,33 +281,27 @@ impl Links {
             suite: proof.suite,
             channel_bound: proof.channel_bound,
             params: proof.params.clone(),
-            is_routine: entry.purpose != LinkPurpose::General,
         };
         entry.opened_at = Some(cx.now.instant);
         entry.authenticated = Some(peer);
-        let (is_member_link, is_consensus_link) =
-            (entry.is_member_link(), entry.is_consensus_link());
-        self.table.bind_target(id);
+        let is_member_link = entry.is_member_link();
         self.handshakes.completed += 1;
         let link = OpenLink {
             id,
             peer,
             is_outbound: side == Side::Client,
-            is_pinned: self.table.targets.contains_key(&peer),
             round_trip,
         };
         if is_member_link {
-            // L-18, M-58: a link of another kind never replaces a member link with the same peer.
+            // L-18: a restricted link never replaces a member link with the same peer.
             self.close_duplicates(cx, id, peer, side);
             cx.machines.handle_member_link_up(cx.now, &link);
-        } else if is_consensus_link {
-            cx.machines.handle_consensus_link_up(cx.now, &link);
+            self.are_targets_stale = true;
         } else {
             cx.machines.handle_restricted_link_up(cx.now, &link);
             self.send_fallbacks(cx, id);
         }
         cx.outbox.notify(event);
-        self.update_free_slots(cx);
     }
 
     /// Closes the other member links with `peer`, now that the link `id` has opened with this bot

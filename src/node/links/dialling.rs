@@ -1,129 +1,104 @@
-//! Outbound links: to the owner's dial targets, which are redialled, and for the overlay.
+//! Outbound links, which follow the targets of the overlay.
 
-use alloc::vec::Vec;
-
-use bytes::Bytes;
+use alloc::collections::BTreeMap;
+use core::time::Duration;
 
 use super::{LinkContext, Links};
 use crate::identity::BotId;
 use crate::ids::LinkId;
-use crate::macros::trace;
 use crate::node::Action;
-use crate::protocol::heads::Freshness;
 use crate::protocol::link::{ChannelBinding, CloseCode, CloseReason, Link, LinkKind};
-use crate::protocol::link_table::{DialError, DialState, LinkPurpose, LinkStage, RestrictedLink};
-use crate::protocol::overlay::{Contact, Origin};
-use crate::time::Instant;
+use crate::protocol::link_table::{LinkEntry, LinkStage, RestrictedLink};
+use crate::protocol::overlay::PeerState;
+
+/// Time by which a redial follows the expected end of the peer's liveness probe (N-9.6).
+const PROBE_MARGIN: Duration = Duration::from_millis(500);
 
 impl Links {
-    pub(in crate::node) fn add_target(
-        &mut self,
-        now: Instant,
-        peer: BotId,
-        address: &str,
-    ) -> Result<(), DialError> {
-        self.table.add_target(now, peer, address.into())
+    /// Tells the overlay whether `peer` can be drawn, and whether it is a target in any case.
+    pub(super) fn update_candidate(&mut self, cx: &LinkContext<'_>, peer: BotId) {
+        let is_member = cx.is_member(&peer) && peer != cx.machines.local_id();
+        let pools = is_member.then(|| self.pools_of(cx, &peer));
+        self.overlay
+            .set_pools(cx.now.instant, peer, pools.unwrap_or_default());
+        let is_pinned = is_member && cx.settings.is_pinned(&peer);
+        self.overlay
+            .set_pinned(peer, is_pinned || self.restricted.is_target(&peer));
+        self.are_targets_stale = true;
     }
 
-    /// Dials the members that the owner has pinned, and gives the overlay the owner's addresses of
-    /// members for which it has none.
-    pub(in crate::node) fn use_owner_addresses(&mut self, cx: &mut LinkContext<'_>) {
-        if self.is_shutting_down {
+    /// Ends the backoff of `peer`, because its addresses or its standing have changed.
+    pub(in crate::node) fn retry_now(&mut self, cx: &LinkContext<'_>, peer: BotId) {
+        self.overlay.reset_backoff(peer, cx.now.instant);
+        self.update_candidate(cx, peer);
+    }
+
+    /// Dials the targets that are due, and closes the links that this bot has dialled to former
+    /// targets (N-4). Returns `false` if nothing has changed since the previous call.
+    pub(in crate::node) fn follow_targets(&mut self, cx: &mut LinkContext<'_>) -> bool {
+        if !core::mem::take(&mut self.are_targets_stale) || self.is_shutting_down {
+            return false;
+        }
+        let mut peers = BTreeMap::new();
+        for (peer, state) in self.iter().filter_map(|(_, entry)| peer_state(entry)) {
+            let best = peers.entry(peer).or_insert(state);
+            *best = state.max(*best);
+        }
+        for peer in self.overlay.update(cx.now.instant, &peers) {
+            self.start_dial(cx, peer);
+        }
+        let is_needless = |entry: &LinkEntry| {
+            let is_former_target = |peer| !self.overlay.is_target(&peer);
+            entry.is_open() && entry.is_member_link() && entry.dialled.is_some_and(is_former_target)
+        };
+        for id in self.table.ids_where(is_needless) {
+            self.close(cx, id, CloseCode::OtherBranch);
+        }
+        true
+    }
+
+    /// Starts the backoff for the peer of `entry`, which has ended for `reason`.
+    pub(super) fn plan_redial(
+        &mut self,
+        cx: &mut LinkContext<'_>,
+        entry: &LinkEntry,
+        reason: &CloseReason,
+    ) {
+        let now = cx.now.instant;
+        let opened_at = entry.opened_at.filter(|_| entry.is_member_link());
+        // Any other inbound link says nothing about a dial.
+        let Some(peer) = entry.dialled.or(opened_at.and(entry.peer())) else {
+            return;
+        };
+        self.are_targets_stale = true;
+        let is_wanted = cx.is_member(&peer) || self.restricted.includes(&peer);
+        if !is_wanted || self.is_linked(&peer) {
             return;
         }
-        let mut has_new_target = false;
-        for peer in cx.settings.peers() {
-            if !cx.is_member(&peer.id) {
-                continue;
-            }
-            if peer.is_pinned && !self.table.targets.contains_key(&peer.id) {
-                // Beyond the limit of targets, the overlay still finds the member.
-                has_new_target |= self
-                    .add_target(cx.now.instant, peer.id, &peer.address)
-                    .is_ok();
-            } else if !cx.machines.overlay.has_contact(&peer.id) {
-                self.add_owner_contact(cx, peer.id, &peer.address);
-            }
-        }
-        if has_new_target {
-            self.dial_targets(cx);
-        }
-    }
-
-    /// Puts an address from the owner into the overlay's address book, if `peer` is a member.
-    pub(in crate::node) fn add_owner_contact(
-        &self,
-        cx: &mut LinkContext<'_>,
-        peer: BotId,
-        address: &str,
-    ) {
-        if cx.is_member(&peer) {
-            let contact = Contact {
-                id: peer,
-                addresses: address.into(),
-                free_slots: 1,
-            };
-            cx.machines
-                .overlay
-                .add_contact(cx.now.instant, contact, Origin::Owner);
-        }
-    }
-
-    /// Dials every target whose backoff has elapsed (L-57).
-    pub(in crate::node) fn dial_targets(&mut self, cx: &mut LinkContext<'_>) {
-        let due: Vec<BotId> = self.table.due_dials(cx.now.instant).collect();
-        for peer in due {
-            let link = self.start_dial(cx, peer);
-            if let Some(target) = self.table.targets.get_mut(&peer) {
-                target.state = DialState::Linked(link);
-                target.dialled_at = cx.now.instant;
-            }
-        }
-    }
-
-    /// Makes one attempt to reach a peer that the overlay has chosen, or tells the overlay at once
-    /// that it has failed.
-    pub(in crate::node) fn dial_once(&mut self, cx: &mut LinkContext<'_>, peer: BotId) {
-        let may_dial = !self.table.targets.contains_key(&peer)
-            && self
-                .table
-                .penalties
-                .remaining(cx.now.instant, &peer)
-                .is_none()
-            && cx.is_member(&peer)
-            && !self
-                .iter()
-                .any(|(_, entry)| entry.is_member_link() && entry.peer() == Some(peer))
-            && self.has_address(cx, &peer);
-        if may_dial {
-            self.start_dial(cx, peer);
-        } else {
-            trace!(%peer, "skipping overlay dial");
-            cx.machines.overlay.handle_dial_failed(cx.now.instant, peer);
-        }
-    }
-
-    /// Dials a silent member, to repair a possible partition (N-6). `rotation` selects among them
-    /// in turn.
-    pub(in crate::node) fn dial_silent_member(
-        &mut self,
-        cx: &mut LinkContext<'_>,
-        rotation: usize,
-    ) {
-        let heads = cx.machines.heads.iter();
-        let silent: Vec<BotId> = heads
-            .filter(|entry| entry.freshness() == Freshness::Silent)
-            .map(|entry| entry.head.author())
-            .collect();
-        if let Some(member) = silent.get(rotation % silent.len().max(1))
-            && self.has_address(cx, member)
+        let retry_after = match reason {
+            CloseReason::Peer { retry_after, .. }
+            | CloseReason::UnauthenticatedReject { retry_after, .. } => *retry_after,
+            _ => Duration::ZERO,
+        };
+        let penalty = self.table.penalties.remaining(now, &peer);
+        let wait = retry_after.max(penalty.unwrap_or_default());
+        let open_for = opened_at.map(|at| now.since(at));
+        self.overlay.handle_end(now, peer, open_for, wait);
+        if let CloseReason::Peer {
+            code: CloseCode::AlreadyConnected,
+            ..
+        } = reason
         {
-            self.dial_once(cx, *member);
+            let probe = self.limits.link_timeouts.keepalive.probe_timeout + PROBE_MARGIN;
+            self.overlay.handle_duplicate(now, peer, now + probe);
+        }
+        if entry.opened_at.is_none() {
+            self.note_failed_dial(peer, entry, reason);
         }
     }
 
     /// Creates an outbound link, and asks the host to open its stream.
-    pub(super) fn start_dial(&mut self, cx: &mut LinkContext<'_>, peer: BotId) -> LinkId {
+    pub(super) fn start_dial(&mut self, cx: &mut LinkContext<'_>, peer: BotId) {
         let link = self
             .table
             .dial(cx.now.instant, peer, &self.limits, &mut self.random);
@@ -133,7 +108,6 @@ impl Links {
             peer,
             addresses,
         });
-        link
     }
 
     /// Starts the handshake on a stream that the host has opened, if the link is still wanted.
@@ -149,29 +123,20 @@ impl Links {
         let (LinkStage::Dialling { .. }, Some(peer)) = (&entry.stage, entry.dialled) else {
             return;
         };
-        // An applicant presents the hash of its token, and a consensus link its slot (M-58.2).
-        let (kind, credentials) = match entry.purpose {
-            LinkPurpose::Consensus(slot) => {
-                (LinkKind::Consensus, Some(Bytes::copy_from_slice(&[slot])))
-            }
-            LinkPurpose::General if !self.restricted.includes(&peer) => (LinkKind::Member, None),
-            LinkPurpose::General | LinkPurpose::LedgerCheck => {
-                let membership = cx.machines.membership.as_ref();
-                (
-                    LinkKind::Restricted,
-                    membership.map(|membership| membership.credentials_for(&peer)),
-                )
-            }
+        let (kind, credentials) = if self.restricted.includes(&peer) {
+            // An applicant presents the hash of its token.
+            let membership = cx.machines.membership.as_ref();
+            let credentials = membership.map(|membership| membership.credentials_for(&peer));
+            (LinkKind::Restricted, credentials)
+        } else {
+            (LinkKind::Member, None)
         };
-        // The peer may have connected while the dial was in progress. L-18, M-58: only member links
-        // count as duplicates.
-        if kind == LinkKind::Member
-            && let Some((existing, _)) = self.table.find_duplicate(id, peer)
-        {
-            self.table.bind_target(existing);
+        // The peer may have connected while the dial was in progress. L-18: only member links count
+        // as duplicates.
+        if kind == LinkKind::Member && self.is_linked(&peer) {
             return self.terminate(cx, id, CloseReason::Local(CloseCode::AlreadyConnected));
         }
-        if kind != LinkKind::Restricted && !cx.is_member(&peer) {
+        if kind == LinkKind::Member && !cx.is_member(&peer) {
             // M-46: the peer or this bot was removed while the dial was in progress.
             return self.terminate(cx, id, CloseReason::Local(CloseCode::UnknownMember));
         }
@@ -188,4 +153,12 @@ impl Links {
             entry.restricted = (kind == LinkKind::Restricted).then(|| RestrictedLink::new(now));
         }
     }
+}
+
+/// Returns `None` for a link that is no substitute for a dial.
+fn peer_state(entry: &LinkEntry) -> Option<(BotId, PeerState)> {
+    if entry.is_open() && entry.is_member_link() {
+        return Some((entry.peer()?, PeerState::Linked));
+    }
+    Some((entry.dialled?, PeerState::Dialled))
 }

@@ -1,7 +1,7 @@
 //! Sending, backpressure and the timers of links.
 //!
 //! No link pauses another. Messages for a slow peer wait in that link's bounded send queue, and a
-//! link that stalls or falls too far behind is closed. The node stops reading from a link only if
+//! link that stalls is closed. The node stops reading from a link only if
 //! its peer exceeds the rate limit or the node's own storage lags. See rules P-9 to P-12 of the
 //! [wire protocol](crate::manual::protocol).
 
@@ -12,11 +12,9 @@ use bytes::{Bytes, BytesMut};
 use super::{LinkContext, Links};
 use crate::ids::LinkId;
 use crate::macros::debug;
-use crate::node::machines::Machines;
 use crate::node::{Action, Direction};
 use crate::protocol::link::{CloseCode, CloseReason, PeerError};
-use crate::protocol::link_table::limits::QUEUE_LOW_BYTES;
-use crate::protocol::link_table::{LinkEntry, LinkStage, RestrictedLink};
+use crate::protocol::link_table::{Lane, LinkEntry, LinkStage, RestrictedLink};
 use crate::time::Instant;
 
 impl Links {
@@ -61,9 +59,14 @@ impl Links {
         self.to_fill.pop_first()
     }
 
-    /// Returns `true` if the link can take another pulled message. If its queue is too long, it is
-    /// filled again once that has drained.
-    pub(in crate::node) fn has_room(&mut self, cx: &mut LinkContext<'_>, id: LinkId) -> bool {
+    /// Returns `true` if the link can take another pulled message in `lane`. Otherwise it is
+    /// filled again once that lane has drained.
+    pub(in crate::node) fn has_room(
+        &mut self,
+        cx: &mut LinkContext<'_>,
+        id: LinkId,
+        lane: Lane,
+    ) -> bool {
         let Some(entry) = self.table.get_mut(id).filter(|entry| entry.is_open()) else {
             return false;
         };
@@ -75,8 +78,7 @@ impl Links {
             self.close(cx, id, CloseCode::Full);
             return false;
         }
-        entry.send_queue.more_to_send = entry.send_queue.queued_bytes >= QUEUE_LOW_BYTES;
-        !entry.send_queue.more_to_send
+        entry.send_queue.request_room(lane)
     }
 
     pub(in crate::node) fn take_output(&mut self, id: LinkId) -> Option<Bytes> {
@@ -129,9 +131,8 @@ impl Links {
                 overflowing.push(link);
             }
             // P-9, P-12: pause a link that is over its rate limit, and all while storage lags.
-            // M-58: that lag is caused by posts, which a consensus link does not carry.
-            let is_held_up = is_storage_behind && !entry.is_consensus_link();
-            let pause = entry.is_open() && (is_held_up || entry.rate_limited_until.is_some());
+            let pause =
+                entry.is_open() && (is_storage_behind || entry.rate_limited_until.is_some());
             // L-49: a link that is paused or has a backlog must not time out.
             let suspend_keepalive = pause || entry.send_queue.has_backlog();
             if let Some(link) = entry.link_mut() {
@@ -151,7 +152,7 @@ impl Links {
                 entry.send_queue.send_pending = true;
                 cx.outbox.push_send(link);
             }
-            if entry.send_queue.more_to_send && entry.send_queue.queued_bytes < QUEUE_LOW_BYTES {
+            if entry.send_queue.take_awaited_room() {
                 self.to_fill.insert(link);
             }
         });
@@ -161,24 +162,19 @@ impl Links {
         !overflowing.is_empty() || !self.to_fill.is_empty()
     }
 
-    pub(in crate::node) fn wake_at(&self, machines: &Machines) -> Option<Instant> {
-        let deadlines = [self.table.wake_at(), self.consensus_timers_at(machines)];
+    pub(in crate::node) fn wake_at(&self) -> Option<Instant> {
+        let overlay = self.overlay.wake_at().filter(|_| !self.is_shutting_down);
+        let deadlines = [self.table.wake_at(), overlay];
         deadlines.into_iter().flatten().min()
     }
 
-    /// Fires the timers that are due, and starts the dials that are due.
+    /// Fires the timers that are due.
     pub(in crate::node) fn handle_timeout(&mut self, cx: &mut LinkContext<'_>) {
         let now = cx.now.instant;
         for id in self.table.due(now).collect::<Vec<_>>() {
             self.run_link_timer(cx, id);
         }
-        self.dial_targets(cx);
-        if self
-            .consensus_timers_at(cx.machines)
-            .is_some_and(|at| at <= now)
-        {
-            self.run_consensus_timers(cx);
-        }
+        self.are_targets_stale |= self.overlay.wake_at().is_some_and(|at| at <= now);
     }
 
     fn run_link_timer(&mut self, cx: &mut LinkContext<'_>, id: LinkId) {
@@ -189,7 +185,11 @@ impl Links {
         entry.rate_limited_until.take_if(|until| *until <= now);
         let reason = match &mut entry.stage {
             LinkStage::Dialling { until } => (*until <= now).then_some(CloseReason::Unreachable),
-            LinkStage::Connected(link) => link.handle_timeout(now),
+            LinkStage::Connected(link) => link.handle_timeout(now).or_else(|| {
+                // A hold of the broadcast lane may have ended.
+                entry.send_queue.fill_window(now, link);
+                None
+            }),
         };
         let restricted = entry.restricted.as_ref();
         let is_expired = restricted.is_some_and(|restricted| restricted.is_expired(now));

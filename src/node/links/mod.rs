@@ -7,20 +7,19 @@
 //! | file | content |
 //! | --- | --- |
 //! | `dialling.rs`, `addresses.rs` | Outbound links, and the choice of a peer's addresses |
+//! | `address_book.rs` | The stored addresses of the members |
 //! | `admission.rs` | Inbound links, and the end of a handshake |
 //! | `access.rs` | The messages that each kind of link may carry |
 //! | `flow_control.rs` | Sending, backpressure and timers |
 //! | `restricted.rs` | Links with applicants and former members |
-//! | `consensus.rs`, `voter_addresses.rs` | Links with the validators that bypass the overlay |
 
 mod access;
+mod address_book;
 mod addresses;
 mod admission;
-mod consensus;
 mod dialling;
 mod flow_control;
 mod restricted;
-mod voter_addresses;
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
@@ -31,11 +30,10 @@ use core::time::Duration;
 use bytes::Bytes;
 
 use self::access::{Access, AccessVerdict};
+use self::address_book::AddressBook;
 use self::addresses::DialHistory;
 use self::admission::Handshakes;
-use self::consensus::ConsensusTimers;
 use self::restricted::RestrictedDials;
-use self::voter_addresses::VoterAddresses;
 use super::machines::Machines;
 use super::open::StartContext;
 use super::outbox::Outbox;
@@ -47,16 +45,13 @@ use crate::ids::LinkId;
 use crate::macros::{debug, info, trace};
 use crate::protocol::broadcast::BroadcastStats;
 use crate::protocol::link::{CloseCode, CloseReason, LinkStep, PeerError};
-use crate::protocol::link_table::{Limits, LinkEntry, LinkPath, LinkPurpose, LinkTable};
+use crate::protocol::link_table::{Limits, LinkEntry, LinkPath, LinkTable};
+use crate::protocol::overlay::Overlay;
 use crate::time::Now;
 use crate::wire::MessageKind;
 
-/// The extra cost of an overlay message, in tokens of the link's rate limit (N-8). It allows a few
-/// hundred per second, far more than an honest peer sends.
-pub(super) const OVERLAY_MESSAGE_TOKENS: usize = 20;
-/// The cost of an invalid HEAD message on a consensus link. It covers the signatures of a full
-/// message (M-58.1).
-const INVALID_HEAD_MESSAGE_TOKENS: usize = 100;
+/// The extra cost of CONTACTS, which causes a write, in tokens of the link's rate limit (P-9).
+const CONTACTS_TOKENS: usize = 20;
 /// How many bursts a peer may overdraw its link's token bucket before the link is closed (P-9).
 const MAX_DEBT_BURSTS: u64 = 4;
 
@@ -88,7 +83,6 @@ pub(super) enum ReadStep {
 pub(super) struct InboundMessage {
     pub(super) kind: MessageKind,
     pub(super) bytes: Bytes,
-    access: Access,
 }
 
 pub(super) struct Links {
@@ -99,8 +93,10 @@ pub(super) struct Links {
     /// What earlier dials have shown about the addresses of each peer (N-9).
     dial_history: BTreeMap<BotId, DialHistory>,
     restricted: RestrictedDials,
-    consensus_timers: ConsensusTimers,
-    voter_addresses: VoterAddresses,
+    address_book: AddressBook,
+    overlay: Overlay,
+    /// `true` if [`Self::follow_targets`] has to run.
+    are_targets_stale: bool,
     /// The links for which a state machine has messages waiting.
     to_fill: BTreeSet<LinkId>,
     /// Whether storage lagged at the last update of flow control.
@@ -118,8 +114,9 @@ impl Links {
             handshakes: Handshakes::new(options, start),
             dial_history: BTreeMap::new(),
             restricted: RestrictedDials::restore(start),
-            consensus_timers: ConsensusTimers::new(start.now.instant),
-            voter_addresses: VoterAddresses::restore(start),
+            address_book: AddressBook::restore(start),
+            overlay: Overlay::new(options.parent, start.random("overlay")),
+            are_targets_stale: false,
             to_fill: BTreeSet::new(),
             was_storage_behind: false,
             is_shutting_down: false,
@@ -158,9 +155,6 @@ impl Links {
         if let Some(ledger) = cx.machines.ledger() {
             self.handshakes.announce_tip(ledger.tip());
         }
-        self.table
-            .targets
-            .retain(|peer, _| cx.is_member(peer) || self.restricted.is_target(peer));
         let revoked = self.table.ids_where(|entry| {
             let needs_membership = entry.restricted.is_none() && entry.link().is_some();
             needs_membership && entry.peer().is_some_and(|peer| !cx.is_member(&peer))
@@ -177,8 +171,12 @@ impl Links {
         self.restricted.retain_members(members);
         self.handshakes.retain_members(members);
         self.dial_history.retain(|peer, _| members.contains(peer));
-        self.demote_consensus_links(cx);
-        self.voter_addresses.update_voters(cx);
+        self.overlay
+            .retain(|peer| members.contains(peer) || self.restricted.is_target(peer));
+        for member in members {
+            self.update_candidate(cx, *member);
+        }
+        self.address_book.retain_members(cx);
     }
 }
 
@@ -243,14 +241,10 @@ impl Links {
         let kind = MessageKind::of(&bytes).ok_or(PeerError::BadMessage)?;
         match access.verdict(kind) {
             AccessVerdict::Dispatch => {
-                return Ok(Some(InboundMessage {
-                    kind,
-                    bytes,
-                    access,
-                }));
+                return Ok(Some(InboundMessage { kind, bytes }));
             }
             AccessVerdict::Fallbacks => {
-                entry.charge(cx.now.instant, OVERLAY_MESSAGE_TOKENS);
+                entry.charge(cx.now.instant, CONTACTS_TOKENS);
                 self.restricted
                     .handle_fallbacks(cx, entry.dialled, &bytes)?;
             }
@@ -276,13 +270,6 @@ impl Links {
         let tokens = match result {
             Ok(0) => return,
             Ok(tokens) => tokens,
-            // M-58.1: consensus must not depend on HEAD gossip being free of errors.
-            Err(error)
-                if (message.access, message.kind) == (Access::Consensus, MessageKind::Head) =>
-            {
-                debug!(link = ?id, %error, "dropping invalid HEAD message");
-                INVALID_HEAD_MESSAGE_TOKENS
-            }
             Err(error) => {
                 debug!(link = ?id, kind = ?message.kind, %error, "rejecting message");
                 return self.terminate(cx, id, error.into());
@@ -354,17 +341,16 @@ impl Links {
         );
     }
 
-    /// Stops redialling `peer`, and closes all links with it.
+    /// Closes all links with `peer`, which the owner has unpinned.
     pub(super) fn close_links_with(&mut self, cx: &mut LinkContext<'_>, peer: BotId) {
-        self.table.targets.remove(&peer);
+        self.update_candidate(cx, peer);
         for id in self.table.ids_where(|entry| entry.peer() == Some(peer)) {
             self.close(cx, id, CloseCode::GoingAway);
         }
     }
 
-    pub(super) fn begin_shutdown(&mut self) {
+    pub(super) const fn begin_shutdown(&mut self) {
         self.is_shutting_down = true;
-        self.table.targets.clear();
     }
 
     pub(super) const fn is_shutting_down(&self) -> bool {
@@ -384,59 +370,40 @@ impl Links {
             detail,
             is_routine,
         } = end;
-        let removed = self
-            .table
-            .remove_closed(cx.now.instant, id, &reason, &mut self.random);
-        let Some((entry, will_redial)) = removed else {
+        let Some(entry) = self.table.remove_closed(cx.now.instant, id, &reason) else {
             return;
         };
         cx.machines.handle_link_down(cx.now, id);
-        let is_general = entry.purpose == LinkPurpose::General;
-        if is_general {
-            self.learn_from_end(cx, &entry, &reason);
-        } else {
-            // M-58: the link has no bearing on the overlay, on dial targets or on their backoff.
-            self.follow_up_refusal(cx, &entry, &reason);
-        }
         let peer = entry.peer();
-        let target = peer.and_then(|peer| self.table.targets.get(&peer));
-        let retry_at = target
-            .filter(|_| will_redial)
-            .and_then(|target| target.dial_at());
-        info!(link = ?id, ?peer, %reason, ?detail, ?retry_at, "link closed");
+        // A member that is switched off is dialled again and again.
+        let is_repeated = reason == CloseReason::Unreachable
+            && peer.is_some_and(|peer| {
+                self.overlay.is_unreachable(&peer) && !self.overlay.is_requested(&peer)
+            });
+        self.plan_redial(cx, &entry, &reason);
+        if let Some(peer) = peer {
+            if entry.opened_at.is_some() {
+                cx.machines.note_departure(peer, &reason);
+            }
+            if cx.machines.is_voted() {
+                self.plan_restricted_redial(cx, peer, &entry, &reason);
+            }
+        }
+        let retry_at = peer
+            .filter(|peer| !self.is_shutting_down && !self.is_linked(peer))
+            .and_then(|peer| self.overlay.dial_at(&peer));
+        if is_repeated {
+            debug!(link = ?id, ?peer, ?detail, "peer is still unreachable");
+        } else {
+            info!(link = ?id, ?peer, %reason, ?detail, ?retry_at, "link closed");
+        }
         cx.outbox.notify(Event::LinkDown {
             link: id,
             peer,
             reason,
             detail,
             retry_at,
-            is_routine: is_routine || !is_general,
+            is_routine: is_routine || is_repeated,
         });
-    }
-
-    /// Updates the peer's presence, and decides how it is dialled next.
-    fn learn_from_end(
-        &mut self,
-        cx: &mut LinkContext<'_>,
-        entry: &LinkEntry,
-        reason: &CloseReason,
-    ) {
-        if let Some(peer) = entry.peer() {
-            if entry.opened_at.is_some() {
-                cx.machines.note_departure(peer, reason);
-            }
-            if cx.machines.is_voted() {
-                self.plan_restricted_redial(cx, peer, entry, reason);
-            }
-        }
-        // Dial targets are retried by the link table. Any other failed dial was the overlay's.
-        if let Some(peer) = entry.dialled
-            && (entry.opened_at.is_none() || entry.restricted.is_some())
-            && !self.table.targets.contains_key(&peer)
-        {
-            cx.machines.overlay.handle_dial_failed(cx.now.instant, peer);
-        }
-        self.note_dial_result(cx, entry, reason);
-        self.update_free_slots(cx);
     }
 }

@@ -17,9 +17,9 @@ use crate::ids::LinkId;
 use crate::macros::debug;
 use crate::node::open::StartContext;
 use crate::protocol::link::{CloseCode, CloseReason, Link, PeerError};
-use crate::protocol::link_table::{DialState, DialTarget, LinkEntry, LinkPurpose, RestrictedLink};
+use crate::protocol::link_table::{LinkEntry, RestrictedLink};
 use crate::protocol::membership::SlotPriority;
-use crate::protocol::overlay::{Contact, MAX_CONTACTS, Origin, OverlayMessage};
+use crate::protocol::overlay::{Contact, Contacts};
 use crate::storage;
 use crate::time::Instant;
 use crate::util::address_list::AddressList;
@@ -36,6 +36,8 @@ const FALLBACKS_KEY: &[u8] = b"join/contacts";
 pub(super) struct RestrictedDials {
     /// The inviter or the source of a checkpoint, with which this bot keeps a link.
     target: Option<BotId>,
+    /// The latest target, with the addresses that the owner has given for it.
+    given: Option<Contact>,
     /// The members that an applicant dials if its inviter is unreachable, the next one first.
     fallbacks: VecDeque<Contact>,
     /// The members that have refused this bot as a non-member, so that the ledgers must be
@@ -48,12 +50,13 @@ impl RestrictedDials {
     pub(super) fn restore(start: &mut StartContext<'_>) -> Self {
         let (local_id, item) = (start.identity.id(), start.stored.take(FALLBACKS_KEY).pop());
         let body = item.and_then(|(key, value)| storage::decode_item(&local_id, &key, &value).ok());
-        let fallbacks = match body.map(|body| OverlayMessage::decode(&body)) {
-            Some(Ok(OverlayMessage::Contacts(contacts))) => contacts.into(),
+        let fallbacks = match body.map(|body| Contacts::decode(&body)) {
+            Some(Ok(Contacts(contacts))) => contacts.into(),
             _ => VecDeque::new(),
         };
         Self {
             target: None,
+            given: None,
             fallbacks,
             rejected_by: BTreeSet::new(),
         }
@@ -71,6 +74,11 @@ impl RestrictedDials {
         self.target.is_some() && self.fallback_addresses(peer).is_some()
     }
 
+    pub(super) fn given_addresses(&self, peer: &BotId) -> impl Iterator<Item = &str> {
+        let given = self.given.iter().filter(move |given| given.id == *peer);
+        given.flat_map(|given| given.addresses.iter())
+    }
+
     pub(super) fn fallback_addresses(&self, peer: &BotId) -> Option<&AddressList> {
         let contact = self.fallbacks.iter().find(|contact| contact.id == *peer)?;
         Some(&contact.addresses)
@@ -80,7 +88,7 @@ impl RestrictedDials {
         self.rejected_by.retain(|peer| members.contains(peer));
     }
 
-    /// Handles an overlay message on the outbound restricted link with `peer`. An applicant stores
+    /// Handles CONTACTS on the outbound restricted link with `peer`. An applicant stores
     /// the contacts that its inviter sends, and any other bot ignores them (M-54).
     pub(super) fn handle_fallbacks(
         &mut self,
@@ -88,7 +96,7 @@ impl RestrictedDials {
         peer: Option<BotId>,
         bytes: &Bytes,
     ) -> Result<(), PeerError> {
-        let Ok(OverlayMessage::Contacts(mut contacts)) = OverlayMessage::decode(bytes) else {
+        let Ok(Contacts(mut contacts)) = Contacts::decode(bytes) else {
             return Err(PeerError::BadMessage);
         };
         if cx.machines.join_state().is_none() || !peer.is_some_and(|peer| self.is_target(&peer)) {
@@ -101,7 +109,7 @@ impl RestrictedDials {
         if !contacts.is_empty() && self.fallbacks != contacts {
             self.fallbacks = contacts.clone().into();
             let mut body = BytesMut::new();
-            OverlayMessage::Contacts(contacts).encode(&mut body);
+            Contacts(contacts).encode(&mut body);
             let value = storage::encode_item(&local_id, FALLBACKS_KEY, &body);
             cx.outbox.persist(Bytes::from_static(FALLBACKS_KEY), value);
         }
@@ -125,18 +133,14 @@ impl Links {
         if addresses.is_empty() {
             return;
         }
-        let linked = self
-            .iter()
-            .filter(|(_, entry)| entry.purpose == LinkPurpose::General)
-            .find(|(_, entry)| entry.is_open() && entry.peer() == Some(peer));
-        let state = linked.map_or(DialState::Waiting(cx.now.instant), |(id, _)| {
-            DialState::Linked(id)
+        self.restricted.given = Some(Contact {
+            id: peer,
+            addresses,
         });
-        self.table
-            .targets
-            .insert(peer, DialTarget::new(addresses, state));
-        self.restricted.target = Some(peer);
-        self.dial_targets(cx);
+        if let Some(previous) = self.restricted.target.replace(peer) {
+            self.update_candidate(cx, previous);
+        }
+        self.retry_now(cx, peer);
     }
 
     /// Closes the link that [`Self::connect_restricted`] keeps. If both ends are members by now,
@@ -145,15 +149,14 @@ impl Links {
         let Some(peer) = self.restricted.target.take() else {
             return;
         };
-        if !cx.is_member(&peer) {
-            self.table.targets.remove(&peer);
-        }
         if !self.restricted.fallbacks.is_empty() {
             cx.outbox
                 .persist(Bytes::from_static(FALLBACKS_KEY), Bytes::new());
         }
         while let Some(contact) = self.restricted.fallbacks.pop_front() {
-            self.add_contact(cx, contact, Origin::SecondHand);
+            let member = contact.id;
+            self.address_book.adopt_unsigned(cx, contact);
+            self.update_candidate(cx, member);
         }
         for id in self
             .table
@@ -161,6 +164,7 @@ impl Links {
         {
             self.close_restricted(cx, id);
         }
+        self.retry_now(cx, peer);
     }
 
     /// Sends the addresses of some other members on an inbound restricted link, if the peer is an
@@ -180,11 +184,13 @@ impl Links {
         };
         let contacts: Vec<Contact> = (cx.machines.present_members(cx.now).iter())
             .filter(|member| ![cx.machines.local_id(), peer].contains(member))
-            .filter_map(|member| cx.machines.contact(member))
-            .take(MAX_CONTACTS)
+            .filter_map(|&id| Some((id, self.address_book.get(&id)?.clone())))
+            .filter(|(_, addresses)| !addresses.is_empty())
+            .map(|(id, addresses)| Contact { id, addresses })
+            .take(Contacts::MAX_LEN)
             .collect();
         if !contacts.is_empty() {
-            let message = OverlayMessage::Contacts(contacts);
+            let message = Contacts(contacts);
             self.send_encoded(cx.now.instant, id, |out| message.encode(out));
         }
     }
@@ -195,30 +201,26 @@ impl Links {
         let is_linked = self
             .iter()
             .any(|(_, entry)| entry.peer().is_some_and(is_fallback));
-        let Some(&Contact { id: peer, .. }) =
-            self.restricted.fallbacks.front().filter(|_| !is_linked)
+        let Some(&Contact { id: peer, .. }) = self
+            .restricted
+            .fallbacks
+            .front()
+            .filter(|_| !is_linked && !self.is_shutting_down)
         else {
             return;
         };
         self.restricted.fallbacks.rotate_left(1);
-        if self.has_address(cx, &peer) {
-            self.start_dial(cx, peer);
-        }
+        self.start_dial(cx, peer);
     }
 
-    /// Closes a restricted link that has served its purpose, and redials a member without delay.
+    /// Closes a restricted link that has served its purpose.
     pub(in crate::node) fn close_restricted(&mut self, cx: &mut LinkContext<'_>, id: LinkId) {
         let peer = self.table.get(id).and_then(LinkEntry::peer);
-        let Some(member) = peer.filter(|peer| cx.is_member(peer)) else {
-            return self.close(cx, id, CloseCode::UnknownMember);
+        let code = match peer {
+            Some(peer) if cx.is_member(&peer) => CloseCode::Replaced,
+            _ => CloseCode::UnknownMember,
         };
-        self.close(cx, id, CloseCode::Replaced);
-        if let Some(target) = self.table.targets.get_mut(&member)
-            && let DialState::Waiting(at) = &mut target.state
-        {
-            *at = cx.now.instant;
-            self.dial_targets(cx);
-        }
+        self.close(cx, id, code);
     }
 
     /// Turns an open member link into a restricted one, which is closed after a few seconds (M-48).
@@ -229,7 +231,6 @@ impl Links {
         debug!(link = ?id, peer = ?entry.peer(), "restricting the link of a non-member");
         entry.restricted = Some(RestrictedLink::demoted(cx.now.instant));
         cx.machines.restrict_link(cx.now, id);
-        self.update_free_slots(cx);
     }
 
     /// Finds a slot for the inbound restricted link `id`, by closing another such link if necessary
@@ -317,15 +318,12 @@ impl Links {
         if !self.is_restricted_target(&peer) || entry.dialled.is_none() {
             return;
         }
-        let Some(target) = self.table.targets.get_mut(&peer) else {
-            return;
-        };
         if entry.opened_at.is_none() {
             self.dial_fallback(cx);
-        } else if let DialState::Waiting(at) = &mut target.state {
+        } else {
             // Restricted links have a limited lifetime and volume, so this is not a failure.
-            target.failures = 0;
-            *at = cx.now.instant + REDIAL_DELAY;
+            self.overlay
+                .reset_backoff(peer, cx.now.instant + REDIAL_DELAY);
         }
     }
 }

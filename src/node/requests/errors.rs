@@ -90,7 +90,6 @@ classify! {
 
     DialError {
         DialError::SelfConnection | DialError::InvalidAddress => InvalidArgument,
-        DialError::TooManyTargets(_) => Busy: "disconnect from another member first",
     }
 
     InvalidTransaction {

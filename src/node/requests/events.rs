@@ -16,10 +16,7 @@ impl Requests {
     pub(in crate::node) fn handle_event(&mut self, core: &mut Core, event: Event) {
         let cx = &mut RequestContext::new(core, &mut self.replies, &mut self.feed);
         match event {
-            Event::LinkUp {
-                is_routine: true, ..
-            }
-            | Event::LinkDown {
+            Event::LinkDown {
                 is_routine: true, ..
             }
             | Event::LinkDown { peer: None, .. } => {}

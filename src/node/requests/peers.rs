@@ -87,7 +87,6 @@ pub(super) fn list(core: &Core) -> Vec<api::Peer> {
             bot: core.members().named(entry.peer()?),
             state: match (open, &entry.restricted) {
                 (None, _) => LinkState::Connecting,
-                (Some(_), None) if entry.is_consensus_link() => LinkState::Consensus,
                 (Some(_), None) => LinkState::Open,
                 (Some(_), Some(_)) => LinkState::Restricted,
             },
@@ -133,7 +132,7 @@ impl Connects {
         if peer == cx.core.id() {
             return Err(DialError::SelfConnection.into());
         }
-        cx.core.pin(peer, params.address)?;
+        cx.core.pin(peer, params.address);
         if cx.core.links().is_linked(&peer) {
             return Ok(Reply::Durable(Response::Connect(())));
         }

@@ -67,7 +67,7 @@ pub(super) fn status(
         .iter()
         .filter(|member| members.presence(member) == Presence::Online);
     let links = cx.core.links().iter();
-    let links = links.filter(|(_, entry)| entry.is_open() && !entry.is_consensus_link());
+    let links = links.filter(|(_, entry)| entry.is_open());
     api::Status {
         bot: members.named(cx.core.id()),
         community: hex::encode(cx.core.community().as_bytes()),

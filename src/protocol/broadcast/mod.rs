@@ -94,12 +94,6 @@ pub(crate) enum BroadcastAction {
         ///
         is_sealed: bool,
     },
-    /// This bot has sent or received a new broadcast message. The overlay watches the gaps between
-    /// received ones to detect an eclipse attack (N-7).
-    Activity {
-        /// `true` if this bot is the author of the message.
-        is_local: bool,
-    },
 }
 
 /// Cumulative counters of the broadcast protocol since startup.
@@ -369,11 +363,7 @@ impl Broadcast {
                     // Do not forward the post. Otherwise each restarted bot would renew its
                     // lifetime in the caches, and it could circulate indefinitely.
                     self.plumtree.ignore(now, message_id);
-                } else if author == self.local_id
-                    || !self.plumtree.is_collision(message_id, post.message())
-                {
-                    // S-3.1. This bot's own ids never collide, and the replay of a recording signs
-                    // its posts with another key.
+                } else {
                     self.plumtree.handle_duplicate(now, link, message_id);
                 }
                 PostVerdict::Duplicate
@@ -381,7 +371,6 @@ impl Broadcast {
             PostVerdict::NonMember => {
                 debug!(?link, %author, "dropping post from non-member");
                 self.stats.non_members += 1;
-                self.plumtree.handle_premature(now, link);
                 PostVerdict::NonMember
             }
             PostVerdict::Forged => {
@@ -423,15 +412,12 @@ impl Broadcast {
             || status.is_some_and(|status| status.outdates(envelope.seq()))
         {
             debug!(?link, %from, "dropping stale or non-member envelope");
-            self.plumtree.handle_premature(now, link);
             return Ok(());
         }
         // S-7.3: replay protection.
         if self.envelopes.is_replay(envelope) {
             trace!(?link, %from, "dropping duplicate envelope");
-            if envelope.is_broadcast()
-                && !self.plumtree.is_collision(message_id, envelope.message())
-            {
+            if envelope.is_broadcast() {
                 self.plumtree.handle_duplicate(now, link, message_id);
             }
             return Ok(());
@@ -543,11 +529,6 @@ impl Broadcast {
         let shutdown = self.horizon.shutdown(now, is_previous_run_confirmed);
         self.persist(persist::shutdown_item(&self.local_id, shutdown));
         self.is_shutdown_stored = true;
-    }
-
-    /// Makes `link` eager (it carries full messages) or lazy (it carries only message ids).
-    pub(crate) fn set_eager(&mut self, now: Instant, link: LinkId, is_eager: bool) {
-        self.plumtree.set_eager(now, link, is_eager);
     }
 
     /// Returns the next broadcast action, or `None` if there is none.
@@ -715,9 +696,6 @@ impl Broadcast {
         bytes: &Bytes,
     ) {
         self.plumtree.broadcast(now, from, message_id, bytes);
-        self.outbox.push_back(BroadcastAction::Activity {
-            is_local: from.is_none(),
-        });
     }
 
     /// Deletes the item that marks a graceful shutdown, so that no copy of the stored state has it

@@ -195,7 +195,6 @@ fn flushing_own_posts_sends_each_in_full_once_to_lazy_plumtree_peer() {
         link,
         PlumtreeMessage::Prune {
             version: ModeVersion(1),
-            duplicate: None,
         },
     );
     broadcast.publish(clocks(1), "", b"bye", 1);
@@ -643,39 +642,5 @@ fn posts_match_test_vectors() {
             Ok(PostVerdict::New) => "accepted",
         };
         assert_eq!(case["reason"], reason, "{case}");
-    }
-}
-
-#[test]
-fn different_post_with_a_cached_message_id_is_not_cited_as_a_duplicate() {
-    let identities = [1, 2, 3].map(|seed| Identity::from_seed([seed; 32]));
-    let (crypto, community) = (Arc::new(RustCrypto), CommunityId::from_name("test"));
-    let local = &identities[0];
-    let mut broadcast = Broadcast::new(clocks(0), crypto, local, community, 1, LIMITS);
-    broadcast.set_members(Arc::new(identities.iter().map(Identity::id).collect()));
-    let (author, neighbour) = (LinkId(1), LinkId(2));
-    for (link, peer) in [author, neighbour].into_iter().zip(&identities[1..]) {
-        broadcast.handle_link_up(at(0), link, peer.id(), Duration::from_millis(10));
-        broadcast.handle_message(at(0), link, PlumtreeMessage::IHave { ids: [][..].into() });
-    }
-    let post = sequencer(2, &[]).sign(TIME, "", b"first");
-    broadcast.handle_post(clocks(1), author, post.clone(), None, false);
-    drain(&mut broadcast, at(1));
-
-    let mut twin = post.message().to_vec();
-    let body = twin.windows(5).position(|part| part == b"first").unwrap();
-    twin[body] ^= 1;
-    let twin = Post::decode(&twin.into()).unwrap();
-    let id = MessageId::from_signature(post.signature());
-    for (received, expected) in [(twin, None), (post, Some(id))] {
-        broadcast.handle_post(clocks(1), neighbour, received, None, false);
-        let cited = core::iter::from_fn(|| broadcast.poll()).find_map(|action| match action {
-            BroadcastAction::Plumtree(PlumtreeAction::Send {
-                message: PlumtreeMessage::Prune { duplicate, .. },
-                ..
-            }) => duplicate,
-            _ => None,
-        });
-        assert_eq!(cited, expected);
     }
 }

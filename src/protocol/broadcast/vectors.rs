@@ -1,5 +1,4 @@
-//! Generates and checks `tests/vectors/network.json`: envelopes, Plumtree messages and overlay
-//! messages.
+//! Generates and checks `tests/vectors/network.json`: envelopes, Plumtree messages and CONTACTS.
 
 use alloc::vec::Vec;
 
@@ -11,7 +10,7 @@ use smallvec::SmallVec;
 use super::*;
 use crate::crypto::RustCrypto;
 use crate::protocol::broadcast::plumtree::ModeVersion;
-use crate::protocol::overlay::{Contact, OverlayMessage, Position, Role, RootHeartbeat, ShortId};
+use crate::protocol::overlay::{Contact, Contacts};
 use crate::wire::CborWriter;
 
 fn id(seed: u8) -> BotId {
@@ -80,14 +79,6 @@ fn messages() -> Vec<Value> {
             "PRUNE",
             PlumtreeMessage::Prune {
                 version: ModeVersion(0),
-                duplicate: None,
-            },
-        ),
-        (
-            "PRUNE citing a duplicate",
-            PlumtreeMessage::Prune {
-                version: ModeVersion(4),
-                duplicate: Some(ids(1)[0]),
             },
         ),
         (
@@ -106,40 +97,12 @@ fn messages() -> Vec<Value> {
     let contact = |seed: u8, address: &str| Contact {
         id: id(seed),
         addresses: address.into(),
-        free_slots: seed,
     };
-    let path = [1, 2].map(|seed| ShortId::from(&id(seed))).to_vec();
-    let community = CommunityId::from_name("test");
-    let signer = Identity::from_seed([1; 32]).signer(&RustCrypto);
-    let heartbeat = RootHeartbeat::new(id(1), 9).signed(&community, &*signer);
-    assert!(heartbeat.verify(&community, &RustCrypto));
-    let overlay = [
-        (
-            "POSITION in hub mode",
-            OverlayMessage::Position(Position {
-                heartbeat,
-                path,
-                free_slots: 8,
-            }),
-        ),
-        (
-            "POSITION in p2p mode",
-            OverlayMessage::Position(Position {
-                heartbeat: RootHeartbeat::new(id(1), 0),
-                path: Vec::new(),
-                free_slots: 0,
-            }),
-        ),
-        ("ROLE: parent", OverlayMessage::Role(Role::Parent)),
-        ("ROLE: none", OverlayMessage::Role(Role::Discovery)),
-        ("REFUSE", OverlayMessage::Refuse),
-        (
-            "CONTACTS without entries",
-            OverlayMessage::Contacts(Vec::new()),
-        ),
+    let contacts = [
+        ("CONTACTS without entries", Contacts(Vec::new())),
         (
             "CONTACTS",
-            OverlayMessage::Contacts([contact(1, "a.example:7"), contact(2, "[::1]:7")].into()),
+            Contacts([contact(1, "a.example:7"), contact(2, "[::1]:7")].into()),
         ),
     ];
     let mut out = BytesMut::new();
@@ -151,11 +114,11 @@ fn messages() -> Vec<Value> {
         assert_eq!(PlumtreeMessage::decode(&bytes).as_ref(), Ok(message));
         all.push(json!({ "name": name, "message": hex(&bytes) }));
     }
-    for (name, message) in &overlay {
+    for (name, message) in &contacts {
         message.encode(&mut out);
         let bytes = out.split();
         assert!(is_cbor(&bytes), "{name}");
-        assert_eq!(OverlayMessage::decode(&bytes).as_ref(), Ok(message));
+        assert_eq!(Contacts::decode(&bytes).as_ref(), Ok(message));
         all.push(json!({ "name": name, "message": hex(&bytes) }));
     }
     all
@@ -163,7 +126,7 @@ fn messages() -> Vec<Value> {
 
 fn rejected() -> Vec<Value> {
     type Write = fn(&mut CborWriter<'_>);
-    let cases: [(&str, u64, u64, Write); 13] = [
+    let cases: [(&str, u64, u64, Write); 8] = [
         ("ENVELOPE with a truncated header", 3, 2, |w| {
             w.bytes(&[0; 79]).bytes(&[0; 64]);
         }),
@@ -179,37 +142,16 @@ fn rejected() -> Vec<Value> {
         ("IHAVE with 65 ids", 2, 62, |w| {
             w.bytes(&[0; 520]);
         }),
-        ("POSITION with a path of 33 entries", 6, 63, |w| {
-            w.bytes(&[1; 32])
-                .uint(1)
-                .bytes(&[0; 64])
-                .bytes(&[0; 264])
-                .uint(0);
+        ("CONTACTS with an empty address", 3, 66, |w| {
+            w.bytes(&[1; 32]).bytes(&[]);
         }),
-        ("POSITION with 256 free slots", 6, 63, |w| {
-            w.bytes(&[1; 32])
-                .uint(1)
-                .bytes(&[0; 64])
-                .bytes(&[])
-                .uint(256);
+        ("CONTACTS with invalid UTF-8 in an address", 3, 66, |w| {
+            w.bytes(&[1; 32]).bytes(&[0xff]);
         }),
-        ("POSITION with unsigned heartbeat 1", 6, 63, |w| {
-            w.bytes(&[1; 32]).uint(1).bytes(&[]).bytes(&[]).uint(0);
-        }),
-        ("POSITION with signed heartbeat 0", 6, 63, |w| {
-            w.bytes(&[1; 32]).uint(0).bytes(&[0; 64]).bytes(&[]).uint(0);
-        }),
-        ("ROLE 4", 2, 64, |w| {
-            w.uint(4);
-        }),
-        ("REFUSE with an extra item", 2, 65, |w| {
-            w.uint(1);
-        }),
-        ("CONTACTS with an empty address", 4, 66, |w| {
-            w.bytes(&[1; 32]).bytes(&[]).uint(0);
-        }),
-        ("CONTACTS with invalid UTF-8 in an address", 4, 66, |w| {
-            w.bytes(&[1; 32]).bytes(&[0xff]).uint(0);
+        ("CONTACTS with nine members", 19, 66, |w| {
+            for _ in 0..9 {
+                w.bytes(&[1; 32]).bytes(b"a");
+            }
         }),
     ];
     let mut out = BytesMut::new();
@@ -220,7 +162,7 @@ fn rejected() -> Vec<Value> {
         let bytes = out.split().freeze();
         let is_rejected = Envelope::decode(&bytes).is_err()
             && PlumtreeMessage::decode(&bytes).is_err()
-            && OverlayMessage::decode(&bytes).is_err();
+            && Contacts::decode(&bytes).is_err();
         assert!(is_rejected, "{name}");
         json!({ "name": name, "message": hex(&bytes) })
     };

@@ -234,6 +234,7 @@ impl Heads {
 
     /// Sets the number of further links that this bot advertises it will accept. A new status
     /// report is published only if the number changes to or from zero (H-3.1).
+    #[cfg(test)]
     pub(crate) fn set_free_slots(&mut self, now: Now, free: u8) {
         self.advance_time(now);
         if (free == 0) == (self.local.state.free_slots == 0) {

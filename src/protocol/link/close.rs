@@ -20,9 +20,8 @@ pub enum CloseCode {
     /// priority.
     #[error("link slot is needed for a peer with higher priority")]
     LowerPriority,
-    /// The link is not needed, because the peer belongs to another branch of the overlay's spanning
-    /// tree or the link was opened only for peer discovery.
-    #[error("peer is not needed as an overlay neighbour")]
+    /// The link is not needed: the bot that dialled it has replaced the peer with another (N-4).
+    #[error("link is no longer needed")]
     OtherBranch,
     /// The peer's key does not belong to a member of the community.
     #[error("key is not a member of the community")]
@@ -145,9 +144,6 @@ pub enum PeerError {
     /// pause reading (rule P-9), or a bot that is applying to join exceeded its link's byte limit.
     #[error("rate limit exceeded")]
     RateLimitExceeded,
-    /// The peer repeatedly failed to forward broadcast messages.
-    #[error("peer withholds broadcasts")]
-    Withholding,
 }
 
 /// The reason why a link closed. It is reported exactly once per link.

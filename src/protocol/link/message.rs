@@ -35,9 +35,6 @@ pub enum LinkKind {
     /// The client may not be a member. The link carries only an application for membership and
     /// blocks of the membership ledger (rule L-18).
     Restricted = 1,
-    /// The client is a voter. The link carries only the messages that consensus needs, and is
-    /// independent of any other link between the two bots (rule M-58).
-    Consensus = 2,
 }
 
 /// Bit flags that a bot advertises in the handshake. Unknown bits are preserved and ignored.
@@ -167,7 +164,6 @@ impl ConnectHeader {
             let kind = match r.u8()? {
                 0 => LinkKind::Member,
                 1 => LinkKind::Restricted,
-                2 => LinkKind::Consensus,
                 _ => return Err(DecodeError),
             };
             let count = usize::from(r.u8()?);

@@ -8,7 +8,7 @@ use core::time::Duration;
 use bytes::Bytes;
 
 use super::limits::Limits;
-use super::limits::{BROADCAST_QUEUE_MAX_BYTES, QUEUE_MAX_BYTES, SEND_WINDOW_BYTES};
+use super::limits::{QUEUE_MAX_BYTES, SEND_WINDOW_BYTES};
 use super::path::LinkPath;
 use super::send_queue::SendQueue;
 use crate::crypto::Random;
@@ -30,21 +30,9 @@ pub(crate) enum LinkStage {
     Connected(Link),
 }
 
-/// The reason why a link exists.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum LinkPurpose {
-    /// The overlay, the host or an application for membership needs the link.
-    General,
-    /// The link is a consensus link in the slot with this number (M-58).
-    Consensus(u8),
-    /// This bot has dialled a restricted link to compare its ledger with a validator's (M-59).
-    LedgerCheck,
-}
-
 /// A link together with its send queue, rate limit and peer information.
 pub(crate) struct LinkEntry {
     pub(crate) stage: LinkStage,
-    pub(crate) purpose: LinkPurpose,
     pub(crate) send_queue: SendQueue,
     /// The token bucket for inbound messages (rule P-9).
     pub(crate) rate_limit: TokenBucket,
@@ -127,7 +115,6 @@ impl LinkEntry {
     ) -> Self {
         Self {
             stage,
-            purpose: LinkPurpose::General,
             send_queue: SendQueue::new(random),
             rate_limit: TokenBucket::new(limits.link_message_rate, now),
             rate_limited_until: None,
@@ -173,16 +160,9 @@ impl LinkEntry {
         connected.or(self.addresses.first()).map(String::as_str)
     }
 
-    /// Returns `true` unless this is a restricted link or a consensus link. The link need not be
-    /// open.
-    pub(crate) fn is_member_link(&self) -> bool {
-        self.restricted.is_none() && self.purpose == LinkPurpose::General
-    }
-
-    /// Returns `true` if this is a consensus link that has not been restricted. The link need not
-    /// be open.
-    pub(crate) fn is_consensus_link(&self) -> bool {
-        self.restricted.is_none() && matches!(self.purpose, LinkPurpose::Consensus(_))
+    /// Returns `true` unless this is a restricted link. The link need not be open.
+    pub(crate) const fn is_member_link(&self) -> bool {
+        self.restricted.is_none()
     }
 
     /// Returns `true` if this is an inbound stream whose handshake has not completed.
@@ -228,14 +208,13 @@ impl LinkEntry {
         self.send_queue.handle_written(now, link, bytes)
     }
 
-    /// Returns `true` if the link's unwritten bytes, including keepalive responses, exceed the
-    /// maximum size of a lane of the send queue (rule P-11).
+    /// Returns `true` if the link's unwritten bytes, including keepalive responses but not queued
+    /// broadcasts, exceed the limit of P-11.
     pub(crate) fn is_queue_overflowing(&self) -> bool {
-        let unwritten = self.send_queue.queued_bytes
+        let unwritten = self.send_queue.queued_bytes()
             + self.send_queue.in_flight
             + self.link().map_or(0, Link::output_len);
         unwritten > SEND_WINDOW_BYTES.saturating_add(QUEUE_MAX_BYTES)
-            || self.send_queue.broadcast_bytes > BROADCAST_QUEUE_MAX_BYTES
     }
 
     /// Returns the earliest deadline of this link, or `None` if no timer is running.

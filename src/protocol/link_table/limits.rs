@@ -7,29 +7,18 @@ use core::time::Duration;
 use crate::protocol::link::LinkTimeouts;
 use crate::util::token_bucket::Rate;
 
-/// Maximum number of peers to which the owner can ask the node to keep a link.
-pub(crate) const MAX_DIAL_TARGETS: usize = 64;
 /// Time that the host may take to open an outbound stream, including TLS.
 pub(crate) const DIAL_TIMEOUT: Duration = Duration::from_secs(30);
-/// Delay before the first redial. It doubles with each failure, and has a jitter of ±50 %.
-pub(crate) const BACKOFF_MIN: Duration = Duration::from_secs(1);
-/// Maximum delay between redials, before jitter.
-pub(crate) const BACKOFF_MAX: Duration = Duration::from_secs(600);
-/// Maximum time between the starts of two dials to a peer while the node has no open link. It
-/// overrides the backoff, but not the peer's retry-after or its penalty.
-pub(crate) const ISOLATED_REDIAL_INTERVAL: Duration = Duration::from_secs(30);
-/// Time that a link must stay open to reset the backoff.
-pub(crate) const BACKOFF_RESET_AFTER: Duration = Duration::from_secs(60);
 /// Number of encrypted bytes per link that may await the host's confirmation of a write.
 pub const SEND_WINDOW_BYTES: usize = 32 * 1024;
-/// Size of a link's queued broadcasts above which the link is congested.
+/// Size of this bot's posts in a link's queue above which the link is congested.
 pub(crate) const QUEUE_HIGH_BYTES: usize = 32 * 1024;
 /// Size of a link's queue below which congestion ends, and state machines are asked for more.
 pub(crate) const QUEUE_LOW_BYTES: usize = 8 * 1024;
 /// Size of a link's queued messages other than broadcasts above which the link is closed.
 pub(crate) const QUEUE_MAX_BYTES: usize = 1024 * 1024;
-/// Size of a link's queued broadcasts above which the link is closed. It exceeds the 4 MiB of
-/// recent posts that a peer can request at once.
+/// Size of a link's queued broadcasts above which some are dropped. It exceeds the 4 MiB of recent
+/// posts that a peer can request at once.
 pub const BROADCAST_QUEUE_MAX_BYTES: usize = 8 << 20;
 /// Interval in which a link with queued messages must write [`STALL_MIN_BYTES`]. Each link adds up
 /// to 50 % of jitter, so that links which stall together are not redialled at once.
@@ -55,14 +44,6 @@ pub struct Limits {
     /// At the limit, a new stream evicts the oldest one in the older half that has not sent
     /// CONNECT, or else the oldest one. Each buffers at most one handshake frame of 2 KiB.
     pub max_pending_handshakes: usize,
-    /// Maximum number of open inbound links from members. Defaults to `None`, which stands for
-    /// twice the overlay's number of children plus 32, to leave room for standby and discovery
-    /// links.
-    ///
-    /// Further peers are refused with [`CloseCode::Full`](crate::link::CloseCode::Full), except for
-    /// the up to 100 voters (M-57). Each link can queue 1 MiB of its own messages, and receives a
-    /// copy of every post.
-    pub max_inbound_links: Option<usize>,
     /// Maximum number of inbound restricted links (L-18) from learners, former members and unknown
     /// keys. Defaults to 8. Each voter, applicant and unused invitation has a slot of its own in
     /// addition (M-57).
@@ -89,7 +70,7 @@ pub struct Limits {
     ///
     /// Each KiB of a post counts as an additional post, and excess posts are dropped. The local bot
     /// publishes at most half of this, and delays further posts. All members must use the same
-    /// value.
+    /// value. It is lowered to half of what [`link_message_rate`](Self::link_message_rate) allows.
     pub max_author_posts: usize,
     /// Maximum number of actions that may wait in the node's output queue for the host
     /// to poll them. Defaults to 65,536.
@@ -98,11 +79,19 @@ pub struct Limits {
     pub max_queued_outputs: usize,
 }
 
+impl Limits {
+    /// Returns the effective limit of posts per author in 10 s. A flood that arrives on several
+    /// links would otherwise exceed the rate limit of the honest links that forward it.
+    pub(crate) fn author_posts(&self) -> usize {
+        let half_of_link = (self.link_message_rate.per_second as usize).saturating_mul(5);
+        self.max_author_posts.min(half_of_link)
+    }
+}
+
 impl Default for Limits {
     fn default() -> Self {
         Self {
             max_pending_handshakes: 256,
-            max_inbound_links: None,
             max_restricted_links: 8,
             handshake_rate: Rate {
                 per_second: 400,

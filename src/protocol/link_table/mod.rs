@@ -1,16 +1,15 @@
 //! The link table of a node.
 //!
-//! It holds each link with its send queue and rate limit, and the peers to redial with exponential
-//! backoff. It implements sections 11.3, 11.4 and 14 of the
+//! It holds each link with its send queue and rate limit. It implements sections 11.3 and 14 of the
 //! [specification](crate::manual::protocol), together with the node's flow control.
 
+mod broadcast_lane;
 mod entry;
 mod lifecycle;
 pub(crate) mod limits;
 mod path;
 mod penalties;
 mod send_queue;
-mod targets;
 #[cfg(test)]
 mod tests;
 
@@ -18,12 +17,12 @@ use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
-pub(crate) use entry::{LinkEntry, LinkPurpose, LinkStage, RestrictedLink};
+pub(crate) use entry::{LinkEntry, LinkStage, RestrictedLink};
 pub(crate) use lifecycle::{AcceptError, DialError, OutputQueueFull};
 pub use limits::Limits;
 pub use path::LinkPath;
 use penalties::Penalties;
-pub(crate) use targets::{DialState, DialTarget};
+pub(crate) use send_queue::Lane;
 
 use crate::identity::BotId;
 use crate::ids::LinkId;
@@ -47,12 +46,9 @@ pub struct LinkInfo {
     /// `true` if this is an eager Plumtree link, on which posts are pushed in full. `false` for a
     /// lazy link, which carries only message ids until a post is requested.
     pub is_eager: bool,
-    /// `true` if this is a consensus link, which carries neither posts nor shared data, and exists
-    /// in addition to any other link with the peer (rule M-58).
-    pub is_consensus: bool,
 }
 
-/// All links of a node, and the peers to which it stays connected.
+/// All links of a node.
 #[derive(Default)]
 pub(crate) struct LinkTable {
     /// Boxed, because a node of the map has room for eleven values.
@@ -60,8 +56,6 @@ pub(crate) struct LinkTable {
     /// The links whose flow control and deadline have to be evaluated again.
     dirty: BTreeSet<LinkId>,
     deadlines: Deadlines<LinkId>,
-    /// The peers to which the host has asked the node to keep a link.
-    pub(crate) targets: BTreeMap<BotId, DialTarget>,
     pub(crate) penalties: Penalties,
     /// The total number of encrypted bytes that were passed to the host for sending.
     pub(crate) sent_bytes: u64,
@@ -129,19 +123,9 @@ impl LinkTable {
             .filter(|entry| entry.is_open() && entry.is_member_link())
     }
 
-    /// Returns the earliest link deadline or redial time, or `None` if there is none.
+    /// Returns the earliest link deadline, or `None` if there is none.
     pub(crate) fn wake_at(&self) -> Option<Instant> {
-        let redials = self.targets.values().filter_map(DialTarget::dial_at);
-        redials.chain(self.deadlines.earliest()).min()
-    }
-
-    /// Returns the dial targets whose backoff has elapsed.
-    pub(crate) fn due_dials(&self, now: Instant) -> impl Iterator<Item = BotId> {
-        let is_due = move |target: &DialTarget| target.dial_at().is_some_and(|at| at <= now);
-        self.targets
-            .iter()
-            .filter(move |(_, target)| is_due(target))
-            .map(|(peer, _)| *peer)
+        self.deadlines.earliest()
     }
 
     /// Returns the links whose deadline has been reached.
@@ -160,14 +144,6 @@ impl LinkTable {
         self.iter()
             .filter(|(_, entry)| entry.is_pending_handshake())
             .count()
-    }
-
-    /// Returns the number of open inbound links from members.
-    pub(crate) fn inbound_links(&self) -> usize {
-        let is_inbound = |entry: &LinkEntry| {
-            entry.dialled.is_none() && entry.is_member_link() && entry.is_open()
-        };
-        self.iter().filter(|(_, entry)| is_inbound(entry)).count()
     }
 
     /// Selects the pending handshake to evict: the oldest in the older half that has not sent

@@ -2,13 +2,15 @@
 //!
 //! Messages are encrypted only as fast as the host writes them. Until then, the queues of all links
 //! share one copy of a broadcast message. Broadcasts arrive at a rate that other members choose, so
-//! they wait in a lane of their own and cannot starve the link's other messages.
+//! they wait in a lane of their own and cannot starve the link's other messages. The messages of the
+//! ledger precede all others, so that no flood can stop the vote on its author (P-13).
 
 use alloc::collections::VecDeque;
 use core::time::Duration;
 
 use bytes::Bytes;
 
+use super::broadcast_lane::BroadcastLane;
 use super::limits::{
     QUEUE_HIGH_BYTES, QUEUE_LOW_BYTES, SEND_WINDOW_BYTES, STALL_MIN_BYTES, STALL_TIMEOUT,
 };
@@ -17,14 +19,44 @@ use crate::protocol::link::Link;
 use crate::time::Instant;
 use crate::wire::MessageKind;
 
-/// Maximum time for which a broadcast message may wait in a send queue. A peer that falls further
-/// behind is disconnected (P-11).
-const MAX_BROADCAST_DELAY: Duration = Duration::from_secs(120);
-
-struct QueuedMessage {
-    bytes: Bytes,
+pub(super) struct QueuedMessage {
+    pub(super) bytes: Bytes,
     /// A number that [`SendQueue::pop_receipt`] returns once the message has been written.
-    receipt: Option<u64>,
+    pub(super) receipt: Option<u64>,
+}
+
+/// A lane of the send queue that drops nothing, because its messages are produced as it drains.
+#[derive(Clone, Copy)]
+pub(crate) enum Lane {
+    /// Block sync, consensus and joining.
+    Ledger,
+    /// All other messages except broadcasts.
+    General,
+}
+
+#[derive(Default)]
+struct FifoLane {
+    messages: VecDeque<QueuedMessage>,
+    bytes: usize,
+    /// `true` if a state machine has found no room, and may have more messages.
+    is_room_awaited: bool,
+}
+
+impl FifoLane {
+    fn push(&mut self, message: QueuedMessage) {
+        self.bytes += message.bytes.len();
+        self.messages.push_back(message);
+    }
+
+    fn pop(&mut self) -> Option<QueuedMessage> {
+        let message = self.messages.pop_front()?;
+        self.bytes -= message.bytes.len();
+        Some(message)
+    }
+
+    fn take_awaited_room(&mut self) -> bool {
+        self.bytes < QUEUE_LOW_BYTES && core::mem::take(&mut self.is_room_awaited)
+    }
 }
 
 /// The queued messages and the flow control state of one link.
@@ -32,19 +64,13 @@ pub(crate) struct SendQueue {
     /// Number of this link's bytes that were handed to the host for sending, and that the host has
     /// not yet reported as written.
     pub(crate) in_flight: usize,
-    /// Plaintext messages other than broadcasts that wait for space in the send window.
-    queue: VecDeque<QueuedMessage>,
-    /// Total size of the messages in `queue`, in bytes.
-    pub(crate) queued_bytes: usize,
-    /// Posts, envelopes and Plumtree messages that wait for space in the send window, each with the
-    /// time at which it was queued. They share a lane because S-6 relies on their order.
-    broadcasts: VecDeque<(Instant, QueuedMessage)>,
-    /// Total size of the messages in `broadcasts`, in bytes.
-    pub(crate) broadcast_bytes: usize,
-    /// Bytes that `broadcasts` has sent in excess of `queue` while both had messages waiting.
+    ledger: FifoLane,
+    general: FifoLane,
+    pub(super) broadcasts: BroadcastLane,
+    /// Bytes that `broadcasts` has sent in excess of `general` while both had messages waiting.
     broadcast_lead: isize,
     /// The start of the current interval in which the send queue must make progress, or `None` if
-    /// the queue is empty.
+    /// it has nothing to send.
     queued_since: Option<Instant>,
     /// Bytes written to the stream in the current stall detection interval.
     written_since_check: usize,
@@ -55,16 +81,13 @@ pub(crate) struct SendQueue {
     /// Only one is forgiven until the next progress, so that always-late timers still detect a
     /// stall.
     late_timer_ignored: bool,
-    /// `true` if the queued broadcasts have exceeded the high watermark, and have not fallen below
-    /// the low watermark since.
+    /// `true` if this bot's queued posts have exceeded the high watermark, and have not fallen
+    /// below the low watermark since. The posts of others must not keep it from publishing.
     pub(crate) congested: bool,
     /// `true` if the host was asked to pause reading from this link.
     pub(crate) paused: bool,
     /// `true` if a send action for this link is in the node's output queue.
     pub(crate) send_pending: bool,
-    /// `true` if a protocol layer may have more messages for this link, and should be polled for
-    /// them once the send queue drains.
-    pub(crate) more_to_send: bool,
     /// Total bytes written on this link.
     pub(crate) total_written: u64,
     /// The receipts of encrypted messages, each with the stream offset at which its message ends.
@@ -77,10 +100,9 @@ impl SendQueue {
         let jitter = Duration::from_nanos(random.below(max_jitter.max(1)));
         Self {
             in_flight: 0,
-            queue: VecDeque::new(),
-            queued_bytes: 0,
-            broadcasts: VecDeque::new(),
-            broadcast_bytes: 0,
+            ledger: FifoLane::default(),
+            general: FifoLane::default(),
+            broadcasts: BroadcastLane::default(),
             broadcast_lead: 0,
             queued_since: None,
             written_since_check: 0,
@@ -89,7 +111,6 @@ impl SendQueue {
             congested: false,
             paused: false,
             send_pending: false,
-            more_to_send: false,
             total_written: 0,
             receipts: VecDeque::new(),
         }
@@ -103,23 +124,41 @@ impl SendQueue {
         bytes: Bytes,
         receipt: Option<u64>,
     ) {
-        if matches!(
-            MessageKind::of(&bytes),
-            Some(MessageKind::Post | MessageKind::Envelope | MessageKind::Plumtree)
-        ) {
-            self.broadcast_bytes += bytes.len();
-            self.broadcasts
-                .push_back((now, QueuedMessage { bytes, receipt }));
-        } else {
-            self.queued_bytes += bytes.len();
-            self.queue.push_back(QueuedMessage { bytes, receipt });
+        use MessageKind::{BlockSync, Envelope, Join, MembershipGossip, Plumtree, Post};
+        let message = QueuedMessage { bytes, receipt };
+        if self.queued_bytes() + self.broadcasts.bytes() == 0 && self.is_window_open(link) {
+            return self.seal(now, link, &message);
+        }
+        match MessageKind::of(&message.bytes) {
+            Some(Post | Envelope | Plumtree) => self.broadcasts.push(now, message),
+            Some(BlockSync | MembershipGossip | Join) => {
+                self.broadcasts.hold(now);
+                self.ledger.push(message);
+            }
+            _ => self.general.push(message),
         }
         self.fill_window(now, link);
-        self.congested |= self.broadcast_bytes > QUEUE_HIGH_BYTES;
-        if !self.is_empty() && self.queued_since.is_none() {
-            self.queued_since = Some(now);
-            self.written_since_check = 0;
-        }
+    }
+
+    /// Returns the size of the queued messages other than broadcasts.
+    pub(crate) const fn queued_bytes(&self) -> usize {
+        self.ledger.bytes + self.general.bytes
+    }
+
+    /// Returns `true` if `lane` can take another message. Otherwise
+    /// [`Self::take_awaited_room`] reports when it can.
+    pub(crate) const fn request_room(&mut self, lane: Lane) -> bool {
+        let lane = match lane {
+            Lane::Ledger => &mut self.ledger,
+            Lane::General => &mut self.general,
+        };
+        lane.is_room_awaited = lane.bytes >= QUEUE_LOW_BYTES;
+        !lane.is_room_awaited
+    }
+
+    /// Returns `true` once when a lane that had no room has drained.
+    pub(crate) fn take_awaited_room(&mut self) -> bool {
+        self.ledger.take_awaited_room() | self.general.take_awaited_room()
     }
 
     /// Handles the host's report that `bytes` bytes were written, and refills the send window.
@@ -134,7 +173,7 @@ impl SendQueue {
         self.in_flight = self.in_flight.saturating_sub(bytes);
         self.written_since_check = self.written_since_check.saturating_add(bytes);
         self.total_written += bytes as u64;
-        let had_backlog = !self.is_empty();
+        let had_backlog = self.has_backlog();
         if had_backlog && let Some(link) = link {
             self.fill_window(now, link);
         }
@@ -152,7 +191,7 @@ impl SendQueue {
     }
 
     /// Returns `true` if the peer read too few bytes from the send queue during a whole stall
-    /// detection interval, or has fallen [`MAX_BROADCAST_DELAY`] behind (rule P-11).
+    /// detection interval (rule P-11).
     ///
     /// Starts the next interval if the current one has ended.
     pub(crate) fn is_stalled(&mut self, now: Instant) -> bool {
@@ -162,11 +201,7 @@ impl SendQueue {
         else {
             return false;
         };
-        let is_behind = self
-            .broadcasts
-            .front()
-            .is_some_and(|(queued_at, _)| now.since(*queued_at) > MAX_BROADCAST_DELAY);
-        let made_progress = self.written_since_check >= STALL_MIN_BYTES && !is_behind;
+        let made_progress = self.written_since_check >= STALL_MIN_BYTES;
         // A late timer indicates that the local process was suspended, which is not the peer's
         // fault.
         let is_late = now > since + self.stall_timeout + Duration::from_secs(1);
@@ -177,64 +212,74 @@ impl SendQueue {
         !made_progress && !may_ignore
     }
 
-    /// Returns `true` if the link's send queue holds messages. While it does, a dead peer is
+    /// Returns `true` if the link's send queue has messages to send. While it does, a dead peer is
     /// detected by lack of write progress instead of by keepalive timeouts (rule L-49).
     pub(crate) const fn has_backlog(&self) -> bool {
         self.queued_since.is_some()
     }
 
-    /// Returns when the send queue is next checked for a stall, or `None` if the queue is empty.
+    /// Returns when the send queue is next checked for a stall, or its hold ends.
     pub(crate) fn wake_at(&self) -> Option<Instant> {
-        self.queued_since.map(|since| since + self.stall_timeout)
+        let stall_at = self.queued_since.map(|since| since + self.stall_timeout);
+        stall_at
+            .into_iter()
+            .chain(self.broadcasts.held_until())
+            .min()
     }
 
-    fn is_empty(&self) -> bool {
-        self.queue.is_empty() && self.broadcasts.is_empty()
+    fn is_window_open(&self, link: &Link) -> bool {
+        self.in_flight + link.output_len() < SEND_WINDOW_BYTES
     }
 
-    /// Removes the next message to send. While both lanes have messages, each gets half of the
-    /// bytes (P-13).
+    /// Removes the next message to send. What the ledger leaves is shared equally (P-13).
     fn pop(&mut self) -> Option<QueuedMessage> {
-        if self.queue.is_empty() || self.broadcasts.is_empty() {
+        if let Some(message) = self.ledger.pop() {
+            return Some(message);
+        }
+        if self.general.bytes == 0 || !self.broadcasts.has_next() {
             self.broadcast_lead = 0;
         }
-        if (self.broadcast_lead < 0 || self.queue.is_empty())
-            && let Some((_, message)) = self.broadcasts.pop_front()
+        if (self.broadcast_lead < 0 || self.general.bytes == 0)
+            && let Some(message) = self.broadcasts.pop()
         {
-            self.broadcast_bytes -= message.bytes.len();
             self.broadcast_lead += message.bytes.len().cast_signed();
             return Some(message);
         }
-        let message = self.queue.pop_front()?;
-        self.queued_bytes -= message.bytes.len();
+        let message = self.general.pop()?;
         self.broadcast_lead -= message.bytes.len().cast_signed();
         Some(message)
     }
 
-    /// Encrypts queued messages until the send window is full or the queue is empty.
-    fn fill_window(&mut self, now: Instant, link: &mut Link) {
-        while self.in_flight + link.output_len() < SEND_WINDOW_BYTES {
-            let Some(message) = self.pop() else {
-                break;
-            };
-            let was_sent = link.send(now, &message.bytes);
-            invariant!(
-                was_sent,
-                "queued message is too long, or the link is not open"
-            );
-            if let Some(receipt) = message.receipt {
-                let end = self.total_written + (self.in_flight + link.output_len()) as u64;
-                self.receipts.push_back((receipt, end));
-            }
+    fn seal(&mut self, now: Instant, link: &mut Link, message: &QueuedMessage) {
+        let was_sent = link.send(now, &message.bytes);
+        invariant!(
+            was_sent,
+            "queued message is too long, or the link is not open"
+        );
+        if let Some(receipt) = message.receipt {
+            let end = self.total_written + (self.in_flight + link.output_len()) as u64;
+            self.receipts.push_back((receipt, end));
+        }
+    }
+
+    /// Encrypts queued messages until the send window is full or there is nothing to send.
+    pub(crate) fn fill_window(&mut self, now: Instant, link: &mut Link) {
+        self.broadcasts.end_expired_hold(now);
+        while self.is_window_open(link)
+            && let Some(message) = self.pop()
+        {
+            self.seal(now, link, &message);
         }
         // P-10: congestion ends below the low watermark.
-        self.congested &= self.broadcast_bytes >= QUEUE_LOW_BYTES;
-        if self.is_empty() {
-            // Release the memory that a backlog allocated.
-            self.broadcasts.shrink_to(4);
-            self.congested = false;
+        let own_bytes = self.broadcasts.own_bytes();
+        self.congested =
+            own_bytes > QUEUE_HIGH_BYTES || (self.congested && own_bytes >= QUEUE_LOW_BYTES);
+        if self.queued_bytes() == 0 && !self.broadcasts.has_next() {
             self.queued_since = None;
             self.late_timer_ignored = false;
+        } else if self.queued_since.is_none() {
+            self.queued_since = Some(now);
+            self.written_since_check = 0;
         }
     }
 }

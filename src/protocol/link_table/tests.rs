@@ -1,18 +1,20 @@
-//! Unit tests of the send queue and the redial backoff.
+//! Unit tests of the send queue.
 
 use alloc::sync::Arc;
 use core::time::Duration;
 
 use bytes::Bytes;
 
-use super::limits::{BACKOFF_MAX, QUEUE_HIGH_BYTES, SEND_WINDOW_BYTES, STALL_MIN_BYTES};
-use super::send_queue::SendQueue;
+use super::broadcast_lane::BroadcastLane;
+use super::limits::{
+    BROADCAST_QUEUE_MAX_BYTES, QUEUE_HIGH_BYTES, SEND_WINDOW_BYTES, STALL_MIN_BYTES,
+};
+use super::send_queue::{QueuedMessage, SendQueue};
 use super::*;
 use crate::crypto::{Random, RustCrypto};
 use crate::identity::{CommunityId, Identity};
 use crate::protocol::link::{
-    ChallengeCache, ChannelBinding, CloseCode, CloseReason, HandshakeConfig, LinkKind, LinkStep,
-    LinkTimeouts,
+    ChallengeCache, ChannelBinding, HandshakeConfig, LinkKind, LinkStep, LinkTimeouts,
 };
 
 fn at(seconds: u64) -> Instant {
@@ -87,13 +89,13 @@ fn messages_beyond_send_window_queue_until_bytes_are_written() {
     let message = broadcast(10_000);
     let mut sent = 0;
     for n in 1..=20 {
-        send_queue.enqueue(at(0), &mut link, message.clone(), None);
+        send_queue.enqueue(at(0), &mut link, message.clone(), Some(n));
         // The host polls the output, but does not report it as written yet.
         let bytes = link.take_output().len();
         (sent, send_queue.in_flight) = (sent + bytes, send_queue.in_flight + bytes);
         assert_eq!(
             send_queue.congested,
-            send_queue.broadcast_bytes > QUEUE_HIGH_BYTES,
+            send_queue.broadcasts.bytes() > QUEUE_HIGH_BYTES,
             "message {n}"
         );
     }
@@ -102,7 +104,7 @@ fn messages_beyond_send_window_queue_until_bytes_are_written() {
         "{sent}"
     );
     assert_eq!(
-        send_queue.broadcast_bytes,
+        send_queue.broadcasts.bytes(),
         200_000 - 10_000 * (sent / 10_000)
     );
     while send_queue.has_backlog() {
@@ -110,7 +112,9 @@ fn messages_beyond_send_window_queue_until_bytes_are_written() {
         send_queue.in_flight += link.take_output().len();
     }
     assert!(
-        send_queue.broadcast_bytes == 0 && !send_queue.congested && send_queue.wake_at().is_none()
+        send_queue.broadcasts.bytes() == 0
+            && !send_queue.congested
+            && send_queue.wake_at().is_none()
     );
 }
 
@@ -148,13 +152,13 @@ fn backlog_of_broadcasts_leaves_half_of_the_link_to_other_messages() {
             send_queue.enqueue(at(0), &mut link, message.clone(), None);
         }
     }
-    let before = (send_queue.broadcast_bytes, send_queue.queued_bytes);
+    let before = (send_queue.broadcasts.bytes(), send_queue.queued_bytes());
     for _ in 0..5 {
         let _ = link.take_output();
         send_queue.handle_written(at(0), Some(&mut link), 0);
     }
-    let broadcasts = before.0 - send_queue.broadcast_bytes;
-    let others = before.1 - send_queue.queued_bytes;
+    let broadcasts = before.0 - send_queue.broadcasts.bytes();
+    let others = before.1 - send_queue.queued_bytes();
     assert!(
         others > 64_000 && broadcasts.abs_diff(others) <= 4_000,
         "{broadcasts} and {others} bytes"
@@ -162,51 +166,62 @@ fn backlog_of_broadcasts_leaves_half_of_the_link_to_other_messages() {
 }
 
 #[test]
-fn redial_backoff_grows_and_resets_after_stable_link() {
-    let mut random = random();
-    let mut target = DialTarget::new("".into(), DialState::Waiting(at(0)));
-    let mut wait = |open_for, reason: &CloseReason| {
-        let retry = target.schedule_retry(at(100), open_for, reason, &mut random);
-        assert_eq!(target.dial_at(), Some(retry));
-        retry.since(at(100))
-    };
-    for failure in 0..12 {
-        let doubled = Duration::from_secs(1 << failure).min(BACKOFF_MAX);
-        let waited = wait(None, &CloseReason::Unreachable);
-        assert!(
-            (doubled / 2..=doubled * 3 / 2).contains(&waited),
-            "{waited:?} after {failure} failures"
-        );
+fn ledger_messages_overtake_all_others() {
+    let mut link = open_link();
+    let mut send_queue = SendQueue::new(&mut random());
+    for message in [broadcast(40_000), Bytes::from(alloc::vec![7; 40_000])] {
+        for _ in 0..3 {
+            send_queue.enqueue(at(0), &mut link, message.clone(), None);
+        }
     }
-    assert!(wait(Some(Duration::from_secs(59)), &CloseReason::Disconnected) >= BACKOFF_MAX / 2);
-    assert!(
-        wait(Some(Duration::from_secs(60)), &CloseReason::Disconnected)
-            <= Duration::from_millis(1_500)
-    );
-    let asked = CloseReason::Peer {
-        code: CloseCode::Full,
-        retry_after: Duration::from_secs(3_000),
-    };
-    assert_eq!(wait(None, &asked), Duration::from_secs(3_000));
+    assert!(!send_queue.request_room(Lane::General) && send_queue.request_room(Lane::Ledger));
+    let mut status = alloc::vec![0x83, 16];
+    status.resize(40_000, 7);
+    send_queue.enqueue(at(0), &mut link, status.into(), None);
+    assert!(!send_queue.request_room(Lane::Ledger) && !send_queue.take_awaited_room());
+    let _ = link.take_output();
+    send_queue.handle_written(at(0), Some(&mut link), 0);
+    assert!(send_queue.take_awaited_room() && send_queue.request_room(Lane::Ledger));
+    assert_eq!(send_queue.queued_bytes(), 120_000);
+    assert_eq!(send_queue.broadcasts.bytes(), 80_000);
 }
 
 #[test]
-fn redial_without_any_link_starts_within_30_seconds_unless_peer_asks_to_wait() {
-    let mut random = random();
-    let mut next_dial = |failed_at, reason: CloseReason| {
-        let mut target = DialTarget::new("".into(), DialState::Waiting(at(0)));
-        (target.failures, target.dialled_at) = (20, at(100));
-        target.schedule_retry(at(failed_at), None, &reason, &mut random);
-        target.limit_backoff(at(failed_at), &mut random);
-        target.dial_at().expect("the target has no link")
+fn flooding_author_delays_and_loses_only_its_own_posts() {
+    let mut lane = BroadcastLane::default();
+    let mut push = |author: u8, len: usize, number| {
+        let mut bytes = bytes::BytesMut::new();
+        let post = alloc::vec![author; len];
+        crate::wire::CborWriter(&mut bytes)
+            .array(3)
+            .uint(1)
+            .bytes(&post);
+        let (bytes, receipt) = (bytes.freeze(), Some(number));
+        lane.push(at(0), QueuedMessage { bytes, receipt });
     };
-    // A dial fails at once if it is refused, and after 30 s if its packets are lost.
-    for failed_at in [100, 130] {
-        assert!((at(120)..=at(130)).contains(&next_dial(failed_at, CloseReason::Unreachable)));
+    (0..200).for_each(|number| push(1, 60_000, number));
+    (1_000..1_100).for_each(|number| push(2, 500, number));
+    assert!(lane.bytes() <= BROADCAST_QUEUE_MAX_BYTES);
+    let sent: Vec<u64> = core::iter::from_fn(|| lane.pop()?.receipt).collect();
+    let expected: Vec<u64> = (0..1).chain(1_000..1_100).chain(1..138).collect();
+    assert_eq!(sent, expected);
+}
+
+#[test]
+fn ledger_message_holds_a_flood_for_as_long_as_it_has_lasted() {
+    let mut link = open_link();
+    let mut send_queue = SendQueue::new(&mut random());
+    for _ in 0..5 {
+        send_queue.enqueue(at(0), &mut link, broadcast(40_000), None);
     }
-    let full = CloseReason::Peer {
-        code: CloseCode::Full,
-        retry_after: Duration::from_secs(60),
-    };
-    assert_eq!(next_dial(100, full), at(160));
+    assert!(!send_queue.congested, "the posts are not this bot's");
+    send_queue.enqueue(at(7), &mut link, Bytes::from_static(&[0x81, 16]), None);
+    while !link.take_output().is_empty() {
+        send_queue.handle_written(at(8), Some(&mut link), 0);
+    }
+    assert_eq!(send_queue.broadcasts.bytes(), 120_000);
+    assert!(!send_queue.has_backlog(), "held messages are no stall");
+    assert_eq!(send_queue.wake_at(), Some(at(14)));
+    send_queue.fill_window(at(14), &mut link);
+    assert_eq!(send_queue.broadcasts.bytes(), 80_000);
 }

@@ -14,7 +14,7 @@ use bytes::Bytes;
 
 use super::admission::{ForwardedRequests, Invitations, JoinRequest, SignedJoinRequest};
 use super::block::{Checkpoint, CommittedBlock};
-use super::consensus::{ConsensusMessage, Driver, DriverOutput, timeout_factor};
+use super::consensus::{ConsensusMessage, Driver, DriverOutput};
 use super::events::{MembershipAction, MembershipEvent};
 use super::evidence::Evidence;
 use super::genesis::Genesis;
@@ -42,9 +42,6 @@ use crate::wire::struct_codec;
 /// How long a bot must have been in contact with a quorum before it signs, unless it has heard from
 /// every validator (M-33).
 const STARTUP_DELAY: Duration = Duration::from_secs(5);
-/// How long a bot waits for a block before it dials the validators (M-59). Like the timeouts of
-/// consensus, it is stretched in a large community.
-const STALL_DELAY: Duration = Duration::from_secs(30);
 /// The number of proposal slots that automatic removal proposals may occupy (M-42).
 const MAX_AUTOMATIC_PROPOSALS: usize = 2;
 /// The reason of an automatic removal proposal.
@@ -133,8 +130,6 @@ pub(super) struct Engine {
     /// The members that are reachable, including this bot.
     pub(super) reachable: BTreeSet<BotId>,
     startup: Startup,
-    /// The time since which this bot has been waiting for the next block, if it is (M-59).
-    waiting_since: Option<Instant>,
     /// The storage keys of the consensus log's entries.
     log_keys: Vec<Bytes>,
     writes: AfterWrite<PendingWrite>,
@@ -161,7 +156,6 @@ impl Engine {
             discarded_proposals: Vec::new(),
             evidence: BTreeMap::new(),
             startup: Startup::Waiting,
-            waiting_since: None,
             log_keys: Vec::new(),
             writes: AfterWrite::default(),
             durable_submission: SubmissionId(0),
@@ -373,7 +367,6 @@ impl Engine {
         self.writes
             .retain(|write| !matches!(write, PendingWrite::Signed(_)));
         self.driver = Driver::new(state, &self.key.id);
-        self.waiting_since = None;
         if self.startup == Startup::Complete {
             self.driver
                 .enable_signing(now.instant, self.key.signer.clone());
@@ -544,28 +537,9 @@ impl Engine {
                 }
             }
         }
-        self.waiting_since = self
-            .is_waiting()
-            .then(|| self.waiting_since.unwrap_or(now.instant));
         if self.is_dirty || self.observer.needs_saving(self.ledger.state()) {
             self.save(self.ledger.tip(), out);
         }
-    }
-
-    /// Returns `true` if the next block depends on messages of other validators: the height has
-    /// started, or a voting period is over or cannot run for lack of a quorum (M-59).
-    fn is_waiting(&self) -> bool {
-        self.driver.started_at().is_some()
-            || self.state().proposal_slots().any(|proposal| {
-                let period_over = Observation::PeriodOver(proposal.id);
-                !self.observer.is_online()
-                    || self.mempool.has_attestation(&self.key.id, &period_over)
-            })
-    }
-
-    /// Returns the time from which this bot is stalled, or `None` if it waits for no block (M-59).
-    pub(super) fn stalled_at(&self) -> Option<Instant> {
-        Some(self.waiting_since? + STALL_DELAY * timeout_factor(self.state().validators().len()))
     }
 
     /// Advances the check after a start, and enables signing when it is complete (M-33).

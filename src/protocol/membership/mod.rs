@@ -610,23 +610,6 @@ impl Membership {
             .is_some_and(|engine| engine.observer.is_online())
     }
 
-    /// Returns the time from which the caller should open consensus links, or `None`
-    /// if this bot is not waiting for a block (M-59).
-    #[must_use]
-    pub(crate) fn stalled_at(&self) -> Option<Instant> {
-        self.engine.as_ref()?.stalled_at()
-    }
-
-    /// Returns `true` if the peer on `link` has announced a tip other than this bot's, and its
-    /// ledger is not known to conflict. One of the two then has blocks to fetch (M-59.3).
-    #[must_use]
-    pub(crate) fn is_syncing(&self, link: LinkId) -> bool {
-        self.peers.get(&link).is_some_and(|peer| {
-            let tip = peer.status.map(|status| status.tip);
-            tip.is_some() && tip != self.last_tip && !peer.sync.is_diverged()
-        })
-    }
-
     /// Returns `true` if a timer for a voting period or an absence is due. The caller should then
     /// call [`set_present`](Self::set_present) before [`handle_timeout`](Self::handle_timeout).
     #[must_use]

@@ -1,649 +1,220 @@
-//! Overlay maintenance: chooses which members a bot is linked to.
+//! The overlay: a random graph in which each bot chooses its own links.
 //!
-//! - In *hub mode* the members form a spanning tree. Each has one parent, three standby parents for
-//!   fast failover, and a bounded number of children.
-//! - In *p2p mode* they form a random mesh in which each member has four to six neighbours.
+//! The member list is known and authenticated, so no election and no peer sampling protocol is
+//! needed. A bot draws its *targets* with its own randomness, and keeps a link with each. No
+//! message changes them. Bitcoin Core chooses its outbound connections in a similar way, and
+//! gossipsub 1.1 calls it the outbound quota.
 //!
-//! In both modes a partition is identified by its root, which signs a periodic heartbeat. As in the
-//! spanning tree protocol (Perlman, SIGCOMM 1985), the root with the lowest id wins when partitions
-//! meet. Bots find other partitions by opening short-lived discovery links to members from a
-//! bounded address book.
-//!
-//! The entry point is [`Overlay`]. Rules N-1 to N-9 of the [specification](crate::manual::network)
-//! define the protocol.
+//! The entry point is [`Overlay`]. The N rules of the [specification](crate::manual::network)
+//! define its behaviour.
 
-mod address_book;
-mod discovery;
-mod eclipse;
-mod heartbeat;
-mod link_state;
-mod local_pause;
-mod message;
-mod partition;
-mod penalty;
-mod roles;
+mod backoff;
+mod bridge;
+mod contacts;
+mod pool;
 #[cfg(test)]
 mod tests;
 
-use alloc::collections::{BTreeSet, VecDeque};
-use alloc::string::String;
-use alloc::sync::Arc;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use bytes::Bytes;
+use self::backoff::Backoff;
+use self::bridge::Bridge;
+pub use self::contacts::{Contact, Contacts};
+use self::pool::Pool;
+pub(crate) use self::pool::{PoolId, TARGETS_PER_POOL};
+use crate::crypto::Random;
+use crate::identity::BotId;
+use crate::time::Instant;
 
-use address_book::AddressBook;
-pub(crate) use address_book::Origin;
-use discovery::Discovery;
-use eclipse::EclipseDetector;
-use heartbeat::HeartbeatAuth;
-pub(crate) use link_state::Neighbour;
-use link_state::OverlayLink;
-use local_pause::LocalPauseDetector;
-pub(crate) use message::MAX_CONTACTS;
-pub use message::{Contact, MAX_PATH_LEN, OverlayMessage, Position, Role, RootHeartbeat, ShortId};
-use partition::Partition;
-use penalty::PenalizedPeers;
+/// The longest delay before a member is dialled at new addresses. A new bot learns many at once, in
+/// an order that its neighbour chooses, and must not fill its pools in that order.
+const MAX_NEW_ADDRESS_DELAY: Duration = Duration::from_millis(500);
 
-use crate::crypto::{CryptoProvider, Random};
-use crate::identity::{BotId, CommunityId, Identity};
-use crate::ids::LinkId;
-use crate::macros::{debug, redacted_debug};
-use crate::protocol::{OpenLink, StateMachine};
-use crate::time::{Instant, Now, UnixMillis};
-use crate::util::address_list::AddressList;
-use crate::util::token_bucket::{Rate, TokenBucket};
-
-/// Delay after startup before the address book is first persisted.
-const FIRST_PERSIST_DELAY: Duration = Duration::from_secs(5);
-/// Minimum interval between later writes of the address book.
-const PERSIST_INTERVAL: Duration = Duration::from_secs(600);
-/// Rate limit for announcing changes of this bot's overlay position, so that a flapping ancestor
-/// cannot flood the spanning tree (N-2.4).
-const POSITION_RATE: Rate = Rate {
-    per_second: 1,
-    burst: 8,
-};
-
-/// The shape of the overlay network. All members of a community must use the same topology.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-pub enum Topology {
-    /// The hub topology, in which the bots form a spanning tree and each keeps links to standby
-    /// parents.
-    #[default]
-    Hub,
-    /// The peer-to-peer topology, in which the bots form a random mesh with four to six neighbours
-    /// each.
-    PeerToPeer,
+/// The state of this bot's connection with a peer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum PeerState {
+    /// A dial is in progress, or has led to a restricted link.
+    Dialled,
+    /// A member link is open, whichever end has dialled it.
+    Linked,
 }
 
-/// Configuration of the overlay, which chooses a bot's neighbours automatically.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-#[non_exhaustive]
-pub struct OverlayConfig {
-    /// The shape of the overlay. Must be the same for all members of the community.
-    pub topology: Topology,
-    /// The address at which other members can dial this bot. If `None`, a node uses the
-    /// addresses that it advertises. A bot without any accepts children only while it has an
-    /// inbound link.
-    pub address: Option<String>,
-    /// Maximum number of children that this bot accepts in the spanning tree (hub mode). Defaults
-    /// to 8, and 32 suits a dedicated hub.
-    pub children: u8,
-    /// Members that the overlay dials first. If this bot has no room for another neighbour, it may
-    /// drop an inbound neighbour in favour of one of these.
-    pub preferred: BTreeSet<BotId>,
-}
-
-impl Default for OverlayConfig {
-    /// Returns the configuration of a bot in hub mode that accepts 8 children.
-    fn default() -> Self {
-        Self::new(Topology::Hub, None, 8)
-    }
-}
-
-impl OverlayConfig {
-    /// Creates an overlay configuration without preferred members.
-    ///
-    /// `address` is where other members can dial this bot, or `None` if it accepts no inbound
-    /// links. `children` is the maximum number of children in hub mode.
-    #[must_use]
-    pub const fn new(topology: Topology, address: Option<String>, children: u8) -> Self {
-        Self {
-            topology,
-            address,
-            children,
-            preferred: BTreeSet::new(),
-        }
-    }
-}
-
-/// The reason why the overlay closes a link.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum DisconnectReason {
-    /// A link that was opened only for peer discovery has served its purpose or timed out (N-6.1).
-    DiscoveryDone,
-    /// The overlay closes the link because the bot has too many neighbours, or needs room for
-    /// another peer (N-5).
-    Full,
-    /// The peer has repeatedly withheld broadcast messages (S-6.2).
-    Withholding,
-}
-
-/// An output of [`Overlay`]. The enum is exhaustive because the caller must handle every variant.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[must_use = "ignoring an action can disconnect the bot from the overlay"]
-pub enum OverlayAction {
-    /// Dial a member once. Report the result with [`Overlay::handle_link_up`] or
-    /// [`Overlay::handle_dial_failed`].
-    Dial {
-        /// The member to dial.
-        peer: BotId,
-    },
-    /// Dial a member that has sent no HEAD for an hour, at an address that it advertised, to repair
-    /// a possible partition (N-6.6).
-    ///
-    /// The address book evicts unreachable members, so this is what merges partitions after a long
-    /// separation.
-    DialSilent {
-        /// Round-robin counter that selects the member to dial: it is taken modulo the number of
-        /// members without a recent HEAD.
-        rotation: usize,
-    },
-    /// Close an overlay link.
-    Close {
-        /// The link to close.
-        link: LinkId,
-        /// Why the overlay is closing the link.
-        reason: DisconnectReason,
-    },
-    /// Send an overlay message.
-    Send {
-        /// The link on which to send the overlay message.
-        link: LinkId,
-        /// The overlay message to send.
-        message: OverlayMessage,
-    },
-    /// Set the Plumtree mode of a link.
-    SetEager {
-        /// The link whose Plumtree mode is to change.
-        link: LinkId,
-        /// `true` to send full broadcast messages on the link, `false` to send only their ids.
-        is_eager: bool,
-    },
-    /// Store the address book. No confirmation is needed, and the write may be lost.
-    Persist {
-        /// Key of the storage item.
-        key: Bytes,
-        /// Value of the storage item.
-        value: Bytes,
-    },
-}
-
-/// A bot's neighbours in the overlay network, and the state machine that chooses and replaces them.
-pub struct Overlay {
-    local_id: BotId,
-    config: OverlayConfig,
-    /// The addresses that this bot announces on new links.
-    addresses: AddressList,
-    now: Instant,
+/// Chooses a bot's targets, and decides when they are dialled.
+///
+/// It mirrors no links. After any input, and at [`Self::wake_at`], the caller passes their state to
+/// [`Self::update`].
+pub(crate) struct Overlay {
     random: Random,
-    members: Arc<BTreeSet<BotId>>,
-    links: Vec<OverlayLink>,
-    partition: Partition,
-    address_book: AddressBook,
-    discovery: Discovery,
-    local_pause: LocalPauseDetector,
-    penalized: PenalizedPeers,
-    eclipse: EclipseDetector,
-    position_limit: TokenBucket,
-    /// When this bot last sent or received a new broadcast message.
-    last_broadcast_at: Option<Instant>,
-    /// When this bot will send its neighbours an update of its partition and tree path that the
-    /// rate limit has delayed, or `None` if no update is pending.
-    announce_at: Option<Instant>,
-    persist_at: Instant,
-    outbox: VecDeque<OverlayAction>,
-    /// Signs and verifies the heartbeats of roots. `None` disables both, which speeds up large
-    /// simulations.
-    heartbeat_auth: Option<HeartbeatAuth>,
+    pools: BTreeMap<PoolId, Pool>,
+    bridge: Bridge,
+    /// The targets that the owner has asked for, and an applicant's inviter.
+    pinned: BTreeSet<BotId>,
+    parent: Option<BotId>,
+    backoffs: BTreeMap<BotId, Backoff>,
+    wake_at: Option<Instant>,
 }
 
 impl Overlay {
-    /// Creates an overlay state machine without neighbours. `seed` must be 32 fresh random bytes at
-    /// each start.
-    ///
-    /// Outside simulations, also call [`Overlay::with_signing`].
-    #[must_use]
-    pub fn new(local_id: BotId, config: OverlayConfig, seed: [u8; 32], now: Instant) -> Self {
-        let random = Random::derive(&seed, "neighbours");
+    pub(crate) fn new(parent: Option<BotId>, random: Random) -> Self {
         Self {
-            local_id,
-            addresses: config.address.iter().collect(),
-            config,
-            now,
-            members: Arc::default(),
-            links: Vec::new(),
-            partition: Partition::new(local_id, now),
-            address_book: AddressBook::default(),
-            discovery: Discovery::new(now, &local_id),
-            local_pause: LocalPauseDetector::default(),
-            penalized: PenalizedPeers::default(),
-            eclipse: EclipseDetector::default(),
-            position_limit: TokenBucket::new(POSITION_RATE, now),
-            last_broadcast_at: None,
-            announce_at: None,
-            persist_at: now + FIRST_PERSIST_DELAY,
             random,
-            outbox: VecDeque::new(),
-            heartbeat_auth: None,
+            pools: BTreeMap::new(),
+            bridge: Bridge::default(),
+            pinned: BTreeSet::new(),
+            parent,
+            backoffs: BTreeMap::new(),
+            wake_at: None,
         }
     }
 
-    /// Enables the signing and verification of the heartbeats that roots issue (N-1.3).
-    #[must_use]
-    pub(crate) fn with_signing(
-        mut self,
-        identity: &Identity,
-        community: CommunityId,
-        crypto: Arc<dyn CryptoProvider>,
-    ) -> Self {
-        self.heartbeat_auth = Some(HeartbeatAuth::new(identity, community, crypto));
-        self
-    }
-
-    /// Restores the address book from a storage item that [`OverlayAction::Persist`] wrote.
-    ///
-    /// Items with other keys are ignored. A corrupted item yields an empty address book, which
-    /// peers refill.
-    pub fn restore(&mut self, key: &[u8], value: &Bytes) {
-        if key == address_book::STORAGE_KEY {
-            self.address_book = AddressBook::decode(&self.local_id, value).unwrap_or_default();
+    /// Replaces the pools in which `peer` can be drawn. A peer that cannot be dialled has none.
+    pub(crate) fn set_pools(&mut self, now: Instant, peer: BotId, pools: BTreeSet<PoolId>) {
+        self.pools.values_mut().for_each(|pool| pool.remove(&peer));
+        for id in pools {
+            let new = || Pool::new(now, &mut self.random);
+            self.pools.entry(id).or_insert_with(new).insert(peer);
         }
     }
 
-    /// Initialises this bot's heartbeat counter to the Unix time in minutes. The counter numbers
-    /// the heartbeats that the bot issues while it is the root (N-1.2).
-    ///
-    /// The counter then exceeds those of earlier incarnations, which peers may have marked as
-    /// expired.
-    pub(crate) fn init_heartbeat_counter(&mut self, wall: UnixMillis) {
-        self.partition
-            .raise_counter(u32::try_from(wall.0 / 60_000).unwrap_or_default());
-    }
-
-    /// Handles a newly opened link to the member `peer`, and sends it this bot's overlay position
-    /// and a list of member addresses (N-2.1).
-    ///
-    /// `is_outbound` is `true` if this bot dialled. `is_pinned` is `true` if the host requested the
-    /// link, in which case the overlay never closes it.
-    pub fn handle_link_up(
-        &mut self,
-        now: Instant,
-        link: LinkId,
-        peer: BotId,
-        is_outbound: bool,
-        is_pinned: bool,
-    ) {
-        self.advance_time(now);
-        self.discovery.finish_dial(&peer);
-        self.address_book.mark_connected(&peer, is_outbound);
-        if is_outbound {
-            let is_probing = self.eclipse.next_probe(self.now);
-            self.discovery
-                .schedule_next(self.now, is_probing, &mut self.random);
-        }
-        self.links.push(OverlayLink {
-            link,
-            peer,
-            is_outbound,
-            is_pinned,
-            role: Role::Discovery,
-            local_role: Role::Discovery,
-            position: None,
-            has_contacts: false,
-            awaits_backlog: false,
-            confirmed_silence: false,
-            is_eager: true,
-            is_closing: false,
-            since: self.now,
-        });
-        self.send(link, OverlayMessage::Position(self.position()));
-        let contacts = self.contacts(&peer, !is_outbound);
-        self.send(link, OverlayMessage::Contacts(contacts));
-        self.run_due_tasks();
-    }
-
-    /// Handles a new broadcast message, for eclipse detection (N-7). `is_local` is `true` if this
-    /// bot is its author.
-    pub fn handle_broadcast(&mut self, now: Instant, is_local: bool) {
-        self.last_broadcast_at = Some(now);
-        if !is_local {
-            self.eclipse.handle_broadcast(now);
-            if let Some(due_at) = self.eclipse.due_at() {
-                self.local_pause.advance_deadline(due_at);
-            }
-        }
-    }
-
-    /// Notes that a link switched between eager and lazy in Plumtree. When the overlay has too many
-    /// links, it prefers to close lazy ones (N-5.5).
-    pub fn handle_mode_changed(&mut self, link: LinkId, is_eager: bool) {
-        let Some(state) = self.links.iter_mut().find(|state| state.link == link) else {
-            return;
-        };
-        state.is_eager = is_eager;
-        if is_eager && state.awaits_backlog && !state.is_neighbour() {
-            // N-6.4: a GRAFT made this discovery link eager, but it is about to close.
-            self.outbox.push_back(OverlayAction::SetEager {
-                link,
-                is_eager: false,
-            });
-        }
-    }
-
-    /// Handles the closing of an overlay link. If the peer was this bot's parent in the spanning
-    /// tree, selects a new parent (N-3.5).
-    pub fn handle_link_down(&mut self, now: Instant, link: LinkId) {
-        self.advance_time(now);
-        let Some(index) = self.links.iter().position(|state| state.link == link) else {
-            return;
-        };
-        let state = self.links.remove(index);
-        self.links.shrink_to_fit();
-        if state.is_neighbour() {
-            self.discovery.reset_backoff(self.now);
-        }
-        if state.role == Role::Parent {
-            self.replace_parent();
-        }
-        self.run_due_tasks();
-    }
-
-    /// Handles a dial to `peer` that failed or was refused, and backs off from that address.
-    pub fn handle_dial_failed(&mut self, now: Instant, peer: BotId) {
-        self.advance_time(now);
-        self.discovery.finish_dial(&peer);
-        self.address_book
-            .mark_failed(self.now, &peer, &mut self.random);
-        self.run_due_tasks();
-    }
-
-    /// Returns `false` if `message` contains an overlay root's heartbeat with an invalid signature.
-    /// The caller must then close the link (N-1.3).
-    pub fn verify(&mut self, message: &OverlayMessage) -> bool {
-        self.heartbeat_auth
-            .as_mut()
-            .is_none_or(|heartbeat_auth| heartbeat_auth.verify(message))
-    }
-
-    /// Handles an overlay message received on `link`. The caller must have checked it with
-    /// [`Overlay::verify`].
-    pub fn handle_message(&mut self, now: Instant, link: LinkId, message: OverlayMessage) {
-        self.advance_time(now);
-        let Some(index) = self.links.iter().position(|state| state.link == link) else {
-            debug!(?link, "dropping overlay message from unknown link");
-            return;
-        };
-        match message {
-            OverlayMessage::Position(position) => self.handle_position(index, position),
-            OverlayMessage::Role(role) => self.handle_role(index, role),
-            OverlayMessage::Refuse => self.handle_refuse(index),
-            OverlayMessage::Contacts(contacts) => {
-                let contacts = contacts.into_iter().map(|one| (one, Origin::SecondHand));
-                return self.handle_contacts(now, link, contacts);
-            }
-        }
-        self.run_due_tasks();
-    }
-
-    /// Handles the entries of a CONTACTS message received on `link`, each with the origin that the
-    /// caller can vouch for. The sender's own entry always has [`Origin::Member`].
-    pub(crate) fn handle_contacts(
-        &mut self,
-        now: Instant,
-        link: LinkId,
-        contacts: impl IntoIterator<Item = (Contact, Origin)>,
-    ) {
-        self.advance_time(now);
-        let Some(state) = self.links.iter_mut().find(|state| state.link == link) else {
-            return;
-        };
-        state.has_contacts = true;
-        let sender = state.peer;
-        for (contact, origin) in contacts {
-            let origin = if contact.id == sender {
-                Origin::Member
-            } else {
-                origin
-            };
-            self.insert_contact(contact, origin);
-        }
-        self.run_due_tasks();
-    }
-
-    /// Runs the overlay timers that are due at `now`. Early or repeated calls are harmless.
-    pub fn handle_timeout(&mut self, now: Instant) {
-        self.advance_time(now);
-        self.run_due_tasks();
-    }
-
-    /// Adds a member's addresses to the address book.
-    pub(crate) fn add_contact(&mut self, now: Instant, contact: Contact, origin: Origin) {
-        self.advance_time(now);
-        self.insert_contact(contact, origin);
-        self.run_due_tasks();
-    }
-
-    /// Removes the addresses of `member` from the address book.
-    pub(crate) fn remove_contact(&mut self, member: &BotId) {
-        self.address_book.remove(member);
-    }
-
-    /// Returns `true` if the address book has an address of `member`.
-    pub(crate) fn has_contact(&self, member: &BotId) -> bool {
-        self.addresses_of(member).is_some()
-    }
-
-    /// Lets the dial backoff of `peer` end no later than `at`.
-    pub(crate) fn advance_dial(&mut self, now: Instant, peer: &BotId, at: Instant) {
-        self.advance_time(now);
-        self.address_book.advance_dial(at, peer);
-        self.run_due_tasks();
-    }
-
-    /// Replaces the addresses that this bot announces on new links.
-    pub(crate) fn set_addresses(&mut self, addresses: AddressList) {
-        self.addresses = addresses;
-    }
-
-    /// Replaces the set of members, and discards the addresses of bots that are no longer members.
-    pub fn set_members(&mut self, now: Instant, members: Arc<BTreeSet<BotId>>) {
-        self.advance_time(now);
-        self.members = members;
-        self.address_book.retain_members(&self.members);
-        self.partition.retain_members(&self.members);
-        self.run_due_tasks();
-    }
-
-    /// Returns the addresses that the address book has for `peer` and their origin, or `None` if it
-    /// has none.
-    #[must_use]
-    pub(crate) fn addresses_of(&self, peer: &BotId) -> Option<(&AddressList, Origin)> {
-        self.address_book.addresses(peer)
-    }
-
-    /// Returns the configured maximum number of this bot's children in the spanning tree.
-    #[must_use]
-    pub(crate) fn max_children(&self) -> usize {
-        self.config.children.into()
-    }
-
-    /// Returns the next overlay action, or `None` if there is none.
-    pub fn poll(&mut self) -> Option<OverlayAction> {
-        let mut next = self.outbox.pop_front();
-        if let (Some(OverlayAction::Send { message, .. }), Some(heartbeat_auth)) =
-            (&mut next, &mut self.heartbeat_auth)
-        {
-            heartbeat_auth.sign(&self.local_id, message);
-        }
-        if next.is_none() {
-            // Release the allocation, because overlay actions come in rare bursts.
-            self.outbox = VecDeque::new();
-        }
-        next
-    }
-
-    /// Returns when [`Overlay::handle_timeout`] is next due.
-    #[must_use]
-    pub fn wake_at(&self) -> Instant {
-        self.local_pause.due_at()
-    }
-
-    /// Returns this bot's parent in the spanning tree, or `None` if it is a root or uses p2p mode.
-    #[must_use]
-    pub fn parent(&self) -> Option<BotId> {
-        self.links
-            .iter()
-            .find(|state| state.role == Role::Parent)
-            .map(|state| state.peer)
-    }
-
-    /// Iterates over this bot's neighbours, excluding peers on short-lived discovery links.
-    pub fn iter(&self) -> impl Iterator<Item = Neighbour> {
-        let neighbours = self.links.iter().filter(|state| state.is_neighbour());
-        neighbours.map(|state| Neighbour {
-            link: state.link,
-            peer: state.peer,
-            role: state.role,
-            local_role: state.local_role,
-        })
-    }
-
-    /// Iterates over all linked members, including those on short-lived discovery links.
-    pub fn peers(&self) -> impl Iterator<Item = BotId> {
-        self.links.iter().map(|state| state.peer)
-    }
-
-    /// Returns the overlay root: the elected leader whose id identifies this bot's network
-    /// partition.
-    ///
-    /// Two bots with the same root are connected, or were within the last few minutes.
-    #[must_use]
-    pub const fn root(&self) -> BotId {
-        self.partition.heartbeat.root
-    }
-
-    /// Runs all overlay timers that are due and schedules the next wake-up. Timers are skipped for
-    /// a short time after the local process resumes from a pause.
-    fn run_due_tasks(&mut self) {
-        if !self.local_pause.in_pause_grace(self.now) {
-            self.check_heartbeat();
-            if self.announce_at.is_some_and(|at| at <= self.now) {
-                self.announce_position(None);
-            }
-            self.close_discovery_links();
-            if self.eclipse.check_timeout(self.now) {
-                debug!("no broadcasts received for unusually long, probing other members");
-                self.discovery.discover_now(self.now);
-            }
-            self.dial_peers();
-            self.reconnect();
-            self.persist_if_due();
-        }
-        let due = self.due_at();
-        self.local_pause.set_deadline(self.now, due);
-    }
-
-    /// Persists the address book if it has changed, at most once per [`PERSIST_INTERVAL`]. An
-    /// outdated copy is good enough.
-    fn persist_if_due(&mut self) {
-        if self.address_book.is_dirty && self.now >= self.persist_at {
-            self.address_book.is_dirty = false;
-            self.persist_at = self.now + PERSIST_INTERVAL;
-            let (key, value) = self.storage_item();
-            self.outbox.push_back(OverlayAction::Persist { key, value });
-        }
-    }
-
-    /// Returns the key and value under which the address book is stored.
-    fn storage_item(&self) -> (Bytes, Bytes) {
-        (
-            Bytes::from_static(address_book::STORAGE_KEY),
-            self.address_book.encode(&self.local_id, &self.members),
-        )
-    }
-
-    /// Consumes the overlay at shutdown, and returns the address book's storage item if it has
-    /// unsaved changes.
-    pub(crate) fn unsaved_item(&self) -> Option<(Bytes, Bytes)> {
-        self.address_book.is_dirty.then(|| self.storage_item())
-    }
-
-    /// Adds a contact to the address book, if it belongs to a member other
-    /// than this bot.
-    fn insert_contact(&mut self, contact: Contact, origin: Origin) {
-        if contact.id != self.local_id && self.members.contains(&contact.id) {
-            self.address_book.insert(contact, origin, &mut self.random);
-        }
-    }
-
-    /// Returns the member addresses to send on a new link: this bot's own and, if `with_others` is
-    /// set, a sample of other members' (N-2.3).
-    fn contacts(&mut self, peer: &BotId, with_others: bool) -> Vec<Contact> {
-        let (id, free_slots) = (self.local_id, self.free_slots());
-        let local_contact = (!self.addresses.is_empty()).then(|| Contact {
-            id,
-            addresses: self.addresses.clone(),
-            free_slots,
-        });
-        let others = if with_others {
-            self.address_book
-                .sample(peer, &self.members, &mut self.random)
+    pub(crate) fn set_pinned(&mut self, peer: BotId, is_pinned: bool) {
+        if is_pinned {
+            self.pinned.insert(peer);
         } else {
-            Vec::new()
+            self.pinned.remove(&peer);
+        }
+    }
+
+    /// Forgets the peers for which `keep` returns `false`.
+    pub(crate) fn retain(&mut self, keep: impl Fn(&BotId) -> bool) {
+        self.pools.values_mut().for_each(|pool| pool.retain(&keep));
+        self.bridge.retain(&keep);
+        self.pinned.retain(&keep);
+        self.backoffs.retain(|peer, _| keep(peer));
+    }
+
+    /// Ends the backoff of `peer` at the time `at`, or when its retry-after has passed.
+    pub(crate) fn reset_backoff(&mut self, peer: BotId, at: Instant) {
+        self.backoffs.entry(peer).or_default().reset(at);
+    }
+
+    /// Ends the backoff of a member that has signed new addresses (N-9.5).
+    pub(crate) fn handle_new_addresses(&mut self, now: Instant, peer: BotId) {
+        let delay = self.random.below(MAX_NEW_ADDRESS_DELAY.as_nanos() as u64);
+        self.reset_backoff(peer, now + Duration::from_nanos(delay));
+    }
+
+    /// Handles the end of the only link or dial with `peer`.
+    ///
+    /// `open_for` is `None` if no member link has opened. `wait` is the peer's retry-after or its
+    /// penalty.
+    pub(crate) fn handle_end(
+        &mut self,
+        now: Instant,
+        peer: BotId,
+        open_for: Option<Duration>,
+        wait: Duration,
+    ) {
+        let backoff = self.backoffs.entry(peer).or_default();
+        backoff.handle_end(now, open_for, wait, &mut self.random);
+        // N-2: a lost link is dialled again once, so breaking it does not cause a new draw.
+        if backoff.is_unreachable {
+            self.pools.values_mut().for_each(|pool| pool.vacate(&peer));
+            self.bridge.retain(|target| *target != peer);
+        }
+    }
+
+    /// Lets the next dial follow the probe that `peer` has started by refusing a duplicate link,
+    /// and which ends at `probe_end` if it is the first (N-9.6).
+    pub(crate) fn handle_duplicate(&mut self, now: Instant, peer: BotId, probe_end: Instant) {
+        let backoff = self.backoffs.entry(peer).or_default();
+        backoff.follow_probe(now, probe_end);
+    }
+
+    /// Fills the vacant places, replaces old targets, and returns the targets to dial now.
+    pub(crate) fn update(
+        &mut self,
+        now: Instant,
+        peers: &BTreeMap<BotId, PeerState>,
+    ) -> Vec<BotId> {
+        let is_linked = |peer: &BotId| peers.get(peer) == Some(&PeerState::Linked);
+        let backoffs = &self.backoffs;
+        let ready_at = |peer: &BotId| match backoffs.get(peer) {
+            Some(backoff) if !peers.contains_key(peer) => backoff.dial_at(),
+            _ => Instant::ZERO,
         };
-        local_contact.into_iter().chain(others).collect()
+        let may_be_reached = |parent: &BotId| {
+            let has_failed = backoffs.get(parent).is_some_and(|one| one.is_unreachable);
+            self.is_candidate(parent) && !has_failed
+        };
+        let has_parent = (self.parent.iter()).any(|one| is_linked(one) || may_be_reached(one));
+        let mut deadlines = Vec::new();
+        if has_parent {
+            self.pools.values_mut().for_each(Pool::clear);
+            self.bridge = Bridge::default();
+        } else {
+            for pool in self.pools.values_mut() {
+                deadlines.extend(pool.fill(now, ready_at, is_linked, &mut self.random));
+            }
+            let unreachable = (backoffs.iter())
+                .filter(|(peer, backoff)| backoff.is_unreachable && !peers.contains_key(peer))
+                .map(|(peer, _)| *peer)
+                .filter(|peer| self.is_candidate(peer) && !self.is_target(peer))
+                .collect();
+            let pools = &self.pools;
+            self.bridge
+                .retain(|peer| is_linked(peer) || pools.values().any(|pool| pool.contains(peer)));
+            let random = &mut self.random;
+            deadlines.extend(
+                self.bridge
+                    .fill(now, unreachable, ready_at, is_linked, random),
+            );
+        }
+        self.pools.retain(|_, pool| !pool.is_empty());
+        let can_dial = |peer: &BotId| self.is_candidate(peer) || self.pinned.contains(peer);
+        let unlinked = self
+            .targets()
+            .filter(|peer| !peers.contains_key(peer) && can_dial(peer));
+        let (due, waiting): (BTreeSet<_>, _) = unlinked.partition(|peer| ready_at(peer) <= now);
+        self.wake_at = waiting.iter().map(ready_at).chain(deadlines).min();
+        due.into_iter().collect()
     }
 
-    fn send(&mut self, link: LinkId, message: OverlayMessage) {
-        self.outbox.push_back(OverlayAction::Send { link, message });
+    /// Returns when [`Self::update`] is next due without an input.
+    pub(crate) const fn wake_at(&self) -> Option<Instant> {
+        self.wake_at
     }
 
-    /// Advances the overlay's clock to `now`, never moving it backwards, and checks whether the
-    /// local process was paused in the meantime.
-    fn advance_time(&mut self, now: Instant) {
-        self.now = self.now.max(now);
-        self.local_pause.observe_time(self.now);
+    pub(crate) fn is_target(&self, peer: &BotId) -> bool {
+        self.targets().any(|target| target == *peer)
+    }
+
+    /// Returns `true` if the owner has asked for a link with `peer`.
+    pub(crate) fn is_requested(&self, peer: &BotId) -> bool {
+        self.pinned.contains(peer) || self.parent == Some(*peer)
+    }
+
+    /// Returns `true` if the latest dial of `peer` has failed.
+    pub(crate) fn is_unreachable(&self, peer: &BotId) -> bool {
+        let backoff = self.backoffs.get(peer);
+        backoff.is_some_and(|backoff| backoff.is_unreachable)
+    }
+
+    /// Returns when `peer` is dialled if it has no link, or `None` if it is no target.
+    pub(crate) fn dial_at(&self, peer: &BotId) -> Option<Instant> {
+        let backoff = self.backoffs.get(peer).filter(|_| self.is_target(peer));
+        backoff.map(Backoff::dial_at)
+    }
+
+    /// A target that several pools have drawn is repeated.
+    fn targets(&self) -> impl Iterator<Item = BotId> {
+        let drawn = self.pools.values().flat_map(Pool::targets);
+        let listed = drawn.chain(&self.pinned).copied();
+        listed.chain(self.bridge.targets()).chain(self.parent)
+    }
+
+    fn is_candidate(&self, peer: &BotId) -> bool {
+        self.pools.values().any(|pool| pool.contains(peer))
     }
 }
-
-impl StateMachine for Overlay {
-    fn handle_link_up(&mut self, now: Now, link: &OpenLink) {
-        self.handle_link_up(
-            now.instant,
-            link.id,
-            link.peer,
-            link.is_outbound,
-            link.is_pinned,
-        );
-    }
-
-    fn handle_link_down(&mut self, now: Now, link: LinkId) {
-        self.handle_link_down(now.instant, link);
-    }
-
-    fn wake_at(&self, _: Now) -> Option<Instant> {
-        Some(self.wake_at())
-    }
-
-    fn handle_timeout(&mut self, now: Now) {
-        self.handle_timeout(now.instant);
-    }
-}
-
-redacted_debug!(Overlay: local_id, links);

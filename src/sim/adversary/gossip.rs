@@ -1,8 +1,6 @@
-//! Simulated attacks on the gossip of HEADs, on Plumtree broadcast
-//! and on the overlay.
+//! Simulated attacks on the gossip of HEADs and on Plumtree broadcast.
 
-use alloc::collections::{BTreeMap, VecDeque};
-use alloc::string::String;
+use alloc::collections::VecDeque;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -14,8 +12,9 @@ use crate::crypto::Random;
 use crate::identity::{BotId, Identity};
 use crate::ids::LinkId;
 use crate::protocol::broadcast::{MessageId, Plumtree, PlumtreeAction, PlumtreeMessage, Post};
-use crate::protocol::heads::{Epoch, HeadAction, HeadMessage, Heads, RawHead, RelayedHead};
-use crate::protocol::overlay::{Contact, OverlayMessage, Position, Role, RootHeartbeat, ShortId};
+use crate::protocol::heads::{
+    BotInfo, Epoch, HeadAction, HeadMessage, Heads, RawHead, RelayedHead,
+};
 use crate::sim::random_index;
 use crate::time::{Instant, Now, UnixMillis};
 use crate::wire::MessageKind;
@@ -23,33 +22,21 @@ use crate::wire::MessageKind;
 /// Maximum number of received HEADs that the adversary keeps as
 /// material for forgeries, including outdated ones.
 const MAX_STORED_HEADS: usize = 256;
-/// How long the simulated adversary waits for a new heartbeat from the root of the overlay's
-/// spanning tree before it accepts another bot as the root.
-const ROOT_TIMEOUT: Duration = Duration::from_secs(200);
 const DAY_MS: i64 = 24 * 3_600_000;
 
 /// The output of a simulated adversary: encoded messages, each with the link to send it on.
 pub(super) type AdversaryOutput = Vec<(LinkId, Bytes)>;
 
-/// The part of a simulated Byzantine member that handles gossip and overlay messages. It follows
+/// The part of a simulated Byzantine member that handles gossip messages. It follows
 /// the protocol except as required by the configured attack.
 pub(super) struct GossipAdversary {
     attack: Attack,
-    id: BotId,
     heads: Heads,
     wall: UnixMillis,
     started: Instant,
     received: VecDeque<RawHead>,
     rng: Random,
-    /// The network address that the simulated adversary advertises to the other members.
-    address: Option<String>,
-    /// The latest heartbeat from the root of the overlay's spanning tree, with its arrival time.
-    /// The simulated adversary relays it to pose as a direct child of the root.
-    heartbeat: Option<(RootHeartbeat, Instant)>,
-    /// Open links, with `true` for those that the adversary dialled.
-    links: BTreeMap<LinkId, bool>,
-    /// The simulated adversary's Plumtree broadcast state. `None` unless the adversary takes part
-    /// in the overlay and its attack is to forward only some posts.
+    /// `None` unless the attack is to forward only some posts. Other adversaries flood.
     plumtree: Option<Plumtree>,
 }
 
@@ -80,21 +67,18 @@ impl GossipAdversary {
         );
         let members: Arc<[BotId]> = config.members.iter().copied().collect();
         heads.set_members(clocks, Epoch::of_list(&*members), members);
-        let address = config.address.clone();
-        let attracts_children =
-            matches!(attack, Attack::SelectiveForwarder { .. }) && address.is_some();
+        if let Ok(info) = BotInfo::new("adversary", config.addresses.clone()).to_bytes() {
+            heads.set_info_bytes(clocks, info);
+        }
+        let is_selective = matches!(attack, Attack::SelectiveForwarder { .. });
         Self {
             attack,
-            id: identity.id(),
             heads,
             wall,
             started: now,
             received: VecDeque::new(),
             rng: Random::derive(&seed, "forger"),
-            address,
-            heartbeat: None,
-            links: BTreeMap::new(),
-            plumtree: attracts_children.then(Plumtree::default),
+            plumtree: is_selective.then(Plumtree::default),
         }
     }
 
@@ -116,37 +100,16 @@ impl GossipAdversary {
         peer: BotId,
         dialled: bool,
     ) -> AdversaryOutput {
-        self.links.insert(id, dialled);
         let mut messages = self.drive_heads(now, |heads, now| {
             heads.handle_link_up(now, id, peer, dialled)
         });
         messages.extend(
             self.drive_plumtree(|plumtree| plumtree.handle_link_up(now, id, Duration::ZERO)),
         );
-        if self.attracts_children() {
-            let own = self.address.as_deref().map(|address| Contact {
-                id: self.id,
-                addresses: address.into(),
-                free_slots: u8::MAX,
-            });
-            messages.push((
-                id,
-                encoded(|out| OverlayMessage::Contacts(own.into_iter().collect()).encode(out)),
-            ));
-            if let Some(position) = self.position_message() {
-                messages.push((id, position));
-            }
-            if dialled {
-                // Take a role on the link, so that the peer shares its contacts.
-                let role = OverlayMessage::Role(Role::Standby);
-                messages.push((id, encoded(|out| role.encode(out))));
-            }
-        }
         messages
     }
 
     pub(super) fn handle_link_down(&mut self, now: Instant, id: LinkId) -> AdversaryOutput {
-        self.links.remove(&id);
         let _ = self.drive_plumtree(|plumtree| plumtree.handle_link_down(now, id));
         self.drive_heads(now, |heads, now| heads.handle_link_down(now, id))
     }
@@ -159,16 +122,6 @@ impl GossipAdversary {
         from: LinkId,
         bytes: &Bytes,
     ) -> Option<AdversaryOutput> {
-        if MessageKind::of(bytes) == Some(MessageKind::Overlay) {
-            let message = OverlayMessage::decode(bytes)
-                .ok()
-                .filter(|_| self.attracts_children());
-            return Some(if let Some(OverlayMessage::Position(position)) = message {
-                self.handle_position(now, &position)
-            } else {
-                AdversaryOutput::new()
-            });
-        }
         if MessageKind::of(bytes) == Some(MessageKind::Plumtree) {
             let message = PlumtreeMessage::decode(bytes).ok();
             return Some(message.map_or_else(AdversaryOutput::new, |message| {
@@ -216,9 +169,7 @@ impl GossipAdversary {
         post: &Post,
         is_new: bool,
     ) -> Option<AdversaryOutput> {
-        if !self.attracts_children() {
-            return None;
-        }
+        self.plumtree.as_ref()?;
         let message_id = MessageId::from_signature(post.signature());
         Some(self.drive_plumtree(|plumtree| {
             if is_new {
@@ -227,48 +178,6 @@ impl GossipAdversary {
                 plumtree.handle_duplicate(now, from, message_id);
             }
         }))
-    }
-
-    /// Returns `true` if the adversary tries to attract children in the overlay's spanning tree, in
-    /// order to withhold messages from them.
-    const fn attracts_children(&self) -> bool {
-        self.plumtree.is_some()
-    }
-
-    /// Returns an overlay POSITION message with which the simulated adversary lures children: it
-    /// claims to be directly below the spanning tree's root and to have maximum free capacity.
-    fn position_message(&self) -> Option<Bytes> {
-        let (heartbeat, _) = self.heartbeat?;
-        let path = [heartbeat.root, self.id]
-            .iter()
-            .map(ShortId::from)
-            .collect();
-        let position = OverlayMessage::Position(Position {
-            heartbeat,
-            path,
-            free_slots: u8::MAX,
-        });
-        Some(encoded(|out| position.encode(out)))
-    }
-
-    fn handle_position(
-        &mut self,
-        now: Instant,
-        Position { heartbeat: new, .. }: &Position,
-    ) -> AdversaryOutput {
-        let is_newer = self.heartbeat.is_none_or(|(heartbeat, at)| {
-            new.root < heartbeat.root
-                || now.since(at) > ROOT_TIMEOUT
-                || (new.root == heartbeat.root && new.count > heartbeat.count)
-        });
-        if new.count == 0 || !is_newer {
-            return AdversaryOutput::new();
-        }
-        self.heartbeat = Some((*new, now));
-        self.links
-            .keys()
-            .filter_map(|id| Some((*id, self.position_message()?)))
-            .collect()
     }
 
     fn drive_heads(&mut self, now: Instant, f: impl FnOnce(&mut Heads, Now)) -> AdversaryOutput {
@@ -329,7 +238,7 @@ impl GossipAdversary {
                     }
                     (id, encoded(|out| message.encode(out)))
                 }
-                _ => continue,
+                PlumtreeAction::ModeChanged { .. } => continue,
             };
             messages.push((id, bytes));
         }

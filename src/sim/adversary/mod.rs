@@ -58,7 +58,6 @@ pub enum Attack {
     /// link.
     SlowLoris,
     /// The adversary does not forward the posts and HEADs (signed status reports) of some authors.
-    /// In an overlay, it also advertises itself as the best parent in the spanning tree.
     SelectiveForwarder {
         /// The adversary withholds the messages of about one in this many authors. A value of 1
         /// censors all authors.
@@ -150,7 +149,7 @@ pub(super) struct AdversaryConfig {
     /// The fixed members, or the founders.
     members: Arc<BTreeSet<BotId>>,
     wall_clock: UnixMillis,
-    address: Option<String>,
+    addresses: Vec<String>,
     quota: Quota,
     prefer_aes: bool,
     capabilities: Capabilities,
@@ -179,7 +178,7 @@ impl AdversaryConfig {
             community,
             members: Arc::new(members),
             wall_clock: wall,
-            address: options.addresses.first().cloned(),
+            addresses: options.addresses.clone(),
             quota: options.quota,
             prefer_aes: options.prefer_aes,
             capabilities: options.capabilities,

@@ -74,7 +74,7 @@ impl LedgerModel {
             }
             SimObservation::Protocol(Event::LinkUp {
                 peer,
-                kind: LinkKind::Member | LinkKind::Consensus,
+                kind: LinkKind::Member,
                 ..
             }) if self.removals.contains_key(&(bot, *peer)) => {
                 let message = format!("opened a member link with the removed {peer:?}");

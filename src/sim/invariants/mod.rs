@@ -70,11 +70,8 @@ pub enum Invariant {
     /// Liveness, after ten minutes without faults: every bot has a current HEAD (signed status
     /// report) of every other.
     HeadsConverge,
-    /// Liveness, after ten minutes without faults: all bots agree on the root of the overlay, and
-    /// their parents form no cycle.
-    SingleRoot,
-    /// Liveness, after ten minutes without faults: no bot has more links than its overlay needs,
-    /// apart from those that were asked for with [`Connect`](api::Connect).
+    /// Liveness, after ten minutes without faults: no bot has dialled more links than it has
+    /// targets, apart from those that were asked for with [`Connect`](api::Connect).
     BoundedDegree,
     /// Liveness: every bot can read a confirmed write, unless it has expired, was overwritten or
     /// deleted, or was only on disks that are lost.
@@ -138,8 +135,6 @@ struct Subject {
     community: CommunityId,
     /// The simulator's own subscription to all posts.
     posts: RequestId,
-    /// The most links that the overlay needs.
-    max_links: usize,
 }
 
 /// The bots of a simulation, as the models see them.
@@ -179,14 +174,12 @@ pub(super) struct Checker {
 
 /// The options of a starting bot that the invariants depend on.
 pub(super) struct StartInfo {
-    max_links: usize,
     link_rate: crate::util::token_bucket::Rate,
 }
 
 impl StartInfo {
     pub(super) fn of(options: &Options) -> Self {
         Self {
-            max_links: overlay::max_links(&options.overlay),
             link_rate: options.limits.link_message_rate,
         }
     }
@@ -211,7 +204,6 @@ impl Checker {
             name: name.into(),
             community,
             posts,
-            max_links: info.max_links,
         };
         match self.subjects.bots.get_mut(bot) {
             Some(previous) => *previous = subject,
@@ -270,8 +262,7 @@ impl Checker {
             self.unless_ignored(self.data.check_reads(net, subjects, bots))?;
             if net.now().since(net.disturbed_at) >= overlay::REPAIR_TIME {
                 self.unless_ignored(overlay::check_heads(net, subjects, bots))?;
-                self.unless_ignored(overlay::check_root(net, subjects, bots))?;
-                self.unless_ignored(overlay::check_degree(net, subjects, &self.links, bots))?;
+                self.unless_ignored(overlay::check_degree(net, &self.links, bots))?;
             }
         }
         Ok(())

@@ -5,8 +5,8 @@ use core::time::Duration;
 
 use super::links::LinkModel;
 use super::{Invariant, Subjects, Verdict};
-use crate::api;
-use crate::protocol::overlay::{OverlayConfig, Topology};
+use crate::api::{self, LinkState};
+use crate::protocol::overlay::TARGETS_PER_POOL;
 use crate::sim::network::{BotRef, Network};
 
 /// How long after a fault these invariants apply. Waiting for them earlier would make every test
@@ -14,16 +14,6 @@ use crate::sim::network::{BotRef, Network};
 pub(super) const REPAIR_TIME: Duration = Duration::from_secs(600);
 /// How long a HEAD may take to reach all bots. Anti-entropy runs at least every 72 s (H-15).
 const HEAD_PROPAGATION_MS: u64 = 90_000;
-
-/// Returns the most links that a bot with this overlay keeps (N-3, N-5).
-pub(super) fn max_links(overlay: &OverlayConfig) -> usize {
-    match overlay.topology {
-        // Twice the children, a parent, and three outbound and four inbound standby links.
-        Topology::Hub => 2 * usize::from(overlay.children) + 8,
-        // Twice the six neighbours, and a link for discovery in each direction.
-        _ => 14,
-    }
-}
 
 /// Checks that each of `bots` has every HEAD of the others that has had time to reach it.
 pub(super) fn check_heads(net: &mut Network, subjects: &Subjects, bots: &[usize]) -> Verdict {
@@ -39,7 +29,11 @@ pub(super) fn check_heads(net: &mut Network, subjects: &Subjects, bots: &[usize]
         };
         for &bot in bots {
             let seen = age(net, bot, author);
-            let is_outdated = |seen| own > HEAD_PROPAGATION_MS && seen > own + HEAD_PROPAGATION_MS;
+            // Bots that have started together sign together, so all their HEADs may be new.
+            let is_outdated = |seen| {
+                seen > own + HEAD_PROPAGATION_MS
+                    && (own > HEAD_PROPAGATION_MS || Duration::from_millis(seen) >= REPAIR_TIME)
+            };
             if seen.is_none_or(is_outdated) {
                 let message = format!("lacks the latest HEAD of {}", subjects.name(author));
                 return Invariant::HeadsConverge.violated(bot, message);
@@ -49,38 +43,19 @@ pub(super) fn check_heads(net: &mut Network, subjects: &Subjects, bots: &[usize]
     Ok(())
 }
 
-/// Checks that `bots` form one tree. No request shows the tree, so this reads the overlay's state.
-pub(super) fn check_root(net: &Network, subjects: &Subjects, bots: &[usize]) -> Verdict {
-    let overlay = |bot: usize| net.node(BotRef(bot)).overlay();
-    let parent = |bot: &usize| {
-        let parent = net.index_by_id.get(&overlay(*bot).parent()?).copied();
-        parent.filter(|parent| bots.contains(parent))
-    };
+/// Checks that `bots` have closed their links to former targets (N-4).
+pub(super) fn check_degree(net: &mut Network, links: &LinkModel, bots: &[usize]) -> Verdict {
+    // The simulator has one transport, so there are two pools, and the bridge. Each may be
+    // replacing a target.
+    let limit = 2 * (TARGETS_PER_POOL + 1) + 2 + links.pinned;
     for &bot in bots {
-        if overlay(bot).root() != overlay(bots[0]).root() {
-            let message = format!("has another root than {}", subjects.name(bots[0]));
-            return Invariant::SingleRoot.violated(bot, message);
-        }
-        if core::iter::successors(Some(bot), parent)
-            .nth(bots.len())
-            .is_some()
-        {
-            return Invariant::SingleRoot.violated(bot, "has ancestors that form a cycle");
-        }
-    }
-    Ok(())
-}
-
-pub(super) fn check_degree(
-    net: &Network,
-    subjects: &Subjects,
-    links: &LinkModel,
-    bots: &[usize],
-) -> Verdict {
-    for &bot in bots {
-        let (count, limit) = (net.peers(BotRef(bot)).len(), subjects.bots[bot].max_links);
-        if count > limit + links.pinned {
-            let message = format!("has {count} links, but needs at most {limit}");
+        let Some(Ok(peers)) = net.query(BotRef(bot), api::ListPeers {}) else {
+            continue;
+        };
+        let is_dialled = |peer: &&api::Peer| peer.is_outbound && peer.state == LinkState::Open;
+        let count = peers.iter().filter(is_dialled).count();
+        if count > limit {
+            let message = format!("has dialled {count} links, but needs at most {limit}");
             return Invariant::BoundedDegree.violated(bot, message);
         }
     }

@@ -267,7 +267,7 @@ async fn settle_without_links(sim: &Sim, ignored: &[Invariant]) {
 
 #[test]
 fn bots_that_cannot_link_violate_each_liveness_property_in_turn() {
-    let invariants = [Recovers, DataConverges, HeadsConverge, SingleRoot];
+    let invariants = [Recovers, DataConverges, HeadsConverge];
     for (index, invariant) in invariants.iter().enumerate() {
         expect(*invariant, "not settled", async |sim, _| {
             settle_without_links(sim, &invariants[..index]).await;
@@ -296,14 +296,11 @@ fn missing_block_is_found() {
 fn excess_links_are_found() {
     let names: [_; 24] = core::array::from_fn(|index| index.to_string());
     let result = Sim::try_run(1, async |sim| {
-        sim.configure(|options| options.overlay.children = 1);
         sim.fixed_community(names.each_ref().map(|name| &**name))
             .await;
-        // An overlay closes a surplus link unless its own owner has asked for it.
         sim.with_network(|net| {
             for bot in net.bots().skip(1) {
                 net.dial(BotRef(0), bot);
-                net.dial(bot, BotRef(0));
             }
         });
         // The checker does not learn that these links were asked for.

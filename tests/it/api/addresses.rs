@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use interbot::api::{self, ErrorKind, Event, LinkState};
-use interbot::overlay::{OverlayConfig, Topology};
 use interbot::sim::AddressRoute;
 use interbot::{Input, LinkPath, Start};
 
@@ -142,43 +141,36 @@ fn members_with_different_transports_stay_connected_without_retries_or_events() 
         &["ws"],
         &["iroh"],
     ];
-    for topology in [Topology::Hub, Topology::PeerToPeer] {
-        let mut hosts = Hosts::default();
-        for (bot, schemes) in SCHEMES.into_iter().enumerate() {
-            let urls = |of: usize| schemes.iter().map(move |scheme| format!("{scheme}://{of}"));
-            for url in urls(bot) {
-                hosts.net.set_route(url, AddressRoute::To(at(bot)));
-            }
-            let mut options = options(bot, fixed(SCHEMES.len()));
-            options.addresses = urls(bot).collect();
-            options.peers = urls(ANN).map(|url| (id(ANN), url)).collect();
-            options.overlay = OverlayConfig::new(topology, None, 8);
-            hosts.open(bot, options).expect("the options are valid");
-            hosts.net.set_transports(at(bot), schemes);
+    let mut hosts = Hosts::default();
+    for (bot, schemes) in SCHEMES.into_iter().enumerate() {
+        let urls = |of: usize| schemes.iter().map(move |scheme| format!("{scheme}://{of}"));
+        for url in urls(bot) {
+            hosts.net.set_route(url, AddressRoute::To(at(bot)));
         }
-        let events = hosts.subscribe(CAT, api::Events {});
-        hosts.run(60 * SECOND);
-        hosts.crash(ANN);
-        hosts.run(600 * SECOND);
-
-        hosts.ok(CAT, put("tea", json("hot")));
-        hosts.run(5 * SECOND);
-        for bot in CAT..SCHEMES.len() {
-            assert_eq!(hosts.value(bot, "tea"), Some(json("hot")), "{topology:?}");
-            assert_eq!(
-                dials_without(&hosts, bot, SCHEMES[bot][0]),
-                2,
-                "{topology:?}"
-            );
-        }
-        let is_about_other_transport = |event: &Event| matches!(event, Event::LinkDown { peer, .. } if ![id(ANN), id(BOB)].contains(&peer.id));
-        assert!(
-            !hosts
-                .events(CAT, events)
-                .iter()
-                .any(is_about_other_transport)
-        );
+        let mut options = options(bot, fixed(SCHEMES.len()));
+        options.addresses = urls(bot).collect();
+        options.peers = urls(ANN).map(|url| (id(ANN), url)).collect();
+        hosts.open(bot, options).expect("the options are valid");
+        hosts.net.set_transports(at(bot), schemes);
     }
+    let events = hosts.subscribe(CAT, api::Events {});
+    hosts.run(60 * SECOND);
+    hosts.crash(ANN);
+    hosts.run(600 * SECOND);
+
+    hosts.ok(CAT, put("tea", json("hot")));
+    hosts.run(5 * SECOND);
+    for bot in CAT..SCHEMES.len() {
+        assert_eq!(hosts.value(bot, "tea"), Some(json("hot")));
+        assert_eq!(dials_without(&hosts, bot, SCHEMES[bot][0]), 2);
+    }
+    let is_about_other_transport = |event: &Event| matches!(event, Event::LinkDown { peer, .. } if ![id(ANN), id(BOB)].contains(&peer.id));
+    assert!(
+        !hosts
+            .events(CAT, events)
+            .iter()
+            .any(is_about_other_transport)
+    );
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! How a node decides to start, what it remembers, and what waits for its admission.
 
 use interbot::api::{self, ErrorKind, Event, JoinPhase, WarningKind};
-use interbot::{Input, Instant, Node, Now, Start, UnixMillis};
+use interbot::{Input, Start};
 
 use super::harness::*;
 
@@ -140,8 +140,8 @@ fn corrupted_member_list_is_not_replaced_by_a_new_community() {
 #[test]
 fn resumed_bot_remembers_members_and_trusts_owner_supplied_address() {
     for mut hosts in [Hosts::pair(), Hosts::fixed(2)] {
-        // Ann cannot dial Bob, and he has not stored his address book yet.
-        hosts.net.erase_items(at(BOB), b"overlay/");
+        // Bob has only the address of Ann that his owner has given.
+        hosts.net.erase_items(at(BOB), b"addresses/");
         hosts.crash(ANN);
         hosts
             .open(BOB, interbot::Options::default())
@@ -347,16 +347,6 @@ fn warnings_wait_for_the_first_subscriber_within_a_limit() {
     let events = hosts.subscribe(ANN, api::Events {});
     let expected: Vec<_> = (36..100).map(warning).map(Event::Warning).collect();
     assert_eq!(hosts.events(ANN, events), expected);
-}
-
-#[test]
-fn default_overlay_with_advertised_address_has_free_slots() {
-    let now = Now {
-        instant: Instant::ZERO,
-        wall: UnixMillis(1 << 40),
-    };
-    let node = Node::open(options(ANN, fixed(1)), &identity(ANN), [1; 32], now, []);
-    assert_eq!(node.expect("the node starts").overlay().free_slots(), 8);
 }
 
 #[test]

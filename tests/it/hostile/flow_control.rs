@@ -254,12 +254,12 @@ fn link_does_not_time_out_while_reading_is_paused() {
 }
 
 #[test]
-fn link_to_peer_that_does_not_read_is_closed_when_send_queue_overflows() {
+fn full_broadcast_lane_neither_closes_its_link_nor_pauses_another() {
     let mut node = node_with(|options| options.limits.max_author_posts = 100_000);
     let (stalled_peer, mut sender) = (connect(&mut node, 2), connect(&mut node, 3));
     let mut sequencer = author(3, 1);
-    let (mut events, mut stalled) = (0, None);
-    for n in 0..1_000u64 {
+    let mut events = 0;
+    for _ in 0..1_000 {
         assert!(sender.link.send(
             T0,
             &encoded(&sequencer.sign(crate::POST_TIME, "", &[7; 10_000]))
@@ -271,18 +271,12 @@ fn link_to_peer_that_does_not_read_is_closed_when_send_queue_overflows() {
         for event in drained.events {
             match event {
                 Event::Post { .. } => events += 1,
-                Event::LinkDown { link, reason, .. } => stalled = Some((n, link, reason)),
+                Event::LinkDown { reason, .. } => panic!("{reason}"),
                 _ => {}
             }
         }
     }
-    let (n, link, reason) = stalled.expect("the link is closed");
-    assert_eq!(
-        (link, reason, events),
-        (stalled_peer.id, PeerError::Stalled.into(), 1_000)
-    );
-    // The 32 KiB send window and the 8 MiB queue hold this many posts of about 10 kB.
-    assert!((820..=845).contains(&n), "{n}");
+    assert_eq!(events, 1_000);
 }
 
 #[test]

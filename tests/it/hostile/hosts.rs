@@ -102,19 +102,6 @@ fn invalid_host_requests_fail_without_side_effects() {
 }
 
 #[test]
-fn owner_can_ask_for_links_with_at_most_64_members() {
-    let members: Vec<u8> = (1..=66).collect();
-    let mut node = Host::start(fixed_members(&members), 1, 9);
-    for member in 2..66 {
-        dial(&mut node, member);
-    }
-    let refused = node.call(T0, connect_request(66));
-    assert_eq!(refused.map_err(|error| error.kind), Err(ErrorKind::Busy));
-    node.request(T0, connect_request(2));
-    assert!(node.drain(T0).responses.is_empty(), "the request waits");
-}
-
-#[test]
 fn corrupted_post_counter_prevents_the_start() {
     let item = interbot::StorageItem {
         key: "posts/counter".into(),

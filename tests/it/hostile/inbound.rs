@@ -216,11 +216,10 @@ fn duplicate_link_is_refused_and_existing_link_is_checked_for_liveness() {
     assert!(has_opened(&steps));
 }
 
-/// Checks that a second link from the same peer is refused as a duplicate, not for lack of
-/// capacity, even if the server is at its link limit (L-23).
+/// Checks that a second link from the same peer is refused as a duplicate (L-23).
 #[test]
-fn duplicate_link_is_refused_as_already_connected_even_at_link_limit() {
-    let mut node = node_with(|options| options.limits.max_inbound_links = Some(1));
+fn duplicate_link_is_refused_as_already_connected() {
+    let mut node = node();
     connect(&mut node, 2);
     let (_, drained, _) = connect_at(&mut node, 2, 99, T0);
     assert_eq!(
@@ -286,18 +285,6 @@ fn new_connection_survives_127_later_ones_while_stalled_handshakes_fill_all_slot
     };
     flood(&mut node, 127);
     assert!(has_opened(&exchange(&mut node, &mut member, T0).1));
-}
-
-#[test]
-fn inbound_link_over_limit_is_refused_as_full() {
-    let mut node = node_with(|options| options.limits.max_inbound_links = Some(1));
-    connect(&mut node, 2);
-    let (_, _, steps) = connect_at(&mut node, 3, 3, T0);
-    let expected = CloseReason::Peer {
-        code: CloseCode::Full,
-        retry_after: Duration::from_secs(60),
-    };
-    assert_eq!(steps, [LinkStep::Closed(expected)]);
 }
 
 #[test]

@@ -1,13 +1,12 @@
-//! Peers that occupy the inbound slots of a node whose members are decided by vote (M-57, M-58).
+//! Peers that occupy the inbound slots of a node whose members are decided by vote (M-57).
 
-use interbot::bytes::{Bytes, BytesMut};
-use interbot::internal::protocol::heads::{HEAD_LEN, HeadMessage, RawHead, RelayedHead};
+use interbot::bytes::Bytes;
 use interbot::membership::{Genesis, Invitation, Rules};
 
 use super::*;
 
 /// Returns the node of the key 1, in a community whose founders have the keys 1 to 4. It has room
-/// for one inbound member link and one restricted link.
+/// for one restricted link.
 fn founder() -> Host {
     let identities = [1, 2, 3, 4].map(identity);
     let founders = identities.each_ref().map(|identity| (identity, ""));
@@ -16,7 +15,6 @@ fn founder() -> Host {
     let mut options = Options::default();
     options.start = interbot::Start::Genesis(Box::new(genesis));
     options.addresses = vec!["a.example:7700".into()];
-    options.limits.max_inbound_links = Some(1);
     options.limits.max_restricted_links = 1;
     Host::start(options, 1, 9)
 }
@@ -45,11 +43,7 @@ fn accept(
     invitation: Option<&Invitation>,
 ) -> ScriptedPeer {
     let hash = invitation.map(|invitation| invitation.token().hash().0);
-    accept_with(node, seed, kind, hash.as_ref().map_or(&[], |hash| hash))
-}
-
-/// Works like [`accept`], with arbitrary handshake `credentials`.
-fn accept_with(node: &mut Host, seed: u8, kind: LinkKind, credentials: &[u8]) -> ScriptedPeer {
+    let credentials = hash.as_ref().map_or(&[][..], |hash| hash);
     let mut params = PeerParams::default();
     params.credentials = Bytes::copy_from_slice(credentials);
     let community = node
@@ -105,15 +99,6 @@ fn open(
 }
 
 #[test]
-fn voters_are_accepted_beyond_the_limit_on_inbound_links() {
-    let open_links = linked_founder()
-        .links()
-        .filter(|link| link.open_since.is_some())
-        .count();
-    assert_eq!(open_links, 3);
-}
-
-#[test]
 fn restricted_links_of_voters_and_outsiders_leave_room_for_an_applicant() {
     let mut node = linked_founder();
     for seed in [2, 3, 10] {
@@ -156,92 +141,4 @@ fn handshake_of_an_applicant_survives_a_hundred_later_ones() {
         node.receive(T0, peer.id, &peer.link.take_output());
         assert_eq!(node.drain(T0).closed, []);
     }
-}
-
-/// Runs the handshake of a consensus link from the key `seed`. Returns the peer, and the links that
-/// `node` closes as a result, with the reasons.
-fn open_consensus(node: &mut Host, seed: u8, credentials: &[u8]) -> (ScriptedPeer, Drained) {
-    let mut peer = accept_with(node, seed, LinkKind::Consensus, credentials);
-    let (drained, _) = exchange(node, &mut peer, T0);
-    (peer, drained)
-}
-
-#[test]
-fn consensus_link_replaces_only_the_one_in_the_same_slot_of_the_same_voter() {
-    let mut node = linked_founder();
-    let mut links = Vec::new();
-    for (seed, slot) in (0..8).flat_map(|slot| [(2, slot), (3, slot)]) {
-        let (peer, drained) = open_consensus(&mut node, seed, &[slot]);
-        assert_eq!(drained.closed, []);
-        links.push(peer.id);
-    }
-    for _ in 0..20 {
-        let (peer, drained) = open_consensus(&mut node, 2, &[7]);
-        assert_eq!(drained.closed, [links[14]]);
-        links[14] = peer.id;
-    }
-    assert_eq!(node.links().count(), 3 + 16);
-}
-
-#[test]
-fn consensus_link_of_a_non_voter_or_without_a_valid_slot_is_refused() {
-    let unknown = CloseReason::Local(CloseCode::UnknownMember);
-    for (seed, credentials, reason) in [
-        (10, &[0][..], unknown),
-        (2, &[8], PeerError::BadFrame.into()),
-        (2, &[], PeerError::BadFrame.into()),
-        (2, &[0, 0], PeerError::BadFrame.into()),
-    ] {
-        let (_, drained) = open_consensus(&mut founder(), seed, credentials);
-        assert_eq!(drained.reasons(), [reason]);
-    }
-}
-
-#[test]
-fn post_on_a_consensus_link_closes_it() {
-    let mut node = founder();
-    let (mut peer, _) = open_consensus(&mut node, 2, &[0]);
-    let post = author(2, 1).sign(crate::POST_TIME, "", b"");
-    assert!(peer.link.send(T0, &encoded(&post)));
-    let (drained, _) = exchange(&mut node, &mut peer, T0);
-    assert_eq!(drained.reasons(), [PeerError::BadMessage.into()]);
-}
-
-#[test]
-fn invalid_head_message_does_not_close_a_consensus_link() {
-    let mut forged = RawHead([1; HEAD_LEN]);
-    forged.0[..32].copy_from_slice(identity(3).id().as_bytes());
-    let mut message = BytesMut::new();
-    let relayed = RelayedHead {
-        hops: 0,
-        age: 0,
-        head: forged,
-    };
-    HeadMessage::Heads(vec![relayed]).encode(&mut message);
-    for (bytes, error) in [
-        (&message[..], PeerError::BadSignature),
-        (&message[..20], PeerError::BadMessage),
-    ] {
-        let mut node = founder();
-        let mut member = accept(&mut node, 2, LinkKind::Member, None);
-        exchange(&mut node, &mut member, T0);
-        let (consensus, _) = open_consensus(&mut node, 2, &[0]);
-        for (mut peer, expected) in [(consensus, vec![]), (member, vec![error.into()])] {
-            assert!(peer.link.send(T0, bytes));
-            assert_eq!(exchange(&mut node, &mut peer, T0).0.reasons(), expected);
-        }
-    }
-}
-
-#[test]
-fn penalty_for_a_forged_post_does_not_apply_to_consensus_links() {
-    let mut node = founder();
-    let mut peer = accept(&mut node, 2, LinkKind::Member, None);
-    exchange(&mut node, &mut peer, T0);
-    // The post is signed for another community.
-    let post = author(2, 1).sign(crate::POST_TIME, "", b"");
-    assert!(peer.link.send(T0, &encoded(&post)));
-    let (drained, _) = exchange(&mut node, &mut peer, T0);
-    assert_eq!(drained.reasons(), [PeerError::BadSignature.into()]);
-    assert_eq!(open_consensus(&mut node, 2, &[0]).1.closed, []);
 }

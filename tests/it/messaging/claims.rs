@@ -45,7 +45,7 @@ async fn winners(bots: &[Bot], group: &str, key: &str) -> usize {
     results.into_iter().filter(|won| *won).count()
 }
 
-/// Counts storage writes, except the periodic ones of HEAD gossip and the overlay.
+/// Counts storage writes, except the periodic ones of HEAD gossip and the addresses.
 #[derive(Debug, Default)]
 struct WriteCounter(AtomicUsize);
 
@@ -53,7 +53,7 @@ impl Monitor for WriteCounter {
     fn on_output(&self, output: &Output) {
         if let Output::Do(Action::Persist { item, .. }) = output
             && !item.key.starts_with(b"heads/")
-            && !item.key.starts_with(b"overlay/")
+            && !item.key.starts_with(b"addresses/")
         {
             self.0.fetch_add(1, Ordering::Relaxed);
         }

@@ -162,7 +162,7 @@ export interface Status {
   members: number;
   /** The number of members that are online, including this bot. */
   online_members: number;
-  /** The number of open links, except consensus links. */
+  /** The number of open links. */
   links: number;
   /** The state of the replicated store. */
   data: SyncStatus;
@@ -204,8 +204,7 @@ export interface Metrics {
 export type LinkState =
   | "connecting"
   | "open"
-  | "restricted"
-  | "consensus";
+  | "restricted";
 
 /** One link of this bot. */
 export interface Peer {
@@ -694,7 +693,10 @@ export interface LinkUpEvent {
   peer: NamedBot;
 }
 
-/** A link was closed, or an attempt to dial a peer has failed. */
+/**
+ * A link was closed, or an attempt to dial a peer has failed. A member that stays unreachable
+ * is reported once, unless the link was asked for.
+ */
 export interface LinkDownEvent {
   type: "link_down";
   /** The peer. */

@@ -161,7 +161,7 @@ class Status:
     online_members: int
     """The number of members that are online, including this bot."""
     links: int
-    """The number of open links, except consensus links."""
+    """The number of open links."""
     data: SyncStatus
     """The state of the replicated store."""
     uptime_ms: int
@@ -200,7 +200,7 @@ class Metrics:
     """All metrics, in a fixed order."""
 
 
-LinkState: TypeAlias = Literal["connecting", "open", "restricted", "consensus"]
+LinkState: TypeAlias = Literal["connecting", "open", "restricted"]
 """The state of a link."""
 
 
@@ -718,7 +718,9 @@ class LinkUpEvent:
 
 @dataclass(frozen=True, kw_only=True)
 class LinkDownEvent:
-    """A link was closed, or an attempt to dial a peer has failed."""
+    """A link was closed, or an attempt to dial a peer has failed. A member that stays
+    unreachable is reported once, unless the link was asked for.
+    """
 
     type: Literal["link_down"] = "link_down"
     peer: NamedBot

@@ -111,7 +111,9 @@ pub(crate) fn describe_event(event: &Event) -> Option<String> {
             format!("This bot now follows the checkpoint {checkpoint}.")
         }
         Event::LinkUp { peer } => format!("Linked with {}.", label(peer)),
-        Event::LinkDown { reason, .. } if reason == "replaced" => return None,
+        Event::LinkDown { reason, .. } if reason == "replaced" || reason == "not_needed" => {
+            return None;
+        }
         Event::LinkDown { peer, message, .. } => format!("No link with {}: {message}", label(peer)),
         Event::SyncProgress { done, expected } => {
             format!("Downloaded {done} of about {expected} entries.")

@@ -126,7 +126,7 @@ pub(crate) fn members(members: &[Member], local: BotId, format_id: fn(&BotId) ->
 
 pub(crate) fn peers(peers: &[Peer]) -> Table {
     let row = |peer: &Peer| {
-        let tone = if matches!(peer.state, LinkState::Open | LinkState::Consensus) {
+        let tone = if peer.state == LinkState::Open {
             Tone::Good
         } else {
             Tone::Warning

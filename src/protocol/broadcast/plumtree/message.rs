@@ -63,9 +63,6 @@ pub enum PlumtreeMessage {
         /// The link's mode counter, incremented for this switch to lazy push, by which the two
         /// peers order concurrent mode changes.
         version: ModeVersion,
-        /// Id of the duplicate broadcast message that caused this PRUNE. Present only if the
-        /// PRUNE's sender had itself sent that message on this link.
-        duplicate: Option<MessageId>,
     },
     /// IHAVE: announces messages that the sender can supply.
     ///
@@ -90,9 +87,8 @@ impl PlumtreeMessage {
                 version: read_version(&mut r)?,
                 ids: read_ids(&mut r)?,
             },
-            (3, PRUNE) => Self::Prune {
+            (2, PRUNE) => Self::Prune {
                 version: read_version(&mut r)?,
-                duplicate: read_optional_id(&mut r)?,
             },
             (2, IHAVE) => Self::IHave {
                 ids: read_ids(&mut r)?,
@@ -112,11 +108,7 @@ impl PlumtreeMessage {
                 .uint(GRAFT)
                 .uint(version.0.into())
                 .bytes(&concat_ids(ids)),
-            Self::Prune { version, duplicate } => w
-                .array(3)
-                .uint(PRUNE)
-                .uint(version.0.into())
-                .bytes(&concat_ids(duplicate.as_slice())),
+            Self::Prune { version } => w.array(2).uint(PRUNE).uint(version.0.into()),
             Self::IHave { ids } => w.array(2).uint(IHAVE).bytes(&concat_ids(ids)),
         };
     }
@@ -126,14 +118,6 @@ fn read_version(r: &mut CborReader<'_>) -> Result<ModeVersion, CborError> {
     u32::try_from(r.uint()?)
         .map(ModeVersion)
         .map_err(|_| CborError::OutOfRange)
-}
-
-fn read_optional_id(r: &mut CborReader<'_>) -> Result<Option<MessageId>, CborError> {
-    match read_ids::<Vec<_>>(r)?[..] {
-        [] => Ok(None),
-        [id] => Ok(Some(id)),
-        _ => Err(CborError::OutOfRange),
-    }
 }
 
 fn read_ids<Ids: FromIterator<MessageId>>(r: &mut CborReader<'_>) -> Result<Ids, CborError> {

@@ -7,7 +7,6 @@ use core::time::Duration;
 use super::cache::{MAX_CACHE_ENTRIES, PeerSet};
 use super::message::MessageId;
 use super::peer::PeerSlots;
-use crate::ids::LinkId;
 use crate::macros::debug;
 use crate::time::Instant;
 
@@ -205,21 +204,6 @@ impl MissingSet {
 }
 
 impl MissingMessage {
-    /// Returns the link of the peer that announced this missing message, provided that no other
-    /// peer announced it, the link is newly opened, and this bot also has an older link.
-    ///
-    /// In that case all established neighbours lack the
-    /// message or are withholding it (N-6.5).
-    pub(super) fn sole_new_announcer(&self, now: Instant, peers: &PeerSlots) -> Option<LinkId> {
-        let has_old = peers.iter().any(|(_, peer)| !peer.is_new(now));
-        let announcer = peers
-            .iter()
-            .find(|(slot, peer)| *slot == self.first_announcer && peer.is_new(now));
-        announcer
-            .filter(|_| has_old && self.holders == PeerSet::single(self.first_announcer))
-            .map(|(_, peer)| peer.id)
-    }
-
     /// Selects the next peer to ask for a missing broadcast message. The first peer that announced
     /// it is asked first, then the other announcers in order of their round-trip-based timeout.
     fn next_candidate(&self, peers: &PeerSlots) -> Option<usize> {

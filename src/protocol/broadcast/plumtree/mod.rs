@@ -10,7 +10,6 @@
 //! - Link modes are versioned, so that both ends agree after concurrent changes (S-4).
 //! - The GRAFT timeout derives from each link's round-trip time (S-3.2).
 //! - Tree optimisation compares arrival times instead of hop counts (S-10).
-//! - Peers that withhold messages are detected and reported (S-6).
 //!
 //! The entry point is [`Plumtree`]. The caller validates and deduplicates messages. The rule
 //! numbers refer to the [specification](crate::manual::network).
@@ -39,7 +38,6 @@ use missing::{MissingMessage, MissingSet};
 use peer::{PeerSlots, PlumtreePeer};
 
 use crate::ids::LinkId;
-use crate::macros::debug;
 use crate::time::Instant;
 
 /// Minimum interval between batches of Plumtree IHAVE announcements. After an idle period, the
@@ -68,38 +66,12 @@ pub enum PlumtreeAction {
         message: PlumtreeMessage,
     },
     /// A Plumtree link switched between eager (full messages) and lazy (ids only). Other layers
-    /// need to know, because gossip uses eager links and the overlay avoids closing them.
+    /// need to know, because gossip uses eager links.
     ModeChanged {
         /// The link whose mode changed.
         link: LinkId,
         /// `true` if the link now carries full messages, `false` if it carries only their ids.
         is_eager: bool,
-    },
-    /// A newly linked peer sent the ids of the broadcast messages that it has seen recently (N-6.4,
-    /// N-7.1).
-    BacklogAnnounced {
-        /// The link on which the IHAVE arrived.
-        link: LinkId,
-        /// `true` if this bot lacks an announced message, so the link should stay open until it
-        /// arrives.
-        has_missing: bool,
-    },
-    /// The peer on a newly opened link supplied a message that no other peer announced (N-6.5).
-    ///
-    /// This suggests that the established neighbours are partitioned from the author or are
-    /// withholding messages.
-    SoleSource {
-        /// The link on which the message arrived.
-        link: LinkId,
-    },
-    /// A neighbour was caught not forwarding a broadcast message, so the overlay should replace
-    /// that neighbour (S-6).
-    Withholding {
-        /// The link to the withholding peer.
-        link: LinkId,
-        /// Number of times that the peer on this link has been caught not forwarding a broadcast
-        /// message.
-        offences: u8,
     },
 }
 
@@ -121,7 +93,7 @@ impl Plumtree {
     /// `rtt` is the initial round-trip time sample, from the handshake.
     pub fn handle_link_up(&mut self, now: Instant, link_id: LinkId, rtt: Duration) {
         self.advance_time(now);
-        let slot = self.peers.insert(PlumtreePeer::new(link_id, self.now, rtt));
+        let slot = self.peers.insert(PlumtreePeer::new(link_id, rtt));
         self.cache.evict(self.now);
         self.cache.remove_holder(PeerSet::single(slot));
         let ids: Vec<MessageId> = self
@@ -163,32 +135,18 @@ impl Plumtree {
                 }
                 self.serve(slot, link_id, &ids);
             }
-            PlumtreeMessage::Prune { version, duplicate } => {
+            PlumtreeMessage::Prune { version } => {
                 if peer.merge_mode(version, false) {
                     self.outbox.push_back(PlumtreeAction::ModeChanged {
                         link: link_id,
                         is_eager: false,
                     });
                 }
-                // S-6: the peer claims to have sent a message that never arrived from it.
-                if let Some(offences) =
-                    duplicate.and_then(|message_id| peer.confirm_withholding(message_id))
-                {
-                    debug!(?link_id, offences, "peer withheld a message");
-                    self.outbox.push_back(PlumtreeAction::Withholding {
-                        link: link_id,
-                        offences,
-                    });
-                }
             }
             PlumtreeMessage::IHave { ids } => {
-                let has_ids = !ids.is_empty();
-                let is_new_link = peer.is_new(self.now);
-                let mut has_missing = false;
                 for message_id in ids {
                     let is_cached = self.cache.add_holder(message_id, PeerSet::single(slot));
                     if !is_cached {
-                        has_missing = true;
                         self.missing.handle_announcement(
                             self.now,
                             message_id,
@@ -196,12 +154,6 @@ impl Plumtree {
                             &mut self.peers,
                         );
                     }
-                }
-                if has_ids && is_new_link {
-                    self.outbox.push_back(PlumtreeAction::BacklogAnnounced {
-                        link: link_id,
-                        has_missing,
-                    });
                 }
             }
         }
@@ -213,32 +165,10 @@ impl Plumtree {
         let Some(slot) = self.peers.slot_of(link_id) else {
             return;
         };
-        if let Some(peer) = self.peers.get_mut(slot) {
-            peer.clear_suspicion(message_id);
-        }
         // If the id is unknown, the author may have signed two posts with the same post id. That
         // does not make this link redundant.
-        let Some(entry) = self.cache.get_mut(message_id) else {
-            return;
-        };
-        // An ignored message lists all peers as holders, but was never sent.
-        let was_sent = !entry.bytes.is_empty() && entry.holders.intersects(PeerSet::single(slot));
-        self.prune(slot, was_sent.then_some(message_id));
-    }
-
-    /// Handles a broadcast message that this bot had to drop but might accept later, for example
-    /// because its author is not yet known as a member.
-    ///
-    /// Exempts the sender from withholding detection, because the same message may later be
-    /// accepted from another peer (S-6.3).
-    pub(crate) fn handle_premature(&mut self, now: Instant, link_id: LinkId) {
-        self.advance_time(now);
-        if let Some(peer) = self
-            .peers
-            .slot_of(link_id)
-            .and_then(|slot| self.peers.get_mut(slot))
-        {
-            peer.exempt(self.now);
+        if self.cache.contains(message_id) {
+            self.prune(slot);
         }
     }
 
@@ -252,7 +182,7 @@ impl Plumtree {
         if is_eager {
             self.graft(slot, Vec::new());
         } else {
-            self.prune(slot, None);
+            self.prune(slot);
         }
     }
 
@@ -287,15 +217,6 @@ impl Plumtree {
         if let Some(from) = from {
             holders.insert(PeerSet::single(from));
         }
-        let was_requested = missing.is_some_and(|missing| missing.requested_at.is_some());
-        // N-6.5: report a new link that was the only source of the message.
-        if was_requested
-            && let Some(missing) = missing
-            && from == Some(missing.first_announcer)
-            && let Some(link) = missing.sole_new_announcer(self.now, &self.peers)
-        {
-            self.outbox.push_back(PlumtreeAction::SoleSource { link });
-        }
         let mut sent_to_all = true;
         for (slot, peer) in self
             .peers
@@ -308,10 +229,6 @@ impl Plumtree {
             }
             if peer.is_eager() {
                 holders.insert(slot);
-                // S-6: if this eager peer already had the message, it should have sent it.
-                if was_requested {
-                    peer.suspect(self.now, message_id);
-                }
                 self.outbox.push_back(PlumtreeAction::Forward {
                     link: peer.id,
                     bytes: bytes.clone(),
@@ -362,13 +279,6 @@ impl Plumtree {
     #[must_use]
     pub fn is_cached(&self, message_id: MessageId) -> bool {
         self.cache.contains(message_id)
-    }
-
-    /// Returns `true` if the cache holds a message other than `bytes` under `message_id`. An author
-    /// can give two of its messages the same id (S-3.1).
-    pub(crate) fn is_collision(&mut self, message_id: MessageId, bytes: &Bytes) -> bool {
-        let entry = self.cache.get_mut(message_id);
-        entry.is_some_and(|entry| !entry.bytes.is_empty() && entry.bytes != bytes)
     }
 
     /// Returns the number of announced messages that no announcer supplied on request.
@@ -428,13 +338,13 @@ impl Plumtree {
 
     /// Makes the Plumtree link of the peer in `slot` lazy by sending PRUNE, unless the link is
     /// already lazy or the peer does not support lazy push.
-    fn prune(&mut self, slot: usize, duplicate: Option<MessageId>) {
+    fn prune(&mut self, slot: usize) {
         let Some(peer) = self.peers.get_mut(slot) else {
             return;
         };
         if peer.supports_lazy_push && peer.is_eager() {
             let (version, link_id) = (peer.set_mode(false), peer.id);
-            self.send(link_id, PlumtreeMessage::Prune { version, duplicate });
+            self.send(link_id, PlumtreeMessage::Prune { version });
             self.outbox.push_back(PlumtreeAction::ModeChanged {
                 link: link_id,
                 is_eager: false,
@@ -458,13 +368,10 @@ impl Plumtree {
                 peer.score.rtt.update(self.now.since(requested_at));
             }
         } else if self.now.since(missing.announced_at) > OPTIMIZATION_THRESHOLD
-            && self
-                .peers
-                .get_mut(missing.first_announcer)
-                .is_some_and(|peer| peer.is_reliable() && !peer.is_new(self.now))
+            && self.peers.get_mut(missing.first_announcer).is_some()
         {
             self.graft(missing.first_announcer, Vec::new());
-            self.prune(from, None);
+            self.prune(from);
         }
     }
 

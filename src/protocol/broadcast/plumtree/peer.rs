@@ -1,21 +1,12 @@
-//! Per-link Plumtree state: mode, round-trip time and withholding detection.
+//! Per-link Plumtree state: mode and round-trip time.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::message::{MessageId, ModeVersion};
+use super::message::ModeVersion;
 use crate::ids::LinkId;
-use crate::time::Instant;
 
-/// Grace period in which a peer is not suspected of withholding broadcasts. It starts when the peer
-/// sends a message that this bot cannot accept yet (S-6.3).
-///
-/// This exceeds the two minutes for which other peers announce that message.
-const EXEMPTION_PERIOD: Duration = Duration::from_secs(180);
-/// How long a link counts as newly opened. Most short-lived links for peer discovery are closed
-/// within this period.
-const NEW_LINK_PERIOD: Duration = Duration::from_secs(10);
 /// Lower and upper bound of the wait between an IHAVE and the GRAFT for its message (S-3.2).
 const GRAFT_TIMEOUT_BOUNDS: (Duration, Duration) =
     (Duration::from_millis(60), Duration::from_secs(2));
@@ -26,7 +17,6 @@ const GRAFT_TIMEOUT_BOUNDS: (Duration, Duration) =
 #[derive(Debug)]
 pub(super) struct PlumtreePeer {
     pub(super) id: LinkId,
-    opened_at: Instant,
     /// Whether the Plumtree link is eager, paired with a counter of mode changes. The two peers
     /// agree on the mode by each keeping the greatest pair (S-4).
     mode: (ModeVersion, bool),
@@ -36,81 +26,24 @@ pub(super) struct PlumtreePeer {
     pub(super) score: Box<PeerScore>,
 }
 
-/// Latency and misbehaviour measurements of one Plumtree peer.
+/// Measurements of one Plumtree peer.
 #[derive(Debug, Default)]
 pub(super) struct PeerScore {
     pub(super) rtt: RttEstimator,
     /// Number of messages that this peer was the first to announce and that have not arrived yet.
     pub(super) outstanding: usize,
-    /// The broadcast message that this peer is suspected of withholding: one that this bot had to
-    /// request from another peer, and then forwarded to this peer.
-    ///
-    /// If the peer now claims in a PRUNE that it sent this message, but no copy has arrived on the
-    /// FIFO link, the peer is proven to have withheld it (S-6).
-    suspected: Option<MessageId>,
-    /// Until this time, the peer is not suspected of withholding broadcast messages (S-6.3).
-    exempt_until: Instant,
-    /// Number of times that the peer was caught withholding a message.
-    offences: u8,
 }
 
 impl PlumtreePeer {
-    pub(super) fn new(id: LinkId, opened_at: Instant, rtt: Duration) -> Self {
+    pub(super) fn new(id: LinkId, rtt: Duration) -> Self {
         let mut score = Box::<PeerScore>::default();
         score.rtt.update(rtt);
         Self {
             id,
-            opened_at,
             mode: (ModeVersion::default(), true),
             supports_lazy_push: false,
             score,
         }
-    }
-
-    /// Marks the peer as possibly withholding a broadcast message, because this bot had to request
-    /// the message from another peer. Does nothing while the peer is exempt from suspicion.
-    pub(super) fn suspect(&mut self, now: Instant, message_id: MessageId) {
-        if now >= self.score.exempt_until {
-            self.score.suspected = Some(message_id);
-        }
-    }
-
-    /// Stops suspecting the peer of withholding further broadcast messages for
-    /// [`EXEMPTION_PERIOD`].
-    pub(super) fn exempt(&mut self, now: Instant) {
-        self.score.exempt_until = now + EXEMPTION_PERIOD;
-    }
-
-    /// Clears the suspicion that the peer withheld `message_id`, because the peer has now sent it.
-    pub(super) fn clear_suspicion(&mut self, message_id: MessageId) {
-        if self.score.suspected == Some(message_id) {
-            self.score.suspected = None;
-        }
-    }
-
-    /// Checks a suspicion of withholding against a PRUNE in which the peer claims to have already
-    /// sent the broadcast message `message_id` to this bot.
-    ///
-    /// Returns the peer's new offence count if that message is under suspicion, and `None`
-    /// otherwise.
-    pub(super) fn confirm_withholding(&mut self, message_id: MessageId) -> Option<u8> {
-        if self.score.suspected != Some(message_id) {
-            return None;
-        }
-        self.score.suspected = None;
-        self.score.offences = self.score.offences.saturating_add(1);
-        Some(self.score.offences)
-    }
-
-    /// Returns `true` if the link opened so recently that it may be a temporary link for peer
-    /// discovery.
-    pub(super) fn is_new(&self, now: Instant) -> bool {
-        now < self.opened_at + NEW_LINK_PERIOD
-    }
-
-    /// Returns `true` if the peer has never been caught withholding a message on this link.
-    pub(super) const fn is_reliable(&self) -> bool {
-        self.score.offences == 0
     }
 
     pub(super) fn is_eager(&self) -> bool {

@@ -151,7 +151,6 @@ fn first_link_restarts_bidding_window() {
         id: LinkId(number),
         peer: id(1),
         is_outbound: true,
-        is_pinned: false,
         round_trip: Duration::ZERO,
     };
     let mut bot = bidder();

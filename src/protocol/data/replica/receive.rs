@@ -68,6 +68,11 @@ impl Replica {
             debug!(?link, %author, "dropping entry: author rate limit exceeded");
             return Err(DataMessageError::Dropped);
         }
+        if self.out.is_storage_behind() {
+            // the writes of consensus must not queue behind those of a flood.
+            debug!(?link, %author, "dropping entry: storage lags");
+            return Err(DataMessageError::Dropped);
+        }
         let value = Some(value).filter(|value| !value.is_empty());
         self.receive_entry(link, &signed, value, EntryOrigin::Push)
     }

@@ -1,9 +1,7 @@
 //! Attacks on the links between honest validators, by a malicious validator that takes no part in
-//! consensus (M-58 to M-60). Every block needs all three honest validators.
+//! consensus (N-1, M-60). Every block needs all three honest validators.
 
 use interbot::internal::protocol::heads::{HeadMessage, RawHead, RelayedHead};
-use interbot::internal::protocol::overlay::{Contact, OverlayMessage};
-use interbot::link::{LinkKind, Side};
 use interbot::sim::PathConfig;
 
 use super::*;
@@ -40,10 +38,9 @@ fn commit_despite(
     }
 }
 
-/// Erases the address book of a bot that is down, and the addresses that its owner has given it.
+/// Erases the addresses that the owner has given to a bot that is down.
 fn forget_addresses(community: &mut Community, index: usize) {
     let net = &mut community.net;
-    net.erase_items(bot(index), b"overlay/");
     net.erase_items(bot(index), b"node/settings");
     net.reconfigure(bot(index), |options| options.peers.clear());
 }
@@ -56,79 +53,16 @@ fn add_tarpit(community: &mut Community) -> String {
 }
 
 #[test]
-fn validator_returns_although_handshakes_at_its_false_addresses_stall() {
-    let mut community = community();
-    // The dials of the other validators win the tie-break of L-54.
-    let victim = HONEST.into_iter().max_by_key(|index| id(*index));
-    let victim = victim.expect("there are honest bots");
-    let mut tarpits = [(); 2].map(|()| add_tarpit(&mut community));
-    let mut attack = |community: &mut Community| {
-        tarpits.reverse();
-        let contact = Contact {
-            id: id(victim),
-            addresses: tarpits[0].as_str().into(),
-            free_slots: u8::MAX,
-        };
-        let mut bytes = BytesMut::new();
-        OverlayMessage::Contacts(vec![contact]).encode(&mut bytes);
-        community.send_raw(ATTACKER, &bytes);
-        community.run(SECOND / 20);
-    };
-    community.net.stop(bot(victim));
-    community.run(20 * MINUTE);
-    for _ in 0..1_000 {
-        attack(&mut community);
-    }
-    community.restart(victim);
-    commit_despite(&mut community, (victim + 1) % 3, 2 * MINUTE, attack);
-}
-
-/// Makes the attacker a forwarder on all links between honest bots that it can obtain by giving out
-/// its own address. It delays each by a little more, which keeps them from timing out.
-fn delay_member_links(community: &mut Community) {
-    let now = community.net.now();
-    for index in HONEST {
-        let events = community.net.events(bot(index)).iter();
-        let opened = events.filter_map(|(at, event)| match event {
-            Event::LinkUp {
-                link,
-                kind: LinkKind::Member,
-                ..
-            } => Some((*link, now.since(*at))),
-            _ => None,
-        });
-        for (link, age) in opened.collect::<Vec<_>>() {
-            let latency = (age / 4).min(100 * SECOND);
-            community.net.set_link_latency(bot(index), link, latency);
-        }
-    }
-    community.run(SECOND);
-}
-
-#[test]
-fn validators_whose_links_pass_through_a_slow_forwarder_commit_and_exchange_addresses() {
-    let mut community = community();
-    for (from, to) in [(0, 1), (1, 2), (2, 0)] {
-        community.net.dial(bot(from), bot(to));
-    }
-    for _ in 0..400 {
-        delay_member_links(&mut community);
-    }
-    commit_despite(&mut community, 0, 2 * MINUTE, delay_member_links);
-
-    advertise(&mut community, 0, &["elsewhere"]);
-    // A request for the info may go to a slow link, and is repeated on another (H-12.3).
-    community.wait(MINUTE, |community| {
-        let info = community.node(1).heads().info(&id(0));
-        info.is_some_and(|info| info.endpoints == ["elsewhere"])
-    });
-}
-
-#[test]
 fn validators_commit_while_posts_overflow_their_slow_links() {
+    // The first message in each direction waits for about 200 KiB of the flood.
+    commit_during_flood(10_000, 2 * MINUTE);
+    commit_during_flood(30_000, 30 * SECOND);
+}
+
+fn commit_during_flood(bytes_per_second: u32, limit: Duration) {
     let mut community = community();
     let mut slow = PathConfig::default();
-    slow.bytes_per_second = Some(10_000);
+    slow.bytes_per_second = Some(bytes_per_second);
     for (from, to) in [(0, 1), (1, 2), (2, 0)] {
         community.net.set_path(bot(from), bot(to), slow);
         community.net.set_path(bot(to), bot(from), slow);
@@ -152,11 +86,11 @@ fn validators_commit_while_posts_overflow_their_slow_links() {
     for _ in 0..80 {
         attack(&mut community);
     }
-    commit_despite(&mut community, 0, MINUTE, attack);
+    commit_despite(&mut community, 0, limit, attack);
 }
 
 #[test]
-fn restarted_validators_without_address_books_dial_the_signed_addresses() {
+fn restarted_validators_dial_the_signed_addresses() {
     let mut community = community();
     community.net.crash(bot(ATTACKER));
     for index in HONEST {
@@ -197,15 +131,6 @@ fn validator_whose_head_arrives_with_an_overstated_age_is_reachable() {
     assert_eq!(reachable(&community), before + 1);
 }
 
-/// Returns the outbound consensus links that the bot `from` has opened to the bot `to`.
-fn consensus_links(community: &Community, from: usize, to: usize) -> usize {
-    let links = community.node(from).links();
-    links
-        .filter(|link| link.is_consensus && link.side == Side::Client)
-        .filter(|link| link.peer == Some(id(to)) && link.open_since.is_some())
-        .count()
-}
-
 /// Makes the bot `index` sign `addresses`.
 fn advertise(community: &mut Community, index: usize, addresses: &[&str]) {
     let addresses = addresses.iter().map(|address| (*address).into()).collect();
@@ -214,14 +139,28 @@ fn advertise(community: &mut Community, index: usize, addresses: &[&str]) {
 }
 
 #[test]
-fn signed_address_that_stalls_handshakes_does_not_delay_the_link_at_another() {
+fn member_that_advertises_false_addresses_does_not_delay_the_links_of_others() {
     let mut community = community();
     let tarpit = add_tarpit(&mut community);
-    advertise(&mut community, 1, &[&tarpit, "nowhere", "1"]);
-    community.net.stop(bot(2));
-    community.submit_proposal(0, amendment(0));
-    community.run(32 * SECOND);
-    assert_eq!(consensus_links(&community, 0, 1), 1);
+    let addresses = vec![tarpit, "nowhere".into(), "0".into()];
+    let lie = move |options: &mut Options| options.addresses.clone_from(&addresses);
+    community.net.reconfigure(bot(ATTACKER), lie);
+    community.net.restart(bot(ATTACKER));
+    community.net.dial(bot(ATTACKER), bot(0));
+    community.run(10 * SECOND);
+    community.net.crash(bot(ATTACKER));
+    for index in HONEST {
+        let info = community.node(index).heads().info(&id(ATTACKER));
+        assert_eq!(info.expect("the lie has arrived").endpoints.len(), 3);
+        community.restart(index);
+    }
+    community.run(2 * SECOND);
+    for index in HONEST {
+        assert_eq!(community.net.peers(bot(index)).len(), 2);
+    }
+    commit_despite(&mut community, 0, 15 * SECOND, |community| {
+        community.run(SECOND)
+    });
 }
 
 #[test]
@@ -252,28 +191,8 @@ fn replayed_head_does_not_replace_the_stored_addresses_after_a_restart() {
     community.net.heal();
     forget_addresses(&mut community, 1);
     forget_addresses(&mut community, 2);
-    community.net.erase_items(bot(2), b"voters/");
+    community.net.erase_items(bot(2), b"addresses/");
     community.restart(1);
     community.restart(2);
-    community.wait(11 * MINUTE, |community| {
-        consensus_links(community, 1, 2) == 1
-    });
-}
-
-#[test]
-fn voter_that_was_demoted_while_offline_learns_of_it_when_its_consensus_link_is_refused() {
-    let mut community = Community::new(4);
-    community.net.stop(bot(3));
-    let demotion = community.propose(0, admission(3, MemberRole::Learner));
-    community.vote(&[1, 2], demotion, Choice::Yes);
-    community.wait_for_status(MINUTE, &HONEST, 3, Some(MemberStatus::Learner));
-    // Without address books, no member link can bring the news.
-    forget_addresses(&mut community, 3);
-    for index in HONEST {
-        community.net.crash(bot(index));
-        forget_addresses(&mut community, index);
-        community.restart(index);
-    }
-    community.restart(3);
-    community.wait_for_status(11 * MINUTE, &[3], 3, Some(MemberStatus::Learner));
+    community.wait(SECOND, |community| community.net.peers(bot(1)) == [id(2)]);
 }

@@ -1,8 +1,6 @@
 //! Join/leave voting on whole nodes in the simulator, with the default rules and timers.
 
 mod connectivity;
-mod eclipse;
-mod false_addresses;
 mod joining;
 mod recovery;
 mod revocation;

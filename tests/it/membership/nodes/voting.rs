@@ -97,7 +97,7 @@ fn malicious_leader_cannot_omit_no_votes_from_tally() {
         signatures,
     };
     community.gossip(mallory, tip, &lead(vec![own_vote.clone(), early_end]));
-    community.run(SECOND);
+    community.run(SECOND / 10);
     assert_eq!(community.net.peers(bot(mallory)), []);
     community.run(MINUTE);
     assert_eq!(community.ledger(honest[0]).tip(), tip);

@@ -37,8 +37,8 @@ fn essential_items() -> Vec<StorageItem> {
     vec![
         item("membership/block/01", "the first block"),
         item("membership/genesis", "the genesis"),
-        item("overlay/addresses", "the address book"),
-        item("voters/addresses/01", "the addresses of a voter"),
+        item("node/settings", "the settings"),
+        item("posts/counter", "the post counter"),
     ]
 }
 

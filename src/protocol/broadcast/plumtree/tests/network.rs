@@ -73,10 +73,7 @@ impl Simulation for PlumtreeSim {
                 PlumtreeAction::Send { link, message } => {
                     self.net.send(node, Link(link.0), Message::Control(message));
                 }
-                PlumtreeAction::Withholding { .. } => panic!("honest peer accused of withholding"),
-                PlumtreeAction::ModeChanged { .. }
-                | PlumtreeAction::BacklogAnnounced { .. }
-                | PlumtreeAction::SoleSource { .. } => {}
+                PlumtreeAction::ModeChanged { .. } => {}
             }
         }
         Some(plumtree.wake_at()?.since(Instant::ZERO))

@@ -9,16 +9,11 @@ const BOB: LinkId = LinkId(2);
 const EVE: LinkId = LinkId(3);
 const RTT: Duration = Duration::from_millis(40);
 
-/// Drains all Plumtree actions, omitting `ModeChanged` and `BacklogAnnounced`.
+/// Drains all Plumtree actions, omitting `ModeChanged`.
 fn actions(plumtree: &mut Plumtree) -> Vec<PlumtreeAction> {
     let all = core::iter::from_fn(|| plumtree.poll());
-    all.filter(|action| {
-        !matches!(
-            action,
-            PlumtreeAction::ModeChanged { .. } | PlumtreeAction::BacklogAnnounced { .. }
-        )
-    })
-    .collect()
+    all.filter(|action| !matches!(action, PlumtreeAction::ModeChanged { .. }))
+        .collect()
 }
 
 /// Drains the actions of the Plumtree under test, and returns each switch between eager and lazy as
@@ -85,7 +80,6 @@ fn lazy(links: &[LinkId], lazy: &[LinkId]) -> Plumtree {
             *link,
             PlumtreeMessage::Prune {
                 version: ModeVersion(1),
-                duplicate: None,
             },
         );
     }
@@ -119,7 +113,6 @@ fn duplicate_broadcast_prunes_link_once() {
     plumtree.handle_duplicate(ms(1), BOB, message_id(3));
     let prune = PlumtreeMessage::Prune {
         version: ModeVersion(1),
-        duplicate: Some(message_id(3)),
     };
     assert_eq!(actions(&mut plumtree), [forward(BOB, 3), send(BOB, prune)]);
     assert!(plumtree.is_eager(ANN) && !plumtree.is_eager(BOB));
@@ -258,7 +251,6 @@ fn plumtree_link_switch_between_eager_and_lazy_is_reported_once() {
         BOB,
         PlumtreeMessage::Prune {
             version: ModeVersion(9),
-            duplicate: None,
         },
     );
     assert_eq!(mode_changes(&mut plumtree), []);
@@ -330,172 +322,4 @@ fn message_flood_leaves_cache_bounded() {
         ),
         (0, 0, None)
     );
-}
-
-#[test]
-fn withholding_peer_is_detected_but_slow_peer_is_not() {
-    let mut plumtree = linked(&[ANN, BOB]);
-    let mut run_round = |number: u64, is_late: bool| {
-        let at = number * 10_000;
-        // Ann announces a message that Bob, an eager peer, has not forwarded.
-        plumtree.handle_message(ms(at), ANN, ihave(&[number]));
-        plumtree.handle_timeout(ms(at + 5_000));
-        broadcast(&mut plumtree, at + 5_100, Some(ANN), number);
-        if is_late {
-            plumtree.handle_duplicate(ms(at + 5_150), BOB, message_id(number));
-        }
-        let duplicate = Some(message_id(number));
-        let version = ModeVersion(100 * u32::try_from(number).unwrap());
-        plumtree.handle_message(
-            ms(at + 5_200),
-            BOB,
-            PlumtreeMessage::Prune { version, duplicate },
-        );
-        plumtree.handle_message(ms(at + 5_300), BOB, graft(version.0 + 50, &[]));
-        actions(&mut plumtree)
-            .into_iter()
-            .find_map(|action| match action {
-                PlumtreeAction::Withholding {
-                    link: BOB,
-                    offences,
-                } => Some(offences),
-                _ => None,
-            })
-    };
-    let late: Vec<Option<u8>> = (1..10).map(|number| run_round(number, true)).collect();
-    assert_eq!(late, [None; 9]);
-    let withheld: Vec<Option<u8>> = (10..14).map(|number| run_round(number, false)).collect();
-    assert_eq!(withheld, [1, 2, 3, 4].map(Some));
-}
-
-#[test]
-fn peer_is_not_suspected_of_withholding_broadcast_that_receiver_dropped() {
-    let mut plumtree = linked(&[ANN, BOB]);
-    for number in 1..10 {
-        let at = number * 10_000;
-        plumtree.handle_premature(ms(at), BOB);
-        plumtree.handle_message(ms(at), ANN, ihave(&[number]));
-        plumtree.handle_timeout(ms(at + 5_000));
-        broadcast(&mut plumtree, at + 5_100, Some(ANN), number);
-        let version = 100 * u32::try_from(number).unwrap();
-        let duplicate = Some(message_id(number));
-        plumtree.handle_message(
-            ms(at + 5_200),
-            BOB,
-            PlumtreeMessage::Prune {
-                version: ModeVersion(version),
-                duplicate,
-            },
-        );
-        plumtree.handle_message(ms(at + 5_300), BOB, graft(version + 50, &[]));
-        assert!(
-            !actions(&mut plumtree)
-                .iter()
-                .any(|action| matches!(action, PlumtreeAction::Withholding { .. }))
-        );
-    }
-}
-
-#[test]
-fn plumtree_prune_names_duplicate_only_if_it_was_also_sent_to_that_peer() {
-    let mut plumtree = linked(&[ANN, BOB]);
-    broadcast(&mut plumtree, 1, Some(ANN), 7);
-    plumtree.handle_duplicate(ms(2), BOB, message_id(7));
-    let prune = |duplicate| {
-        send(
-            BOB,
-            PlumtreeMessage::Prune {
-                version: ModeVersion(1),
-                duplicate,
-            },
-        )
-    };
-    assert_eq!(
-        actions(&mut plumtree),
-        [forward(BOB, 7), prune(Some(message_id(7)))]
-    );
-
-    let mut plumtree = lazy(&[ANN, BOB], &[BOB]);
-    broadcast(&mut plumtree, 1, Some(ANN), 7);
-    plumtree.handle_message(ms(1), BOB, graft(2, &[]));
-    plumtree.handle_duplicate(ms(2), BOB, message_id(7));
-    assert!(actions(&mut plumtree).contains(&send(
-        BOB,
-        PlumtreeMessage::Prune {
-            version: ModeVersion(3),
-            duplicate: None
-        }
-    )));
-}
-
-#[test]
-fn plumtree_prune_does_not_name_duplicate_of_ignored_broadcast() {
-    let mut bob = linked(&[ANN]);
-    bob.ignore(ms(1), message_id(7));
-    bob.handle_duplicate(ms(2), ANN, message_id(7));
-    assert_eq!(
-        actions(&mut bob),
-        [send(
-            ANN,
-            PlumtreeMessage::Prune {
-                version: ModeVersion(1),
-                duplicate: None
-            }
-        )]
-    );
-}
-
-#[test]
-fn peer_is_reported_as_sole_source_of_broadcast_only_if_newly_linked() {
-    let is_sole_source = |opened_at: u64, announcers: &[LinkId], from: LinkId| {
-        let mut plumtree = linked(&[ANN, BOB]);
-        plumtree.handle_link_up(ms(opened_at), EVE, Duration::from_millis(100));
-        for link in announcers {
-            plumtree.handle_message(ms(60_000), *link, ihave(&[7]));
-        }
-        plumtree.handle_timeout(ms(65_000));
-        broadcast(&mut plumtree, 65_100, Some(from), 7);
-        actions(&mut plumtree).contains(&PlumtreeAction::SoleSource {
-            link: announcers[0],
-        })
-    };
-    assert!(is_sole_source(59_900, &[EVE], EVE));
-    assert!(
-        !is_sole_source(59_900, &[EVE, BOB], EVE),
-        "an established neighbour also announced the message"
-    );
-    assert!(
-        !is_sole_source(59_900, &[EVE], ANN),
-        "an established neighbour delivered the message"
-    );
-    assert!(
-        !is_sole_source(59_900, &[ANN], ANN),
-        "the announcer's link is not new"
-    );
-    assert!(!is_sole_source(10_000, &[EVE], EVE));
-}
-
-#[test]
-fn ihave_from_newly_linked_peer_reveals_whether_broadcasts_were_missed() {
-    let mut plumtree = linked(&[ANN]);
-    broadcast(&mut plumtree, 1, None, 7);
-    actions(&mut plumtree);
-    plumtree.handle_message(ms(2), ANN, ihave(&[7]));
-    assert_eq!(
-        plumtree.poll(),
-        Some(PlumtreeAction::BacklogAnnounced {
-            link: ANN,
-            has_missing: false
-        })
-    );
-    plumtree.handle_message(ms(3), ANN, ihave(&[8]));
-    assert_eq!(
-        plumtree.poll(),
-        Some(PlumtreeAction::BacklogAnnounced {
-            link: ANN,
-            has_missing: true
-        })
-    );
-    plumtree.handle_message(ms(10_001), ANN, ihave(&[9]));
-    assert_eq!(plumtree.poll(), None, "the link is no longer new");
 }

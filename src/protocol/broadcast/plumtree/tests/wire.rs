@@ -23,11 +23,6 @@ fn plumtree_messages_encode_to_expected_bytes() {
     };
     let prune = PlumtreeMessage::Prune {
         version: ModeVersion(24),
-        duplicate: None,
-    };
-    let prune_with_duplicate = PlumtreeMessage::Prune {
-        version: ModeVersion(1),
-        duplicate: Some(message_id(2)),
     };
     let ihave = PlumtreeMessage::IHave {
         ids: SmallVec::new(),
@@ -36,13 +31,9 @@ fn plumtree_messages_encode_to_expected_bytes() {
         encoded(&graft),
         [0x83, 0x18, 60, 3, 0x48, 0, 0, 0, 0, 0, 0, 1, 2]
     );
-    assert_eq!(encoded(&prune), [0x83, 0x18, 61, 0x18, 24, 0x40]);
-    assert_eq!(
-        encoded(&prune_with_duplicate),
-        [0x83, 0x18, 61, 1, 0x48, 0, 0, 0, 0, 0, 0, 0, 2]
-    );
+    assert_eq!(encoded(&prune), [0x82, 0x18, 61, 0x18, 24]);
     assert_eq!(encoded(&ihave), [0x82, 0x18, 62, 0x40]);
-    for message in [graft, prune, prune_with_duplicate, ihave] {
+    for message in [graft, prune, ihave] {
         assert!(MessageKind::of(&encoded(&message)) == Some(MessageKind::Plumtree));
         assert_eq!(PlumtreeMessage::decode(&encoded(&message)), Ok(message));
     }
