@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use clap::builder::BoolishValueParser;
 use clap::{Args, ValueEnum};
 use etcetera::BaseStrategy;
+use interbot::BotId;
 use interbot_host::ListenAddress;
 use serde::{Deserialize, Deserializer, Serialize};
 
@@ -136,6 +137,11 @@ pub(crate) struct NetworkArgs {
         hide_possible_values = true
     )]
     public_relays: Option<bool>,
+    /// Hub mode: dial only the member with this id, and trust it to forward everything
+    ///
+    /// While it cannot be reached, the bot links with random members, as it does by default.
+    #[arg(long, env = "INTERBOT_PARENT", value_name = "ID")]
+    parent: Option<BotId>,
     /// Serve /metrics, /healthz and /readyz over HTTP on this address
     #[arg(long, env = "INTERBOT_METRICS", value_name = "IP:PORT")]
     metrics: Option<SocketAddr>,
@@ -175,6 +181,7 @@ pub(crate) struct Settings {
     pub(crate) relay: Vec<String>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) public_relays: bool,
+    pub(crate) parent: Option<BotId>,
     pub(crate) metrics: Option<SocketAddr>,
 }
 
@@ -239,6 +246,7 @@ impl Settings {
             self.relay.clone_from(&args.relay);
         }
         self.public_relays = args.public_relays.unwrap_or(self.public_relays);
+        self.parent = args.parent.or(self.parent);
         self.metrics = args.metrics.or(self.metrics);
     }
 

@@ -36,6 +36,11 @@ export interface OpenOptions extends ConnectOptions {
   /** If `true`, the bot uses the public relays of iroh's makers, a third party. */
   publicRelays?: boolean;
   /**
+   * The id of the only member that the bot dials while that one can be reached (hub mode). By
+   * default it links with several random members.
+   */
+  parent?: string;
+  /**
    * A member's invitation. If it is to another community than the one in the data directory,
    * `open` rejects with a `WrongCommunityError`. `bot.api.migrate` moves a bot.
    */
@@ -68,7 +73,7 @@ export interface OpenOptions extends ConnectOptions {
  */
 export async function open(dataDir: string, options: OpenOptions = {}): Promise<Bot> {
   const { name, listen, advertise = [], invitation, create = true, wait = true, config } = options;
-  const { proxy, relay = [], serveRelay, publicRelays } = options;
+  const { proxy, relay = [], serveRelay, publicRelays, parent } = options;
   const args = [
     "--rpc",
     "--embedded",
@@ -78,6 +83,7 @@ export async function open(dataDir: string, options: OpenOptions = {}): Promise<
     ...[relay].flat().map((address) => `--relay=${address}`),
     ...(serveRelay ? [`--serve-relay=${serveRelay}`] : []),
     ...(publicRelays === undefined ? [] : [`--public-relays=${Boolean(publicRelays)}`]),
+    ...(parent ? [`--parent=${parent}`] : []),
     ...(config ? [`--config=${resolve(config)}`] : []),
   ];
   const verb = invitation ? "join" : create ? "create" : "run";

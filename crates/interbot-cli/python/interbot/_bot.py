@@ -37,6 +37,7 @@ def open(
     relay: str | Sequence[str] = (),
     serve_relay: str | None = None,
     public_relays: bool | None = None,
+    parent: str | None = None,
     invitation: str | None = None,
     create: bool = True,
     wait: bool = True,
@@ -69,6 +70,8 @@ def open(
         serve_relay: The TCP and UDP port on which it runs a relay for the members behind NAT, such
             as `"0.0.0.0:7701"`.
         public_relays: If `True`, it uses the public relays of iroh's makers, a third party.
+        parent: The id of the only member that it dials while that one can be reached (hub mode).
+            By default it links with several random members.
         invitation: A member's invitation. If it is to another community than the one in
             `data_dir`, `open` raises `WrongCommunityError`. `bot.api.migrate` moves a bot.
         create: If `False`, an empty directory without an invitation is a `NoCommunityError`.
@@ -83,6 +86,7 @@ def open(
         options += [f"--{option}={v}" for v in ([values] if isinstance(values, str) else values)]
     options += [f"--serve-relay={serve_relay}"] if serve_relay else []
     options += [] if public_relays is None else [f"--public-relays={bool(public_relays)}"]
+    options += [f"--parent={parent}"] if parent else []
     options += [f"--config={Path(config).absolute()}"] if config else []
     verb = "join" if invitation else "create" if create else "run"
     first = [verb] + ([f"--name={name}"] if name and verb != "run" else [])

@@ -71,6 +71,11 @@ impl Network {
         if let (Some(chain), Some(key)) = (&self.settings.tls_cert, &self.settings.tls_key) {
             builder = builder.tls_certificate(chain, key);
         }
+        let builder = self
+            .settings
+            .parent
+            .into_iter()
+            .fold(builder, Builder::parent);
         let listen = self.listen.iter().map(ToString::to_string);
         let builder = listen.fold(builder, Builder::listen);
         self.settings

@@ -248,6 +248,13 @@ impl Builder {
         self
     }
 
+    /// Selects hub mode, in which this bot dials only `parent` while that member can be reached.
+    /// See [`Options::parent`].
+    pub fn parent(mut self, parent: BotId) -> Self {
+        self.options.parent = Some(parent);
+        self
+    }
+
     /// Serves a command like [`Bot::register`], from before the first link opens.
     pub fn command<A, R, F, T>(mut self, command: Command<A, R>, handler: F) -> Self
     where
