@@ -230,7 +230,7 @@ mod tests {
             ("added/later", true),
             ("membership/log/00", false),
             ("data/entry/00", false),
-            ("posts/shutdown", false),
+            ("posts/counter", false),
         ] {
             let item = StorageItem {
                 key: key.into(),

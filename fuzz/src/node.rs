@@ -11,7 +11,7 @@
 //! - send buffers are bounded, and the next deadline is in the future;
 //! - the node can be restored from its stored state at any time.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -205,7 +205,10 @@ fn open(
     limits.max_queued_outputs = 24;
     let items = disk.values().cloned();
     let node = Node::open(options, identity(NODE), [seed; 32], clocks(now), items);
-    (node.expect("node restores its own stored state"), events)
+    let mut node = node.expect("node restores its own stored state");
+    // Delivery is at most once only for posts with a subscription.
+    node.request(clocks(now), api::Subscribe { topic: "*".into() });
+    (node, events)
 }
 
 /// A simulated peer's side of one connection to the node under test.
@@ -304,17 +307,12 @@ struct Harness {
     disk: BTreeMap<Bytes, StorageItem>,
     /// Id of the latest storage write that the node has requested.
     last_write: u64,
-    /// Id of the latest storage write that the host has reported as durable.
-    durable: u64,
     /// Ids of all storage writes that the node has requested since it last started.
     issued: Vec<PersistId>,
     /// The number of posts that the host has asked for, across restarts. Each body starts with it.
     post_count: u8,
-    /// The unanswered requests to publish, oldest first, with the numbers of their posts.
-    publishing: VecDeque<(RequestId, u8)>,
-    /// For each post that the node has signed since it last started, the id of the storage write
-    /// that must be durable before the post is sent or confirmed.
-    post_writes: BTreeMap<u8, u64>,
+    /// The unanswered requests to publish.
+    publishing: BTreeSet<RequestId>,
     /// Length in bytes of the longest post body that the node or a peer has produced in this fuzz
     /// run.
     max_body_len: usize,
@@ -351,11 +349,9 @@ pub fn run(input: &Input) {
         writes: Vec::new(),
         disk: BTreeMap::new(),
         last_write: 0,
-        durable: 0,
         issued: Vec::new(),
         post_count: 0,
-        publishing: VecDeque::new(),
-        post_writes: BTreeMap::new(),
+        publishing: BTreeSet::new(),
         max_body_len: 0,
         sent_posts: BTreeMap::new(),
         delivered: BTreeMap::new(),
@@ -718,8 +714,8 @@ impl Harness {
         }
     }
 
-    /// Checks a post that the node has sent to the peer on `link`: the node's own posts must be
-    /// durable and have unique ids, and other posts must not return to their sender.
+    /// Checks a post that the node has sent to the peer on `link`: the node's own posts must have
+    /// unique ids, and other posts must not return to their sender.
     fn check_received(&mut self, link: LinkId, message: &Bytes) {
         if MessageKind::of(message) != Some(MessageKind::Post) {
             // Other targets cover HEAD gossip and Plumtree's control messages.
@@ -730,14 +726,6 @@ impl Harness {
         };
         let post_id = post.id();
         if post_id.author == id(NODE) {
-            let write = self
-                .post_writes
-                .get(&post.body()[0])
-                .expect("own post was published");
-            assert!(
-                *write <= self.durable,
-                "own post was sent before its sequence number was durable"
-            );
             let body = self
                 .sent_posts
                 .entry(post_id)
@@ -847,21 +835,13 @@ impl Harness {
         let request = self
             .node
             .request(clocks(self.now), api::Publish { topic, body });
-        self.publishing.push_back((request, self.post_count));
+        self.publishing.insert(request);
     }
 
-    /// Checks that a post is confirmed only once it is durable.
+    /// Checks that only the shutdown makes a post fail.
     fn check_response(&mut self, request: RequestId, result: &Result<Response, api::Error>) {
-        let Some(index) = self.publishing.iter().position(|(id, _)| *id == request) else {
-            return;
-        };
-        let (_, number) = self.publishing.remove(index).expect("the index is valid");
-        match result {
-            Ok(_) => assert!(
-                self.post_writes[&number] <= self.durable,
-                "post was confirmed before it was durable"
-            ),
-            Err(error) => assert_eq!(error.kind, ErrorKind::Stopped),
+        if let (true, Err(error)) = (self.publishing.remove(&request), result) {
+            assert_eq!(error.kind, ErrorKind::Stopped);
         }
     }
 
@@ -874,7 +854,6 @@ impl Harness {
                 self.disk.insert(item.key.clone(), item);
             }
         }
-        self.durable = self.durable.max(write.0);
         self.input(self.now, NodeInput::Persisted(write));
     }
 
@@ -945,12 +924,6 @@ impl Harness {
             (Action::Persist { id, item }, _) => {
                 assert!(id.0 > self.last_write, "write ids do not increase");
                 self.last_write = id.0;
-                if item.key == "posts/counter" {
-                    let mut numbers = self.publishing.iter().map(|(_, number)| *number);
-                    let number = numbers.find(|number| !self.post_writes.contains_key(number));
-                    let number = number.expect("each counter write belongs to an own post");
-                    self.post_writes.insert(number, id.0);
-                }
                 self.issued.push(id);
                 self.writes.push((id, item));
             }
@@ -963,7 +936,6 @@ impl Harness {
                 self.input(self.now, NodeInput::Loaded(key, value));
             }
             (Action::Respond { id, result }, _) => self.check_response(id, &result),
-            (Action::Deliver { .. }, _) => panic!("there is no subscription"),
             _ => {}
         }
     }
@@ -1058,8 +1030,7 @@ impl Harness {
             );
         }
         assert!(links.keys().all(|link| self.streams.contains_key(link)));
-        let is_signed = |(_, number): &(RequestId, u8)| self.post_writes.contains_key(number);
-        let is_held = !self.publishing.iter().all(is_signed);
+        let is_held = !self.publishing.is_empty();
         // Without links, only the rate limit and the wait for the first link hold a post back.
         let has_timer = self
             .wake_at
@@ -1175,14 +1146,12 @@ impl Harness {
         (self.node, self.events) = open(self.incarnation, self.now, &self.disk);
         self.delivered.clear();
         self.last_write = 0;
-        self.durable = 0;
         self.streams.clear();
         self.ids.clear();
         self.dial_targets.clear();
         self.writes.clear();
         self.issued.clear();
         self.publishing.clear();
-        self.post_writes.clear();
         self.drain();
     }
 

@@ -210,12 +210,17 @@ api_types! {
     /// A post from another member.
     #[non_exhaustive]
     pub struct Post<T = Json> {
+        /// 32 hexadecimal digits that identify the post among those of its author. Later posts have
+        /// greater ids.
+        pub id: String,
         /// The author, whose signature has been verified.
         pub from: NamedBot,
         /// The topic.
         pub topic: String,
         /// The content.
         pub body: T,
+        /// When the post was published, by its author's clock.
+        pub sent_at: UnixMillis,
     }
 
     /// A direct message from another member.

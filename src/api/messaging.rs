@@ -10,8 +10,9 @@ request_types! {
     /// Broadcasts a post to the members that are online, and responds when it is queued for
     /// sending.
     ///
-    /// Delivery is at most once and FIFO per author. The request waits while links or storage are
-    /// congested. This bot's own subscriptions do not receive the post.
+    /// Delivery is at most once and FIFO per author. The request waits while no link keeps up with
+    /// the posts, and after 5,000 posts in 10 seconds, where each KiB counts as one more post. This
+    /// bot's own subscriptions do not receive the post.
     #[derive(Default)]
     pub struct Publish {
         /// The topic, at most 64 bytes.
@@ -21,6 +22,11 @@ request_types! {
     }
 
     /// Subscribes to the posts of other members. The events are `post` and `post_gap`.
+    ///
+    /// Until 30 seconds after the bot has become ready, a subscription begins with the posts and
+    /// gaps since the bot's start, except those that an ended subscription has received. They
+    /// include what the bot missed while it was down. A bot whose stored state was lost or restored
+    /// from a backup can receive posts again.
     #[derive(Default)]
     pub struct Subscribe {
         /// The topic. If it ends in `*`, it matches every topic that starts with the rest.

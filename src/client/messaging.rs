@@ -94,8 +94,9 @@ pub struct Topic<T> {
 }
 
 impl<T: Serialize> Topic<T> {
-    /// Publishes a post to the other members. The future waits while links or storage are
-    /// congested, and completes when the post is queued for sending.
+    /// Publishes a post to the other members. The future waits while no link keeps up, or
+    /// the rate limit of [`api::Publish`] is reached, and completes when the post is queued for
+    /// sending.
     ///
     /// # Errors
     ///
@@ -108,7 +109,8 @@ impl<T: Serialize> Topic<T> {
 }
 
 impl<T: DeserializeOwned> Topic<T> {
-    /// Subscribes to the other members' posts.
+    /// Subscribes to the other members' posts. Within 30 seconds after the bot has become ready,
+    /// the stream begins with the posts since the bot's start: see [`api::Subscribe`].
     ///
     /// An [`ErrorKind::PostGap`] error takes the place of posts that this bot has missed, which may
     /// have had any topic. The stream continues after it.
@@ -118,8 +120,20 @@ impl<T: DeserializeOwned> Topic<T> {
                 topic: self.name.clone(),
             },
             |event| match event {
-                Event::Post(Post { from, topic, body }) => Some(match body.decode() {
-                    Ok(body) => Ok(Post { from, topic, body }),
+                Event::Post(Post {
+                    id,
+                    from,
+                    topic,
+                    body,
+                    sent_at,
+                }) => Some(match body.decode() {
+                    Ok(body) => Ok(Post {
+                        id,
+                        from,
+                        topic,
+                        body,
+                        sent_at,
+                    }),
                     Err(error) => {
                         Err(error.context(format!("invalid post on {topic:?} by {from}")))
                     }

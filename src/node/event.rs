@@ -56,7 +56,8 @@ pub enum Event {
         /// still unreachable, or for which the host has no transport.
         is_routine: bool,
     },
-    /// A post from another member is next in its author's order, and its cursor is durable (P-7).
+    /// A post from another member is next in its author's order. If it has a subscription, its
+    /// cursor is durable (P-7).
     Post {
         /// The verified post.
         post: Post,

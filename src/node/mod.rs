@@ -334,10 +334,10 @@ impl Node {
     /// Completes an input, by running everything until nothing has work left.
     fn settle(&mut self) {
         let mut steps = 0;
-        while self.drain(&mut steps) && self.core.update_flow_control() {}
-        // P-7: one write covers all posts that this input brought.
-        if self.core.persist_cursors() {
-            self.drain(&mut steps);
+        // P-7: posts are released only here, so that one write covers all that this input brought.
+        while self.drain(&mut steps)
+            && (self.requests.release_posts(&mut self.core) || self.core.update_flow_control())
+        {
         }
         if self.requests.must_close(&self.core) {
             self.close_down();

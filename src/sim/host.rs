@@ -96,9 +96,6 @@ pub(super) struct HostColdState {
     pub(super) crash_at: Option<FaultPoint>,
     /// The offset of the wall clock from the true time, in milliseconds.
     pub(super) clock_offset_ms: i64,
-    /// When the monotonic clock last jumped forward, or stopped running fast.
-    pub(super) gained_time_at: Option<Instant>,
-    pub(super) is_running_fast: bool,
     /// When the host was suspended or its monotonic clock jumped forward, and for how long.
     pub(super) skips: Vec<(Instant, Duration)>,
     /// The responses since the latest start.
@@ -128,8 +125,6 @@ impl SimHost {
             paused_until: Instant::ZERO,
             crash_at: None,
             clock_offset_ms: 0,
-            gained_time_at: None,
-            is_running_fast: false,
             skips: Vec::new(),
             responses: BTreeMap::new(),
             delivered: Vec::new(),

@@ -481,7 +481,6 @@ impl Network {
         self.hosts[bot.0].clock.jump(now, by_ms);
         if by_ms > 0 {
             let host = &mut self.hosts[bot.0].cold;
-            host.gained_time_at = Some(now);
             host.skips
                 .push((now, Duration::from_millis(by_ms.unsigned_abs())));
         }
@@ -493,10 +492,6 @@ impl Network {
     pub fn set_drift(&mut self, bot: BotRef, ppm: i32) {
         let now = self.now;
         self.hosts[bot.0].clock.set_drift(now, ppm);
-        let host = &mut self.hosts[bot.0].cold;
-        if core::mem::replace(&mut host.is_running_fast, ppm > 0) {
-            host.gained_time_at = Some(now);
-        }
         self.disturb_clock(ppm != 0);
         self.drain(bot.0);
     }
@@ -724,12 +719,6 @@ impl Network {
     pub(super) fn true_wall_clock(&self) -> UnixMillis {
         let elapsed_ms = self.now.since(START_INSTANT).as_millis();
         UnixMillis(Self::START_TIME.0 + u64::try_from(elapsed_ms).expect("an instant has 64 bits"))
-    }
-
-    /// Returns `true` if the monotonic clock of a host has gained time at or after `since`.
-    pub(super) fn has_gained_time_since(&self, bot: usize, since: Instant) -> bool {
-        let host = &self.hosts[bot].cold;
-        host.is_running_fast || host.gained_time_at >= Some(since)
     }
 
     pub(super) fn is_writing(&self, bot: BotRef) -> bool {

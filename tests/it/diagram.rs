@@ -27,8 +27,8 @@ fn failure_is_drawn_as_mermaid_diagram() {
     Note over B1: started
     Note over B0: publish body="#35;1#59; tea" topic="news"
     Note over B1: subscribe topic="news"
-    Note over B1: subscribe -#62; ok
     Note over B0: publish -#62; ok
+    Note over B1: subscribe -#62; ok
     B0->>B1: event post body="#35;1#59; tea" from="ann" topic="news"
     Note over B0,B1: partition: ann | bob"##
     );

@@ -171,13 +171,16 @@ fn idle_network_stays_linked_for_a_day() {
 }
 
 #[test]
-fn post_is_sent_only_after_sequence_number_is_durable() {
+fn post_is_sent_only_after_incarnation_is_durable() {
     let (mut net, bots) = tree(5, 3);
     net.set_disk_latency(10 * SECOND);
-    net.publish(bots[0], b"slow disk");
+    net.crash(bots[0]);
+    net.restart(bots[0]);
     net.set_disk_latency(Duration::from_millis(1));
+    net.dial(bots[0], bots[1]);
+    net.publish(bots[0], b"slow disk");
     net.run_for(9 * SECOND);
-    assert_eq!(net.posts(bots[1]), []);
+    assert_eq!((net.peers(bots[1]).len(), net.posts(bots[1]).len()), (1, 0));
     net.run_for(2 * SECOND);
     assert_eq!(net.posts(bots[1]).len(), 1);
 }
@@ -726,9 +729,9 @@ fn posts_are_delivered_at_most_once_in_order_across_receiver_crashes() {
             received.is_sorted_by(|one, next| one < next),
             "crash after {crash_after} ms: {received:?}"
         );
-        // Each crash loses the posts that were in transit or waiting for storage.
+        // A crash loses only the posts whose cursor is durable but not confirmed.
         assert!(
-            received.len() >= 4 * 3,
+            received.len() >= 40 - 4 * 2,
             "crash after {crash_after} ms: {received:?}"
         );
     }

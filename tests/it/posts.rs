@@ -1,17 +1,17 @@
-//! Tests of the delivery guarantees of posts in the simulator: topics, restored backups, gaps and
-//! slow members.
+//! Tests of the delivery guarantees of posts in the simulator: topics, crashes, storage writes,
+//! gaps and slow members.
 #![cfg(feature = "sim")]
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use interbot::api::{self, ErrorKind, Json};
-use interbot::bytes::Bytes;
 use interbot::internal::node::Event;
-use interbot::sim::{Attack, BotRef, Network, PathConfig};
-use interbot::{MAX_TOPIC_LEN, StorageItem};
+use interbot::sim::{BotRef, Network, PathConfig};
+use interbot::{Action, MAX_TOPIC_LEN, Monitor, Output, Start};
 
-use crate::host::{Host, T0, fixed_members};
 use crate::unadvertised;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -82,125 +82,115 @@ fn topic_is_delivered_with_post_unless_too_long() {
 }
 
 #[test]
-fn restored_or_lost_storage_repeats_no_post() {
-    for (is_backup_of_stopped_bot, backup_lost) in [(false, false), (true, false), (false, true)] {
-        let (mut net, [author, reader]) = star(2);
-        if is_backup_of_stopped_bot {
-            net.stop(reader);
-            net.back_up_disk(reader);
-            restart(&mut net, reader, author);
-        } else {
-            net.back_up_disk(reader);
-        }
-        publish(&mut net, author, 10, 10);
-        net.replace_disk(reader, backup_lost);
-        restart(&mut net, reader, author);
-        publish(&mut net, author, 1, 10);
-        assert_eq!(delivered_and_skipped(&net, reader), (11, 10));
-    }
-}
-
-#[test]
-fn graceful_restart_right_after_restore_repeats_no_post() {
-    let (mut net, [author, reader]) = star(3);
-    net.back_up_disk(reader);
-    publish(&mut net, author, 10, 10);
-    net.replace_disk(reader, false);
-    net.restart(reader);
-    net.dial(reader, author);
-    // The link opens and carries a HEAD, but the announced posts have not been requested yet.
-    while net.peers(reader).is_empty() {
-        net.run_for(SECOND / 1_000);
-    }
-    net.stop(reader);
-    restart(&mut net, reader, author);
-    assert_eq!(delivered_and_skipped(&net, reader), (10, 10));
-}
-
-#[test]
-fn restored_backup_repeats_no_post_although_clocks_differ() {
-    for offset_ms in [-5 * HOUR_MS, -20_000, 20_000, 5 * HOUR_MS] {
-        let (mut net, [author, reader]) = star(4);
-        net.set_clock_offset(author, offset_ms);
-        net.run_for(400 * SECOND);
-        net.back_up_disk(reader);
-        publish(&mut net, author, 10, 10);
-        net.replace_disk(reader, false);
-        restart(&mut net, reader, author);
-        net.run_for(60 * SECOND);
-        publish(&mut net, author, 1, 10);
-        assert_eq!(
-            delivered_and_skipped(&net, reader),
-            (11, 10),
-            "{offset_ms} ms"
-        );
-    }
-}
-
-#[test]
-fn lost_storage_repeats_no_post_of_author_whose_clock_just_jumped_ahead() {
-    let (mut net, [relay, author, reader]) = star(4);
-    net.set_clock_offset(author, 3 * HOUR_MS);
+fn bot_that_lost_its_storage_skips_the_posts_from_before_its_start() {
+    let (mut net, [author, reader]) = star(2);
     publish(&mut net, author, 10, 10);
     net.replace_disk(reader, true);
-    restart(&mut net, reader, relay);
+    restart(&mut net, reader, author);
     publish(&mut net, author, 1, 10);
     assert_eq!(delivered_and_skipped(&net, reader), (11, 10));
 }
 
 #[test]
-fn lost_storage_repeats_no_post_of_author_whose_clock_was_set_back() {
-    let (mut net, [relay, author, reader]) = star(4);
-    publish(&mut net, author, 10, 10);
-    net.replace_disk(reader, true);
-    net.restart(reader);
-    net.run_for(5 * SECOND);
-    net.set_clock_offset(author, -7 * HOUR_MS);
-    net.run_for(SECOND);
-    net.dial(reader, relay);
-    net.run_for(15 * SECOND);
-    assert_eq!(delivered_and_skipped(&net, reader), (10, 10));
+fn new_bot_skips_the_posts_of_a_slow_clock_for_two_minutes_only() {
+    let (mut net, [author, reader]) = star(3);
+    net.set_clock_offset(author, -HOUR_MS);
+    publish(&mut net, author, 2, 10);
+    net.run_for(120 * SECOND);
+    publish(&mut net, author, 3, 10);
+    assert_eq!(delivered_and_skipped(&net, reader), (3, 2));
 }
 
 #[test]
-fn replay_by_only_neighbour_repeats_no_post_after_storage_loss() {
-    for backup_lost in [false, true] {
-        let mut net = Network::new(5);
-        let attack = |index| (index == 2).then_some(Attack::Replayer);
-        let bots = net.open_fixed_with("test", 3, attack, unadvertised);
-        let (author, reader, relay) = (bots[0], bots[1], bots[2]);
-        net.dial(author, relay);
-        net.dial(reader, relay);
-        net.run_for(5 * SECOND);
-        net.back_up_disk(reader);
-        publish(&mut net, author, 3, 10);
-        net.replace_disk(reader, backup_lost);
-        net.run_for(600 * SECOND);
-        restart(&mut net, reader, relay);
-        assert_eq!(delivered_and_skipped(&net, reader), (3, 3));
+fn restored_bot_receives_the_posts_since_its_backup_again() {
+    let (mut net, [author, reader]) = star(4);
+    publish(&mut net, author, 2, 10);
+    net.back_up_disk(reader);
+    publish(&mut net, author, 2, 10);
+    net.replace_disk(reader, false);
+    restart(&mut net, reader, author);
+    let seqs: Vec<_> = net.posts(reader).iter().map(|post| post.id().seq).collect();
+    assert_eq!(seqs, [1, 2, 3, 4, 3, 4]);
+}
+
+#[test]
+fn author_that_starts_from_one_backup_with_one_clock_uses_new_post_ids() {
+    let (mut net, [reader, author]) = star(5);
+    // The reader applies no dates from here on.
+    net.run_for(120 * SECOND);
+    net.back_up_disk(author);
+    for round in 1..=3 {
+        net.replace_disk(author, false);
+        net.set_clock_offset(author, -HOUR_MS - round * 16_000);
+        restart(&mut net, author, reader);
+        publish(&mut net, author, 1, 10);
+    }
+    assert_eq!(delivered_and_skipped(&net, reader), (3, 0));
+}
+
+/// Counts the writes of post counters and delivery cursors.
+#[derive(Debug, Default)]
+struct PostWrites(AtomicUsize);
+
+impl Monitor for PostWrites {
+    fn on_output(&self, output: &Output) {
+        if let Output::Do(Action::Persist { item, .. }) = output
+            && item.key.starts_with(b"posts/")
+        {
+            self.0.fetch_add(1, Ordering::Relaxed);
+        }
     }
 }
 
 #[test]
-fn starts_from_one_backup_with_same_clock_use_different_post_ids() {
-    // Starts from `disk`, publishes a post, and returns the new contents of the disk.
-    let run = |mut disk: BTreeMap<Bytes, StorageItem>, seed| {
-        let node = Host::open(fixed_members(&[1]), 1, seed, disk.values().cloned());
-        let mut node = node.expect("the disk is intact");
-        node.request(T0, api::Publish::default());
-        for item in node.drain(T0).written {
-            disk.insert(item.key.clone(), item);
+fn only_a_subscription_to_its_topic_makes_a_post_cost_a_write() {
+    let mut net = Network::new(6);
+    let members: Vec<_> = (0..4)
+        .map(|index| Network::identity_of(index).id().into())
+        .collect();
+    let start = Start::Fixed {
+        community: "test".into(),
+        members,
+    };
+    let bots = [None, None, Some("other"), Some("news")].map(|topic| {
+        let (start, writes) = (start.clone(), Arc::new(PostWrites::default()));
+        let monitor = writes.clone();
+        let bot = net.open(move |options| {
+            options.start = start.clone();
+            options.monitors.push(monitor.clone());
+        });
+        let bot = bot.expect("the options are valid");
+        if let Some(topic) = topic.map(String::from) {
+            net.keep_subscribed(bot, api::Subscribe { topic });
         }
-        disk
+        (bot, writes)
+    });
+    let author = bots[0].0;
+    for (bot, _) in &bots[1..] {
+        net.dial(*bot, author);
+    }
+    net.run_for(5 * SECOND);
+    let take_writes = || {
+        bots.each_ref()
+            .map(|(_, writes)| writes.0.swap(0, Ordering::Relaxed))
     };
-    let backup = run(BTreeMap::new(), 0);
-    // The counter holds the id of the next post.
-    let counter = |seed| {
-        run(backup.clone(), seed)[&b"posts/counter"[..]]
-            .value
-            .clone()
-    };
-    assert_eq!((1..=20).map(counter).collect::<BTreeSet<_>>().len(), 20);
+    take_writes();
+    for _ in 0..100 {
+        let (topic, body) = ("news".into(), Json::from_raw("1"));
+        net.request(author, api::Publish { topic, body });
+        net.run_for(SECOND / 10);
+    }
+    assert_eq!(take_writes(), [0, 0, 0, 100]);
+    net.run_for(60 * SECOND);
+    assert_eq!(take_writes(), [1, 1, 1, 0]);
+    net.run_for(600 * SECOND);
+    assert_eq!(take_writes(), [0; 4]);
+
+    // The late write keeps a crash from turning these posts into a gap.
+    let (bot, _) = bots[2];
+    net.crash(bot);
+    restart(&mut net, bot, author);
+    assert_eq!(delivered_and_skipped(&net, bot), (100, 0));
 }
 
 #[test]
@@ -227,13 +217,56 @@ fn posts_beyond_catch_up_buffer_are_reported_as_gap() {
 }
 
 #[test]
-fn posts_missed_during_crash_are_reported_as_gap() {
-    let (mut net, [hub, author, reader]) = star(9);
-    publish(&mut net, author, 2, 10);
-    net.crash(reader);
-    publish(&mut net, author, 1_000, 10);
-    restart(&mut net, reader, hub);
-    assert_eq!(delivered_and_skipped(&net, reader), (2, 1_000));
+fn crashed_bot_catches_up() {
+    // Without an earlier post, the reader has no cursor.
+    for earlier in [0, 2] {
+        let (mut net, [hub, author, reader]) = star(9);
+        publish(&mut net, author, earlier, 10);
+        net.crash(reader);
+        publish(&mut net, author, 1_000, 10);
+        restart(&mut net, reader, hub);
+        assert_eq!(delivered_and_skipped(&net, reader), (earlier + 1_000, 0));
+    }
+}
+
+#[test]
+fn gap_is_reported_across_a_crash_of_the_author() {
+    // The author saves its counter after 30 s. If it crashes earlier, it forgets its last posts.
+    for (uptime, reported) in [(31, 4 + 2), (0, 2)] {
+        let (mut net, [hub, author, reader]) = star(13);
+        publish(&mut net, author, 1, 10);
+        net.stop(reader);
+        publish(&mut net, author, 4, 10);
+        net.run_for(uptime * SECOND);
+        net.crash(author);
+        restart(&mut net, author, hub);
+        publish(&mut net, author, 2, 10);
+        net.run_for(200 * SECOND);
+        restart(&mut net, reader, hub);
+        publish(&mut net, author, 1, 10);
+        net.run_for(10 * SECOND);
+        assert_eq!(delivered_and_skipped(&net, reader), (2, reported));
+    }
+}
+
+#[test]
+fn slow_path_slows_the_author_down_and_loses_no_post() {
+    for is_author_listening in [false, true] {
+        let (mut net, [hub, leaf]) = star(14);
+        let mut path = PathConfig::default();
+        path.bytes_per_second = Some(8_000);
+        net.set_default_path(path);
+        net.stop(leaf);
+        restart(&mut net, leaf, hub);
+        let (author, reader) = if is_author_listening {
+            (hub, leaf)
+        } else {
+            (leaf, hub)
+        };
+        publish(&mut net, author, 270, 16_000);
+        net.run_for(60 * SECOND);
+        assert_eq!(delivered_and_skipped(&net, reader), (270, 0));
+    }
 }
 
 #[test]
@@ -289,4 +322,75 @@ fn slow_member_delays_no_other_and_learns_of_every_post() {
     let (delivered, skipped) = delivered_and_skipped(&net, slow);
     assert!(delivered > 300 && skipped > 0, "{delivered} delivered");
     assert_eq!(delivered as u64 + skipped, 2_000);
+}
+
+/// Creates a community whose bots choose their own links. The bandwidth is that of the last bot's.
+fn graph<const N: usize>(seed: u64, bytes_per_second: Option<u32>) -> (Network, [BotRef; N]) {
+    let mut net = Network::new(seed);
+    net.enable_fast_mode();
+    let bots = net.open_fixed("test", N, |_| {});
+    let mut path = PathConfig::default();
+    path.bytes_per_second = bytes_per_second;
+    for bot in &bots[..N - 1] {
+        net.set_path(*bot, bots[N - 1], path);
+        net.set_path(bots[N - 1], *bot, path);
+    }
+    for bot in &bots[1..] {
+        net.dial(*bot, bots[0]);
+    }
+    net.run_for(120 * SECOND);
+    (net, bots.try_into().expect("there are N bots"))
+}
+
+#[test]
+fn posts_of_many_authors_cross_few_redundant_links() {
+    let (mut net, bots) = graph::<16>(15, None);
+    let mut round = |posts: usize| {
+        for author in bots.iter().cycle().take(posts) {
+            net.publish(*author, b"1");
+            net.run_for(SECOND / 4);
+        }
+        net.run_for(SECOND);
+        let stats = bots.map(|bot| net.node(bot).stats().broadcast);
+        let posts: u64 = stats.iter().map(|stats| stats.posts).sum();
+        (
+            posts,
+            stats.iter().map(|stats| stats.duplicates).sum::<u64>(),
+        )
+    };
+    let ((_, before), (posts, after)) = (round(16), round(160));
+    assert_eq!(posts, 176 * 15);
+    // Flooding would cause about six duplicates per delivery.
+    assert!(after - before < 160 * 15 / 4, "{before}, {after}");
+}
+
+#[test]
+fn author_with_several_slow_links_loses_no_post() {
+    let (mut net, [readers @ .., author]) = graph::<6>(16, Some(8_000));
+    publish(&mut net, author, 270, 16_000);
+    net.run_for(120 * SECOND);
+    let received = readers.map(|reader| delivered_and_skipped(&net, reader));
+    assert_eq!(received, [(270, 0); 5]);
+}
+
+#[test]
+fn slow_and_frozen_neighbours_do_not_stall_an_author() {
+    let (mut net, [author, reader, frozen, _, _, slow]) = graph(17, Some(8_000));
+    for number in 0..1_550 {
+        if number == 50 {
+            net.pause(frozen, 40 * SECOND);
+        }
+        let request = net
+            .publish(author, &[7; 8_000])
+            .expect("the author is honest");
+        net.run_for(SECOND / 10);
+        assert!(net.response(author, request).is_some(), "post {number}");
+    }
+    net.run_for(SECOND);
+    assert_eq!(delivered_and_skipped(&net, reader), (1_550, 0));
+    net.run_for(900 * SECOND);
+    assert_eq!(delivered_and_skipped(&net, frozen), (1_550, 0));
+    let (delivered, skipped) = delivered_and_skipped(&net, slow);
+    assert!(delivered > 50 && skipped > 0, "{delivered} delivered");
+    assert_eq!(delivered as u64 + skipped, 1_550);
 }

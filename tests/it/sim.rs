@@ -62,29 +62,26 @@ fn close_reasons(net: &Network, bot: BotRef) -> Vec<CloseReason> {
 
 #[test]
 fn simulated_crash_happens_at_requested_fault_point() {
-    for (point, next) in [
-        (FaultPoint::Now, 2),
-        // The lost post was never durable or sent, so its sequence number is reused.
-        (FaultPoint::BeforePersist, 2),
-        (FaultPoint::AfterPersist, 3),
+    // The next write is the cursor for the second post. It is lost if only the cursor survives.
+    for (point, expected) in [
+        (FaultPoint::Now, &[1, 2, 3][..]),
+        (FaultPoint::BeforePersist, &[1, 2, 3]),
+        (FaultPoint::AfterPersist, &[1, 3]),
     ] {
         let (mut net, bots) = pair(1);
-        net.publish(bots[1], b"first");
+        net.publish(bots[0], b"first");
         net.run_for(SECOND);
         net.crash_at(bots[1], point);
-        if point != FaultPoint::Now {
-            net.publish(bots[1], b"lost");
-            net.run_for(SECOND);
-        }
+        net.publish(bots[0], b"second");
+        net.run_for(SECOND);
         assert!(!net.is_up(bots[1]), "{point:?}");
         assert_eq!(net.restart(bots[1]), RestartOutcome::Restored);
         net.run_for(30 * SECOND);
-        net.publish(bots[1], b"after");
-        // Allow for the reorder timeout, because the receiver waits for the lost post.
-        net.run_for(5 * SECOND);
-        assert_eq!(net.posts(bots[0])[1].id().seq, next, "{point:?}");
-        let bodies: Vec<_> = net.posts(bots[0]).iter().map(|post| post.body()).collect();
-        assert_eq!(bodies, [&b"first"[..], b"after"], "{point:?}");
+        net.publish(bots[0], b"third");
+        net.run_for(SECOND);
+        let posts = net.posts(bots[1]);
+        let seqs: Vec<_> = posts.iter().map(|post| post.id().seq).collect();
+        assert_eq!(seqs, expected, "{point:?}");
     }
 }
 
@@ -94,8 +91,8 @@ fn torn_disk_write_is_detected_and_resets_post_sequence_numbers() {
     net.publish(bots[1], b"first");
     net.run_for(SECOND);
     net.crash_at(bots[1], FaultPoint::TornWrite);
-    net.publish(bots[1], b"lost");
-    net.run_for(SECOND);
+    // The next write is that of the post counter.
+    net.run_for(30 * SECOND);
     let RestartOutcome::StateDiscarded(error) = net.restart(bots[1]) else {
         panic!("the torn write was not detected");
     };
@@ -357,8 +354,6 @@ fn flooder_is_rate_limited() {
         options.limits.link_message_rate.per_second = 100;
         options.limits.link_message_rate.burst = 100;
     });
-    // An adversary dates its posts in the future, so a bot that has just started may skip them.
-    net.run_for(400 * SECOND);
     net.dial(bots[1], bots[0]);
     net.dial(bots[2], bots[0]);
     net.run_for(65 * SECOND);

@@ -156,7 +156,10 @@ fn torn_write_of_any_kind_does_not_prevent_restart() {
             api::Publish::default().into(),
         ] {
             sim.crash_at(&ann, FaultPoint::TornWrite);
-            assert!(sim.bot("ann").send_request(request).await.is_err());
+            let _ = sim.bot("ann").send_request(request).await;
+            // The post counter is written later.
+            sim.sleep(31 * SECOND).await;
+            assert!(!sim.is_running(&ann));
             sim.restart(&ann).await;
             sim.settle().await;
             assert_eq!(keys(&sim.bot("ann")).await, ["replicated"]);

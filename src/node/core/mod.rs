@@ -25,11 +25,11 @@ use crate::api::{Error, NamedBot};
 use crate::crypto::{HpkeSealer, Random};
 use crate::identity::{BotId, CommunityId};
 use crate::ids::LinkId;
+use crate::protocol::broadcast::PostDelivery;
 use crate::protocol::claims::Claims;
 use crate::protocol::commands::Commands;
 use crate::protocol::data::{EntryStore, Replica};
 use crate::protocol::link::ChannelBinding;
-use crate::protocol::link_table::limits::{MAX_UNPERSISTED_BYTES, MAX_UNPERSISTED_POSTS};
 use crate::protocol::link_table::{AcceptError, LinkPath, OutputQueueFull};
 use crate::protocol::membership::{
     Bootstrap, Invitation, InvitationOptions, InviteError, Membership, MembershipError, Token,
@@ -125,10 +125,7 @@ impl Core {
 
     pub(super) fn close_all_links(&mut self) {
         self.with_links(Links::close_all);
-        let is_confirmed = self.machines.heads.is_previous_run_confirmed();
-        self.machines
-            .broadcast
-            .persist_shutdown(self.now, is_confirmed);
+        self.save_post_cursors();
     }
 }
 
@@ -307,8 +304,11 @@ impl Core {
         self.with_links(Links::update_flow_control)
     }
 
-    pub(super) fn persist_cursors(&mut self) -> bool {
-        self.machines.broadcast.persist_cursors()
+    /// Returns `true` if the state machines have new work.
+    pub(super) fn release_posts(&mut self, has_subscriber: impl Fn(&PostDelivery) -> bool) -> bool {
+        self.machines
+            .broadcast
+            .release_posts(self.now.instant, has_subscriber)
     }
 
     pub(super) const fn set_deferred(&mut self, is_deferred: bool) {
@@ -449,24 +449,29 @@ impl Core {
         self.with_links(|links, cx| links.close_links_with(cx, peer));
     }
 
-    /// Returns `true` if a post has to wait for storage, the host, congested links (P-10) or the
-    /// author's rate limit (P-15).
+    /// Returns `true` if a post has to wait for a new incarnation to become durable (P-4), for the
+    /// host, for the links (P-10) or for the author's rate limit (P-15).
     pub(super) fn is_publish_blocked(&self) -> bool {
-        let broadcast = &self.machines.broadcast;
-        let (posts, bytes) = broadcast.unpersisted_posts();
-        posts >= MAX_UNPERSISTED_POSTS
-            || bytes >= MAX_UNPERSISTED_BYTES
+        let Machines {
+            broadcast, heads, ..
+        } = &self.machines;
+        !heads.is_incarnation_durable()
             || self.outbox.is_full()
-            || self.links.are_all_congested()
-            || broadcast.rate_limited_until(self.now.instant).is_some()
+            || broadcast.blocked_until(self.now.instant).is_some()
     }
 
     /// The caller has checked the lengths, and that publishing is not blocked.
     pub(super) fn publish(&mut self, topic: &str, body: &[u8]) {
-        let incarnation = self.machines.heads.version().incarnation;
-        self.machines
-            .broadcast
-            .publish(self.now, topic, body, incarnation);
+        let Machines {
+            broadcast, heads, ..
+        } = &mut self.machines;
+        let id = broadcast.publish(self.now, topic, body, heads.version().incarnation);
+        heads.set_last_post(id.seq);
+    }
+
+    /// Writes the delivery cursors that have passed posts without a subscription.
+    pub(super) fn save_post_cursors(&mut self) {
+        self.machines.broadcast.save();
     }
 
     pub(super) fn invite(

@@ -80,10 +80,7 @@ impl Core {
     }
 
     fn on_post(&mut self, link: LinkId, post: Post) -> Result<usize, PeerError> {
-        let (heads, broadcast) = (&self.machines.heads, &mut self.machines.broadcast);
-        let status = author_status(heads, &post.id().author);
-        let is_confirmed = heads.is_previous_run_confirmed();
-        match broadcast.handle_post(self.now, link, post, status, is_confirmed) {
+        match self.machines.broadcast.handle_post(self.now, link, post) {
             // P-6: only an invalid signature closes the link.
             PostVerdict::Forged => Err(PeerError::BadSignature),
             PostVerdict::New | PostVerdict::Duplicate | PostVerdict::NonMember => Ok(0),
@@ -262,7 +259,6 @@ impl Core {
             BroadcastAction::Persist { write, key, value } => {
                 self.persist(MachineId::Broadcast, write, key, value)
             }
-            BroadcastAction::Published(id) => self.machines.heads.set_last_post(id.seq),
             BroadcastAction::Deliver(delivery) => self.outbox.notify(match delivery {
                 PostDelivery::Post(post, link) => Event::Post { post, link },
                 PostDelivery::Gap { author, count } => Event::PostGap { author, count },
@@ -443,7 +439,6 @@ fn author_status(heads: &Heads, author: &BotId) -> Option<AuthorStatus> {
         incarnation,
         head_seq: seq,
         last_post: entry.head.state().last_post,
-        signed_at: entry.head.time(),
         age: entry.age,
     })
 }

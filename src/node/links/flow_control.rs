@@ -104,10 +104,6 @@ impl Links {
         was_blocked
     }
 
-    pub(in crate::node) fn are_all_congested(&self) -> bool {
-        self.table.all_congested()
-    }
-
     pub(in crate::node) fn probe_all(&mut self, now: Instant) {
         for id in self.table.ids_where(LinkEntry::is_open) {
             if let Some(link) = self.table.get_mut(id).and_then(LinkEntry::link_mut) {

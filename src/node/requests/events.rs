@@ -7,6 +7,7 @@ use crate::api;
 use crate::api::text::Notice;
 use crate::node::Event;
 use crate::node::core::Core;
+use crate::protocol::broadcast::PostDelivery;
 use crate::protocol::commands::CommandEvent;
 use crate::protocol::data::DataEvent;
 use crate::protocol::data::store::StoreEvent;
@@ -37,8 +38,10 @@ impl Requests {
                 self.connects.handle_link_down(cx, peer, reason, &message);
                 cx.report_link_down(peer, reason, message);
             }
-            Event::Post { post, .. } => self.topics.deliver_post(cx, &post),
-            Event::PostGap { author, count } => self.topics.deliver_gap(cx, author, count),
+            Event::Post { post, link } => self.topics.deliver(cx, PostDelivery::Post(post, link)),
+            Event::PostGap { author, count } => {
+                self.topics.deliver(cx, PostDelivery::Gap { author, count })
+            }
             Event::Membership(event) => self.handle_membership_event(core, *event),
             Event::Data(event) => self.handle_data_event(core, *event),
             Event::Command(event) => match *event {

@@ -223,7 +223,7 @@ fn backpressure_obstacle(core: &Core) -> Option<Instant> {
     if core.outbox().is_full() {
         return Some(now + OUTPUT_RETRY_INTERVAL);
     }
-    // Congestion of links or storage ends with an input.
-    let rate_limit = core.machines().broadcast.rate_limited_until(now);
-    Some(rate_limit.unwrap_or(now + Duration::MAX))
+    // A wait for storage ends with an input.
+    let deadline = core.machines().broadcast.blocked_until(now);
+    Some(deadline.unwrap_or(now + Duration::MAX))
 }

@@ -185,12 +185,19 @@ impl Requests {
         let cx = &mut RequestContext::new(core, &mut self.replies, &mut self.feed);
         cx.release_durable();
         self.readiness.advance(cx);
+        self.topics.advance(cx, &self.readiness);
         let released = self.held.release(core, &self.readiness, &self.stop);
         let has_released = !released.is_empty();
         for (id, request) in released {
             self.execute_and_answer(core, id, request);
         }
         has_released
+    }
+
+    /// Lets the received posts that are in order go to their subscriptions. Returns `true` if the
+    /// core has new work.
+    pub(super) fn release_posts(&self, core: &mut Core) -> bool {
+        core.release_posts(|delivery| self.topics.has_subscriber(delivery))
     }
 
     pub(super) fn wake_at(&self) -> Option<Instant> {

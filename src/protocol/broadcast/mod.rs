@@ -3,8 +3,8 @@
 //! There are two kinds of message, both signed by their author:
 //!
 //! - A [`Post`] goes to all members. Delivery is at most once and FIFO per author, also across
-//!   restarts, because the author's delivery cursor is persisted before the post is delivered.
-//!   Posts that are not delivered are reported as gaps.
+//!   crashes, because the author's delivery cursor is persisted before the post reaches a
+//!   subscription. Posts that are not delivered are reported as gaps.
 //! - An [`Envelope`] carries a command message or claims to one member or to all. Delivery is best
 //!   effort.
 //!
@@ -13,11 +13,10 @@
 //!
 //! The entry point is [`Broadcast`]. Rules S-1 to S-10 of the [network
 //! specification](crate::manual::network) define dissemination and envelopes. Rules P-2 to P-8,
-//! P-15, P-19 and P-20 of the [wire protocol](crate::manual::protocol) define posts.
+//! P-15 and P-19 of the [wire protocol](crate::manual::protocol) define posts.
 
 mod cursors;
 mod envelope;
-mod horizon;
 mod message;
 mod outgoing;
 mod persist;
@@ -38,10 +37,10 @@ use bytes::{Bytes, BytesMut};
 
 pub use cursors::DeliveryCursors;
 use envelope::EnvelopeState;
-use horizon::Horizon;
 pub use message::{Envelope, EnvelopeSeq, MAX_POST_BODY, MAX_TOPIC_LEN, Post, PostId};
 use outgoing::OutgoingPosts;
 pub(crate) use persist::BadStorageItem;
+use plumtree::ANNOUNCE_PERIOD;
 pub use plumtree::{MessageId, Plumtree, PlumtreeAction, PlumtreeMessage};
 pub(crate) use reorder::PostDelivery;
 pub(crate) use sequencer::PostVerdict;
@@ -53,12 +52,16 @@ use crate::ids::LinkId;
 use crate::macros::{debug, redacted_debug, trace};
 use crate::protocol::writes::WriteSequence;
 use crate::protocol::{OpenLink, StateMachine};
-use crate::time::{Instant, Now, UnixMillis};
+use crate::time::{Instant, Now};
 use crate::util::token_bucket::Rate;
 
 /// An envelope is dropped if its author has published more HEADs than this since signing it
 /// (S-7.2). Six take about half an hour, or a few seconds if the author's state changes constantly.
 const MAX_HEAD_LAG: u32 = 6;
+/// How long a change of the post counter or of a cursor may stay unsaved if no delivery depends on
+/// it. This is well below [`ANNOUNCE_PERIOD`], so after a crash the neighbours still have the posts
+/// beyond the stored cursors, and these are not reported as a gap.
+const SAVE_DELAY: Duration = Duration::from_secs(30);
 
 /// An output of [`Broadcast`]. The enum is exhaustive because the caller must handle every variant.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -80,8 +83,6 @@ pub(crate) enum BroadcastAction {
         /// Value of the storage item.
         value: Bytes,
     },
-    /// A post by this bot is now being broadcast, because its sequence number has been persisted.
-    Published(PostId),
     /// Deliver another member's post, or a gap in its posts, to the application.
     Deliver(PostDelivery),
     /// Deliver the body of an envelope that is addressed to this bot or to all members.
@@ -147,8 +148,6 @@ pub(crate) struct AuthorStatus {
     pub head_seq: u32,
     /// The sequence number of the author's latest post, or 0 if it has published none.
     pub last_post: u64,
-    /// When the HEAD was signed, by the author's clock.
-    pub signed_at: UnixMillis,
     /// The estimated time since the HEAD was signed.
     pub age: Duration,
 }
@@ -191,9 +190,8 @@ struct MemberLink {
 pub(crate) struct Broadcast {
     local_id: BotId,
     sequencer: PostSequencer,
-    horizon: Horizon,
-    /// `true` if storage holds the item that marks a graceful shutdown.
-    is_shutdown_stored: bool,
+    /// When this run began, if it began without stored state.
+    empty_start: Option<Instant>,
     plumtree: Plumtree,
     envelopes: EnvelopeState,
     author_rates: AuthorRates,
@@ -202,8 +200,13 @@ pub(crate) struct Broadcast {
     author_rate_limit: usize,
     links: BTreeMap<LinkId, MemberLink>,
     outgoing: OutgoingPosts,
-    /// Id of the pending storage write that saves the last accepted post of each author. Received
-    /// posts reach the application only after this write is durable.
+    /// The cursors that are ahead of the stored ones.
+    unsaved_cursors: DeliveryCursors,
+    /// The stored sequence number of this bot's next post, or `None` if there is none.
+    saved_next_seq: Option<u64>,
+    /// When to save the counter and the cursors, or `None` if they are saved.
+    save_at: Option<Instant>,
+    /// The write for which a batch of received posts waits.
     cursor_write: Option<u64>,
     writes: WriteSequence,
     stats: BroadcastStats,
@@ -244,17 +247,13 @@ impl Broadcast {
         limits: AuthorLimits,
         items: impl IntoIterator<Item = (Bytes, Bytes)>,
     ) -> Result<Self, BadStorageItem> {
-        let (shutdown, items): (Vec<_>, Vec<_>) = items
-            .into_iter()
-            .partition(|(key, _)| key == persist::SHUTDOWN_KEY);
-        let stored_shutdown = shutdown
-            .first()
-            .and_then(|(_, value)| persist::read_shutdown(&identity.id(), value));
-        let (counter, cursors) = persist::read(&identity.id(), items)?;
-        let counter = PostCounter::resume(counter, incarnation);
+        let (saved_next_seq, cursors) = persist::read(&identity.id(), items)?;
+        let counter = PostCounter {
+            incarnation,
+            next_seq: saved_next_seq.unwrap_or(1),
+        };
         let mut broadcast = Self {
-            horizon: Horizon::new(now, stored_shutdown),
-            is_shutdown_stored: !shutdown.is_empty(),
+            empty_start: saved_next_seq.is_none().then_some(now.instant),
             local_id: identity.id(),
             sequencer: PostSequencer::new(
                 crypto.clone(),
@@ -270,12 +269,16 @@ impl Broadcast {
             author_rate_limit: limits.messages,
             links: BTreeMap::new(),
             outgoing: OutgoingPosts::default(),
+            unsaved_cursors: DeliveryCursors::default(),
+            saved_next_seq,
+            save_at: None,
             cursor_write: None,
             writes: WriteSequence::default(),
             stats: BroadcastStats::default(),
             outbox: VecDeque::new(),
         };
-        broadcast.delete_shutdown_item();
+        // The counter shows the next run that its cursors are complete.
+        broadcast.save();
         Ok(broadcast)
     }
 
@@ -288,7 +291,6 @@ impl Broadcast {
         peer: BotId,
         rtt: Duration,
     ) {
-        self.delete_shutdown_item();
         self.plumtree.handle_link_up(now, link, rtt);
         self.links.insert(
             link,
@@ -297,6 +299,7 @@ impl Broadcast {
                 last_backlog_seq: 0,
             },
         );
+        self.push_pending(now, link);
         if self.outgoing.next_backlog(now, 0).is_some() {
             self.outbox.push_back(BroadcastAction::HasMessages(link));
         }
@@ -310,18 +313,8 @@ impl Broadcast {
 
     /// Validates a post received on `link` (P-6). A new post is forwarded and queued for delivery.
     ///
-    /// `status` is that of the post's author, if a HEAD of it is known. `is_previous_run_confirmed`
-    /// says whether neighbours have confirmed that this bot's stored state is its latest (H-13.3).
-    ///
     /// The caller must close the link if the result is [`PostVerdict::Forged`].
-    pub(crate) fn handle_post(
-        &mut self,
-        clocks: Now,
-        link: LinkId,
-        post: Post,
-        status: Option<AuthorStatus>,
-        is_previous_run_confirmed: bool,
-    ) -> PostVerdict {
+    pub(crate) fn handle_post(&mut self, clocks: Now, link: LinkId, post: Post) -> PostVerdict {
         let now = clocks.instant;
         let message_id = MessageId::from_signature(post.signature());
         let author = post.id().author;
@@ -339,15 +332,11 @@ impl Broadcast {
                     self.plumtree.ignore(now, message_id);
                 } else {
                     self.disseminate(now, Some(link), message_id, post.message());
-                    if self
-                        .horizon
-                        .admit(clocks, &post, status, is_previous_run_confirmed)
-                    {
-                        self.sequencer.reorder.insert(now, link, post);
-                    } else {
-                        // P-20: an earlier run may have delivered the post.
-                        trace!(?link, %author, "skipping post from before the horizon");
+                    if self.may_be_repeat(clocks, &post) {
+                        trace!(?link, %author, "skipping post from before the first start");
                         self.sequencer.reorder.skip(now, post);
+                    } else {
+                        self.sequencer.reorder.insert(now, link, post);
                     }
                 }
                 PostVerdict::New
@@ -471,40 +460,28 @@ impl Broadcast {
 
     /// Handles a Plumtree control message (GRAFT, PRUNE or IHAVE) received on `link`.
     pub(crate) fn handle_message(&mut self, now: Instant, link: LinkId, message: PlumtreeMessage) {
+        let is_graft = matches!(message, PlumtreeMessage::Graft { .. });
         self.plumtree.handle_message(now, link, message);
+        if is_graft {
+            self.push_pending(now, link);
+        }
     }
 
-    /// Runs the broadcast timers that are due at `now`, for out-of-order posts and for Plumtree.
-    /// Early or repeated calls are harmless.
+    /// Runs the broadcast timers that are due at `now`. Early or repeated calls are harmless.
     pub(crate) fn handle_timeout(&mut self, now: Instant) {
         self.sequencer.reorder.handle_timeout(now);
         self.plumtree.handle_timeout(now);
+        if self.save_at.is_some_and(|at| at <= now) {
+            self.save();
+        }
     }
 
     /// Handles confirmation that the write with id `write` and all earlier writes are durable.
     ///
-    /// Broadcasts the local posts and delivers the received posts that were waiting for those
-    /// writes.
-    pub(crate) fn handle_persisted(&mut self, now: Instant, write: u64) {
-        // P-4: a post is sent only after its sequence number is durable.
-        while let Some(post) = self.outgoing.pop_durable(now, write) {
-            self.outbox.push_back(BroadcastAction::Published(post.id()));
-            let message_id = MessageId::from_signature(post.signature());
-            self.disseminate(now, None, message_id, post.message());
-        }
-        // P-7: a post is delivered only after its author's cursor is durable.
-        if self.cursor_write.is_some_and(|pending| pending <= write) {
-            self.cursor_write = None;
-            for delivery in self.sequencer.reorder.finish_write() {
-                match delivery {
-                    PostDelivery::Post(..) => self.stats.posts += 1,
-                    PostDelivery::Gap { author, count } => {
-                        debug!(%author, count, "posts were not delivered");
-                        self.stats.skipped = self.stats.skipped.saturating_add(count);
-                    }
-                }
-                self.outbox.push_back(BroadcastAction::Deliver(delivery));
-            }
+    /// Delivers the received posts that were waiting for those writes.
+    pub(crate) fn handle_persisted(&mut self, write: u64) {
+        if self.cursor_write.take_if(|id| *id <= write).is_some() {
+            self.deliver_batch();
         }
     }
 
@@ -516,19 +493,21 @@ impl Broadcast {
     /// Replaces the set of members whose posts and envelopes are accepted.
     pub(crate) fn set_members(&mut self, members: Arc<BTreeSet<BotId>>) {
         self.envelopes.retain_members(&members);
-        self.horizon.retain_members(&members);
         self.sequencer.set_members(members);
     }
 
-    /// Marks a graceful shutdown in storage, which lets the next run deliver the posts that it
-    /// missed (P-20). Call this after all links are closed.
+    /// Writes the post counter and the delivery cursors that have changed.
     ///
-    /// `is_previous_run_confirmed` is as in [`handle_post`](Self::handle_post).
-    pub(crate) fn persist_shutdown(&mut self, now: Now, is_previous_run_confirmed: bool) {
-        self.persist_cursors();
-        let shutdown = self.horizon.shutdown(now, is_previous_run_confirmed);
-        self.persist(persist::shutdown_item(&self.local_id, shutdown));
-        self.is_shutdown_stored = true;
+    /// Call this before shutdown, and before a post that had no subscription is given to one.
+    pub(crate) fn save(&mut self) {
+        self.save_at = None;
+        let next_seq = self.sequencer.counter().next_seq;
+        if self.saved_next_seq.replace(next_seq) != Some(next_seq) {
+            self.persist(persist::counter_item(&self.local_id, next_seq));
+        }
+        for cursor in core::mem::take(&mut self.unsaved_cursors).iter() {
+            self.persist(persist::cursor_item(&self.local_id, cursor));
+        }
     }
 
     /// Returns the next broadcast action, or `None` if there is none.
@@ -555,29 +534,48 @@ impl Broadcast {
         Some(post)
     }
 
-    /// Starts one batched storage write that saves the last accepted post of each author, if any
-    /// has changed and no such write is pending.
+    /// Starts to deliver the posts and gaps that are in order, as one batch. If any of them
+    /// `has_subscriber`, the batch waits until its cursors are durable (P-7).
     ///
     /// Call this after processing each input. Returns `true` if there are actions to
     /// [`poll`](Self::poll).
-    pub(crate) fn persist_cursors(&mut self) -> bool {
-        for cursor in self.sequencer.reorder.begin_write() {
-            self.cursor_write = Some(self.persist(persist::cursor_item(&self.local_id, cursor)));
+    pub(crate) fn release_posts(
+        &mut self,
+        now: Instant,
+        has_subscriber: impl Fn(&PostDelivery) -> bool,
+    ) -> bool {
+        let cursors = self.sequencer.reorder.begin_batch();
+        if cursors.is_empty() {
+            return false;
         }
-        !self.outbox.is_empty()
+        for cursor in cursors {
+            self.unsaved_cursors.advance(cursor);
+        }
+        if self.sequencer.reorder.batch().any(has_subscriber) {
+            self.save();
+            self.cursor_write = Some(self.writes.last());
+        } else {
+            self.save_at.get_or_insert(now + SAVE_DELAY);
+            self.deliver_batch();
+        }
+        true
     }
 
     /// Returns when [`Broadcast::handle_timeout`] is next due, or `None` if no timer is running.
     #[must_use]
     pub(crate) fn wake_at(&self) -> Option<Instant> {
-        let deadlines = [self.sequencer.reorder.wake_at(), self.plumtree.wake_at()];
+        let deadlines = [
+            self.sequencer.reorder.wake_at(),
+            self.plumtree.wake_at(),
+            self.save_at,
+        ];
         deadlines.into_iter().flatten().min()
     }
 
-    /// Signs a post, which is broadcast once its sequence number is durable (P-4).
+    /// Signs and broadcasts a post.
     ///
     /// `topic` must not exceed [`MAX_TOPIC_LEN`] bytes, and `body` [`MAX_POST_BODY`] bytes.
-    /// `incarnation` is the incarnation in this bot's latest HEAD.
+    /// `incarnation` is that of this bot's HEADs, and must be durable (P-4).
     pub(crate) fn publish(
         &mut self,
         now: Now,
@@ -591,11 +589,10 @@ impl Broadcast {
         self.sequencer.raise_incarnation(incarnation);
         let post = self.sequencer.sign(now.wall, topic, body);
         let id = post.id();
-        let write = self.persist(persist::counter_item(
-            &self.local_id,
-            self.sequencer.counter(),
-        ));
-        self.outgoing.push(write, post);
+        self.save_at.get_or_insert(now.instant + SAVE_DELAY);
+        let message_id = MessageId::from_signature(post.signature());
+        self.disseminate(now.instant, None, message_id, post.message());
+        self.outgoing.push(now.instant, post);
         id
     }
 
@@ -646,28 +643,27 @@ impl Broadcast {
         self.sequencer.reorder.is_full()
     }
 
-    /// Returns the number and total body size in bytes of the local posts that are waiting for
-    /// storage.
-    #[must_use]
-    pub(crate) fn unpersisted_posts(&self) -> (usize, usize) {
-        self.outgoing.unpersisted()
-    }
-
-    /// Returns the number of durable local posts that have not been sent on any link.
+    /// Returns the number of local posts that have not been sent on any link.
     #[must_use]
     pub(crate) fn pending_posts(&self) -> usize {
         self.outgoing.unsent().len()
     }
 
-    /// Returns when this bot may publish again, or `None` if it is not rate limited.
+    /// Returns when this bot may publish again at the latest, or `None` if it may now. It waits for
+    /// its links to carry its earlier posts (P-10), and for its rate limit.
     ///
     /// Receivers enforce the per-author limit in fixed 10-second windows. Their windows are not
     /// aligned with ours, so one of theirs can overlap two of ours. We therefore send at most half
     /// of the limit per window, which keeps receivers from dropping our posts (P-15).
     #[must_use]
-    pub(crate) fn rate_limited_until(&self, now: Instant) -> Option<Instant> {
+    pub(crate) fn blocked_until(&self, now: Instant) -> Option<Instant> {
+        let backlog = self
+            .outgoing
+            .full_until(now)
+            .filter(|_| !self.links.is_empty());
         self.author_rates
             .limited_until(now, &self.local_id, self.author_rate_limit / 2)
+            .max(backlog)
     }
 
     /// Returns the cumulative broadcast counters.
@@ -698,20 +694,45 @@ impl Broadcast {
         self.plumtree.broadcast(now, from, message_id, bytes);
     }
 
-    /// Deletes the item that marks a graceful shutdown, so that no copy of the stored state has it
-    /// while this bot can receive posts (P-20).
-    fn delete_shutdown_item(&mut self) {
-        if core::mem::take(&mut self.is_shutdown_stored) {
-            self.persist((Bytes::from_static(persist::SHUTDOWN_KEY), Bytes::new()));
+    /// Returns `true` if this bot may have delivered `post` before it lost its stored state, and
+    /// the neighbours have merely announced it again (P-7.3).
+    fn may_be_repeat(&self, now: Now, post: &Post) -> bool {
+        let age = Duration::from_millis(now.wall.0.saturating_sub(post.time().0));
+        let uptime = self.empty_start.map(|start| now.instant.since(start));
+        // The wall clock counts whole milliseconds, so an age can be up to one too high.
+        uptime.is_some_and(|uptime| {
+            uptime < ANNOUNCE_PERIOD && age > uptime + Duration::from_millis(1)
+        })
+    }
+
+    /// Sends the posts that the application is waiting for on a link that has become eager.
+    /// Otherwise the next posts would overtake them, by more than receivers wait (P-10).
+    fn push_pending(&mut self, now: Instant, link: LinkId) {
+        let pending = self.outgoing.pending(now);
+        let mut ids: Vec<_> = pending
+            .map(|post| MessageId::from_signature(post.signature()))
+            .collect();
+        ids.reverse();
+        self.plumtree.push(link, &ids);
+    }
+
+    fn deliver_batch(&mut self) {
+        for delivery in self.sequencer.reorder.finish_batch() {
+            match delivery {
+                PostDelivery::Post(..) => self.stats.posts += 1,
+                PostDelivery::Gap { author, count } => {
+                    debug!(%author, count, "posts were not delivered");
+                    self.stats.skipped = self.stats.skipped.saturating_add(count);
+                }
+            }
+            self.outbox.push_back(BroadcastAction::Deliver(delivery));
         }
     }
 
-    /// Queues a write of a storage item, and returns the id of the write.
-    fn persist(&mut self, (key, value): (Bytes, Bytes)) -> u64 {
+    fn persist(&mut self, (key, value): (Bytes, Bytes)) {
         let write = self.writes.issue();
         self.outbox
             .push_back(BroadcastAction::Persist { write, key, value });
-        write
     }
 
     /// Routes an envelope towards its recipient (S-8).
@@ -852,8 +873,8 @@ impl StateMachine for Broadcast {
         self.handle_timeout(now.instant);
     }
 
-    fn handle_persisted(&mut self, now: Now, write: u64) {
-        self.handle_persisted(now.instant, write);
+    fn handle_persisted(&mut self, _: Now, write: u64) {
+        self.handle_persisted(write);
     }
 }
 

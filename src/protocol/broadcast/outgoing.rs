@@ -1,11 +1,11 @@
-//! Queues for local posts that are not durable yet or have not been sent yet.
+//! This bot's posts that no link has carried yet.
 
 use alloc::collections::BTreeMap;
+use core::time::Duration;
 
 use super::message::Post;
 use super::plumtree::ANNOUNCE_PERIOD;
 use crate::macros::debug;
-use crate::protocol::writes::AfterWrite;
 use crate::time::Instant;
 
 /// Maximum number of this bot's posts that may wait for their first transmission. Above it, the
@@ -13,36 +13,25 @@ use crate::time::Instant;
 const MAX_UNSENT: usize = 8_192;
 /// Maximum total body size of unsent local posts in bytes.
 const MAX_UNSENT_BYTES: usize = 512 * 1024;
+/// Size in bytes of the unsent posts at which the application has to wait (P-10).
+const MAX_PENDING_BYTES: usize = 64 * 1024;
+/// How long an unsent post counts towards [`MAX_PENDING_BYTES`]. A neighbour on a lazy link need
+/// never request it.
+const PENDING_PERIOD: Duration = Duration::from_secs(30);
 
-/// The queues that hold this bot's posts between publication and their first transmission.
+/// Holds this bot's posts between publication and their first transmission.
 #[derive(Default)]
 pub(super) struct OutgoingPosts {
-    /// The posts whose sequence numbers are not durable yet (P-4).
-    unpersisted: AfterWrite<Post>,
-    unpersisted_bytes: usize,
-    /// This bot's posts that are ready to send but have not gone out on any link, by sequence
-    /// number, each with the time at which it became ready.
+    /// The posts by sequence number, each with the time of its publication.
     unsent: BTreeMap<u64, (Instant, Post)>,
     unsent_bytes: usize,
 }
 
 impl OutgoingPosts {
-    /// Queues a post that may be sent once the write with id `write` is durable.
-    pub(super) fn push(&mut self, write: u64, post: Post) {
-        self.unpersisted_bytes += post.body().len();
-        self.unpersisted.push(write, post);
-    }
-
-    /// Releases this bot's oldest post that is waiting for storage, and returns it, if the id of
-    /// the storage write that it waits for is at most `durable`.
-    ///
-    /// The post is retained until [`Self::mark_sent`] is called or the limits for unsent posts
-    /// evict it.
-    pub(super) fn pop_durable(&mut self, now: Instant, durable: u64) -> Option<Post> {
-        let post = self.unpersisted.pop(durable)?;
-        self.unpersisted_bytes -= post.body().len();
+    /// Retains `post` until [`Self::mark_sent`] is called or the limits evict it.
+    pub(super) fn push(&mut self, now: Instant, post: Post) {
         self.unsent_bytes += post.body().len();
-        self.unsent.insert(post.id().seq, (now, post.clone()));
+        self.unsent.insert(post.id().seq, (now, post));
         while (self.unsent.len() > MAX_UNSENT || self.unsent_bytes > MAX_UNSENT_BYTES)
             && let Some((_, (_, evicted))) = self.unsent.pop_first()
         {
@@ -52,7 +41,6 @@ impl OutgoingPosts {
             );
             self.unsent_bytes -= evicted.body().len();
         }
-        Some(post)
     }
 
     /// Removes the post with sequence number `seq` from the unsent posts.
@@ -71,13 +59,30 @@ impl OutgoingPosts {
             .map(|(_, (_, post))| post)
     }
 
-    /// Returns the number and total body size in bytes of the posts that are waiting for storage.
-    pub(super) fn unpersisted(&self) -> (usize, usize) {
-        (self.unpersisted.len(), self.unpersisted_bytes)
+    /// Returns until when the recent posts amount to [`MAX_PENDING_BYTES`] if none is sent, or
+    /// `None` if they do not.
+    pub(super) fn full_until(&self, now: Instant) -> Option<Instant> {
+        let mut bytes = 0;
+        let (published_at, _) = self.unsent.values().rev().find(|(_, post)| {
+            bytes += post.message().len();
+            bytes >= MAX_PENDING_BYTES
+        })?;
+        Some(*published_at + PENDING_PERIOD).filter(|until| *until > now)
     }
 
-    /// Iterates over this bot's posts that are ready to send but have not gone out on any link,
-    /// oldest first.
+    /// Iterates over the recent posts, newest first. A bot with links has less than twice
+    /// [`MAX_PENDING_BYTES`] of them, and only that many are returned.
+    pub(super) fn pending(&self, now: Instant) -> impl Iterator<Item = &Post> {
+        let mut bytes = 0;
+        let posts = self.unsent.values().rev();
+        posts.map_while(move |(published_at, post)| {
+            let is_pending = bytes < 2 * MAX_PENDING_BYTES && now < *published_at + PENDING_PERIOD;
+            bytes += post.message().len();
+            is_pending.then_some(post)
+        })
+    }
+
+    /// Iterates over the posts, oldest first.
     pub(super) fn unsent(&self) -> impl ExactSizeIterator<Item = &Post> {
         self.unsent.values().map(|(_, post)| post)
     }

@@ -1,57 +1,37 @@
 //! Persistence of the broadcast protocol's state: the sequence number of this bot's next post,
-//! the id of the last post accepted from each author, and the time of a graceful shutdown.
+//! and the delivery cursors.
 
 use alloc::string::String;
 
 use bytes::Bytes;
 
 use super::cursors::DeliveryCursors;
-use super::horizon::Shutdown;
 use super::message::PostId;
-use super::sequencer::PostCounter;
 use crate::identity::BotId;
 use crate::storage::{self, ItemError};
-use crate::wire::{Codec, struct_codec};
+use crate::wire::Codec;
 
-/// Storage key of the local [`PostCounter`].
+/// Storage key of the sequence number of this bot's next post.
 const COUNTER_KEY: &[u8] = b"posts/counter";
 /// Storage key prefix for the id of each author's last accepted post. The first 16 bytes of the
 /// author's id follow it.
 const CURSOR_PREFIX: &str = "posts/cursor/";
 
-/// Storage key of the [`Shutdown`] item, which exists only while the bot is stopped.
-pub(super) const SHUTDOWN_KEY: &[u8] = b"posts/shutdown";
-
 /// The key and value of a storage item.
 pub(super) type KeyValue = (Bytes, Bytes);
-
-struct_codec!(PostCounter {
-    incarnation,
-    next_seq
-});
-struct_codec!(Shutdown { at, horizon_age_ms });
 
 fn item(local_id: &BotId, key: Bytes, body: &impl Codec) -> KeyValue {
     let value = storage::encode_item(local_id, &key, &body.encoded());
     (key, value)
 }
 
-pub(super) fn counter_item(local_id: &BotId, counter: PostCounter) -> KeyValue {
-    item(local_id, Bytes::from_static(COUNTER_KEY), &counter)
+pub(super) fn counter_item(local_id: &BotId, next_seq: u64) -> KeyValue {
+    item(local_id, Bytes::from_static(COUNTER_KEY), &next_seq)
 }
 
 pub(super) fn cursor_item(local_id: &BotId, last: PostId) -> KeyValue {
     let key = storage::item_key(CURSOR_PREFIX, &last.author.as_bytes()[..16]);
     item(local_id, key, &last)
-}
-
-pub(super) fn shutdown_item(local_id: &BotId, shutdown: Shutdown) -> KeyValue {
-    item(local_id, Bytes::from_static(SHUTDOWN_KEY), &shutdown)
-}
-
-/// Decodes the value of a [`shutdown_item`], or returns `None` if it is corrupted.
-pub(super) fn read_shutdown(local_id: &BotId, value: &Bytes) -> Option<Shutdown> {
-    storage::decode_item_as(local_id, SHUTDOWN_KEY, value).ok()
 }
 
 /// The key of a storage item that could not be restored, and the cause of the failure.
@@ -60,19 +40,18 @@ pub(crate) type BadStorageItem = (String, ItemError);
 /// Restores this bot's post counter and the id of each author's last accepted post from storage
 /// items, ignoring unrelated keys.
 ///
-/// The counter is `None` if no post was ever published.
+/// The counter is `None` at the first start, and after the loss of the stored state.
 pub(super) fn read(
     local_id: &BotId,
     items: impl IntoIterator<Item = KeyValue>,
-) -> Result<(Option<PostCounter>, DeliveryCursors), BadStorageItem> {
+) -> Result<(Option<u64>, DeliveryCursors), BadStorageItem> {
     let (mut counter, mut cursors) = (None, DeliveryCursors::default());
     for (key, value) in items {
         let bad = |reason| (String::from_utf8_lossy(&key).into_owned(), reason);
         if key == COUNTER_KEY {
-            let stored: PostCounter =
-                storage::decode_item_as(local_id, &key, &value).map_err(bad)?;
+            let stored: u64 = storage::decode_item_as(local_id, &key, &value).map_err(bad)?;
             // Sequence numbers start at 1 and cannot realistically reach 2^63.
-            if !(1..1 << 63).contains(&stored.next_seq) {
+            if !(1..1 << 63).contains(&stored) {
                 return Err(bad(ItemError::Corrupted));
             }
             counter = Some(stored);
@@ -95,10 +74,7 @@ mod tests {
     #[test]
     fn own_post_counter_and_last_delivered_post_ids_round_trip_through_storage() {
         let [local_id, other] = ids();
-        let counter = PostCounter {
-            incarnation: 7,
-            next_seq: 9,
-        };
+        let counter = 9;
         let last = PostId {
             author: other,
             incarnation: 3,
@@ -127,13 +103,7 @@ mod tests {
             (1 << 63, false),
             (u64::MAX, false),
         ] {
-            let item = counter_item(
-                &local_id,
-                PostCounter {
-                    incarnation: 7,
-                    next_seq,
-                },
-            );
+            let item = counter_item(&local_id, next_seq);
             assert_eq!(read(&local_id, [item]).is_ok(), is_accepted, "{next_seq}");
         }
     }
@@ -141,13 +111,7 @@ mod tests {
     #[test]
     fn storage_item_that_is_corrupted_or_from_another_bot_is_rejected() {
         let [local_id, other] = ids();
-        let (key, value) = counter_item(
-            &local_id,
-            PostCounter {
-                incarnation: 7,
-                next_seq: 9,
-            },
-        );
+        let (key, value) = counter_item(&local_id, 9);
         for offset in 0..value.len() {
             let expected = Err(("posts/counter".into(), ItemError::Corrupted));
             assert_eq!(

@@ -1,5 +1,4 @@
-//! The reorder buffer, which delivers each author's posts in order. A post is delivered only after
-//! storage has marked it as delivered, so a crash cannot repeat it (P-7). Every post that a cursor
+//! The reorder buffer, which releases each author's posts in order (P-7). Every post that a cursor
 //! passes without delivering it is reported in a gap (P-19).
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -58,14 +57,14 @@ pub(crate) enum PostDelivery {
 }
 
 impl PostDelivery {
-    const fn author(&self) -> BotId {
+    pub(crate) const fn author(&self) -> BotId {
         match self {
             Self::Post(post, _) => post.id().author,
             Self::Gap { author, .. } => *author,
         }
     }
 
-    fn body_len(&self) -> usize {
+    pub(crate) fn body_len(&self) -> usize {
         match self {
             Self::Post(post, _) => post.body().len(),
             Self::Gap { .. } => 0,
@@ -122,8 +121,8 @@ struct AuthorGap {
 
 /// Per-author FIFO reorder buffer for received posts (P-7).
 ///
-/// Holds each post until its author's earlier posts have arrived or timed out, and then until
-/// storage has durably marked it as delivered.
+/// Holds each post until its author's earlier posts have arrived or timed out, and then
+/// releases it in a batch, so that one write of the cursors can cover many posts.
 pub struct ReorderBuffer {
     pub(super) cursors: DeliveryCursors,
     /// Posts that are waiting for an earlier post of the same author.
@@ -133,11 +132,10 @@ pub struct ReorderBuffer {
     reported: BTreeMap<BotId, ReportedPost>,
     /// A time at or before the earliest deadline in `reported`, or `None` if that is empty.
     reported_due_at: Option<Instant>,
-    /// Posts and gaps that are in order, and will be delivered once a storage write has durably
-    /// marked them as delivered.
+    /// Posts and gaps that are in order, and have not been delivered.
     ready: VecDeque<PostDelivery>,
     ready_usage: Usage,
-    /// Number of posts at the front of `ready` that the in-flight storage write marks as delivered.
+    /// Number of posts at the front of `ready` that belong to the current batch.
     in_flight: usize,
 }
 
@@ -173,14 +171,13 @@ impl ReorderBuffer {
     /// Buffers a post that was classified as [new](super::PostVerdict::New) and arrived on link
     /// `from`.
     ///
-    /// [`ReorderBuffer::finish_write`] yields the post once it is in order and durably marked as
-    /// delivered.
+    /// [`ReorderBuffer::finish_batch`] yields the post once it is in order.
     pub fn insert(&mut self, now: Instant, from: LinkId, post: Post) {
         self.buffer(now, Some(from), post);
     }
 
     /// Buffers a [new](super::PostVerdict::New) post that may have been delivered in an earlier run
-    /// (P-20). It takes its place in its author's order, but is reported as a gap.
+    /// (P-7.3). It takes its place in its author's order, but is reported as a gap.
     pub fn skip(&mut self, now: Instant, post: Post) {
         self.buffer(now, None, post);
     }
@@ -279,13 +276,12 @@ impl ReorderBuffer {
             .min()
     }
 
-    /// Starts a storage write that marks all received in-order posts as delivered. Returns the data
-    /// to persist: the id of each author's latest such post.
+    /// Makes all posts and gaps that are in order the current batch, and returns the cursors of
+    /// their authors.
     ///
-    /// Returns an empty list if no post is ready or a write is already in flight. The next write
-    /// then covers all posts that arrived in the meantime.
-    #[must_use = "posts are not delivered until these cursors are persisted"]
-    pub fn begin_write(&mut self) -> Vec<PostId> {
+    /// Returns an empty list if there are none, or if the previous batch is not finished.
+    #[must_use = "these cursors must be persisted"]
+    pub fn begin_batch(&mut self) -> Vec<PostId> {
         if self.in_flight > 0 || self.ready.is_empty() {
             return Vec::new();
         }
@@ -297,10 +293,14 @@ impl ReorderBuffer {
             .collect()
     }
 
-    /// Completes the write started by [`ReorderBuffer::begin_write`], and yields the posts and gaps
-    /// to deliver.
+    /// Iterates over the current batch.
+    pub(super) fn batch(&self) -> impl Iterator<Item = &PostDelivery> {
+        self.ready.range(..self.in_flight)
+    }
+
+    /// Ends the current batch, and yields its posts and gaps.
     #[must_use = "these posts are yielded only once"]
-    pub(crate) fn finish_write(&mut self) -> impl Iterator<Item = PostDelivery> {
+    pub(crate) fn finish_batch(&mut self) -> impl Iterator<Item = PostDelivery> {
         let usage = &mut self.ready_usage;
         self.ready
             .drain(..mem::take(&mut self.in_flight))
@@ -386,8 +386,7 @@ impl ReorderBuffer {
         }
     }
 
-    /// Makes a post its author's last accepted post, and queues it for delivery after the next
-    /// storage write.
+    /// Makes a post its author's last accepted post, and queues it for the next batch.
     fn mark_ready(&mut self, ReceivedPost { post, from, .. }: ReceivedPost) {
         let skipped = self.missing_before(&post) + u64::from(from.is_none());
         self.cursors.advance(post.id());
@@ -400,8 +399,7 @@ impl ReorderBuffer {
         }
     }
 
-    /// Queues a gap for delivery after the next storage write, merged with a preceding one if
-    /// possible.
+    /// Queues a gap for the next batch, merged with a preceding one if possible.
     fn push_gap(&mut self, author: BotId, count: u64) {
         if self.ready.len() > self.in_flight
             && let Some(PostDelivery::Gap {

@@ -12,7 +12,7 @@ use crate::identity::{BotId, CommunityId, Identity};
 use crate::macros::redacted_debug;
 use crate::time::UnixMillis;
 
-/// The persistent state that keeps this bot from signing two posts with the same id (P-4).
+/// The numbers in the id of this bot's next post (P-3).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PostCounter {
     /// The incarnation number, which increases with every restart, that this bot puts in new posts.
@@ -20,22 +20,6 @@ pub struct PostCounter {
     pub incarnation: u64,
     /// The sequence number of the next local post.
     pub next_seq: u64,
-}
-
-impl PostCounter {
-    /// Returns the counter with which this bot numbers its posts after starting with the
-    /// incarnation number `incarnation`. It continues from `last`, the counter stored by the
-    /// previous run (P-3).
-    #[must_use]
-    pub fn resume(last: Option<Self>, incarnation: u64) -> Self {
-        let (min_incarnation, next_seq) = last.map_or((0, 1), |last| {
-            (last.incarnation.saturating_add(1), last.next_seq)
-        });
-        Self {
-            incarnation: min_incarnation.max(incarnation),
-            next_seq,
-        }
-    }
 }
 
 /// The result of validating a received post (P-6).
@@ -111,8 +95,7 @@ impl PostSequencer {
         }
     }
 
-    /// Numbers and signs a post. The caller must persist [`PostSequencer::counter`] before sending
-    /// it (P-4).
+    /// Numbers and signs a post.
     ///
     /// `time` is the wall clock. `topic` must not exceed [`MAX_TOPIC_LEN`](super::MAX_TOPIC_LEN)
     /// bytes.
@@ -155,7 +138,7 @@ impl PostSequencer {
         }
     }
 
-    /// Returns the post counter, which must be durable before any published post is sent.
+    /// Returns the numbers in the id of this bot's next post.
     #[must_use]
     pub const fn counter(&self) -> PostCounter {
         self.counter

@@ -33,11 +33,11 @@ fn post_of(delivery: PostDelivery) -> Option<Post> {
 /// the negated size of each gap.
 fn posts_and_gaps(sequencer: &mut PostSequencer) -> Vec<i128> {
     let mut all = Vec::new();
-    while !sequencer.reorder.begin_write().is_empty() {
+    while !sequencer.reorder.begin_batch().is_empty() {
         all.extend(
             sequencer
                 .reorder
-                .finish_write()
+                .finish_batch()
                 .map(|delivery| match delivery {
                     PostDelivery::Post(post, _) => i128::from(post.id().seq),
                     PostDelivery::Gap { count, .. } => -i128::from(count),
@@ -94,11 +94,11 @@ const fn at(second: u64) -> Instant {
 /// delivered.
 fn delivered(sequencer: &mut PostSequencer) -> Vec<Bytes> {
     let mut all = Vec::new();
-    while !sequencer.reorder.begin_write().is_empty() {
+    while !sequencer.reorder.begin_batch().is_empty() {
         all.extend(
             sequencer
                 .reorder
-                .finish_write()
+                .finish_batch()
                 .filter_map(post_of)
                 .map(|post| post.body()),
         );
@@ -118,12 +118,12 @@ fn drain(broadcast: &mut Broadcast, now: Instant) -> [Vec<Bytes>; 2] {
     let (mut sent, mut delivered) = (Vec::new(), Vec::new());
     loop {
         let mut action = broadcast.poll();
-        if action.is_none() && broadcast.persist_cursors() {
+        if action.is_none() && broadcast.release_posts(now, |_| true) {
             action = broadcast.poll();
         }
         let Some(action) = action else { break };
         match action {
-            BroadcastAction::Persist { write, .. } => broadcast.handle_persisted(now, write),
+            BroadcastAction::Persist { write, .. } => broadcast.handle_persisted(write),
             BroadcastAction::Plumtree(PlumtreeAction::Forward { bytes, .. }) => sent.push(bytes),
             BroadcastAction::Deliver(PostDelivery::Post(post, _)) => delivered.push(post.body()),
             _ => {}
@@ -163,8 +163,6 @@ fn published_post_is_delivered_to_peer() {
                 clocks(1),
                 LinkId(1),
                 Post::decode(bytes).expect("valid post"),
-                None,
-                false
             ),
             PostVerdict::New
         );
@@ -204,6 +202,22 @@ fn flushing_own_posts_sends_each_in_full_once_to_lazy_plumtree_peer() {
         forwarded.len()
     });
     assert_eq!(forwarded, [0, 1, 0]);
+}
+
+#[test]
+fn author_waits_for_lazy_peer_to_request_its_posts_but_not_forever() {
+    let [own, other] = [1, 2].map(|seed| Identity::from_seed([seed; 32]));
+    let (crypto, community) = (Arc::new(RustCrypto), CommunityId::from_name("test"));
+    let mut broadcast = Broadcast::new(clocks(0), crypto, &own, community, 1, LIMITS);
+    for second in [1, 2] {
+        broadcast.publish(clocks(second), "", &[7; 40_000], 1);
+    }
+    assert_eq!(broadcast.blocked_until(at(2)), None, "there is no link");
+    broadcast.handle_link_up(at(2), LinkId(1), other.id(), Duration::from_millis(10));
+    let deadlines = [2, 31].map(|second| broadcast.blocked_until(at(second)));
+    assert_eq!(deadlines, [Some(at(31)), None]);
+    broadcast.handle_post_sent(1);
+    assert_eq!(broadcast.blocked_until(at(2)), None);
 }
 
 #[test]
@@ -293,28 +307,28 @@ fn post_is_delivered_only_after_being_durably_marked_as_delivered() {
     let (mut ann, mut bob) = (sequencer(1, &[1, 2]), sequencer(2, &[1, 2]));
     let posts = publish_many(&mut ann, 100);
     receive(&mut bob, 0, &posts[0]);
-    assert_eq!(bob.reorder.begin_write(), [posts[0].id()]);
+    assert_eq!(bob.reorder.begin_batch(), [posts[0].id()]);
     // The remaining posts arrive while the first write is in flight.
     for post in &posts[1..] {
         receive(&mut bob, 0, post);
     }
-    assert_eq!(bob.reorder.begin_write(), []);
+    assert_eq!(bob.reorder.begin_batch(), []);
     assert_eq!(
-        bob.reorder.finish_write().collect::<Vec<_>>(),
+        bob.reorder.finish_batch().collect::<Vec<_>>(),
         [PostDelivery::Post(posts[0].clone(), LinkId(7))]
     );
-    assert_eq!(bob.reorder.begin_write(), [posts[99].id()]);
+    assert_eq!(bob.reorder.begin_batch(), [posts[99].id()]);
     assert_eq!(
         bob.reorder
-            .finish_write()
+            .finish_batch()
             .filter_map(post_of)
             .collect::<Vec<_>>(),
         posts[1..]
     );
     assert_eq!(
         (
-            bob.reorder.begin_write(),
-            bob.reorder.finish_write().count()
+            bob.reorder.begin_batch(),
+            bob.reorder.finish_batch().count()
         ),
         (Vec::new(), 0)
     );
@@ -442,24 +456,14 @@ fn post_ids_stay_unique_after_restart_or_rollback() {
         incarnation,
         next_seq,
     };
-    assert_eq!(PostCounter::resume(None, 500), counter(500, 1));
-    assert_eq!(
-        PostCounter::resume(Some(counter(500, 8)), 600),
-        counter(600, 8)
-    );
-    assert_eq!(
-        PostCounter::resume(Some(counter(500, 8)), 400),
-        counter(501, 8),
-        "the incarnation should increase even if the clock went back"
-    );
     let (mut ann, mut bob) = (sequencer(1, &[1, 2]), sequencer(2, &[1, 2]));
     let old = publish_many(&mut ann, 5);
     for post in &old {
         receive(&mut bob, 0, post);
     }
     // Restart from a backup taken after two posts, then without any state. Both produce new ids.
-    for (last, second) in [(Some(counter(1, 3)), 700), (None, 800)] {
-        ann.counter = PostCounter::resume(last, second);
+    for restored in [counter(700, 3), counter(800, 1)] {
+        ann.counter = restored;
         ann.signed = 0;
         for post in publish_many(&mut ann, 3) {
             receive(&mut bob, 0, &post);

@@ -260,7 +260,7 @@ impl Heads {
     }
 
     /// Publishes a HEAD if the wall clock was set from `previous` to a noticeably different time
-    /// (H-3.1). Other members date this bot's posts by the time in its latest HEAD (P-20).
+    /// (H-3.1). Other members compare their clocks with the time in this bot's latest HEAD.
     pub(crate) fn handle_clock_set(&mut self, now: Now, previous: UnixMillis) {
         self.advance_time(now);
         self.local.is_changed |= now.wall.0.abs_diff(previous.0) > Self::MAX_SILENT_CLOCK_STEP_MS;

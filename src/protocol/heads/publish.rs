@@ -69,11 +69,6 @@ pub(super) struct LocalHead {
     /// number (H-2.2).
     pub(super) is_durable: bool,
     started_at: Instant,
-    /// The last version that this bot signed according to its stored state, or `None` if there is
-    /// none or a neighbour has shown a later one.
-    previous: Option<HeadVersion>,
-    /// `true` once a neighbour has shown a HEAD of the run that wrote the stored state.
-    is_previous_run_confirmed: bool,
     /// The versions that this bot never signed, according to its stored state. Receiving an own
     /// HEAD with such a version proves a rollback.
     ///
@@ -128,8 +123,6 @@ impl LocalHead {
             version,
             is_durable: false,
             started_at: now.instant,
-            previous,
-            is_previous_run_confirmed: false,
             unknown_ranges,
             detection_ends_at: None,
             rollback_detected,
@@ -137,22 +130,6 @@ impl LocalHead {
             publish_at: now.instant,
             rate_limited_until: now.instant,
             reported_duplicate: 0,
-        }
-    }
-
-    /// Compares the stored state with the version of one of this bot's own HEADs that a neighbour
-    /// holds (H-13.3).
-    pub(super) fn check_continuity(&mut self, version: HeadVersion) {
-        let Some(previous) = self.previous else {
-            return;
-        };
-        // The HEAD after the persisted one may have been sent before its write was durable.
-        if version.incarnation == previous.incarnation
-            && version.seq <= previous.seq.saturating_add(1)
-        {
-            self.is_previous_run_confirmed = true;
-        } else if version > previous && version.incarnation != self.version.incarnation {
-            self.previous = None;
         }
     }
 
@@ -267,10 +244,9 @@ impl Heads {
         }
     }
 
-    /// Returns `true` if a neighbour holds a HEAD of the run that wrote this bot's stored state,
-    /// and none has shown a HEAD of a later run (H-13.3).
-    pub(crate) const fn is_previous_run_confirmed(&self) -> bool {
-        self.local.previous.is_some() && self.local.is_previous_run_confirmed
+    /// Returns `true` once no restart can reuse the current incarnation (H-2.2).
+    pub(crate) const fn is_incarnation_durable(&self) -> bool {
+        self.local.is_durable
     }
 
     /// Checks whether a received HEAD signed by this bot has a version that the bot does not

@@ -82,7 +82,6 @@ impl Heads {
             };
             let version = relayed.head.version();
             if self.table.member(index) == Some(self.local_id) {
-                self.local.check_continuity(version);
                 self.check_for_rollback(&relayed.head)?;
                 if version < self.local.version {
                     trace!(?from, "dropping superseded own HEAD");

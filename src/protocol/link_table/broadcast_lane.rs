@@ -10,7 +10,7 @@
 use alloc::collections::BTreeMap;
 use core::time::Duration;
 
-use super::limits::{BROADCAST_QUEUE_MAX_BYTES, QUEUE_HIGH_BYTES};
+use super::limits::BROADCAST_QUEUE_MAX_BYTES;
 use super::send_queue::QueuedMessage;
 use crate::identity::BotId;
 use crate::time::Instant;
@@ -19,6 +19,8 @@ use crate::wire::{CborReader, MessageKind};
 /// The longest hold after a ledger message. It covers a round trip through full socket buffers on
 /// the slowest supported path (P-14).
 const MAX_HOLD: Duration = Duration::from_secs(60);
+/// How much each flow can still send after a hold has begun.
+const BYTES_BEFORE_HOLD: u64 = 32 * 1024;
 
 /// The author of a post or envelope, or `None` for the Plumtree messages of this bot.
 type Flow = Option<BotId>;
@@ -38,8 +40,6 @@ pub(super) struct BroadcastLane {
     /// The start tag of the message that was sent last.
     current_tag: u64,
     bytes: usize,
-    /// The part of `bytes` that this bot's own posts take, which are those with a receipt.
-    own_bytes: usize,
     /// When the lane was last empty, or `None` if it is.
     backlog_since: Option<Instant>,
     hold: Option<Hold>,
@@ -50,10 +50,6 @@ impl BroadcastLane {
         self.bytes
     }
 
-    pub(super) const fn own_bytes(&self) -> usize {
-        self.own_bytes
-    }
-
     /// If the lane overflows, this drops the newest messages of the flow that has most waiting.
     pub(super) fn push(&mut self, now: Instant, message: QueuedMessage) {
         let (flow, len) = (author(&message.bytes), message.bytes.len());
@@ -61,13 +57,12 @@ impl BroadcastLane {
         let tag = self.current_tag.max(*next_tag);
         *next_tag = tag + len as u64;
         self.bytes += len;
-        self.own_bytes += message.receipt.map_or(0, |_| len);
         self.backlog_since.get_or_insert(now);
         self.messages.insert((tag, flow), message);
         while self.bytes > BROADCAST_QUEUE_MAX_BYTES
             && let Some(((tag, flow), dropped)) = self.messages.pop_last()
         {
-            self.deduct(&dropped);
+            self.bytes -= dropped.bytes.len();
             self.next_tags.insert(flow, tag);
         }
     }
@@ -84,7 +79,7 @@ impl BroadcastLane {
         }
         let ((tag, _), message) = self.messages.pop_first()?;
         self.current_tag = tag;
-        self.deduct(&message);
+        self.bytes -= message.bytes.len();
         if self.messages.is_empty() {
             *self = Self::default();
         }
@@ -95,7 +90,7 @@ impl BroadcastLane {
     /// burst thus causes only a short hold.
     pub(super) fn hold(&mut self, now: Instant) {
         if let Some(since) = self.backlog_since {
-            let first_held = self.current_tag + QUEUE_HIGH_BYTES as u64;
+            let first_held = self.current_tag + BYTES_BEFORE_HOLD;
             self.hold = Some(Hold {
                 tag: self.hold.as_ref().map_or(first_held, |hold| hold.tag),
                 until: now + now.since(since).min(MAX_HOLD),
@@ -109,11 +104,6 @@ impl BroadcastLane {
 
     pub(super) fn end_expired_hold(&mut self, now: Instant) {
         self.hold.take_if(|hold| hold.until <= now);
-    }
-
-    fn deduct(&mut self, message: &QueuedMessage) {
-        self.bytes -= message.bytes.len();
-        self.own_bytes -= message.receipt.map_or(0, |_| message.bytes.len());
     }
 }
 

@@ -11,9 +11,7 @@ use crate::util::token_bucket::Rate;
 pub(crate) const DIAL_TIMEOUT: Duration = Duration::from_secs(30);
 /// Number of encrypted bytes per link that may await the host's confirmation of a write.
 pub const SEND_WINDOW_BYTES: usize = 32 * 1024;
-/// Size of this bot's posts in a link's queue above which the link is congested.
-pub(crate) const QUEUE_HIGH_BYTES: usize = 32 * 1024;
-/// Size of a link's queue below which congestion ends, and state machines are asked for more.
+/// Size of a link's queue below which state machines are asked for more.
 pub(crate) const QUEUE_LOW_BYTES: usize = 8 * 1024;
 /// Size of a link's queued messages other than broadcasts above which the link is closed.
 pub(crate) const QUEUE_MAX_BYTES: usize = 1024 * 1024;
@@ -25,11 +23,6 @@ pub const BROADCAST_QUEUE_MAX_BYTES: usize = 8 << 20;
 pub(crate) const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// Number of bytes that a link with queued messages must write in each [`STALL_TIMEOUT`].
 pub(crate) const STALL_MIN_BYTES: usize = 16 * 1024;
-/// Number of this bot's posts that may wait for storage. Further ones are held.
-pub(crate) const MAX_UNPERSISTED_POSTS: usize = 1024;
-/// Size of this bot's posts that may wait for storage. They are sent together when the write
-/// completes, so they must fit into the send queues.
-pub(crate) const MAX_UNPERSISTED_BYTES: usize = 256 * 1024;
 
 /// Limits on the memory, connections and CPU time that peers can make a node use.
 ///

@@ -116,13 +116,6 @@ impl LinkTable {
             .collect()
     }
 
-    /// Iterates over the open links with members.
-    fn open_member_links(&self) -> impl Iterator<Item = &LinkEntry> {
-        self.iter()
-            .map(|(_, entry)| entry)
-            .filter(|entry| entry.is_open() && entry.is_member_link())
-    }
-
     /// Returns the earliest link deadline, or `None` if there is none.
     pub(crate) fn wake_at(&self) -> Option<Instant> {
         self.deadlines.earliest()
@@ -131,12 +124,6 @@ impl LinkTable {
     /// Returns the links whose deadline has been reached.
     pub(crate) fn due(&self, now: Instant) -> impl Iterator<Item = LinkId> {
         self.deadlines.due(now)
-    }
-
-    /// Returns `true` if there is an open link with a member, and all such links are congested.
-    pub(crate) fn all_congested(&self) -> bool {
-        let mut links = self.open_member_links().peekable();
-        links.peek().is_some() && links.all(|entry| entry.send_queue.congested)
     }
 
     /// Returns the number of inbound streams whose handshake has not completed.

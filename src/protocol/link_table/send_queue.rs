@@ -11,9 +11,7 @@ use core::time::Duration;
 use bytes::Bytes;
 
 use super::broadcast_lane::BroadcastLane;
-use super::limits::{
-    QUEUE_HIGH_BYTES, QUEUE_LOW_BYTES, SEND_WINDOW_BYTES, STALL_MIN_BYTES, STALL_TIMEOUT,
-};
+use super::limits::{QUEUE_LOW_BYTES, SEND_WINDOW_BYTES, STALL_MIN_BYTES, STALL_TIMEOUT};
 use crate::crypto::Random;
 use crate::protocol::link::Link;
 use crate::time::Instant;
@@ -81,9 +79,6 @@ pub(crate) struct SendQueue {
     /// Only one is forgiven until the next progress, so that always-late timers still detect a
     /// stall.
     late_timer_ignored: bool,
-    /// `true` if this bot's queued posts have exceeded the high watermark, and have not fallen
-    /// below the low watermark since. The posts of others must not keep it from publishing.
-    pub(crate) congested: bool,
     /// `true` if the host was asked to pause reading from this link.
     pub(crate) paused: bool,
     /// `true` if a send action for this link is in the node's output queue.
@@ -108,7 +103,6 @@ impl SendQueue {
             written_since_check: 0,
             stall_timeout: STALL_TIMEOUT.saturating_add(jitter),
             late_timer_ignored: false,
-            congested: false,
             paused: false,
             send_pending: false,
             total_written: 0,
@@ -270,10 +264,6 @@ impl SendQueue {
         {
             self.seal(now, link, &message);
         }
-        // P-10: congestion ends below the low watermark.
-        let own_bytes = self.broadcasts.own_bytes();
-        self.congested =
-            own_bytes > QUEUE_HIGH_BYTES || (self.congested && own_bytes >= QUEUE_LOW_BYTES);
         if self.queued_bytes() == 0 && !self.broadcasts.has_next() {
             self.queued_since = None;
             self.late_timer_ignored = false;

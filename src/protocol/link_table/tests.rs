@@ -6,9 +6,7 @@ use core::time::Duration;
 use bytes::Bytes;
 
 use super::broadcast_lane::BroadcastLane;
-use super::limits::{
-    BROADCAST_QUEUE_MAX_BYTES, QUEUE_HIGH_BYTES, SEND_WINDOW_BYTES, STALL_MIN_BYTES,
-};
+use super::limits::{BROADCAST_QUEUE_MAX_BYTES, SEND_WINDOW_BYTES, STALL_MIN_BYTES};
 use super::send_queue::{QueuedMessage, SendQueue};
 use super::*;
 use crate::crypto::{Random, RustCrypto};
@@ -93,11 +91,6 @@ fn messages_beyond_send_window_queue_until_bytes_are_written() {
         // The host polls the output, but does not report it as written yet.
         let bytes = link.take_output().len();
         (sent, send_queue.in_flight) = (sent + bytes, send_queue.in_flight + bytes);
-        assert_eq!(
-            send_queue.congested,
-            send_queue.broadcasts.bytes() > QUEUE_HIGH_BYTES,
-            "message {n}"
-        );
     }
     assert!(
         (SEND_WINDOW_BYTES..SEND_WINDOW_BYTES + 20_000).contains(&sent),
@@ -111,11 +104,7 @@ fn messages_beyond_send_window_queue_until_bytes_are_written() {
         assert!(send_queue.handle_written(at(1), Some(&mut link), 10_000));
         send_queue.in_flight += link.take_output().len();
     }
-    assert!(
-        send_queue.broadcasts.bytes() == 0
-            && !send_queue.congested
-            && send_queue.wake_at().is_none()
-    );
+    assert!(send_queue.broadcasts.bytes() == 0 && send_queue.wake_at().is_none());
 }
 
 #[test]
@@ -214,7 +203,6 @@ fn ledger_message_holds_a_flood_for_as_long_as_it_has_lasted() {
     for _ in 0..5 {
         send_queue.enqueue(at(0), &mut link, broadcast(40_000), None);
     }
-    assert!(!send_queue.congested, "the posts are not this bot's");
     send_queue.enqueue(at(7), &mut link, Bytes::from_static(&[0x81, 16]), None);
     while !link.take_output().is_empty() {
         send_queue.handle_written(at(8), Some(&mut link), 0);

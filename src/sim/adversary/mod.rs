@@ -289,7 +289,7 @@ impl Adversary {
     /// Signs the simulated adversary's next post. If `twin` is `true`, the post is numbered by a
     /// duplicate sequence counter, so that a test can create two different posts with the same id.
     pub fn sign(&mut self, body: &[u8], twin: bool) -> Post {
-        // A date far in the future passes the horizon of every receiver.
+        // Even a receiver that has just started does not skip a post from the future (P-7.3).
         self.sequencers[usize::from(twin)].sign(UnixMillis(u64::MAX), "", body)
     }
 

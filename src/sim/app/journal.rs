@@ -199,12 +199,15 @@ fn compact(value: &impl Serialize, member: Option<&str>) -> String {
         Value::Null => String::new(),
         Value::Object(fields) => {
             let mut out = String::new();
-            // The tag of an event comes first. The merge kind and the timestamps add little.
+            // The tag of an event comes first. The merge kind, the timestamps and the id of a post
+            // add little.
+            let is_post = fields.get("type").is_some_and(|tag| tag == "post");
             if let Some(Value::String(tag)) = fields.get("type") {
                 out = format!("{tag} ");
             }
             for (key, value) in fields {
-                let is_shown = !matches!(key.as_str(), "type" | "kind" | "written_at" | "sent_at");
+                let is_shown = !matches!(key.as_str(), "type" | "kind" | "written_at" | "sent_at")
+                    && !(is_post && key == "id");
                 if is_shown && !value.is_null() {
                     // A bot is shown by its name alone.
                     let name = value.get("id").and(value.get("name"));

@@ -44,10 +44,8 @@ use crate::protocol::membership::MembershipEvent;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum Invariant {
-    /// Safety: no post is delivered twice, even across restarts and the loss of stored state.
-    ///
-    /// The latter relies on dates (P-20). It does not apply if the author is Byzantine, or if the
-    /// monotonic clock of the author or the receiver has gained time since the post was sent.
+    /// Safety: no post is delivered twice, even across crashes, unless the receiver has lost stored
+    /// state in between.
     AtMostOnce,
     /// Safety: the posts of an honest author are delivered in the order of its requests, unless the
     /// receiver has lost stored state in between.

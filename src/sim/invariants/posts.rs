@@ -26,8 +26,9 @@ const MAX_TRANSIT_TIME: Duration = Duration::from_secs(55);
 const CACHE_TIME: Duration = Duration::from_secs(120);
 /// How long a bot may take to reorder a post and to persist its cursor.
 const MAX_DELIVERY_DELAY: Duration = Duration::from_secs(10);
-/// For this long after a start, a wrong clock can date a new post before the horizon (P-20).
-const HORIZON_UNCERTAINTY: Duration = Duration::from_secs(370);
+/// For this long after a start, a wrong clock can make a bot skip a new post (P-7.3). It is twice
+/// the period of that rule, because the bot's monotonic clock can be slow too.
+const MISDATING_PERIOD: Duration = Duration::from_secs(240);
 
 /// The topic and the body of a post.
 type Content = (String, Json);
@@ -153,7 +154,7 @@ impl PostModel {
         };
         let can_deliver = |receiver: usize| {
             let uptime = net.now().since(self.receivers[&receiver].started_at);
-            let can_date = !net.has_had_wrong_clock || uptime > HORIZON_UNCERTAINTY;
+            let can_date = !net.has_had_wrong_clock || uptime > MISDATING_PERIOD;
             can_date && !net.is_disk_full(BotRef(receiver))
         };
         let group = groups.iter().find(|group| group.contains(&bot));
@@ -212,13 +213,8 @@ impl PostModel {
         }
         let author = subjects.honest(net, &id.author);
         let previous = receiver.delivered.insert(id, (net.now(), receiver.epoch));
-        if let Some((_, epoch)) = previous {
-            let is_same_epoch = epoch == receiver.epoch;
-            let sent_at = self.sent_at(&id).unwrap_or_default();
-            let has_sound_clock = |bot| !net.has_gained_time_since(bot, sent_at);
-            if is_same_epoch || (author.is_some_and(has_sound_clock) && has_sound_clock(bot)) {
-                return Invariant::AtMostOnce.violated(bot, format!("delivered {id:?} twice"));
-            }
+        if previous.is_some_and(|(_, epoch)| epoch == receiver.epoch) {
+            return Invariant::AtMostOnce.violated(bot, format!("delivered {id:?} twice"));
         }
         let Some(author) = author else {
             return Ok(());
@@ -303,14 +299,15 @@ impl PostModel {
     /// Returns `true` if the protocol let `bot` skip the post `id`, which a neighbour had at `at`.
     fn may_have_skipped(&self, bot: usize, id: &PostId, at: Instant) -> bool {
         let receiver = &self.receivers[&bot];
-        let is_before_horizon = self.sent_at(id) < Some(receiver.started_at);
+        // The previous run may have stored a cursor, and crashed before it could deliver.
+        let is_before_start = self.sent_at(id) < Some(receiver.started_at);
         let is_overtaken = (receiver.delivered.range(id..))
             .take_while(|(later, _)| later.author == id.author)
             .any(|(_, (delivered_at, _))| *delivered_at <= at);
-        let is_misdated = at < receiver.started_at + HORIZON_UNCERTAINTY
+        let is_misdated = at < receiver.started_at + MISDATING_PERIOD
             && (receiver.gaps.iter())
                 .any(|(gap_at, author)| *author == id.author && *gap_at <= at + MAX_DELIVERY_DELAY);
-        is_before_horizon || is_overtaken || is_misdated
+        is_before_start || is_overtaken || is_misdated
     }
 }
 

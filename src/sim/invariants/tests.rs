@@ -87,6 +87,8 @@ fn intercept_post(sim: &Sim, body: &[u8]) -> (Post, LinkId) {
 /// Makes the checker believe that bob has delivered a post.
 fn plant_delivery(sim: &Sim, (post, link): (Post, LinkId)) {
     let delivered = api::Post {
+        id: Default::default(),
+        sent_at: post.time(),
         from: post.id().author.into(),
         topic: post.topic().into(),
         body: Json::from_raw(post.body()),
@@ -137,10 +139,12 @@ fn repeated_post_is_found() {
     for has_lost_storage in [false, true] {
         expect(AtMostOnce, "twice", async |sim, _| {
             let post = intercept_post(sim, b"once");
-            plant_delivery(sim, post.clone());
             if has_lost_storage {
+                // The loss excuses one repetition.
+                plant_delivery(sim, post.clone());
                 plant(sim, BOB, SimObservation::StorageLost);
             }
+            plant_delivery(sim, post.clone());
             plant_delivery(sim, post);
         });
     }
@@ -149,7 +153,6 @@ fn repeated_post_is_found() {
 #[test]
 fn host_that_confirms_writes_early_repeats_posts() {
     expect(AtMostOnce, "twice", async |sim, [_, bob, cat]| {
-        // The horizon does not hold back the posts of an adversary, which are dated in the future.
         sim.corrupt(&cat, Attack::Scripted);
         sim.sleep(400 * SECOND).await;
         let post = sim.with_network(|net| {

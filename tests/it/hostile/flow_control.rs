@@ -329,32 +329,25 @@ fn slowly_reading_peer_stays_connected_while_it_makes_progress() {
 }
 
 #[test]
-fn publishing_is_blocked_only_while_all_links_are_congested() {
+fn publishing_is_blocked_only_while_no_link_keeps_up() {
     let mut node = node();
     connect(&mut node, 2);
-    // Four posts fill the send window, and four more exceed the high watermark.
+    // Seven unwritten posts exceed 64 KiB.
     let accepted = (0..100).take_while(|_| publish(&mut node, &[7; 10_000], None));
-    assert_eq!(accepted.count(), 8);
+    assert_eq!(accepted.count(), 7);
     let (reader, drained, _) = connect_at(&mut node, 3, 3, T0);
     assert_eq!(drained.responses.len(), 1, "the held post is published");
     assert!((0..100).all(|_| publish(&mut node, &[7; 10_000], Some(reader.id))));
 }
 
 #[test]
-fn burst_of_posts_released_by_slow_storage_does_not_overflow_send_queue() {
+fn burst_of_own_posts_does_not_overflow_send_queue() {
     for (bytes, count) in [(60_000, 30), (1_200, 1_024)] {
         let mut node = node();
         connect(&mut node, 2);
         for _ in 0..count {
             node.request(T0, publish_request(&vec![7; bytes]));
         }
-        let mut last = None;
-        while let Output::Do(action) = node.poll() {
-            if let Action::Persist { id, .. } = action {
-                last = Some(id);
-            }
-        }
-        node.input(T0, Input::Persisted(last.expect("the node writes")));
         let drained = node.drain(T0);
         assert_eq!(drained.reasons(), []);
         let published = drained.responses.values().filter(|result| result.is_ok());

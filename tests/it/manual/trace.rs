@@ -321,7 +321,10 @@ fn page() -> String {
     page.line("## 5. A post, from the client\n");
     page.line("A bot of a higher conformance level would send other messages first ([section 13.3][protocol]).\n");
     let members = Arc::new(BTreeSet::from([ann.id(), bob.id()]));
-    let counter = PostCounter::resume(None, 1_800_000_000_000 << 22 | 0x2a_5a5a);
+    let counter = PostCounter {
+        incarnation: 1_800_000_000_000 << 22 | 0x2a_5a5a,
+        next_seq: 1,
+    };
     let mut sequencer = PostSequencer::new(
         Arc::new(RustCrypto),
         &ann,

@@ -127,7 +127,10 @@ def posts(history: History) -> Violations:
     ids = {record["bot"]: record["id"] for record in history["up"]}
     delivered, latest = set(), collections.defaultdict(int)
     for delivery in history["delivered"]:
-        bot, tag, author = delivery["bot"], delivery["tag"], delivery["author"]
+        name, tag, author = delivery["bot"], delivery["tag"], delivery["author"]
+        # A bot that has lost stored state can receive posts again, so it counts as a new one.
+        losses = [r for r in history["state_lost"] if r["bot"] == name]
+        bot = name, sum(loss["time"] <= delivery["time"] for loss in losses)
         if tag not in published or ids[published[tag]["bot"]] != author:
             yield "only_published_posts", delivery
         elif (bot, tag) in delivered:

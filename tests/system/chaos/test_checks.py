@@ -98,3 +98,11 @@ def test_planted_violation_is_found(name):
 
 def test_write_that_lost_its_only_copy_is_not_binding():
     assert violated(VALID | finals({"k": A}) | added("state_lost", "b")) == []
+
+
+def test_post_may_be_repeated_once_after_a_loss_of_state():
+    lost = VALID | {"lost": record("state_lost", 40, "b")}
+    lost |= finals({"k": A}) | added("delivered", "b", tag="2", author="A")
+    assert violated(lost) == []
+    again = record("delivered", 60, "b", tag="2", author="A")
+    assert violated(lost | {"again": again}) == ["post_at_most_once"]

@@ -248,6 +248,13 @@ impl Plumtree {
         }
     }
 
+    /// Sends the given cached messages on a link, unless its peer has them.
+    pub(crate) fn push(&mut self, link_id: LinkId, ids: &[MessageId]) {
+        if let Some(slot) = self.peers.slot_of(link_id) {
+            self.serve(slot, link_id, ids);
+        }
+    }
+
     /// Sends the given cached messages to every peer that lacks them, as if each had sent GRAFT.
     pub(crate) fn push_to_all(&mut self, ids: &[MessageId]) {
         let peers: Vec<(usize, LinkId)> = self

@@ -33,12 +33,15 @@ fn delivery_is_fifo_and_at_most_once_across_crashes() {
         /// numbers of the posts that it delivers, in delivery order.
         fn delivered(&self, steps: &State) -> Vec<u64> {
             let start = |cursors: DeliveryCursors| {
-                let (members, counter) = (self.members.clone(), PostCounter::resume(None, 1));
+                let counter = PostCounter {
+                    incarnation: 1,
+                    next_seq: 1,
+                };
                 PostSequencer::new(
                     Arc::new(InsecureCrypto),
                     &self.identity,
                     self.community,
-                    members,
+                    self.members.clone(),
                     counter,
                     cursors,
                 )
@@ -61,7 +64,7 @@ fn delivery_is_fifo_and_at_most_once_across_crashes() {
                         delivered.extend(
                             sequencer
                                 .reorder
-                                .finish_write()
+                                .finish_batch()
                                 .filter_map(post_of)
                                 .map(|post| post.id().seq),
                         );
@@ -78,7 +81,7 @@ fn delivery_is_fifo_and_at_most_once_across_crashes() {
                         sequencer = start(disk.clone());
                     }
                 }
-                in_flight.extend(sequencer.reorder.begin_write());
+                in_flight.extend(sequencer.reorder.begin_batch());
             }
             delivered
         }
