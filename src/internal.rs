@@ -43,9 +43,7 @@ pub mod protocol {
         };
 
         pub mod mailbox {
-            pub use crate::protocol::data::mailbox::{
-                MAX_ACKNOWLEDGEMENTS, MAX_UNACKNOWLEDGED, MailId,
-            };
+            pub use crate::protocol::data::mailbox::{MAX_UNACKNOWLEDGED, MailId};
         }
 
         pub mod replica {

@@ -150,8 +150,14 @@ pub(crate) const BLOB_PREFIX: &str = "data/blob/";
 
 /// The key prefixes of the items that change often, and whose loss the protocol tolerates. Listing
 /// these and not the others makes a new kind of item essential unless it is added here.
-const REPLACEABLE_PREFIXES: [&str; 5] =
-    ["command/", "data/", "heads/", "membership/log/", "posts/"];
+const REPLACEABLE_PREFIXES: [&str; 6] = [
+    "command/",
+    "data/",
+    "heads/",
+    "mail/",
+    "membership/log/",
+    "posts/",
+];
 
 /// A key-value pair that the host must persist. It replaces any earlier item with the same key.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -37,6 +37,7 @@ request_types! {
     /// it is durable on this bot.
     ///
     /// The message waits in the replicated store until the recipient acknowledges it or it expires.
+    /// If this bot's clock is slow, the lifetime is counted by the other members' clocks.
     #[derive(Default)]
     pub struct SendMessage {
         /// The recipient: an id, a name, or a prefix of an id.
@@ -50,8 +51,8 @@ request_types! {
     /// Subscribes to the direct messages for this bot. The events are `message`.
     ///
     /// Delivery is at least once: each new subscription starts with the unacknowledged messages.
-    /// Nothing is delivered until the bot has synchronised once after its start. While 100 messages
-    /// of one sender are unacknowledged, its further ones wait.
+    /// No other member has to be online. While 100 messages of one sender are unacknowledged, its
+    /// further ones wait. A bot that was restored from a backup can receive messages again.
     #[derive(Default)]
     pub struct Inbox {}
 

@@ -16,6 +16,7 @@ use crate::api::text::Notice;
 use crate::api::{Error, ErrorKind};
 use crate::crypto::{CryptoProvider, Random};
 use crate::identity::{BotId, CommunityId, Identity};
+use crate::protocol::data::mailbox::Mailbox;
 use crate::protocol::membership::{Bootstrap, Genesis, Membership, StoredCommunity};
 use crate::storage::{self, ItemError, RestoreError, StorageItem, StoredState};
 use crate::time::Now;
@@ -263,7 +264,7 @@ impl Node {
         }
 
         let is_restart = !items.is_empty();
-        let start = StartContext {
+        let mut start = StartContext {
             identity,
             community,
             crypto,
@@ -276,9 +277,10 @@ impl Node {
             ChosenCommunity::Fixed(_) => None,
             ChosenCommunity::Voted(bootstrap) => Some(bootstrap),
         };
-        let core = Core::restore(&options, bootstrap, stored.settings, start)?;
+        let marks = start.stored.take(Mailbox::STORAGE_PREFIX);
+        let mut core = Core::restore(&options, bootstrap, stored.settings, start)?;
         let mut node = Self {
-            requests: Requests::new(&core, is_restart),
+            requests: Requests::new(&mut core, is_restart, marks),
             core,
             monitors: options.monitors,
         };

@@ -120,7 +120,7 @@ macro_rules! integer_codec {
     )+};
 }
 
-integer_codec!(u8, u16, u32, u64, i64);
+integer_codec!(u8, u16, u32, u64, u128, i64);
 struct_codec!(UnixMillis { 0 });
 
 impl Codec for bool {

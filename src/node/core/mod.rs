@@ -35,6 +35,7 @@ use crate::protocol::membership::{
     Bootstrap, Invitation, InvitationOptions, InviteError, Membership, MembershipError, Token,
 };
 use crate::protocol::writes::AfterWrite;
+use crate::storage::StorageItem;
 use crate::time::{Instant, Now, WallClock};
 
 /// The difference in milliseconds between the host's wall clock and the node's extrapolation above
@@ -412,6 +413,11 @@ impl Core {
 
     pub(super) fn push(&mut self, action: Action) {
         self.outbox.push(action);
+    }
+
+    /// Queues a storage write that no state machine waits for.
+    pub(super) fn persist_item(&mut self, item: StorageItem) {
+        self.outbox.persist(item.key, item.value);
     }
 
     pub(super) const fn settings(&self) -> &Settings {

@@ -3,10 +3,11 @@
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
 use alloc::vec::Vec;
+use core::time::Duration;
 
 use bytes::Bytes;
 
-use super::{Reply, RequestContext, invalid_argument};
+use super::{Reply, RequestContext, invalid_argument, millis};
 use crate::api::{self, Error, ErrorKind, Json, RequestId, Response};
 use crate::crypto::{HPKE_OVERHEAD, SealPurpose};
 use crate::identity::BotId;
@@ -14,14 +15,18 @@ use crate::macros::debug;
 use crate::node::core::Core;
 use crate::protocol::data::mailbox::{MailId, Mailbox};
 use crate::protocol::data::replica::SyncState;
-use crate::protocol::data::store::StoreEvent;
+use crate::protocol::data::store::{ChangeCause, StoreEvent, ValueChange};
 use crate::protocol::data::{DataEvent, MAX_VALUE_LEN, Namespace, Value, ValueHash};
-use crate::time::UnixMillis;
+use crate::time::{Instant, Now, UnixMillis};
 
 /// How long a message is kept unless the request says otherwise: 7 days.
 const DEFAULT_TTL_MS: u64 = 7 * 24 * 60 * 60 * 1000;
 /// Maximum length of a message's body in bytes, such that its ciphertext fits into one value.
 const MAX_BODY_LEN: usize = MAX_VALUE_LEN - HPKE_OVERHEAD;
+/// Clock errors up to this size are ignored, because HEADs give times in whole seconds.
+const CLOCK_TOLERANCE_MS: u64 = 5_000;
+/// Maximum time for which delivery pauses during a sync, which brings messages in any order.
+const MAX_PAUSE: Duration = Duration::from_secs(10);
 
 /// The result of loading a blob: its hash, and its contents unless they are lost.
 type LoadedBlob<'a> = (ValueHash, Option<&'a Bytes>);
@@ -33,15 +38,40 @@ pub(super) struct Inboxes {
     delivered: BTreeMap<RequestId, BTreeMap<BotId, BTreeSet<MailId>>>,
     /// The blob that the next message of each sender waits for. Its later messages wait too.
     loading: BTreeMap<BotId, ValueHash>,
+    /// The messages that this bot has sent while it could not compare its clock with another, and
+    /// when each is to expire.
+    unchecked: BTreeMap<MailId, Instant>,
+    /// The times at which the expiries of those messages were last right.
+    checked_at: Now,
+    /// When delivery resumes at the latest, or `None` if it is not paused.
+    paused_until: Option<Instant>,
+}
+
+/// Returns the wall clock, or that of the other members if it is ahead.
+fn latest_time(core: &Core) -> UnixMillis {
+    let offset_secs = core.machines().heads.clock_offset_secs().unwrap_or(0);
+    let behind_ms = offset_secs.min(0).unsigned_abs().saturating_mul(1_000);
+    let wall = core.now().wall;
+    if behind_ms > CLOCK_TOLERANCE_MS {
+        UnixMillis(wall.0.saturating_add(behind_ms))
+    } else {
+        wall
+    }
 }
 
 impl Inboxes {
-    pub(super) fn new(local_id: BotId) -> Self {
-        Self {
-            mailbox: Mailbox::new(local_id),
+    pub(super) fn restore(core: &mut Core, marks: Vec<(Bytes, Bytes)>) -> Self {
+        let (now, local_id) = (core.now(), core.id());
+        let mut inboxes = Self {
+            mailbox: Mailbox::restore(now, core.replica(), local_id, marks),
             delivered: BTreeMap::new(),
             loading: BTreeMap::new(),
-        }
+            unchecked: BTreeMap::new(),
+            checked_at: now,
+            paused_until: None,
+        };
+        inboxes.persist_marks(core);
+        inboxes
     }
 
     pub(super) fn send(
@@ -65,12 +95,49 @@ impl Inboxes {
         let sealed = cx.core.sealer().seal(purpose, recipient.as_bytes(), body);
         let sealed = sealed.ok_or_else(|| invalid_argument("the recipient's key is invalid"))?;
         let ttl = params.ttl_ms.unwrap_or(DEFAULT_TTL_MS);
-        let expiry = Some(UnixMillis(now.wall.0.saturating_add(ttl)));
+        let expiry = Some(UnixMillis(latest_time(cx.core).0.saturating_add(ttl)));
         cx.core
             .replica()
             .put(now, Namespace::MAIL, &key, sealed.into(), expiry)?;
+        if cx.core.machines().heads.clock_offset_secs().is_none() {
+            if self.unchecked.is_empty() {
+                self.checked_at = now;
+            }
+            self.unchecked
+                .insert(id, now.instant + Duration::from_millis(ttl));
+        }
         let id = id.reversed(cx.core.id());
         Ok(Reply::Durable(Response::SendMessage(id.key())))
+    }
+
+    /// Postpones the expiry of the messages that were sent while the clock was slow, once it has
+    /// been set or can be compared with another. Returns `true` if that may have written.
+    pub(super) fn correct_expiries(&mut self, core: &mut Core) -> bool {
+        if self.unchecked.is_empty() {
+            return false;
+        }
+        let (now, time) = (core.now(), latest_time(core));
+        let elapsed = millis(now.instant.since(self.checked_at.instant));
+        let expected = self.checked_at.wall.0.saturating_add(elapsed);
+        let was_slow = time.0.saturating_sub(expected) > CLOCK_TOLERANCE_MS;
+        if time.0.abs_diff(expected) > CLOCK_TOLERANCE_MS {
+            self.checked_at = Now { wall: time, ..now };
+        }
+        if was_slow {
+            self.unchecked.retain(|_, deadline| *deadline > now.instant);
+            for (id, deadline) in &self.unchecked {
+                let expiry = UnixMillis(time.0.saturating_add(millis(deadline.since(now.instant))));
+                let result = core
+                    .replica()
+                    .set_expiry(now, Namespace::MAIL, &id.key(), expiry);
+                debug!(%id, ?result, "postponing expiry of direct message");
+            }
+        }
+        // Following the other members' clocks only once keeps them from causing more writes.
+        if core.machines().heads.clock_offset_secs().is_some() {
+            self.unchecked.clear();
+        }
+        was_slow
     }
 
     pub(super) fn subscribe(&mut self, cx: &mut RequestContext<'_>, id: RequestId) -> Reply {
@@ -94,7 +161,9 @@ impl Inboxes {
         })?;
         cx.require_membership()?;
         self.mailbox
-            .acknowledge(cx.core.now(), cx.core.replica(), id)?;
+            .acknowledge(cx.core.now(), cx.core.replica(), id);
+        self.persist_marks(cx.core);
+        self.deliver_from(cx, id.peer, None);
         Ok(Reply::Durable(Response::Acknowledge(())))
     }
 
@@ -102,14 +171,17 @@ impl Inboxes {
     pub(super) fn handle_event(&mut self, cx: &mut RequestContext<'_>, event: &DataEvent) {
         let now = cx.core.now();
         match event {
-            DataEvent::State(SyncState::Synchronised { .. }) => {
-                let has_opened = self.mailbox.open(now, cx.core.replica());
-                if has_opened {
-                    self.deliver_all(cx);
-                }
+            DataEvent::State(SyncState::Fetching { .. }) => {
+                self.paused_until.get_or_insert(now.instant + MAX_PAUSE);
+            }
+            DataEvent::State(SyncState::Synchronised { .. } | SyncState::NoPeers) => {
+                self.resume(cx)
             }
             DataEvent::Store(StoreEvent::Changed(change)) if change.namespace.is_reserved() => {
-                if let Some(sender) = self.mailbox.handle_change(now, cx.core.replica(), change) {
+                self.forget_if_ended(cx.core, change);
+                let sender = self.mailbox.handle_change(now, cx.core.replica(), change);
+                self.persist_marks(cx.core);
+                if let Some(sender) = sender {
                     self.deliver_from(cx, sender, None);
                 }
             }
@@ -121,6 +193,41 @@ impl Inboxes {
                 }
             }
             _ => {}
+        }
+    }
+
+    pub(super) const fn wake_at(&self) -> Option<Instant> {
+        self.paused_until
+    }
+
+    pub(super) fn handle_timeout(&mut self, cx: &mut RequestContext<'_>) {
+        if self.paused_until.is_some_and(|at| at <= cx.now()) {
+            self.resume(cx);
+        }
+    }
+
+    fn resume(&mut self, cx: &mut RequestContext<'_>) {
+        if self.paused_until.take().is_some() {
+            self.deliver_all(cx);
+        }
+    }
+
+    /// Stops tracking the expiry of an own message that is deleted, or has expired on time.
+    fn forget_if_ended(&mut self, core: &Core, change: &ValueChange) {
+        let soon = core.now().instant + Duration::from_millis(CLOCK_TOLERANCE_MS);
+        if change.author == core.id()
+            && change.value.is_none()
+            && let Some(id) = MailId::parse(&change.key)
+            && let Some(deadline) = self.unchecked.get(&id)
+            && (change.cause != ChangeCause::Expiry || *deadline <= soon)
+        {
+            self.unchecked.remove(&id);
+        }
+    }
+
+    fn persist_marks(&mut self, core: &mut Core) {
+        for item in self.mailbox.take_writes() {
+            core.persist_item(item);
         }
     }
 
@@ -138,6 +245,17 @@ impl Inboxes {
         sender: BotId,
         loaded: Option<LoadedBlob<'_>>,
     ) {
+        // A message that does not decrypt leaves the window at once, and so lets another one in.
+        while self.paused_until.is_none() && self.deliver_window(cx, sender, loaded) {}
+    }
+
+    /// Returns `true` if there was a message to deliver, and no blob is being loaded.
+    fn deliver_window(
+        &mut self,
+        cx: &mut RequestContext<'_>,
+        sender: BotId,
+        loaded: Option<LoadedBlob<'_>>,
+    ) -> bool {
         let mut missing: BTreeMap<MailId, Vec<RequestId>> = BTreeMap::new();
         for (subscription, senders) in &mut self.delivered {
             let delivered = senders.entry(sender).or_default();
@@ -147,8 +265,8 @@ impl Inboxes {
                 missing.entry(id).or_default().push(*subscription);
             }
         }
-        if self.loading.contains_key(&sender) {
-            return;
+        if missing.is_empty() || self.loading.contains_key(&sender) {
+            return false;
         }
         for (id, subscriptions) in missing {
             let message = match self.read_message(cx.core, id, loaded) {
@@ -156,7 +274,8 @@ impl Inboxes {
                 Err(hash) => {
                     self.loading.insert(sender, hash);
                     let now = cx.core.now();
-                    return cx.core.replica().load_blob(now, hash);
+                    cx.core.replica().load_blob(now, hash);
+                    return false;
                 }
             };
             for subscription in subscriptions {
@@ -168,6 +287,7 @@ impl Inboxes {
                 }
             }
         }
+        true
     }
 
     /// Decrypts a message for this bot. Returns `None` if it is gone or does not decrypt, or if its
@@ -200,8 +320,9 @@ impl Inboxes {
         let purpose = SealPurpose::DirectMessage(entry.key());
         let Some(body) = core.sealer().open(purpose, id.peer.as_bytes(), &sealed) else {
             // it will never decrypt, and would otherwise occupy the sender's quota.
-            let result = self.mailbox.acknowledge(now, core.replica(), id);
-            debug!(%id, ?result, "acknowledging direct message that does not decrypt");
+            debug!(%id, "acknowledging direct message that does not decrypt");
+            self.mailbox.acknowledge(now, core.replica(), id);
+            self.persist_marks(core);
             return Ok(None);
         };
         Ok(Some(api::Message {

@@ -42,7 +42,10 @@ mod write;
 
 use alloc::boxed::Box;
 use alloc::format;
+use alloc::vec::Vec;
 use core::time::Duration;
+
+use bytes::Bytes;
 
 pub(super) use peers::{check_address, check_advertised};
 
@@ -117,7 +120,8 @@ pub(super) struct Requests {
 }
 
 impl Requests {
-    pub(super) fn new(core: &Core, is_restart: bool) -> Box<Self> {
+    /// `marks` are the storage items of the mailbox.
+    pub(super) fn new(core: &mut Core, is_restart: bool, marks: Vec<(Bytes, Bytes)>) -> Box<Self> {
         Box::new(Self {
             started_at: core.now().instant,
             replies: Replies::default(),
@@ -130,7 +134,7 @@ impl Requests {
             reads: IncompleteReads::default(),
             watches: Watches::default(),
             topics: Topics::default(),
-            inboxes: Inboxes::new(core.id()),
+            inboxes: Inboxes::restore(core, marks),
             calls: Calls::default(),
             handlers: Handlers::default(),
             voting: Voting::default(),
@@ -186,12 +190,13 @@ impl Requests {
         cx.release_durable();
         self.readiness.advance(cx);
         self.topics.advance(cx, &self.readiness);
+        let has_written = self.inboxes.correct_expiries(core);
         let released = self.held.release(core, &self.readiness, &self.stop);
         let has_released = !released.is_empty();
         for (id, request) in released {
             self.execute_and_answer(core, id, request);
         }
-        has_released
+        has_released || has_written
     }
 
     /// Lets the received posts that are in order go to their subscriptions. Returns `true` if the
@@ -207,6 +212,7 @@ impl Requests {
             self.readiness.wake_at(),
             self.sleeps.wake_at(),
             self.connects.wake_at(),
+            self.inboxes.wake_at(),
             self.handlers.wake_at(),
             self.voting.wake_at(),
             self.recoveries.wake_at(),
@@ -226,6 +232,7 @@ impl Requests {
         }
         self.readiness.handle_timeout(cx);
         self.connects.handle_timeout(cx);
+        self.inboxes.handle_timeout(cx);
         self.handlers.handle_timeout(cx);
         self.voting.handle_timeout(cx);
         self.recoveries.handle_timeout(cx);

@@ -2,14 +2,14 @@
 
 use interbot::api::Message;
 use interbot::client::Subscription;
-use interbot::internal::protocol::data::mailbox::{
-    MAX_ACKNOWLEDGEMENTS, MAX_UNACKNOWLEDGED, MailId,
-};
+use interbot::internal::protocol::data::mailbox::{MAX_UNACKNOWLEDGED, MailId};
 use interbot::internal::protocol::data::{Namespace, Value};
 use interbot::prelude::*;
 use interbot::sim::{Attack, BotRef, Network, Sim};
 
 use super::{MINUTE, SECOND};
+
+const DAY_MS: i64 = 86_400_000;
 
 async fn send(from: &Bot, to: &str, body: &str) -> String {
     from.send(to, body).await.expect("the message is valid")
@@ -49,6 +49,14 @@ fn stored(sim: &Sim, index: usize) -> [usize; 2] {
     })
 }
 
+/// Returns the number of marks in the storage of the bot `index`.
+fn marks(sim: &Sim, index: usize) -> usize {
+    sim.with_network(|net| {
+        let items = net.stored_items(BotRef::from_index(index));
+        items.filter(|item| item.key.starts_with(b"mail/")).count()
+    })
+}
+
 #[test]
 fn message_reaches_only_recipient_and_is_deleted_once_acknowledged() {
     Sim::run(1, async |sim| {
@@ -71,7 +79,7 @@ fn message_reaches_only_recipient_and_is_deleted_once_acknowledged() {
         acknowledge_all(&bob, &messages).await;
         acknowledge_all(&bob, &messages).await;
         assert!(bodies(&sim, &bob).await.is_empty());
-        assert_eq!(stored(&sim, 2), [0, 0]);
+        assert_eq!(stored(&sim, 2), [0, 1]);
     });
 }
 
@@ -94,18 +102,19 @@ fn messages_wait_in_order_although_sender_and_recipient_are_never_online_togethe
         acknowledge_all(&bob, &messages).await;
         sim.stop(&bob).await;
         sim.sleep(SECOND).await;
-        assert_eq!(stored(&sim, 2), [3, 3]);
+        assert_eq!(stored(&sim, 2), [3, 1]);
 
-        for (bot, remaining) in [(&ann, [0, 3]), (&bob, [0, 0])] {
-            sim.restart(bot).await;
-            sim.settle().await;
-            assert_eq!(stored(&sim, 2), remaining);
-        }
+        sim.restart(&ann).await;
+        sim.settle().await;
+        assert_eq!(stored(&sim, 2), [0, 1]);
+        sim.restart(&bob).await;
+        sim.settle().await;
+        assert_eq!(marks(&sim, 1), 0);
     });
 }
 
 #[test]
-fn restored_recipient_gets_exactly_its_unacknowledged_messages() {
+fn restored_recipient_learns_its_acknowledgements_from_other_members() {
     for has_backup in [true, false] {
         Sim::run(1, async |sim| {
             sim.with_network(|net| net.set_crypto(interbot::crypto::RustCrypto));
@@ -124,15 +133,114 @@ fn restored_recipient_gets_exactly_its_unacknowledged_messages() {
             sim.settle().await;
 
             let bob = sim.restore(&bob, &backup).await;
-            let mut inbox = bob.inbox();
             sim.settle().await;
-            let messages = receive(&sim, &mut inbox).await;
+            let messages = receive(&sim, &mut bob.inbox()).await;
             assert!(
                 messages.iter().map(|message| &message.body).eq(["pending"]),
                 "{messages:?}"
             );
         });
     }
+}
+
+#[test]
+fn stored_message_is_delivered_and_acknowledged_without_peers() {
+    Sim::run(1, async |sim| {
+        let [ann, bob] = sim.community(["ann", "bob"]).await;
+        send(&bob, "ann", "hello").await;
+        sim.settle().await;
+        sim.stop(&bob).await;
+
+        let ann = sim.restart(&ann).await;
+        let messages = receive(&sim, &mut ann.inbox()).await;
+        assert_eq!(messages.len(), 1);
+        acknowledge_all(&ann, &messages).await;
+        let ann = sim.restart(&ann).await;
+        assert!(bodies(&sim, &ann).await.is_empty());
+    });
+}
+
+#[test]
+fn message_from_a_slow_clock_is_delivered() {
+    // Whether bob has heard from ann when he sends, and whether his clock is set while he is alone.
+    for (is_linked, is_set) in [(true, false), (false, false), (false, true)] {
+        Sim::run(1, async |sim| {
+            let [ann, bob] = sim.community(["ann", "bob"]).await;
+            sim.stop(&bob).await;
+            if !is_linked {
+                sim.stop(&ann).await;
+            }
+            sim.set_clock_offset(&bob, -10 * DAY_MS);
+            let bob = sim.restart(&bob).await;
+            sim.sleep(10 * SECOND).await;
+            let sent = ["I am back".into(), "x".repeat(2_000)];
+            for body in &sent {
+                send(&bob, "ann", body).await;
+            }
+            if is_set {
+                sim.set_clock_offset(&bob, 0);
+                sim.sleep(SECOND).await;
+                sim.restart(&bob).await;
+            }
+            let ann = sim.restart(&ann).await;
+            sim.sleep(2 * MINUTE).await;
+            assert_eq!(bodies(&sim, &ann).await, sent, "{is_linked} {is_set}");
+        });
+    }
+}
+
+#[test]
+fn messages_do_not_make_vandalism_permanent() {
+    const QUOTA: u64 = 200;
+    Sim::run(1, async |sim| {
+        let mut rules = api::Rules::default();
+        rules.max_entries = QUOTA;
+        sim.set_rules(rules);
+        let [ann, bob, cat, eve] = sim.community(["ann", "bob", "cat", "eve"]).await;
+        let handle = ann.clone();
+        sim.spawn(&ann, async move {
+            let mut inbox = handle.inbox::<u64>();
+            while let Some(Ok(message)) = inbox.next().await {
+                let _ = handle.acknowledge(&message).await;
+            }
+        });
+        let keys = || (0..30).map(|key| key.to_string());
+        for key in keys() {
+            ann.map("facts")
+                .put(&key, &true)
+                .await
+                .expect("ann can write");
+        }
+        sim.settle().await;
+
+        for key in keys() {
+            eve.map::<bool>("facts")
+                .delete(&key)
+                .await
+                .expect("eve can write");
+        }
+        for number in 0..3 * QUOTA {
+            // Her own quota may stop her.
+            let _ = eve.send("ann", &number).await;
+            sim.sleep(SECOND / 10).await;
+        }
+        sim.sleep(MINUTE).await;
+        let change = api::ProposedChange::Remove {
+            member: eve.id().to_string(),
+            cutoff_at: Some(UnixMillis(0)),
+        };
+        ann.propose(change, "").await.expect("ann is a voter");
+        sim.sleep(5 * SECOND).await;
+        let number = ann.proposals().await.expect("ann is running")[0].number;
+        for voter in [&bob, &cat] {
+            // This fails if the proposal has already passed.
+            let _ = voter.vote(number, api::Choice::Yes).await;
+        }
+        sim.sleep(10 * MINUTE).await;
+        for key in keys() {
+            assert_eq!(bob.map("facts").get(&key).await, Ok(Some(true)));
+        }
+    });
 }
 
 #[test]
@@ -154,25 +262,28 @@ fn expired_message_is_not_delivered() {
 fn flood_of_messages_is_paced_and_holds_up_no_other_sender() {
     Sim::run(1, async |sim| {
         let [ann, bob, cat] = sim.fixed_community(["ann", "bob", "cat"]).await;
-        let flood = (0..MAX_ACKNOWLEDGEMENTS + 50).map(|_| send(&ann, "bob", "spam"));
+        let flood = (0..1_200).map(|_| send(&ann, "bob", "spam"));
         futures_util::future::join_all(flood).await;
         sim.settle().await;
         // Like a hostile sender, ann deletes none of her messages.
         sim.stop(&ann).await;
 
         let mut inbox = bob.inbox();
-        for _ in 0..MAX_ACKNOWLEDGEMENTS / MAX_UNACKNOWLEDGED {
-            let messages = receive(&sim, &mut inbox).await;
-            assert_eq!(messages.len(), MAX_UNACKNOWLEDGED);
-            acknowledge_all(&bob, &messages).await;
-        }
+        let mut messages = receive(&sim, &mut inbox).await;
         send(&cat, "bob", "hello").await;
         assert_eq!(receive(&sim, &mut inbox).await.len(), 1);
-        assert_eq!(stored(&sim, 1)[1], MAX_ACKNOWLEDGEMENTS);
+        for _ in 0..1_200 / MAX_UNACKNOWLEDGED {
+            assert_eq!(messages.len(), MAX_UNACKNOWLEDGED);
+            acknowledge_all(&bob, &messages).await;
+            messages = receive(&sim, &mut inbox).await;
+        }
+        assert_eq!((stored(&sim, 1), marks(&sim, 1)), ([1_201, 1], 1_200));
+        let bob = sim.restart(&bob).await;
+        assert_eq!(bodies(&sim, &bob).await, ["hello"]);
 
         sim.restart(&ann).await;
-        sim.settle().await;
-        assert_eq!(receive(&sim, &mut inbox).await.len(), 50);
+        sim.sleep(MINUTE).await;
+        assert_eq!((stored(&sim, 1), marks(&sim, 1)), ([1, 1], 0));
     });
 }
 
@@ -198,7 +309,13 @@ fn copied_ciphertext_and_malformed_entries_are_not_delivered() {
     let Value::Inline(sealed) = entry.expect("it is replicated").value else {
         panic!("a short message is inline");
     };
-    for key in [key.clone(), format!("{key}0"), format!("{}/", net.id(bob))] {
+    let bob_key = net.id(bob).to_string();
+    for key in [
+        key.clone(),
+        format!("{key}0"),
+        format!("{bob_key}/"),
+        bob_key,
+    ] {
         for namespace in [Namespace::MAIL, Namespace::ACK] {
             net.with_adversary(cat, |cat, now| {
                 cat.put(now, namespace, &key, sealed.clone())
@@ -207,7 +324,7 @@ fn copied_ciphertext_and_malformed_entries_are_not_delivered() {
     }
     net.run_for(5 * SECOND);
     let store = net.node(bob).data();
-    assert_eq!(store.len(), 1 + 6);
+    assert_eq!(store.len(), 1 + 8);
 
     net.call(bob, api::Inbox {}).expect("the inbox opens");
     net.run_for(5 * SECOND);
@@ -229,7 +346,7 @@ fn message_to_self_is_delivered_and_deleted() {
         let messages = receive(&sim, &mut ann.inbox()).await;
         assert_eq!((messages.len(), stored(&sim, 0)), (1, [1, 0]));
         acknowledge_all(&ann, &messages).await;
-        assert_eq!(stored(&sim, 0), [0, 0]);
+        assert_eq!((stored(&sim, 0), marks(&sim, 0)), ([0, 1], 0));
     });
 }
 

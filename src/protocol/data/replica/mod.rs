@@ -398,6 +398,25 @@ impl Replica {
         Ok(())
     }
 
+    /// Writes this bot's value under `key` again with another expiry, even if it has expired.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`WriteError::NotFound`] if this bot has no such value, and other variants as for
+    /// [`put`](Self::put). Nothing is changed.
+    pub(crate) fn set_expiry(
+        &mut self,
+        now: Now,
+        namespace: Namespace,
+        key: &str,
+        expiry: UnixMillis,
+    ) -> Result<(), WriteError> {
+        self.update_time(now);
+        self.store.set_expiry(now.wall, namespace, key, expiry)?;
+        self.drive();
+        Ok(())
+    }
+
     /// Deletes `key` by writing a tombstone.
     ///
     /// # Errors

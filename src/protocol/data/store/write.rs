@@ -105,6 +105,21 @@ impl EntryStore {
         )
     }
 
+    /// Writes this bot's value under `key` again with another expiry, even if it has expired.
+    pub(crate) fn set_expiry(
+        &mut self,
+        now: UnixMillis,
+        namespace: Namespace,
+        key: &str,
+        expiry: UnixMillis,
+    ) -> Result<SignedEntry, WriteError> {
+        let own = self.latest_write(&key_path(namespace, key, Some(&self.local_id)));
+        let value = own
+            .and_then(SignedEntry::value)
+            .ok_or(WriteError::NotFound)?;
+        self.write_dated(now, namespace, key, value, Some(expiry), None)
+    }
+
     /// Signs and inserts a tombstone for `key`.
     ///
     /// # Errors
