@@ -203,14 +203,22 @@ export class Api {
    * Broadcasts a post to the members that are online, and responds when it is queued for
    * sending.
    *
-   * Delivery is at most once and FIFO per author. The request waits while links or storage are
-   * congested. This bot's own subscriptions do not receive the post.
+   * Delivery is at most once and FIFO per author. The request waits while no link keeps up with
+   * the posts, and after 5,000 posts in 10 seconds, where each KiB counts as one more post.
+   * This bot's own subscriptions do not receive the post.
    */
   publish(params: types.PublishParams, options?: RequestOptions): Promise<null> {
     return this.#client.request("publish", params, options);
   }
 
-  /** Subscribes to the posts of other members. The events are `post` and `post_gap`. */
+  /**
+   * Subscribes to the posts of other members. The events are `post` and `post_gap`.
+   *
+   * Until 30 seconds after the bot has become ready, a subscription begins with the posts and
+   * gaps since the bot's start, except those that an ended subscription has received. They
+   * include what the bot missed while it was down. A bot whose stored state was lost or
+   * restored from a backup can receive posts again.
+   */
   subscribe(params: types.SubscribeParams): Subscription<types.Event> {
     return this.#client.subscribe("subscribe", params);
   }
@@ -220,7 +228,7 @@ export class Api {
    * when it is durable on this bot.
    *
    * The message waits in the replicated store until the recipient acknowledges it or it
-   * expires.
+   * expires. If this bot's clock is slow, the lifetime is counted by the other members' clocks.
    */
   send(params: types.SendParams, options?: RequestOptions): Promise<string> {
     return this.#client.request("send", params, options);
@@ -230,8 +238,8 @@ export class Api {
    * Subscribes to the direct messages for this bot. The events are `message`.
    *
    * Delivery is at least once: each new subscription starts with the unacknowledged messages.
-   * Nothing is delivered until the bot has synchronised once after its start. While 100
-   * messages of one sender are unacknowledged, its further ones wait.
+   * No other member has to be online. While 100 messages of one sender are unacknowledged, its
+   * further ones wait. A bot that was restored from a backup can receive messages again.
    */
   inbox(): Subscription<types.Event> {
     return this.#client.subscribe("inbox", {});

@@ -336,12 +336,19 @@ export interface EndorsementChangedEvent extends EndorsementChange {
 
 /** A post from another member. */
 export interface Post {
+  /**
+   * 32 hexadecimal digits that identify the post among those of its author. Later posts have
+   * greater ids.
+   */
+  id: string;
   /** The author, whose signature has been verified. */
   from: NamedBot;
   /** The topic. */
   topic: string;
   /** The content. */
   body: unknown;
+  /** When the post was published, by its author's clock. */
+  sent_at: UnixMillis;
 }
 
 /** For `subscribe`: another member has published a post. */

@@ -593,8 +593,9 @@ class Api:
         """Broadcasts a post to the members that are online, and responds when it is queued for
         sending.
 
-        Delivery is at most once and FIFO per author. The request waits while links or storage
-        are congested. This bot's own subscriptions do not receive the post.
+        Delivery is at most once and FIFO per author. The request waits while no link keeps up
+        with the posts, and after 5,000 posts in 10 seconds, where each KiB counts as one more
+        post. This bot's own subscriptions do not receive the post.
 
         Args:
             topic: The topic, at most 64 bytes.
@@ -614,6 +615,11 @@ class Api:
         topic: str,
     ) -> Subscription[types.Event]:
         """Subscribes to the posts of other members. The events are `post` and `post_gap`.
+
+        Until 30 seconds after the bot has become ready, a subscription begins with the posts
+        and gaps since the bot's start, except those that an ended subscription has received.
+        They include what the bot missed while it was down. A bot whose stored state was lost
+        or restored from a backup can receive posts again.
 
         Args:
             topic: The topic. If it ends in `*`, it matches every topic that starts with the
@@ -638,7 +644,8 @@ class Api:
         id when it is durable on this bot.
 
         The message waits in the replicated store until the recipient acknowledges it or it
-        expires.
+        expires. If this bot's clock is slow, the lifetime is counted by the other members'
+        clocks.
 
         Args:
             to: The recipient: an id, a name, or a prefix of an id.
@@ -660,8 +667,9 @@ class Api:
         """Subscribes to the direct messages for this bot. The events are `message`.
 
         Delivery is at least once: each new subscription starts with the unacknowledged
-        messages. Nothing is delivered until the bot has synchronised once after its start.
-        While 100 messages of one sender are unacknowledged, its further ones wait.
+        messages. No other member has to be online. While 100 messages of one sender are
+        unacknowledged, its further ones wait. A bot that was restored from a backup can
+        receive messages again.
         """
         reply: Subscription[types.Event] = self._client.subscribe(
             "inbox",

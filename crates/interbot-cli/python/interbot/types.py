@@ -346,12 +346,18 @@ class EndorsementChangedEvent(EndorsementChange):
 class Post:
     """A post from another member."""
 
+    id: str
+    """32 hexadecimal digits that identify the post among those of its author. Later posts have
+    greater ids.
+    """
     from_: NamedBot
     """The author, whose signature has been verified."""
     topic: str
     """The topic."""
     body: Any
     """The content."""
+    sent_at: UnixMillis
+    """When the post was published, by its author's clock."""
 
 
 @dataclass(frozen=True, kw_only=True)
