@@ -10,13 +10,14 @@ use bytes::Bytes;
 
 use crate::crypto::sha256;
 use crate::ids::hash_id;
-use crate::wire::{DecodeError, FixedReader};
+use crate::wire::{Codec, DecodeError, struct_codec};
 
 /// Maximum size of encoded bot info in bytes. Every bot stores the bot info of every member.
 pub(crate) const MAX_INFO_LEN: usize = 2_048;
-/// Maximum number of addresses, of features and of commands that a member may list in its published
-/// metadata ([`BotInfo`]).
+/// Maximum number of addresses, and of commands, in bot info.
 pub(crate) const MAX_LIST_LEN: usize = 32;
+/// Maximum length in bytes of each string in bot info.
+const MAX_TEXT_LEN: usize = 255;
 
 hash_id! {
     /// Identifies encoded bot info: its SHA-256 hash, truncated to 16 bytes.
@@ -52,8 +53,7 @@ pub struct CommandInfo {
 
 /// Metadata that a member publishes to all members: its software, addresses and commands.
 ///
-/// Each string may have at most 255 bytes, each list at most
-/// 32 entries, and the whole encoding at
+/// Each string may have at most 255 bytes, each list at most 32 entries, and the whole encoding at
 /// most 2,048 bytes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
@@ -64,11 +64,16 @@ pub struct BotInfo {
     /// Addresses on which the member listens for links, in order of preference. The host defines
     /// their format.
     pub endpoints: Vec<String>,
-    /// Names of optional features that the member supports. The application defines their meaning.
-    pub features: Vec<String>,
     /// The commands that the member has registered.
     pub commands: Vec<CommandInfo>,
 }
+
+struct_codec!(BotInfo {
+    software,
+    endpoints,
+    commands
+});
+struct_codec!(CommandInfo { name, help });
 
 /// The reason why a [`BotInfo`] cannot be encoded. Shorten its strings or remove list entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -107,18 +112,8 @@ impl BotInfo {
     /// Returns [`BotInfoError`] if a string, a list or the whole encoding exceeds its limit.
     #[doc(hidden)]
     pub fn to_bytes(&self) -> Result<Bytes, BotInfoError> {
-        let mut out = Vec::new();
-        write_text(&mut out, &self.software)?;
-        write_list(&mut out, &self.endpoints, |out, endpoint| {
-            write_text(out, endpoint)
-        })?;
-        write_list(&mut out, &self.features, |out, feature| {
-            write_text(out, feature)
-        })?;
-        write_list(&mut out, &self.commands, |out, command| {
-            write_text(out, &command.name)?;
-            write_text(out, &command.help)
-        })?;
+        self.check_lengths()?;
+        let out = self.encoded();
         if out.len() <= MAX_INFO_LEN {
             Ok(out.into())
         } else {
@@ -126,67 +121,31 @@ impl BotInfo {
         }
     }
 
-    /// Decodes bot info, ignoring trailing bytes so that later versions
-    /// can add fields (H-5).
+    /// Decodes bot info, ignoring trailing bytes so that later versions can add fields (H-5).
     ///
     /// # Errors
     ///
-    /// Returns [`DecodeError`] if `bytes` is truncated, has an oversized list or contains invalid
-    /// UTF-8.
+    /// Returns [`DecodeError`] if `bytes` is truncated, has an oversized list or string, or
+    /// contains invalid UTF-8.
     #[doc(hidden)]
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, DecodeError> {
-        let mut r = FixedReader::new(bytes);
-        Ok(Self {
-            software: read_text(&mut r)?,
-            endpoints: read_list(&mut r, read_text)?,
-            features: read_list(&mut r, read_text)?,
-            commands: read_list(&mut r, |r| {
-                Ok(CommandInfo {
-                    name: read_text(r)?,
-                    help: read_text(r)?,
-                })
-            })?,
-        })
+        let (info, _) = Self::decode_prefix(bytes)?;
+        info.check_lengths().map_err(|_| DecodeError)?;
+        Ok(info)
     }
-}
 
-/// Appends `text` to `out`, prefixed with its length as one byte.
-fn write_text(out: &mut Vec<u8>, text: &str) -> Result<(), BotInfoError> {
-    out.push(u8::try_from(text.len()).map_err(|_| BotInfoError::TextTooLong(text.len()))?);
-    out.extend_from_slice(text.as_bytes());
-    Ok(())
-}
-
-/// Appends the number of `items` as one byte to `out`, followed by each item.
-fn write_list<T>(
-    out: &mut Vec<u8>,
-    items: &[T],
-    mut write: impl FnMut(&mut Vec<u8>, &T) -> Result<(), BotInfoError>,
-) -> Result<(), BotInfoError> {
-    let count = u8::try_from(items.len())
-        .ok()
-        .filter(|count| usize::from(*count) <= MAX_LIST_LEN);
-    out.push(count.ok_or(BotInfoError::ListTooLong(items.len()))?);
-    for item in items {
-        write(out, item)?;
+    fn check_lengths(&self) -> Result<(), BotInfoError> {
+        let longest_list = self.endpoints.len().max(self.commands.len());
+        if longest_list > MAX_LIST_LEN {
+            return Err(BotInfoError::ListTooLong(longest_list));
+        }
+        let mut texts = (self.commands.iter())
+            .flat_map(|command| [&command.name, &command.help])
+            .chain(&self.endpoints)
+            .chain([&self.software]);
+        match texts.find(|text| text.len() > MAX_TEXT_LEN) {
+            Some(text) => Err(BotInfoError::TextTooLong(text.len())),
+            None => Ok(()),
+        }
     }
-    Ok(())
-}
-
-fn read_text(r: &mut FixedReader<'_>) -> Result<String, DecodeError> {
-    let len = r.u8()?;
-    core::str::from_utf8(r.bytes(len.into())?)
-        .map(Into::into)
-        .map_err(|_| DecodeError)
-}
-
-fn read_list<T>(
-    r: &mut FixedReader<'_>,
-    mut read: impl FnMut(&mut FixedReader<'_>) -> Result<T, DecodeError>,
-) -> Result<Vec<T>, DecodeError> {
-    let count = usize::from(r.u8()?);
-    if count > MAX_LIST_LEN {
-        return Err(DecodeError);
-    }
-    (0..count).map(|_| read(r)).collect()
 }

@@ -42,7 +42,6 @@ fn bot_info() -> BotInfo {
     BotInfo {
         software: "gull 1.2".into(),
         endpoints: ["gull.example:7000".into(), "[2001:db8::7]:7000".into()].into(),
-        features: ["irc".into()].into(),
         commands: [
             command("weather", "what the sky looks like"),
             command("ping", ""),
@@ -397,7 +396,8 @@ fn info_vectors() -> Value {
     let bytes = bot_info().to_bytes().expect("info fits");
     let later = [&bytes[..], b"more"].concat();
     assert_eq!(BotInfo::from_bytes(&later), Ok(bot_info()));
-    let unreadable = ["", "05616263", "0021", "00000001", "02ff"].map(|hex| {
+    let too_many_addresses = alloc::format!("00000021{}", "0000".repeat(34));
+    let unreadable = ["", "0005616263", "000000000001", "0001ff00000000", &too_many_addresses].map(|hex| {
         assert!(BotInfo::from_bytes(&unhex(hex)).is_err(), "{hex}");
         hex
     });

@@ -109,7 +109,7 @@ proptest! {
     ) {
         let commands =
             commands.into_iter().map(|(name, help)| CommandInfo { name, help }).collect();
-        let info = BotInfo { software, endpoints, features: Vec::new(), commands };
+        let info = BotInfo { software, endpoints, commands };
         let mut bytes = info.to_bytes().expect("info fits").to_vec();
         prop_assert_eq!(BotInfo::from_bytes(&bytes), Ok(info.clone()));
         // A later version may append fields.
@@ -133,6 +133,6 @@ fn oversized_bot_info_fails_to_encode() {
         Err(BotInfoError::TextTooLong(256))
     );
     assert_eq!(long(33).to_bytes(), Err(BotInfoError::ListTooLong(33)));
-    assert_eq!(long(11).to_bytes(), Err(BotInfoError::TooLarge(2_215)));
+    assert_eq!(long(11).to_bytes(), Err(BotInfoError::TooLarge(2_228)));
     assert!(long(10).to_bytes().is_ok());
 }
