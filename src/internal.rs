@@ -61,7 +61,7 @@ pub mod protocol {
 
     pub mod heads {
         pub use crate::protocol::heads::{
-            Epoch, Freshness, HEAD_LEN, HeadAction, HeadMessage, HeadVersion, Heads, RawHead,
+            Epoch, Freshness, HEAD_LEN, HeadAction, HeadId, HeadMessage, HeadVersion, Heads, RawHead,
             RelayedHead,
         };
     }

@@ -101,9 +101,7 @@ impl Harness {
                     }
                 }
                 HeadAction::Persist { write, .. } => self.heads.handle_persisted(self.now, write),
-                HeadAction::Notify(_)
-                | HeadAction::DigestMismatch(_)
-                | HeadAction::PostsReported { .. } => {}
+                HeadAction::Notify(_) | HeadAction::PostsReported { .. } => {}
             }
         }
             while let Some(action) = self.plumtree.poll() {
@@ -252,7 +250,7 @@ fuzz_target!(|input: &[u8]| {
                 harness.links.insert(id, number % ids.len());
                 harness
                     .heads
-                    .handle_link_up(harness.now, id, peer, high % 2 == 0);
+                    .handle_link_up(harness.now, id, peer);
                 harness
                     .plumtree
                     .handle_link_up(harness.now.instant, id, Duration::from_millis(50));

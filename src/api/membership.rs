@@ -198,11 +198,14 @@ api_types! {
         pub status: Option<MemberStatus>,
         /// Whether the member is online, as far as this bot can tell.
         pub presence: Presence,
+        /// When the member was last known to be running, by this bot's clock, or `None` if this bot
+        /// has never heard of it. It can be five minutes early, and survives restarts of this bot.
+        pub last_seen: Option<UnixMillis>,
         /// `true` if this bot has an open link with the member.
         pub is_linked: bool,
         /// The age of the member's latest HEAD, or `None` if this bot has received none.
         pub head_age_ms: Option<u64>,
-        /// The number of bots that relayed that HEAD.
+        /// The number of bots that relayed that HEAD, if it is known.
         pub hops: Option<u8>,
         /// The ledger height in that HEAD.
         pub height: Option<u64>,
@@ -231,7 +234,8 @@ api_types! {
         Online,
         /// The member's latest HEAD is between ten minutes and one hour old.
         Stale,
-        /// The member's latest HEAD is older, or its link with this bot was lost after that HEAD.
+        /// The member has stopped, its latest HEAD is older, or a link with it was lost after that
+        /// HEAD.
         Offline,
         /// This bot has received no HEAD of the member since it started.
         Unknown,

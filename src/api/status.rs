@@ -117,6 +117,9 @@ api_types! {
         /// The seconds by which this bot's wall clock is ahead of the other members' median, or
         /// `None` if that is not known.
         pub clock_offset_s: Option<i64>,
+        /// The time since the latest sign that another process runs with this bot's key, or `None`
+        /// if there has been none since the start. Such signs recur while both processes run.
+        pub duplicate_seen_ms: Option<u64>,
         /// The time since this bot started.
         pub uptime_ms: u64,
     }

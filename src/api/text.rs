@@ -326,7 +326,8 @@ pub(crate) enum Notice {
     ConflictingBlocks(NamedBot, u64),
     /// The voter has signed both sides of a fork at this height.
     Fork(NamedBot, u64),
-    DuplicateIdentity,
+    /// Holds the member that reports it, unless this bot has proof.
+    DuplicateIdentity(Option<NamedBot>),
     Rollback,
 }
 
@@ -343,7 +344,7 @@ impl Notice {
             Self::ConflictingHeads(bot) | Self::ConflictingBlocks(bot, _) | Self::Fork(bot, _) => {
                 (WarningKind::Misbehaviour, Some(bot))
             }
-            Self::DuplicateIdentity => (WarningKind::DuplicateIdentity, None),
+            Self::DuplicateIdentity(_) => (WarningKind::DuplicateIdentity, None),
             Self::Rollback => (WarningKind::Rollback, None),
         }
     }
@@ -406,8 +407,12 @@ impl fmt::Display for Notice {
                  recovery.",
                 label(bot)
             ),
-            Self::DuplicateIdentity => {
-                f.write_str("Another bot is running with this bot's key. Stop one of the two.")
+            Self::DuplicateIdentity(reporter) => {
+                f.write_str("Another process is running with this bot's key")?;
+                if let Some(reporter) = reporter {
+                    write!(f, ", according to {}", label(reporter))?;
+                }
+                f.write_str(". If the data directory was copied, stop one of the two bots.")
             }
             Self::Rollback => f.write_str(
                 "This bot's stored state is older than its last run, probably because it was \

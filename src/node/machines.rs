@@ -4,9 +4,8 @@
 //! [`Machines`] that passes the new state to the others.
 
 use alloc::boxed::Box;
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
-use core::time::Duration;
 
 use super::Options;
 use super::open::StartContext;
@@ -16,7 +15,7 @@ use crate::protocol::broadcast::{AuthorLimits, Broadcast};
 use crate::protocol::claims::Claims;
 use crate::protocol::commands::Commands;
 use crate::protocol::data::{DataPolicy, Quota, Replica};
-use crate::protocol::heads::{Epoch, Freshness, HeadEntry, HeadVersion, Heads};
+use crate::protocol::heads::{Epoch, HeadEntry, Heads};
 use crate::protocol::link::{CloseCode, CloseReason, PeerError};
 use crate::protocol::membership::{
     Bootstrap, Checkpoint, Health, JoinState, Ledger, LinkAccess, MemberStatus, Membership,
@@ -60,9 +59,6 @@ pub(super) struct Machines {
     local_id: BotId,
     /// Empty while this bot is not a member itself, because it then has no member links.
     members: Arc<BTreeSet<BotId>>,
-    /// The version of each member's latest HEAD when its link with this bot was last lost. The
-    /// member counts as offline until a newer HEAD arrives.
-    departed: BTreeMap<BotId, HeadVersion>,
     /// `true` if membership has yet to be told who is present.
     is_presence_stale: bool,
 }
@@ -89,7 +85,6 @@ impl Machines {
             data: restore_replica(options, start),
             local_id: start.identity.id(),
             members: Arc::default(),
-            departed: BTreeMap::new(),
             is_presence_stale: false,
         })
     }
@@ -159,7 +154,7 @@ impl Machines {
     pub(super) fn health(&self, now: Now) -> Option<Health> {
         self.membership
             .as_ref()?
-            .health(now.instant, &self.present_members(now))
+            .health(now.instant, &self.present_members())
     }
 
     /// Takes the member list from the ledger, or from `fixed` if there is no voting.
@@ -171,7 +166,6 @@ impl Machines {
             _ if self.is_voted() => BTreeSet::new(),
             _ => fixed.collect(),
         };
-        self.departed.retain(|peer, _| members.contains(peer));
         self.members = Arc::new(members);
         self.is_presence_stale |= self.ledger().is_some();
     }
@@ -244,15 +238,10 @@ impl Machines {
                     ..
                 }
         );
-        if has_departed && let Some(entry) = self.heads.get(&peer) {
-            self.departed.insert(peer, entry.head.version());
+        if has_departed {
+            self.heads.handle_link_lost(&peer);
         }
         self.is_presence_stale = true;
-    }
-
-    /// Returns `true` if the author's link with this bot was lost after this HEAD arrived.
-    pub(super) fn has_departed(&self, entry: &HeadEntry) -> bool {
-        self.departed.get(&entry.head.author()) == Some(&entry.head.version())
     }
 
     pub(super) const fn invalidate_presence(&mut self) {
@@ -270,14 +259,14 @@ impl Machines {
 
     /// Tells membership which members appear to be online (M-39).
     pub(super) fn propagate_presence(&mut self, now: Now) {
-        let present = self.present_members(now);
+        let present = self.present_members();
         if let Some(membership) = &mut self.membership {
             membership.set_present(now, present);
         }
     }
 
     /// Returns the members with a recent HEAD that refers to a block of this bot's ledger (M-39).
-    pub(super) fn present_members(&self, now: Now) -> BTreeSet<BotId> {
+    pub(super) fn present_members(&self) -> BTreeSet<BotId> {
         let Some(ledger) = self.ledger() else {
             return BTreeSet::new();
         };
@@ -286,14 +275,9 @@ impl Machines {
             ledger.checkpoint_at(epoch.height.into()).map(epoch_of) == Some(epoch)
                 && !ledger.is_before_recovery(epoch.height.into())
         };
-        // The first relay of a HEAD can overstate its age, but not change its signing time.
-        let is_recent = |entry: &HeadEntry| {
-            let offset = Duration::from_millis(now.wall.0.abs_diff(entry.head.time().0));
-            entry.freshness() == Freshness::Fresh || offset < Freshness::MAX_FRESH_AGE
-        };
         self.heads
             .iter()
-            .filter(|entry| is_recent(entry) && !self.has_departed(entry) && is_on_ledger(entry))
+            .filter(|entry| entry.is_current() && is_on_ledger(entry))
             .map(|entry| entry.head.author())
             .collect()
     }

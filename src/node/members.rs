@@ -4,7 +4,6 @@ use alloc::format;
 use alloc::string::ToString;
 use alloc::vec::Vec;
 
-use super::links::Links;
 use super::machines::Machines;
 use super::settings::Settings;
 use crate::api::text::name_in_ledger;
@@ -27,19 +26,16 @@ fn is_id_prefix(text: &str) -> bool {
 pub(super) struct Members<'a> {
     machines: &'a Machines,
     settings: &'a Settings,
-    links: &'a Links,
 }
 
 impl<'a> Members<'a> {
     pub(super) const fn new(
         machines: &'a Machines,
         settings: &'a Settings,
-        links: &'a Links,
     ) -> Self {
         Self {
             machines,
             settings,
-            links,
         }
     }
 
@@ -135,17 +131,15 @@ impl<'a> Members<'a> {
     }
 
     pub(super) fn presence(self, member: &BotId) -> Presence {
-        if *member == self.machines.local_id() || self.links.is_linked(member) {
+        if *member == self.machines.local_id() || self.machines.heads.is_online(member) {
             return Presence::Online;
         }
         match self.machines.heads.get(member) {
             None => Presence::Unknown,
-            Some(entry) if self.machines.has_departed(&entry) => Presence::Offline,
-            Some(entry) => match entry.freshness() {
-                Freshness::Fresh => Presence::Online,
-                Freshness::Stale => Presence::Stale,
-                Freshness::Silent => Presence::Offline,
-            },
+            Some(entry) if entry.freshness() == Freshness::Stale && !entry.has_departed() => {
+                Presence::Stale
+            }
+            Some(_) => Presence::Offline,
         }
     }
 }

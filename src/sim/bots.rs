@@ -166,6 +166,19 @@ impl Network {
         (0..count).map(open).collect()
     }
 
+    /// Adds a computer with the key, options, subscriptions and present disk of `original`, but with
+    /// an address of its own. It is down until it is [restarted](Self::restart).
+    pub fn copy_bot(&mut self, original: BotRef) -> BotRef {
+        let copy = self.add_stopped_host();
+        let (hosts, new) = self.hosts.split_at_mut(copy.0);
+        let (from, to) = (&hosts[original.0].cold, &mut new[0].cold);
+        to.identity = Self::identity_of(original.0);
+        to.options.clone_from(&from.options);
+        to.subscriptions.clone_from(&from.subscriptions);
+        to.disk.clone_from(&from.disk);
+        copy
+    }
+
     /// Adds a function that adjusts the options of `bot` at every later start, after the functions
     /// that were given earlier.
     pub fn reconfigure(&mut self, bot: BotRef, configure: impl Fn(&mut Options) + 'static) {

@@ -54,9 +54,9 @@ table! {
         STATUS = 41 ENTRY = 42 ROOT_QUERY = 43 ROOT_REPORT = 44
         SYNC_REQUEST = 45 SYNC_RESPONSE = 46 BLOB_REQUEST = 47 BLOBS = 48 QUOTA = 49
     }
-    /// Gossip of HEADs, including anti-entropy and bot info.
+    /// Gossip of HEADs and bot info.
     Head head {
-        HEADS = 51 DIGEST = 52 BUCKETS = 53 SUMMARIES = 54 GET_HEADS = 55 PROOF = 56
+        HEADS = 51 ANNOUNCE = 52 SECOND_PROCESS = 53 GET_HEADS = 55 PROOF = 56
         GET_INFO = 57 INFO = 58
     }
     /// Plumtree control messages.

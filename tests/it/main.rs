@@ -21,6 +21,7 @@ mod modules;
 mod network;
 mod overlay;
 mod posts;
+mod presence;
 mod recording;
 mod sim;
 mod sim_app;

@@ -104,9 +104,6 @@ impl Core {
             });
         }
         core.propagate_members();
-        // A HEAD has room for only the low byte of the capabilities.
-        let [.., low_byte] = options.capabilities.known().bits().to_be_bytes();
-        core.machines.heads.set_capabilities(now, low_byte);
         core.publish_info();
         Ok(core)
     }
@@ -121,7 +118,7 @@ impl Core {
         machines.claims.shut_down(now);
         // S-2: push own posts over lazy links too, because this bot cannot answer a GRAFT later.
         machines.broadcast.flush_own_posts();
-        machines.heads.report_last_post(now);
+        machines.heads.shut_down(now);
     }
 
     pub(super) fn close_all_links(&mut self) {
@@ -357,7 +354,7 @@ impl Core {
     }
 
     pub(super) const fn members(&self) -> Members<'_> {
-        Members::new(&self.machines, &self.settings, &self.links)
+        Members::new(&self.machines, &self.settings)
     }
 
     pub(super) fn store(&self) -> &EntryStore {

@@ -125,9 +125,8 @@ impl Core {
     fn on_head_message(&mut self, link: LinkId, bytes: &Bytes) -> Result<usize, PeerError> {
         let message = decoded(HeadMessage::decode(bytes))?;
         let request_tokens = match &message {
-            HeadMessage::Digest { .. }
-            | HeadMessage::Buckets { .. }
-            | HeadMessage::Summaries { .. } => SCAN_REQUEST_TOKENS,
+            // Four ids can cause a request as large as one HEAD.
+            HeadMessage::Announce(ids) => ids.len() / 4,
             HeadMessage::GetHeads(authors) => authors.len(),
             HeadMessage::GetInfo(hashes) => 2 * hashes.len(),
             _ => 0,
@@ -286,10 +285,7 @@ impl Core {
                 self.links
                     .send_encoded(now, link, |out| message.encode(out));
             }
-            PlumtreeAction::ModeChanged { link, is_eager } => {
-                // H-7: HEADs are forwarded over the eager links.
-                self.machines.heads.set_eager(self.now, link, is_eager);
-            }
+            PlumtreeAction::ModeChanged { .. } => {}
         }
     }
 
@@ -297,7 +293,6 @@ impl Core {
         let (machines, now) = (&mut self.machines, self.now.instant);
         match action {
             HeadAction::HasMessages(link) => self.links.request_fill(link),
-            HeadAction::DigestMismatch(_) => {}
             HeadAction::PostsReported { author } => {
                 if let Some(status) = author_status(&machines.heads, &author) {
                     machines
@@ -310,7 +305,7 @@ impl Core {
             }
             HeadAction::Notify(event) => {
                 match &event {
-                    HeadEvent::Appeared { .. } => machines.invalidate_presence(),
+                    HeadEvent::PresenceChanged { .. } => machines.invalidate_presence(),
                     HeadEvent::InfoAvailable { member } => self.propagate_info(member),
                     _ => {}
                 }

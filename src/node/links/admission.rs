@@ -50,6 +50,8 @@ impl Handshakes {
         let params = PeerParams {
             // L-20: undefined capability bits are sent as 0.
             capabilities: options.capabilities.known(),
+            // L-55: the run id.
+            credentials: Bytes::copy_from_slice(&start.random("run id").u64().to_be_bytes()),
             ..PeerParams::default()
         };
         let config = HandshakeConfig::new(
@@ -60,7 +62,7 @@ impl Handshakes {
             params,
         );
         Self {
-            config: Arc::new(config.expect("empty credentials fit")),
+            config: Arc::new(config.expect("a run id fits the credentials")),
             limiter: TokenBucket::new(options.limits.handshake_rate, start.now.instant),
             sent_challenges: ChallengeCache::default(),
             received_challenges: BTreeMap::new(),
@@ -169,7 +171,7 @@ impl Links {
     }
 
     /// Admits or refuses a client that has proved its identity.
-    pub(super) fn on_authenticated(&mut self, cx: &mut LinkContext<'_>, id: LinkId) {
+    pub(super) fn send_verdict(&mut self, cx: &mut LinkContext<'_>, id: LinkId) {
         let now = cx.now.instant;
         if let Some(entry) = self.table.get_mut(id) {
             // L-5: a valid signature does not prove that the key has prime order. Members' keys are
@@ -229,6 +231,11 @@ impl Links {
         let seen = self.handshakes.received_challenges.entry(peer).or_default();
         if !link.check_challenge(&self.handshakes.challenge_key, seen) {
             return AdmissionDecision::Drop(PeerError::BadChallenge);
+        }
+        // L-55: the process that has the link keeps it, and both are told.
+        if let Some(first) = self.link_of_first_process(id) {
+            cx.machines.heads.report_second_process(cx.now, first);
+            return AdmissionDecision::Refuse(CloseCode::SecondProcess, Duration::ZERO);
         }
         match self.table.find_duplicate(id, peer) {
             // L-54: of two links in opposite directions, the one dialled by the lower id stays.

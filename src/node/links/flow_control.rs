@@ -179,6 +179,7 @@ impl Links {
             return;
         };
         entry.rate_limited_until.take_if(|until| *until <= now);
+        let is_verdict_due = entry.verdict_at.take_if(|at| *at <= now).is_some();
         let reason = match &mut entry.stage {
             LinkStage::Dialling { until } => (*until <= now).then_some(CloseReason::Unreachable),
             LinkStage::Connected(link) => link.handle_timeout(now).or_else(|| {
@@ -196,6 +197,8 @@ impl Links {
         } else if is_expired {
             // L-18, M-48: a restricted link has a fixed lifetime.
             self.close(cx, id, CloseCode::Timeout);
+        } else if is_verdict_due {
+            self.send_verdict(cx, id);
         }
     }
 }

@@ -20,6 +20,7 @@ mod admission;
 mod dialling;
 mod flow_control;
 mod restricted;
+mod second_process;
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
@@ -203,7 +204,9 @@ impl Links {
         match link.step(cx.now.instant, input) {
             LinkStep::NeedMore => return ReadStep::Done,
             LinkStep::ConnectReceived => self.on_connect(cx, id),
-            LinkStep::PeerAuthenticated => self.on_authenticated(cx, id),
+            // The client sends nothing more until it has the verdict.
+            LinkStep::PeerAuthenticated if self.defer_verdict(cx, id) => return ReadStep::Done,
+            LinkStep::PeerAuthenticated => self.send_verdict(cx, id),
             LinkStep::Open => self.on_open(cx, id),
             LinkStep::Message(bytes) => match self.on_message(cx, id, bytes) {
                 Ok(Some(message)) => return ReadStep::Message(message),

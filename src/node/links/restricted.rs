@@ -182,7 +182,7 @@ impl Links {
         else {
             return;
         };
-        let contacts: Vec<Contact> = (cx.machines.present_members(cx.now).iter())
+        let contacts: Vec<Contact> = (cx.machines.present_members().iter())
             .filter(|member| ![cx.machines.local_id(), peer].contains(member))
             .filter_map(|&id| Some((id, self.address_book.get(&id)?.clone())))
             .filter(|(_, addresses)| !addresses.is_empty())

@@ -14,7 +14,7 @@ use crate::api::{self, Checkpoint, Presence, RequestId, Response, WarningKind};
 use crate::identity::BotId;
 use crate::macros::warn;
 use crate::protocol::heads::HeadEvent;
-use crate::protocol::link::CloseReason;
+use crate::protocol::link::{CloseCode, CloseReason};
 use crate::protocol::membership::{JoinState, MembershipEvent, StatusCause};
 use crate::time::Instant;
 
@@ -39,6 +39,8 @@ pub(super) struct EventFeed {
     members: BTreeSet<BotId>,
     /// Why the latest attempt to reach the inviter failed, while this bot is applying.
     inviter_failure: Option<String>,
+    /// The time of the latest sign that another process uses this bot's key.
+    pub(super) duplicate_seen_at: Option<Instant>,
 }
 
 impl EventFeed {
@@ -160,6 +162,14 @@ impl RequestContext<'_> {
     }
 
     pub(super) fn report_link_down(&mut self, peer: BotId, reason: CloseReason, message: String) {
+        if let CloseReason::Peer {
+            code: CloseCode::SecondProcess,
+            ..
+        } = reason
+            && self.core.machines().members().contains(&peer)
+        {
+            self.report_duplicate(Some(peer));
+        }
         let is_running = !self.core.links().is_shutting_down();
         let is_inviter = self.core.machines().join_state() == Some(JoinState::Connecting)
             && self.core.links().is_restricted_target(&peer);
@@ -182,7 +192,7 @@ impl RequestContext<'_> {
     pub(super) fn report_head_event(&mut self, event: &HeadEvent) {
         let member = event.member();
         let notice = match *event {
-            HeadEvent::Appeared { .. } | HeadEvent::InfoAvailable { .. } => {
+            HeadEvent::PresenceChanged { .. } | HeadEvent::InfoAvailable { .. } => {
                 return self.report_presence(member);
             }
             // Ledgers differ whenever one bot is a block ahead.
@@ -193,13 +203,20 @@ impl RequestContext<'_> {
             HeadEvent::Equivocation { .. } if member != self.core.id() => {
                 Notice::ConflictingHeads(self.named(member))
             }
-            HeadEvent::Equivocation { .. } | HeadEvent::DuplicateIdentity { .. } => {
-                Notice::DuplicateIdentity
+            HeadEvent::Equivocation { .. } => return self.report_duplicate(None),
+            HeadEvent::DuplicateIdentity { reporter, .. } => {
+                return self.report_duplicate(reporter);
             }
             HeadEvent::RollbackDetected { .. } => Notice::Rollback,
             HeadEvent::ClockSkew { ahead_secs, .. } => Notice::ClockAhead(ahead_secs),
         };
         self.warn(notice);
+    }
+
+    /// Warns that another process uses this bot's key, which `reporter` says unless it is proven.
+    fn report_duplicate(&mut self, reporter: Option<BotId>) {
+        self.feed.duplicate_seen_at = Some(self.now());
+        self.warn(Notice::DuplicateIdentity(reporter.map(|id| self.named(id))));
     }
 
     pub(super) fn announce_join_progress(

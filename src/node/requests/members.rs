@@ -63,9 +63,10 @@ pub(super) fn describe(core: &Core, id: BotId) -> api::Member {
         name: members.named(id).name,
         status: machines.status(&id),
         presence: members.presence(&id),
+        last_seen: machines.heads.last_seen(&id),
         is_linked: core.links().is_linked(&id),
         head_age_ms: head.as_ref().map(|entry| millis(entry.age)),
-        hops: head.as_ref().map(|entry| entry.hops),
+        hops: head.as_ref().and_then(|entry| entry.hops),
         height: head
             .filter(|_| machines.is_voted())
             .map(|entry| entry.head.state().epoch.height.into()),

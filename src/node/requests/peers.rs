@@ -61,6 +61,7 @@ pub(super) const fn reason_token(reason: CloseReason) -> &'static str {
             CloseCode::AlreadyConnected | CloseCode::Replaced => "replaced",
             CloseCode::Version => "version",
             CloseCode::GoingAway => "going_away",
+            CloseCode::SecondProcess => "second_process",
             CloseCode::Other(_) => "other",
         },
     }

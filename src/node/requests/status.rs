@@ -84,6 +84,7 @@ pub(super) fn status(
         height: machines.ledger().map(|ledger| ledger.tip().height),
         data,
         clock_offset_s: machines.heads.clock_offset_secs(),
+        duplicate_seen_ms: (cx.feed.duplicate_seen_at).map(|at| millis(cx.now().since(at))),
         uptime_ms: millis(cx.now().since(started_at)),
     }
 }

@@ -16,9 +16,6 @@ pub enum HeadAction {
     /// Messages are waiting for this link. Call [`Heads::next_message`](super::Heads::next_message)
     /// while the link has capacity.
     HasMessages(LinkId),
-    /// The HEAD table of the peer on this link differs from the local one, and anti-entropy is
-    /// about to reconcile them.
-    DigestMismatch(LinkId),
     /// A new HEAD of another member reports a different latest post than its previous HEAD (P-19).
     PostsReported {
         /// The member that signed the HEAD.
@@ -43,17 +40,10 @@ pub enum HeadAction {
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
 pub enum HeadEvent {
-    /// A member came online: this bot received a HEAD from it for the first time, after the member
-    /// restarted, or after an hour without one.
-    ///
-    /// A HEAD that is itself an hour old or more does not cause this event.
-    Appeared {
-        /// The member that came online.
+    /// A new HEAD shows that a member has come online, has restarted or has stopped.
+    PresenceChanged {
+        /// The author of the HEAD.
         member: BotId,
-        /// Age of the member's HEAD on arrival.
-        age: Duration,
-        /// Number of bots that relayed the HEAD, according to an unsigned hint.
-        hops: u8,
     },
     /// A member's new [`BotInfo`](super::BotInfo) has arrived. Read it with
     /// [`Heads::info`](super::Heads::info).
@@ -91,12 +81,11 @@ pub enum HeadEvent {
     },
     /// Another running process is using this bot's key (H-8). Stop one of the two, or give it its
     /// own key.
-    ///
-    /// Other members accept only the HEADs of the process that started last. This bot resumes
-    /// publishing once the other process's newest HEAD is ten minutes old.
     DuplicateIdentity {
-        /// The HEAD that another process signed with this bot's key.
-        head: Box<Head>,
+        /// The id of the local bot.
+        member: BotId,
+        /// The neighbour that says so, or `None` if this bot has a HEAD of the other process.
+        reporter: Option<BotId>,
     },
     /// This bot's wall clock differs from the median of the other members' clocks by more than ten
     /// minutes.
@@ -117,12 +106,13 @@ impl HeadEvent {
     #[must_use]
     pub const fn member(&self) -> BotId {
         match self {
-            Self::Appeared { member, .. }
+            Self::PresenceChanged { member }
+            | Self::DuplicateIdentity { member, .. }
             | Self::InfoAvailable { member }
             | Self::MembershipMismatch { member, .. }
             | Self::ClockSkew { member, .. }
             | Self::Equivocation { member, .. } => *member,
-            Self::RollbackDetected { head } | Self::DuplicateIdentity { head } => head.author(),
+            Self::RollbackDetected { head } => head.author(),
         }
     }
 }
@@ -149,11 +139,15 @@ pub struct HeadEntry {
     /// Estimated time since the author sent the HEAD, in whole seconds.
     pub age: Duration,
     /// Number of bots that relayed the HEAD, according to an unsigned hop count. 0 if its author is
-    /// a neighbour or this bot.
-    pub hops: u8,
+    /// a neighbour or this bot, and `None` if a relay has since lost its link with the author.
+    pub hops: Option<u8>,
     /// The neighbour that first delivered this HEAD, and thus the next hop towards the HEAD's
     /// author. `None` for this bot's own HEAD.
     pub via: Option<BotId>,
+    /// `true` if this bot has lost its link with the author since the HEAD arrived.
+    pub(super) is_link_lost: bool,
+    /// `true` if the signing time is within ten minutes of this bot's wall clock.
+    pub(super) is_dated_recently: bool,
 }
 
 impl Freshness {

@@ -6,27 +6,27 @@ use alloc::vec::Vec;
 use bytes::{BufMut, Bytes, BytesMut};
 
 use super::info::{BotInfoHash, MAX_INFO_LEN};
-use super::state::{AUTHOR_LEN, HEAD_LEN, HeadVersion, RawHead};
+use super::state::{HEAD_LEN, Head, RawHead};
+use crate::crypto::sha256;
 use crate::identity::BotId;
 use crate::wire::number::head::{
-    BUCKETS, DIGEST, GET_HEADS, GET_INFO, HEADS, INFO, PROOF, SUMMARIES,
+    ANNOUNCE, GET_HEADS, GET_INFO, HEADS, INFO, PROOF, SECOND_PROCESS,
 };
 use crate::wire::{CborError, CborReader, CborWriter};
 
 /// Maximum number of HEADs in one message. About 11 kB, which limits head-of-line blocking.
 pub(crate) const MAX_HEADS_PER_MESSAGE: usize = 64;
-/// Maximum number of HEADs that one anti-entropy SUMMARIES message may list.
-pub(crate) const MAX_SUMMARIES: usize = 256;
+/// Maximum number of ids in one ANNOUNCE.
+pub(crate) const MAX_ANNOUNCED: usize = 256;
 /// Maximum number of members that one request for HEADs (GET_HEADS) may name, and of hashes in one
 /// request for bot info (GET_INFO).
 pub(crate) const MAX_REQUESTED: usize = 64;
-/// Maximum number of buckets into which anti-entropy divides the HEAD table.
-pub(crate) const MAX_BUCKETS: usize = 1_024;
 
 /// A HEAD as it is gossiped, with an unsigned hop count and age that each relay updates (H-14).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RelayedHead {
-    /// Number of bots that have relayed the HEAD. This is an untrusted hint.
+    /// Number of bots that have relayed the HEAD, or 255 if one of them has since lost its link
+    /// with the author. This is an untrusted hint.
     pub hops: u8,
     /// Seconds since the author sent the HEAD. This is an untrusted hint.
     pub age: u32,
@@ -34,27 +34,27 @@ pub struct RelayedHead {
     pub head: RawHead,
 }
 
-/// The parameters with which both peers compute digests of their HEAD tables (H-10).
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct DigestParams {
-    /// Random salt for an anti-entropy digest, so that an attacker cannot precompute HEADs whose
-    /// hashes cancel out in it.
-    pub salt: u32,
-    /// Cutoff time of an anti-entropy digest, in Unix seconds. HEADs signed shortly after this time
-    /// may still be in flight, so the digest omits them.
-    pub cutoff: u32,
+impl RelayedHead {
+    /// The hop count that reports a lost link with the author, like RIP's infinite metric (H-14.3).
+    pub(super) const NO_ROUTE: u8 = u8::MAX;
 }
 
-/// The author, version and hash of a stored HEAD, as listed during anti-entropy.
+/// Names a HEAD in an announcement: 4 bytes of its author's id, and 4 of the hash of its body.
+///
+/// Only an author can make two of its HEADs collide, which merely hides one of them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct HeadSummary {
-    /// The HEAD's author, which need not be a member or a valid key.
-    pub author: BotId,
-    /// The incarnation and sequence number of the HEAD that this summary describes.
-    pub version: HeadVersion,
-    /// Truncated hash of the HEAD's body. Different hashes for the same author and version indicate
-    /// equivocation.
-    pub tag: u32,
+pub struct HeadId(pub [u8; 8]);
+
+impl HeadId {
+    pub(super) fn of(head: &Head) -> Self {
+        let [a, b, c, d, ..] = *head.author().as_bytes();
+        let [e, f, g, h, ..] = sha256(&[head.body()]);
+        Self([a, b, c, d, e, f, g, h])
+    }
+
+    pub(super) fn author_prefix(&self) -> &[u8] {
+        &self.0[..4]
+    }
 }
 
 /// A message of the HEAD gossip protocol.
@@ -63,35 +63,10 @@ pub struct HeadSummary {
 pub enum HeadMessage {
     /// HEADS: carries HEADs that are being pushed or were requested.
     Heads(Vec<RelayedHead>),
-    /// DIGEST: starts an anti-entropy round. The receiver responds only if its own digest differs.
-    Digest {
-        /// The salt and cutoff time with which the anti-entropy digest was computed.
-        params: DigestParams,
-        /// Digest of the sender's whole HEAD table.
-        digest: u64,
-    },
-    /// BUCKETS: responds to a mismatching DIGEST with one digest per bucket of the HEAD table.
-    Buckets {
-        /// The salt and cutoff time of the anti-entropy round, copied from the DIGEST message that
-        /// started it.
-        params: DigestParams,
-        /// The low 32 bits of the anti-entropy digest of each bucket of the HEAD table. The number
-        /// of buckets is a power of two.
-        digests: Vec<u32>,
-    },
-    /// SUMMARIES: the third step of anti-entropy, which lists the authors and versions of the
-    /// sender's HEADs in the buckets whose digests differ.
-    Summaries {
-        /// Base-2 logarithm of the number of buckets into which anti-entropy divides the HEAD
-        /// table.
-        bits: u8,
-        /// Indices of the HEAD table buckets whose digests differ between the two peers, in
-        /// ascending order.
-        buckets: Vec<u16>,
-        /// The author, version and hash of each HEAD that the sender holds in the buckets whose
-        /// digests differ.
-        summaries: Vec<HeadSummary>,
-    },
+    /// ANNOUNCE: names HEADs that the sender holds.
+    Announce(Vec<HeadId>),
+    /// SECOND_PROCESS: another process has dialled the sender with the receiver's key (L-55).
+    SecondProcess,
     /// GET_HEADS: requests the HEADs of the members with these ids, which need not be valid keys.
     GetHeads(Vec<BotId>),
     /// PROOF: two different HEADs with the same author and version, which prove equivocation (H-9).
@@ -102,9 +77,6 @@ pub enum HeadMessage {
     Info(Bytes),
 }
 
-/// Length in bytes of an encoded [`HeadSummary`]: author id, incarnation, sequence number
-/// and truncated hash.
-const SUMMARY_LEN: usize = AUTHOR_LEN + 16;
 /// Maximum length of the CBOR array of a HEADS message: the message number, and three items per
 /// HEAD.
 const MAX_HEADS_ITEMS: u64 = 1 + 3 * MAX_HEADS_PER_MESSAGE as u64;
@@ -124,15 +96,10 @@ impl HeadMessage {
                     .map(|_| read_relayed_head(&mut r))
                     .collect::<Result<_, _>>()?,
             ),
-            (DIGEST, 3) => Self::Digest {
-                params: read_params(&mut r)?,
-                digest: r.uint()?,
-            },
-            (BUCKETS, 3) => Self::Buckets {
-                params: read_params(&mut r)?,
-                digests: read_digests(r.bytes()?)?,
-            },
-            (SUMMARIES, 4) => read_summaries(&mut r)?,
+            (ANNOUNCE, 2) => {
+                Self::Announce(read_list(r.bytes()?, 1..=MAX_ANNOUNCED, |id| HeadId(*id))?)
+            }
+            (SECOND_PROCESS, 1) => Self::SecondProcess,
             (GET_HEADS, 2) => Self::GetHeads(read_list(r.bytes()?, 1..=MAX_REQUESTED, |author| {
                 BotId::from_bytes_unchecked(*author)
             })?),
@@ -168,29 +135,11 @@ impl HeadMessage {
                         .bytes(&head.0);
                 }
             }
-            Self::Digest { params, digest } => {
-                w.array(3)
-                    .uint(DIGEST)
-                    .bytes(&params_bytes(*params))
-                    .uint(*digest);
+            Self::Announce(ids) => {
+                w.array(2).uint(ANNOUNCE).bytes(&packed(ids, |id| id.0));
             }
-            Self::Buckets { params, digests } => {
-                w.array(3)
-                    .uint(BUCKETS)
-                    .bytes(&params_bytes(*params))
-                    .bytes(&packed(digests, |digest| digest.to_be_bytes()));
-            }
-            Self::Summaries {
-                bits,
-                buckets,
-                summaries,
-            } => {
-                let buckets = packed(buckets, |bucket| bucket.to_be_bytes());
-                w.array(4)
-                    .uint(SUMMARIES)
-                    .uint(u64::from(*bits))
-                    .bytes(&buckets)
-                    .bytes(&packed(summaries, summary_bytes));
+            Self::SecondProcess => {
+                w.array(1).uint(SECOND_PROCESS);
             }
             Self::GetHeads(authors) => {
                 w.array(2)
@@ -221,72 +170,6 @@ fn read_relayed_head(r: &mut CborReader<'_>) -> Result<RelayedHead, CborError> {
         age,
         head: RawHead(*r.byte_array::<HEAD_LEN>()?),
     })
-}
-
-fn params_bytes(params: DigestParams) -> [u8; 8] {
-    (u64::from(params.salt) << 32 | u64::from(params.cutoff)).to_be_bytes()
-}
-
-fn read_params(r: &mut CborReader<'_>) -> Result<DigestParams, CborError> {
-    let [a, b, c, d, e, f, g, h] = *r.byte_array()?;
-    Ok(DigestParams {
-        salt: u32::from_be_bytes([a, b, c, d]),
-        cutoff: u32::from_be_bytes([e, f, g, h]),
-    })
-}
-
-fn read_digests(bytes: &[u8]) -> Result<Vec<u32>, CborError> {
-    let digests = read_list(bytes, 1..=MAX_BUCKETS, |digest| u32::from_be_bytes(*digest))?;
-    if digests.len().is_power_of_two() {
-        Ok(digests)
-    } else {
-        Err(CborError::OutOfRange)
-    }
-}
-
-fn read_summaries(r: &mut CborReader<'_>) -> Result<HeadMessage, CborError> {
-    let bits = r.u8()?;
-    let buckets = read_list(r.bytes()?, 1..=MAX_BUCKETS, |bucket| {
-        u16::from_be_bytes(*bucket)
-    })?;
-    let summaries = read_list(r.bytes()?, 0..=MAX_SUMMARIES, read_summary)?;
-    let is_sorted = buckets.windows(2).all(|pair| pair[0] < pair[1]);
-    let is_in_range = 1usize << bits.min(16) <= MAX_BUCKETS
-        && buckets.last().is_some_and(|last| last >> bits == 0);
-    if is_sorted && is_in_range {
-        Ok(HeadMessage::Summaries {
-            bits,
-            buckets,
-            summaries,
-        })
-    } else {
-        Err(CborError::OutOfRange)
-    }
-}
-
-fn summary_bytes(summary: &HeadSummary) -> [u8; SUMMARY_LEN] {
-    let mut out = [0; SUMMARY_LEN];
-    out[..AUTHOR_LEN].copy_from_slice(summary.author.as_bytes());
-    out[AUTHOR_LEN..][..8].copy_from_slice(&summary.version.incarnation.to_be_bytes());
-    out[AUTHOR_LEN + 8..][..4].copy_from_slice(&summary.version.seq.to_be_bytes());
-    out[AUTHOR_LEN + 12..].copy_from_slice(&summary.tag.to_be_bytes());
-    out
-}
-
-fn read_summary(bytes: &[u8; SUMMARY_LEN]) -> HeadSummary {
-    let number = |from: usize, to: usize| {
-        bytes[from..to]
-            .iter()
-            .fold(0, |value, byte| value << 8 | u64::from(*byte))
-    };
-    HeadSummary {
-        author: BotId::from_bytes_unchecked(core::array::from_fn(|index| bytes[index])),
-        version: HeadVersion {
-            incarnation: number(AUTHOR_LEN, AUTHOR_LEN + 8),
-            seq: number(AUTHOR_LEN + 8, AUTHOR_LEN + 12) as u32,
-        },
-        tag: number(AUTHOR_LEN + 12, SUMMARY_LEN) as u32,
-    }
 }
 
 /// Concatenates the fixed-size encodings of `items`.

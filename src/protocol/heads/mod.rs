@@ -2,23 +2,24 @@
 //!
 //! A member signs a [`Head`] when its state changes, and every five minutes otherwise. The term
 //! comes from Duniter's WS2P protocol. Each bot verifies a HEAD once, stores the newest per member,
-//! and pushes it along the eager links of the broadcast tree. Digest-based anti-entropy between
-//! neighbours (Demers et al., PODC 1987) repairs what the push missed.
+//! and floods it if it has news. Other HEADs are announced by a short id and fetched on demand, as
+//! is the whole table when a link opens.
 //!
-//! Unlike in SWIM, members never declare each other dead. Each bot derives a member's [`Freshness`]
-//! from the age of its newest HEAD.
+//! Unlike in SWIM, members never declare each other dead. Each bot decides who is online from its
+//! own links and from the members' newest HEADs.
 //!
-//! The entry point is [`Heads`]. Rules H-1 to H-15 of the [specification](crate::manual::network)
+//! The entry point is [`Heads`]. Rules H-1 to H-14 of the [specification](crate::manual::network)
 //! define the protocol.
 
-mod anti_entropy;
 mod clock;
 mod events;
 mod info;
 mod info_cache;
 mod message;
 mod peers;
+mod presence;
 mod publish;
+mod relay;
 mod state;
 mod table;
 #[cfg(test)]
@@ -41,12 +42,13 @@ pub use events::{Freshness, HeadAction};
 pub(crate) use info::{BotInfo, BotInfoError, BotInfoHash, CommandInfo};
 use info_cache::InfoCache;
 pub(crate) use message::MAX_REQUESTED;
-pub use message::{HeadMessage, RelayedHead};
+pub use message::{HeadId, HeadMessage, RelayedHead};
 use peers::HeadPeer;
 use publish::LocalHead;
+use relay::RelayTimers;
 pub use state::{Epoch, HEAD_LEN, HeadVersion, RawHead};
 pub(crate) use state::{Head, HeadState};
-use table::{HeadTable, TableEntry};
+use table::{HeadTable, MemberIndex, TableEntry};
 
 use crate::crypto::{CryptoProvider, Random, Signer};
 use crate::identity::{BotId, CommunityId, Identity};
@@ -71,10 +73,7 @@ pub struct Heads {
     /// The latest equivocation proof against each author, with its time of arrival (H-9).
     proofs: BTreeMap<BotId, ([Head; 2], Instant)>,
     peers: BTreeMap<LinkId, HeadPeer>,
-    /// How long a received HEAD waits to be relayed in a batch with others.
-    relay_delay: Duration,
-    /// When the current batch of HEADs is relayed, or `None` if no HEAD is waiting.
-    relay_at: Option<Instant>,
+    timers: RelayTimers,
     /// Links with newly queued messages, for which [`HeadAction::HasMessages`] has yet to be
     /// emitted.
     links_with_output: BTreeSet<LinkId>,
@@ -83,11 +82,6 @@ pub struct Heads {
 }
 
 impl Heads {
-    /// Maximum time for which a new HEAD waits to be batched with others before it is relayed
-    /// (H-7.2).
-    ///
-    /// The first HEAD of a batch starts the timer, and later ones do not extend it.
-    pub(crate) const RELAY_DELAY: Duration = Duration::from_millis(20);
     /// The largest step of the wall clock, in milliseconds, that does not trigger a HEAD (H-3.1).
     const MAX_SILENT_CLOCK_STEP_MS: u64 = 2_000;
 
@@ -119,8 +113,7 @@ impl Heads {
             info_cache: InfoCache::default(),
             proofs: BTreeMap::new(),
             peers: BTreeMap::new(),
-            relay_delay: Self::RELAY_DELAY,
-            relay_at: None,
+            timers: RelayTimers::default(),
             links_with_output: BTreeSet::new(),
             writes: WriteSequence::default(),
             outbox: VecDeque::new(),
@@ -129,23 +122,20 @@ impl Heads {
         heads
     }
 
-    /// Handles a newly opened link to the member `peer`, and starts an anti-entropy round on it.
-    ///
-    /// `dialled` is `true` if this bot opened the link, in which case it also initiates the later
-    /// rounds (H-15).
-    pub fn handle_link_up(&mut self, now: Now, link: LinkId, peer: BotId, dialled: bool) {
+    /// Handles a newly opened link to the member `peer`, and tells it of all stored HEADs (H-4.2).
+    pub fn handle_link_up(&mut self, now: Now, link: LinkId, peer: BotId) {
         self.advance_time(now);
-        // H-4.2: send the local HEAD, and the peer's own HEAD so that it can detect a rollback.
-        let both = [self.local_id, peer].map(|member| {
-            self.table
-                .index_of(&member)
-                .filter(|index| self.table.get(*index).is_some())
-        });
+        self.set_link_lost(&peer, false);
         // H-12.5: other peers may have used up the attempts by withholding the peer's bot info.
         let info_hash = self.get(&peer).map(|entry| entry.head.state().info_hash);
-        let mut peer = HeadPeer::new(peer, dialled, self.now.instant);
-        for index in both.into_iter().flatten() {
-            peer.due.insert(index);
+        let mut peer = HeadPeer::new(peer);
+        for (index, entry) in self.table.iter() {
+            // The peer needs its own HEAD to detect a rollback (H-13).
+            if [self.local_id, peer.id].contains(&entry.head.author()) {
+                peer.heads.ready.insert(index);
+            } else {
+                peer.announcements.ready.insert(index);
+            }
             self.links_with_output.insert(link);
         }
         self.peers.insert(link, peer);
@@ -158,7 +148,9 @@ impl Heads {
     /// Handles the closing of a link by discarding its queued HEAD messages.
     pub fn handle_link_down(&mut self, now: Now, link: LinkId) {
         self.advance_time(now);
-        self.peers.remove(&link);
+        if let Some(peer) = self.peers.remove(&link) {
+            self.local.last_seen.insert(peer.id, now.wall);
+        }
         self.info_cache.remove_link(link);
         self.run_due_tasks();
     }
@@ -206,10 +198,18 @@ impl Heads {
     /// identifies that list. `members` must be sorted and should include this bot.
     pub fn set_members(&mut self, now: Now, epoch: Epoch, members: Arc<[BotId]>) {
         self.advance_time(now);
+        // H-10.3: HEADs of the new members may have been dropped before they were known.
+        let added: Vec<MemberIndex> = (0..)
+            .zip(members.iter())
+            .filter(|(_, member)| self.table.index_of(member).is_none())
+            .map(|(index, _)| index)
+            .collect();
         let remap = self.table.set_members(members);
-        for peer in self.peers.values_mut() {
-            for indices in [&mut peer.due, &mut peer.delayed] {
-                *indices = indices.iter().filter_map(|index| remap(*index)).collect();
+        for (link, peer) in &mut self.peers {
+            peer.remap(&remap);
+            if !added.is_empty() {
+                peer.requests.ready.extend(&added);
+                self.links_with_output.insert(*link);
             }
         }
         let table = &self.table;
@@ -217,31 +217,13 @@ impl Heads {
             .retain(|member, _| table.index_of(member).is_some());
         self.local.update(|state| state.epoch = epoch);
         self.evict_unreferenced_info();
-        // HEADs of the new members may have been dropped before they were known. Fetch them again.
-        self.schedule_digests();
         self.run_due_tasks();
     }
 
-    /// Enables or disables the relaying of other members' HEADs on `link` (H-7.1). It is enabled on
-    /// a new link.
-    pub fn set_eager(&mut self, now: Now, link: LinkId, is_eager: bool) {
+    /// Tells the peer on `link` that another process has dialled with its key (L-55).
+    pub(crate) fn report_second_process(&mut self, now: Now, link: LinkId) {
         self.advance_time(now);
-        if let Some(peer) = self.peers.get_mut(&link) {
-            peer.is_eager = is_eager;
-        }
-        self.run_due_tasks();
-    }
-
-    /// Sets the number of further links that this bot advertises it will accept. A new status
-    /// report is published only if the number changes to or from zero (H-3.1).
-    #[cfg(test)]
-    pub(crate) fn set_free_slots(&mut self, now: Now, free: u8) {
-        self.advance_time(now);
-        if (free == 0) == (self.local.state.free_slots == 0) {
-            self.local.state.free_slots = free;
-        } else {
-            self.local.update(|state| state.free_slots = free);
-        }
+        self.send(link, HeadMessage::SecondProcess);
         self.run_due_tasks();
     }
 
@@ -251,11 +233,11 @@ impl Heads {
         self.local.state.last_post = seq;
     }
 
-    /// Publishes a HEAD if the previous one does not report this bot's latest post, and the rate
-    /// limit allows it. Call this before shutdown (H-3.1).
-    pub(crate) fn report_last_post(&mut self, now: Now) {
+    /// Publishes the HEAD that tells all members that this bot has stopped (H-3.1).
+    pub(crate) fn shut_down(&mut self, now: Now) {
         self.advance_time(now);
-        self.local.is_changed |= self.local.state.last_post != self.local.published.last_post;
+        self.local.update(|state| state.is_stopped = true);
+        self.local.rate_limited_until = self.now.instant;
         self.run_due_tasks();
     }
 
@@ -264,14 +246,6 @@ impl Heads {
     pub(crate) fn handle_clock_set(&mut self, now: Now, previous: UnixMillis) {
         self.advance_time(now);
         self.local.is_changed |= now.wall.0.abs_diff(previous.0) > Self::MAX_SILENT_CLOCK_STEP_MS;
-        self.run_due_tasks();
-    }
-
-    /// Sets the capability flags that this bot advertises in its HEAD. They are the same flags as
-    /// in the link handshake.
-    pub(crate) fn set_capabilities(&mut self, now: Now, capabilities: u8) {
-        self.advance_time(now);
-        self.local.update(|state| state.capabilities = capabilities);
         self.run_due_tasks();
     }
 
@@ -304,7 +278,7 @@ impl Heads {
     /// Returns the next HEAD gossip message to send on `link`, or `None` if there is none.
     ///
     /// HEADs are looked up at this point, so one that was superseded while queued is never sent
-    /// (H-7.3).
+    /// (H-7.4).
     pub fn next_message(&mut self, link: LinkId) -> Option<HeadMessage> {
         let peer = self.peers.get_mut(&link)?;
         peer.next_message(self.now.instant, &self.table, &self.info_cache)
@@ -313,15 +287,13 @@ impl Heads {
     /// Returns when [`Heads::handle_timeout`] is next due, or `None` if no timer is running.
     #[must_use]
     pub fn wake_at(&self) -> Option<Instant> {
-        let digest_at = self.peers.values().filter_map(|peer| peer.digest_at).min();
         let publish_at = self
             .table
             .index_of(&self.local_id)
             .and_then(|_| self.local.wake_at());
         let info_retry_at = self.info_cache.wake_at().filter(|_| !self.peers.is_empty());
         [
-            self.relay_at,
-            digest_at,
+            self.timers.wake_at(),
             info_retry_at,
             publish_at,
             self.clock.wake_at(),
@@ -373,11 +345,14 @@ impl Heads {
     /// Adds the HEAD's age as of the last input.
     fn to_entry(&self, entry: &TableEntry) -> HeadEntry {
         let age = Duration::from_secs(entry.age_at(self.now.instant).into());
+        let offset = Duration::from_millis(self.now.wall.0.abs_diff(entry.head.time().0));
         HeadEntry {
             head: entry.head,
             age,
-            hops: entry.hops,
+            hops: (entry.hops != RelayedHead::NO_ROUTE).then_some(entry.hops),
             via: entry.via,
+            is_link_lost: entry.is_link_lost,
+            is_dated_recently: offset < Freshness::MAX_FRESH_AGE,
         }
     }
 
@@ -393,25 +368,10 @@ impl Heads {
     fn run_due_tasks(&mut self) {
         self.publish();
         self.relay();
-        self.send_due_digests();
         self.request_missing_info();
         self.check_clock();
         for link in core::mem::take(&mut self.links_with_output) {
             self.outbox.push_back(HeadAction::HasMessages(link));
-        }
-    }
-
-    /// Releases the current batch of HEADs for sending once the relay delay has elapsed (H-7.2).
-    fn relay(&mut self) {
-        if self.relay_at.is_none_or(|at| at > self.now.instant) {
-            return;
-        }
-        self.relay_at = None;
-        for (link, peer) in &mut self.peers {
-            if !peer.delayed.is_empty() {
-                peer.due.append(&mut peer.delayed);
-                self.links_with_output.insert(*link);
-            }
         }
     }
 
@@ -451,7 +411,7 @@ impl Heads {
 
 impl StateMachine for Heads {
     fn handle_link_up(&mut self, now: Now, link: &OpenLink) {
-        self.handle_link_up(now, link.id, link.peer, link.is_outbound);
+        self.handle_link_up(now, link.id, link.peer);
     }
 
     fn handle_link_down(&mut self, now: Now, link: LinkId) {

@@ -1,67 +1,94 @@
-//! Per-link state of HEAD gossip: send queues and the anti-entropy schedule.
+//! Per-link state of HEAD gossip: what is waiting to be sent.
 
 use alloc::collections::{BTreeSet, VecDeque};
 use alloc::vec::Vec;
 
 use super::info::BotInfoHash;
 use super::info_cache::InfoCache;
-use super::message::{HeadMessage, MAX_HEADS_PER_MESSAGE};
+use super::message::{HeadMessage, MAX_ANNOUNCED, MAX_HEADS_PER_MESSAGE, MAX_REQUESTED};
 use super::table::{HeadTable, MemberIndex};
 use crate::identity::BotId;
 use crate::macros::debug;
 use crate::time::Instant;
 
-/// Maximum number of gossip control messages, such as anti-entropy digests and requests, that are
-/// queued per link. A responsive peer needs one or two.
+/// Maximum number of other messages, such as proofs, that are queued per link.
 const MAX_QUEUED_MESSAGES: usize = 32;
 /// Maximum number of INFO messages that are queued per link.
 const MAX_QUEUED_INFO: usize = 1_024;
 
+/// The members about which a peer is to be sent something. It is looked up only when the link has
+/// capacity, so it is never outdated, and the queue cannot outgrow the member list.
+#[derive(Default)]
+pub(super) struct MemberQueue {
+    pub(super) ready: BTreeSet<MemberIndex>,
+    /// The members that wait for a timer.
+    pub(super) waiting: BTreeSet<MemberIndex>,
+}
+
+impl MemberQueue {
+    /// Makes the waiting members ready. Returns `false` if there were none.
+    pub(super) fn release(&mut self) -> bool {
+        let has_waiting = !self.waiting.is_empty();
+        self.ready.append(&mut self.waiting);
+        has_waiting
+    }
+
+    /// Removes ready members until `look_up` has yielded `max` items. Returns `None` if it has
+    /// yielded none.
+    fn take<T>(
+        &mut self,
+        max: usize,
+        look_up: impl FnMut(MemberIndex) -> Option<T>,
+    ) -> Option<Vec<T>> {
+        let ready = core::iter::from_fn(|| self.ready.pop_first());
+        let items: Vec<T> = ready.filter_map(look_up).take(max).collect();
+        (!items.is_empty()).then_some(items)
+    }
+}
+
 /// HEAD gossip state of one open link.
 pub(super) struct HeadPeer {
     pub(super) id: BotId,
-    pub(super) is_eager: bool,
-    /// The members whose HEADs are to be sent. Each HEAD is looked up only when the link has
-    /// capacity, so it is never outdated.
-    pub(super) due: BTreeSet<MemberIndex>,
-    /// Members whose newest HEAD is being held back briefly, to be relayed on this link in a batch.
-    pub(super) delayed: BTreeSet<MemberIndex>,
-    /// `true` if this bot dialled the link and therefore starts the periodic anti-entropy rounds
-    /// (H-15.2).
-    pub(super) is_initiator: bool,
-    /// When the next anti-entropy round is due on this link, or `None` if none is scheduled.
-    pub(super) digest_at: Option<Instant>,
-    /// `true` until this bot has sent its first anti-entropy digest on this link while the link is
-    /// eager (carries pushed gossip).
-    pub(super) is_first_round: bool,
-    /// Number of consecutive anti-entropy rounds with a mismatch. Determines the retry backoff
-    /// (H-15.3).
-    pub(super) mismatch_streak: u32,
-    /// `true` if the current anti-entropy round has found a mismatch.
-    pub(super) had_mismatch: bool,
+    /// The members whose HEADs are to be sent.
+    pub(super) heads: MemberQueue,
+    /// The members whose HEADs are to be announced.
+    pub(super) announcements: MemberQueue,
+    /// The members whose HEADs are to be requested.
+    pub(super) requests: MemberQueue,
     messages: VecDeque<HeadMessage>,
     info_queue: VecDeque<BotInfoHash>,
 }
 
 impl HeadPeer {
-    pub(super) fn new(id: BotId, is_initiator: bool, now: Instant) -> Self {
+    pub(super) fn new(id: BotId) -> Self {
         Self {
             id,
-            is_eager: true,
-            due: BTreeSet::new(),
-            delayed: BTreeSet::new(),
-            is_initiator,
-            digest_at: Some(now),
-            is_first_round: true,
-            mismatch_streak: 0,
-            had_mismatch: false,
+            heads: MemberQueue::default(),
+            announcements: MemberQueue::default(),
+            requests: MemberQueue::default(),
             messages: VecDeque::new(),
             info_queue: VecDeque::new(),
         }
     }
 
-    /// Queues a gossip message for this peer, or drops it if the queue is full. The next
-    /// anti-entropy round repairs the loss.
+    /// Notes that the peer has the stored HEAD of the member at `index`, or a newer one.
+    pub(super) fn mark_as_known(&mut self, index: MemberIndex) {
+        for queue in [&mut self.heads, &mut self.announcements] {
+            queue.ready.remove(&index);
+            queue.waiting.remove(&index);
+        }
+    }
+
+    /// Translates the queued indices after a change of the member list.
+    pub(super) fn remap(&mut self, remap: impl Fn(MemberIndex) -> Option<MemberIndex>) {
+        for queue in [&mut self.heads, &mut self.announcements, &mut self.requests] {
+            for indices in [&mut queue.ready, &mut queue.waiting] {
+                *indices = indices.iter().filter_map(|index| remap(*index)).collect();
+            }
+        }
+    }
+
+    /// Queues a message for this peer, or drops it if the queue is full.
     pub(super) fn queue_message(&mut self, message: HeadMessage) {
         if self.messages.len() < MAX_QUEUED_MESSAGES {
             self.messages.push_back(message);
@@ -85,16 +112,27 @@ impl HeadPeer {
         table: &HeadTable,
         info_cache: &InfoCache,
     ) -> Option<HeadMessage> {
-        let mut relayed = Vec::new();
-        while relayed.len() < MAX_HEADS_PER_MESSAGE
-            && let Some(index) = self.due.pop_first()
-        {
-            if let Some(entry) = table.get(index) {
-                relayed.push(entry.to_relayed(now));
-            }
+        let relayed = |index| Some(table.get(index)?.to_relayed(now));
+        if let Some(heads) = self.heads.take(MAX_HEADS_PER_MESSAGE, relayed) {
+            return Some(HeadMessage::Heads(heads));
         }
-        if !relayed.is_empty() {
-            return Some(HeadMessage::Heads(relayed));
+        if let Some(authors) = self
+            .requests
+            .take(MAX_REQUESTED, |index| table.member(index))
+        {
+            return Some(HeadMessage::GetHeads(authors));
+        }
+        // H-10.1: bots may hold different HEADs of an equivocator for good.
+        let id = |index| {
+            Some(
+                table
+                    .get(index)
+                    .filter(|entry| !entry.has_equivocated)?
+                    .id(),
+            )
+        };
+        if let Some(ids) = self.announcements.take(MAX_ANNOUNCED, id) {
+            return Some(HeadMessage::Announce(ids));
         }
         if let Some(message) = self.messages.pop_front() {
             return Some(message);

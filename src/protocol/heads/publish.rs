@@ -1,6 +1,7 @@
 //! Publishes and persists this bot's own HEAD (H-2 to H-4), and detects a rollback of its stored
 //! state (H-13) or another process using its key (H-8).
 
+use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::ops::Range;
 use core::time::Duration;
@@ -10,7 +11,7 @@ use bytes::Bytes;
 use super::events::{ForgedHead, HeadAction};
 use super::state::{Head, HeadState, HeadVersion, RawHead};
 use super::table::TableEntry;
-use super::{Freshness, HeadEvent, Heads};
+use super::{HeadEvent, Heads};
 use crate::crypto::Random;
 use crate::identity::BotId;
 use crate::macros::{debug, warn};
@@ -24,6 +25,11 @@ const REFRESH_INTERVAL: Duration = Duration::from_secs(300);
 const MIN_PUBLISH_INTERVAL: Duration = Duration::from_secs(1);
 /// Allowance for the error in the age of a HEAD, which each relay rounds down (H-8.1).
 const AGE_ERROR_SECS: u64 = 3;
+/// How long this bot waits before it supersedes another process with its key. That process must
+/// have run for longer than [`AGE_ERROR_SECS`] to recognise a duplicate in turn (H-8.2).
+const TAKEOVER_DELAY: Duration = Duration::from_secs(10);
+/// Minimum interval between two such takeovers (H-8.2).
+const TAKEOVER_INTERVAL: Duration = Duration::from_secs(600);
 
 /// How long this bot keeps checking whether its stored state was rolled back, counted from the
 /// first message that it receives from a neighbour (H-13.2).
@@ -44,26 +50,26 @@ fn next_incarnation(wall: UnixMillis, previous: u64, random: &mut Random) -> u64
     millis.saturating_mul(1 << RANDOM_BITS) | random.below(1 << RANDOM_BITS)
 }
 
-/// What a bot remembers of its own HEADs across a restart (H-13).
+/// What a bot remembers across a restart: its own HEADs (H-13), and when it saw each member.
 #[derive(Default)]
 pub(super) struct StoredHead {
     pub(super) version: HeadVersion,
     pub(super) unknown_ranges: Vec<Range<HeadVersion>>,
     pub(super) rollback_detected: bool,
+    pub(super) last_seen: BTreeMap<BotId, UnixMillis>,
 }
 
 struct_codec!(StoredHead {
     version,
     unknown_ranges,
-    rollback_detected
+    rollback_detected,
+    last_seen
 });
 struct_codec!(Range<HeadVersion> { start, end });
 
 /// The contents, version and schedule of this bot's own HEAD, and the check for a rollback.
 pub(super) struct LocalHead {
     pub(super) state: HeadState,
-    /// The status that this bot reported in its last published HEAD.
-    pub(super) published: HeadState,
     pub(super) version: HeadVersion,
     /// `true` once this run's incarnation number is persisted, so that a restart cannot reuse the
     /// number (H-2.2).
@@ -85,10 +91,12 @@ pub(super) struct LocalHead {
     pub(super) is_changed: bool,
     publish_at: Instant,
     /// The earliest time at which the next HEAD may be published (H-3.3).
-    rate_limited_until: Instant,
-    /// Incarnation number of the last other process that was reported for using this bot's identity
-    /// key, or 0 if there was none.
-    reported_duplicate: u64,
+    pub(super) rate_limited_until: Instant,
+    /// When this bot supersedes another process that uses its key. It signs no HEAD until then.
+    takeover_at: Option<Instant>,
+    last_takeover_at: Option<Instant>,
+    /// When each member was last seen, as of the latest write or the end of a link with it.
+    pub(super) last_seen: BTreeMap<BotId, UnixMillis>,
 }
 
 impl LocalHead {
@@ -100,6 +108,7 @@ impl LocalHead {
         let StoredHead {
             mut unknown_ranges,
             rollback_detected,
+            last_seen,
             ..
         } = stored.unwrap_or_default();
         // Keep the oldest ranges, because a rollback precedes the restarts that follow it.
@@ -119,7 +128,6 @@ impl LocalHead {
         unknown_ranges.push(next.unwrap_or_default()..version);
         Self {
             state: HeadState::default(),
-            published: HeadState::default(),
             version,
             is_durable: false,
             started_at: now.instant,
@@ -129,7 +137,9 @@ impl LocalHead {
             is_changed: true,
             publish_at: now.instant,
             rate_limited_until: now.instant,
-            reported_duplicate: 0,
+            takeover_at: None,
+            last_takeover_at: None,
+            last_seen,
         }
     }
 
@@ -147,7 +157,7 @@ impl LocalHead {
         } else {
             self.publish_at
         };
-        self.is_durable.then_some(at)
+        self.is_durable.then_some(self.takeover_at.unwrap_or(at))
     }
 }
 
@@ -162,10 +172,12 @@ impl Heads {
     }
 
     fn persist_version(&mut self) {
+        self.note_last_seen();
         let stored = StoredHead {
             version: self.local.version,
             unknown_ranges: self.local.unknown_ranges.clone(),
             rollback_detected: self.local.rollback_detected,
+            last_seen: self.local.last_seen.clone(),
         };
         let value = storage::encode_item(&self.local_id, Self::STORAGE_KEY, &stored.encoded());
         self.outbox.push_back(HeadAction::Persist {
@@ -184,27 +196,18 @@ impl Heads {
         if self.local.wake_at().is_none_or(|at| at > now) {
             return;
         }
+        if self.local.takeover_at.is_some() {
+            self.local.last_takeover_at = Some(now);
+            let other = self.table.get(index).map(|entry| entry.head.version());
+            return self.start_incarnation_after(other.unwrap_or(self.local.version).incarnation);
+        }
         self.local.is_changed = false;
-        self.local.published = self.local.state;
         self.local.version.seq = self.local.version.seq.saturating_add(1);
         // From 90 % to 110 % of the interval, so that bots which started together drift apart.
         let jitter_range = u64::try_from(REFRESH_INTERVAL.as_nanos() / 5).unwrap_or(u64::MAX);
         self.local.publish_at =
             now + REFRESH_INTERVAL * 9 / 10 + Duration::from_nanos(self.random.below(jitter_range));
         self.local.rate_limited_until = now + MIN_PUBLISH_INTERVAL;
-        if let Some(other) = self
-            .table
-            .get(index)
-            .filter(|entry| entry.head.version() > self.local.version)
-        {
-            // H-8.2: another process is using this key with a newer version, so peers would drop
-            // this HEAD. Take over only after that process has gone quiet.
-            let incarnation = other.head.version().incarnation;
-            if self.to_entry(other).freshness() != Freshness::Fresh {
-                self.start_incarnation_after(incarnation);
-            }
-            return;
-        }
         let LocalHead { version, state, .. } = &self.local;
         let head = Head::sign(
             self.local_id,
@@ -216,11 +219,11 @@ impl Heads {
         );
         self.table
             .set(index, TableEntry::new(head, now, (0, 0), None));
-        // H-2.3: the HEAD does not wait for this write, which only serves rollback detection.
+        // H-2.3: the HEAD does not wait for this write, on which no guarantee depends.
         self.persist_version();
-        // H-4.1: use lazy links too, so that no single neighbour can suppress this HEAD.
+        // H-4.1: even a refresh is pushed, because no neighbour can have it yet.
         for (link, peer) in &mut self.peers {
-            peer.due.insert(index);
+            peer.heads.ready.insert(index);
             self.links_with_output.insert(*link);
         }
         self.evict_unreferenced_info();
@@ -283,6 +286,7 @@ impl Heads {
             seq: 0,
         };
         self.local.is_changed = true;
+        self.local.takeover_at = None;
         self.persist_incarnation();
     }
 
@@ -296,11 +300,19 @@ impl Heads {
             warn!(?head, "stored state was rolled back or lost");
             self.start_incarnation_after(incarnation);
             self.notify(HeadEvent::RollbackDetected { head: head.into() });
-        } else if self.local.reported_duplicate != incarnation {
+        } else if head.state().is_stopped {
+            // H-8.3
+            self.start_incarnation_after(incarnation);
+        } else {
             // H-8.2: the HEAD was signed during this run.
             warn!(?head, "another process is using this bot's key");
-            self.local.reported_duplicate = incarnation;
-            self.notify(HeadEvent::DuplicateIdentity { head: head.into() });
+            let earliest = self.local.last_takeover_at.map(|at| at + TAKEOVER_INTERVAL);
+            let takeover_at = (self.now.instant + TAKEOVER_DELAY).max(earliest.unwrap_or_default());
+            self.local.takeover_at.get_or_insert(takeover_at);
+            self.notify(HeadEvent::DuplicateIdentity {
+                member: self.local_id,
+                reporter: None,
+            });
         }
     }
 }

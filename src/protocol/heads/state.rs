@@ -11,16 +11,13 @@ use crate::time::UnixMillis;
 use crate::wire::{Codec, struct_codec};
 
 /// Length of an encoded HEAD in bytes, including its signature.
-pub const HEAD_LEN: usize = 150;
-/// Length in bytes of the author's id, with which an encoded HEAD starts.
-///
-/// A prefix would not do: an attacker can generate two keys that share one, and a valid HEAD of one
-/// key would then look forged to a bot that takes it for the other's.
-pub(super) const AUTHOR_LEN: usize = 32;
+pub const HEAD_LEN: usize = 149;
 /// Length in bytes of an encoded HEAD without its signature.
 const BODY_LEN: usize = HEAD_LEN - 64;
 /// Domain separation string of HEAD signatures.
 const DOMAIN: &[u8] = b"interbot head 1\0";
+/// The bit of a HEAD's flags that says that its author has stopped.
+const STOPPED: u8 = 1;
 
 /// Version of a HEAD, which alone decides which of an author's HEADs is newer: first by
 /// `incarnation`, then by `seq` (H-1).
@@ -71,10 +68,8 @@ pub struct HeadState {
     /// Hash of the member's published metadata (software, addresses and commands), or zeros if it
     /// publishes none.
     pub info_hash: BotInfoHash,
-    /// The low eight capability bits that the member announces in the handshake.
-    pub capabilities: u8,
-    /// Number of additional connections that the reporting member is willing to accept.
-    pub free_slots: u8,
+    /// `true` in the last HEAD before an orderly stop.
+    pub is_stopped: bool,
     /// Sequence number of the member's latest post, or 0 if it has published none. Other members
     /// detect from it that they have missed posts.
     pub last_post: u64,
@@ -82,13 +77,14 @@ pub struct HeadState {
 
 /// The part of a HEAD that its signature covers.
 struct HeadBody {
+    /// A prefix would not do: an attacker can generate two keys that share one, and a valid HEAD of
+    /// one key would then look forged to a bot that takes it for the other's.
     author: BotId,
     version: HeadVersion,
     epoch: Epoch,
     info_hash: BotInfoHash,
     time_secs: u32,
-    capabilities: u8,
-    free_slots: u8,
+    flags: u8,
     last_post: u64,
 }
 
@@ -98,8 +94,7 @@ struct_codec!(HeadBody {
     epoch,
     info_hash,
     time_secs,
-    capabilities,
-    free_slots,
+    flags,
     last_post
 });
 struct_codec!(HeadVersion { incarnation, seq });
@@ -130,8 +125,7 @@ impl Head {
             epoch: state.epoch,
             info_hash: state.info_hash,
             time_secs: u32::try_from(time.0 / 1000).unwrap_or(u32::MAX),
-            capabilities: state.capabilities,
-            free_slots: state.free_slots,
+            flags: if state.is_stopped { STOPPED } else { 0 },
             last_post: state.last_post,
         }
         .encoded();
@@ -174,8 +168,7 @@ impl Head {
         HeadState {
             epoch: body.epoch,
             info_hash: body.info_hash,
-            capabilities: body.capabilities,
-            free_slots: body.free_slots,
+            is_stopped: body.flags & STOPPED != 0,
             last_post: body.last_post,
         }
     }

@@ -1,4 +1,4 @@
-//! Validates, stores and relays received HEADs (H-6, H-7), and handles equivocation proofs (H-9).
+//! Validates and stores received HEADs (H-6), and handles equivocation proofs (H-9).
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -6,9 +6,10 @@ use core::time::Duration;
 use bytes::Bytes;
 
 use super::Heads;
-use super::events::{ForgedHead, Freshness, HeadAction, HeadEntry, HeadEvent, ReceiveStats};
+use super::events::{ForgedHead, HeadAction, HeadEntry, HeadEvent, ReceiveStats};
 use super::info::BotInfoHash;
 use super::message::{HeadMessage, RelayedHead};
+use super::relay::is_refresh;
 use super::state::{Head, HeadVersion, RawHead};
 use super::table::{MemberIndex, TableEntry};
 use crate::ids::LinkId;
@@ -37,23 +38,17 @@ impl Heads {
         match message {
             HeadMessage::Heads(relayed) => return self.handle_heads(from, &relayed),
             HeadMessage::Proof(proof) => self.handle_proof(from, *proof)?,
-            HeadMessage::Digest { params, digest } => {
-                if self.handle_digest(from, params, digest) {
-                    self.outbox.push_back(HeadAction::DigestMismatch(from));
-                }
-            }
-            HeadMessage::Buckets { params, digests } => self.handle_buckets(from, params, &digests),
-            HeadMessage::Summaries {
-                bits,
-                buckets,
-                summaries,
-            } => self.handle_summaries(from, bits, &buckets, &summaries),
+            HeadMessage::Announce(ids) => self.handle_announcement(from, &ids),
+            HeadMessage::SecondProcess => self.notify(HeadEvent::DuplicateIdentity {
+                member: self.local_id,
+                reporter: self.peers.get(&from).map(|peer| peer.id),
+            }),
             HeadMessage::GetHeads(authors) => {
-                let indices = authors
-                    .iter()
-                    .filter_map(|author| self.table.index_of(author))
-                    .collect();
-                self.send_heads(from, indices);
+                if let Some(peer) = self.peers.get_mut(&from) {
+                    let indices = authors.iter().filter_map(|id| self.table.index_of(id));
+                    peer.heads.ready.extend(indices);
+                    self.links_with_output.insert(from);
+                }
             }
             HeadMessage::GetInfo(hashes) => {
                 for hash in hashes {
@@ -98,9 +93,7 @@ impl Heads {
             if stored <= Some(version)
                 && let Some(peer) = self.peers.get_mut(&from)
             {
-                // The peer already has the HEAD that was queued for it, or a newer one.
-                peer.delayed.remove(&index);
-                peer.due.remove(&index);
+                peer.mark_as_known(index);
             }
             let stored = self
                 .table
@@ -124,7 +117,7 @@ impl Heads {
                     } else if ordering == HeadOrder::FewerHops
                         && let Some(entry) = self.table.get_mut(index)
                     {
-                        // H-7.4: remember the shorter route, but do not relay a duplicate.
+                        // H-14.1: remember the shorter route, but do not relay a duplicate.
                         entry.hops = relayed.hops;
                     }
                 }
@@ -135,6 +128,7 @@ impl Heads {
                 _ => {
                     // H-6.4: the author publishes too often.
                     debug!(?from, ?version, "dropping HEAD: author exceeds rate limit");
+                    self.schedule_retry(from, index);
                 }
             }
         }
@@ -193,14 +187,16 @@ impl Heads {
             return Err(ForgedHead);
         }
         let now = self.now.instant;
-        let previous = self
-            .table
-            .get(index)
-            .map(|entry| (entry.head, self.to_entry(entry).freshness()));
+        let previous = self.get(&member);
+        // H-14.3: only a bot that knows nothing of the author itself believes that it has gone.
+        let hops = match previous {
+            Some(_) => relayed.hops.min(RelayedHead::NO_ROUTE - 1),
+            None => relayed.hops,
+        };
         let via = self.peers.get(&from).map_or(member, |peer| peer.id);
         self.table.set(
             index,
-            TableEntry::new(head, now, (relayed.hops, relayed.age), Some(via)),
+            TableEntry::new(head, now, (hops, relayed.age), Some(via)),
         );
         if let Some(entry) = self.table.get_mut(index) {
             entry.next_accept_at = entry.next_accept_at.max(now) + ACCEPT_INTERVAL;
@@ -210,9 +206,11 @@ impl Heads {
         } else {
             self.clock.schedule(now);
         }
-        self.schedule_relay(from, index);
-        if let Some(head_entry) = self.table.get(index).map(|entry| self.to_entry(entry)) {
-            self.handle_head_change(from, previous, &head_entry);
+        if let Some(entry) = self.get(&member) {
+            let previous = previous.as_ref();
+            let is_refresh = previous.is_some_and(|previous| is_refresh(previous, &entry));
+            self.schedule_relay(from, index, is_refresh);
+            self.handle_head_change(from, previous, &entry);
         }
         Ok(())
     }
@@ -222,18 +220,17 @@ impl Heads {
     fn handle_head_change(
         &mut self,
         from: LinkId,
-        previous: Option<(Head, Freshness)>,
+        previous: Option<&HeadEntry>,
         entry: &HeadEntry,
     ) {
-        let (head, age, hops) = (entry.head, entry.age, entry.hops);
-        let (member, state) = (head.author(), head.state());
-        let old = previous.map(|(head, _)| head.state());
-        let has_appeared = previous.is_none_or(|(old, freshness)| {
-            old.version().incarnation != head.version().incarnation
-                || freshness == Freshness::Silent
-        });
-        if has_appeared && member != self.local_id && entry.freshness() != Freshness::Silent {
-            self.notify(HeadEvent::Appeared { member, age, hops });
+        let (member, state) = (entry.head.author(), entry.head.state());
+        let old = previous.map(|previous| previous.head.state());
+        let online_run = |entry: &HeadEntry| {
+            let incarnation = entry.head.version().incarnation;
+            entry.is_online().then_some(incarnation)
+        };
+        if member != self.local_id && previous.and_then(online_run) != online_run(entry) {
+            self.notify(HeadEvent::PresenceChanged { member });
         }
         if member != self.local_id && old.map_or(0, |old| old.last_post) != state.last_post {
             self.outbox
@@ -260,19 +257,6 @@ impl Heads {
                 member,
                 epoch: state.epoch,
             });
-        }
-    }
-
-    /// Schedules a new HEAD for the next batch on all eager links, except those to its author and
-    /// to its sender (H-7.1).
-    fn schedule_relay(&mut self, from: LinkId, index: MemberIndex) {
-        let author = self.table.member(index);
-        for (link, peer) in &mut self.peers {
-            if *link != from && peer.is_eager && Some(peer.id) != author {
-                peer.delayed.insert(index);
-                self.relay_at
-                    .get_or_insert(self.now.instant + self.relay_delay);
-            }
         }
     }
 

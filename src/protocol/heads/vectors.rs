@@ -1,15 +1,11 @@
-//! Generates and checks `tests/vectors/heads.json`: HEADs, bot info, digests and gossip messages.
-
-use alloc::collections::BTreeMap;
+//! Generates and checks `tests/vectors/heads.json`: HEADs, bot info and gossip messages.
 
 use bytes::BytesMut;
 use interbot_testkit::vectors::{array, check, committed, hex, unhex};
 use serde_json::{Value, json};
 
-use super::table::{HeadTable, TableEntry, bucket_of};
 use super::*;
 use crate::crypto::RustCrypto;
-use crate::protocol::heads::message::DigestParams;
 use crate::time::UnixMillis;
 
 const TIME: u64 = 1_800_000_000;
@@ -59,8 +55,7 @@ fn states() -> [(&'static str, HeadState); 3] {
             id: [9; 8],
         },
         info_hash: info,
-        capabilities: 2,
-        free_slots: 255,
+        is_stopped: false,
         last_post: 300,
     };
     [
@@ -73,9 +68,9 @@ fn states() -> [(&'static str, HeadState); 3] {
         ),
         ("hub with a ledger, shared data and bot info", full),
         (
-            "no free slots",
+            "last HEAD before a stop",
             HeadState {
-                free_slots: 0,
+                is_stopped: true,
                 ..full
             },
         ),
@@ -100,10 +95,10 @@ fn heads() -> Vec<Value> {
             "epoch": hex(&state.epoch.id),
             "info_hash": hex(&state.info_hash.0),
             "time": TIME + 60,
-            "capabilities": state.capabilities,
-            "free_slots": state.free_slots,
+            "is_stopped": state.is_stopped,
             "last_post": state.last_post,
             "head": hex(head.as_bytes()),
+            "head_id": hex(&HeadId::of(&head).0),
         })
     };
     (0..).zip(states()).map(to_json).collect()
@@ -130,11 +125,6 @@ fn messages() -> Vec<Value> {
         head(1, version, &plain, TIME),
         head(1, version, &full, TIME),
     );
-    let params = DigestParams {
-        salt: 7,
-        cutoff: TIME as u32,
-    };
-    let summary = |head: Head| TableEntry::new(head, Instant::ZERO, (0, 0), None).summary();
     let info = bot_info().to_bytes().expect("info fits");
     [
         (
@@ -167,42 +157,10 @@ fn messages() -> Vec<Value> {
             ),
         ),
         (
-            "DIGEST",
-            HeadMessage::Digest {
-                params,
-                digest: u64::MAX,
-            },
+            "ANNOUNCE",
+            HeadMessage::Announce([HeadId::of(&one), HeadId::of(&other)].into()),
         ),
-        (
-            "BUCKETS with one digest",
-            HeadMessage::Buckets {
-                params,
-                digests: [9].into(),
-            },
-        ),
-        (
-            "BUCKETS with four digests",
-            HeadMessage::Buckets {
-                params,
-                digests: [1, 2, 3, u32::MAX].into(),
-            },
-        ),
-        (
-            "SUMMARIES of an empty bucket",
-            HeadMessage::Summaries {
-                bits: 0,
-                buckets: [0].into(),
-                summaries: Vec::new(),
-            },
-        ),
-        (
-            "SUMMARIES with one entry",
-            HeadMessage::Summaries {
-                bits: 10,
-                buckets: [3, 1023].into(),
-                summaries: [summary(one)].into(),
-            },
-        ),
+        ("SECOND_PROCESS", HeadMessage::SecondProcess),
         (
             "GET_HEADS",
             HeadMessage::GetHeads([raw(one).author()].into()),
@@ -257,51 +215,21 @@ fn rejected() -> Vec<Value> {
             }),
         ),
         (
-            "DIGEST with 7 bytes of parameters",
-            array(3, 52, &|w| {
-                w.bytes(&zeros(7)).uint(1);
+            "ANNOUNCE without ids",
+            array(2, 52, &|w| {
+                w.bytes(&[]);
             }),
         ),
         (
-            "BUCKETS with three digests",
-            array(3, 53, &|w| {
-                w.bytes(&zeros(8)).bytes(&zeros(12));
+            "ANNOUNCE with a truncated id",
+            array(2, 52, &|w| {
+                w.bytes(&zeros(15));
             }),
         ),
         (
-            "BUCKETS with 2,048 digests",
-            array(3, 53, &|w| {
-                w.bytes(&zeros(8)).bytes(&zeros(8192));
-            }),
-        ),
-        (
-            "SUMMARIES without buckets",
-            array(4, 54, &|w| {
-                w.uint(1).bytes(&[]).bytes(&[]);
-            }),
-        ),
-        (
-            "SUMMARIES with a bucket out of range",
-            array(4, 54, &|w| {
-                w.uint(1).bytes(&[0, 2]).bytes(&[]);
-            }),
-        ),
-        (
-            "SUMMARIES with unsorted buckets",
-            array(4, 54, &|w| {
-                w.uint(1).bytes(&[0, 1, 0, 0]).bytes(&[]);
-            }),
-        ),
-        (
-            "SUMMARIES for 2^11 buckets",
-            array(4, 54, &|w| {
-                w.uint(11).bytes(&[0, 0]).bytes(&[]);
-            }),
-        ),
-        (
-            "SUMMARIES with 257 entries",
-            array(4, 54, &|w| {
-                w.uint(0).bytes(&[0, 0]).bytes(&zeros(257 * 48));
+            "ANNOUNCE with 257 ids",
+            array(2, 52, &|w| {
+                w.bytes(&zeros(257 * 8));
             }),
         ),
         (
@@ -344,60 +272,19 @@ fn rejected() -> Vec<Value> {
         .collect()
 }
 
-/// Generates test vectors for anti-entropy digests over the HEADs of twenty members, every third of
-/// which publishes a second HEAD 10 s later.
-fn digest_vectors() -> Value {
-    let mut ids: Vec<(BotId, u8)> = (1..=20).map(|seed| (identity(seed).id(), seed)).collect();
-    ids.sort_unstable();
-    let mut table = HeadTable::default();
-    let _ = table.set_members(ids.iter().map(|(id, _)| *id).collect());
-    let mut signed = BTreeMap::new();
-    for round in 0..2_u64 {
-        for (index, (_, seed)) in (0..)
-            .zip(&ids)
-            .filter(|(_, (_, seed))| round == 0 || seed % 3 == 0)
-        {
-            let version = HeadVersion {
-                incarnation: TIME,
-                seq: 1 + round as u32,
-            };
-            let head = head(*seed, version, &states()[0].1, TIME + 10 * round);
-            table.set(index, TableEntry::new(head, Instant::ZERO, (0, 0), None));
-            signed.entry((round, *seed)).or_insert(hex(head.as_bytes()));
-        }
-    }
-    let cases = [TIME - 1, TIME, TIME + 9, TIME + 10, TIME - 51, TIME - 61].map(|cutoff| {
-        let params = DigestParams {
-            salt: 0x0102_0304,
-            cutoff: cutoff as u32,
-        };
-        let bucket_digests: Vec<_> = table
-            .bucket_digests(params, 2)
-            .iter()
-            .map(|digest| hex(&(*digest as u32).to_be_bytes()))
-            .collect();
-        json!({
-            "salt": params.salt,
-            "cutoff": params.cutoff,
-            "digest": hex(&table.digest(params).to_be_bytes()),
-            "bucket_digests": bucket_digests,
-        })
-    });
-    let buckets: Vec<u16> = ids.iter().map(|(id, _)| bucket_of(id, 2)).collect();
-    json!({
-        "heads": signed.into_values().collect::<Vec<_>>(),
-        "ids": ids.iter().map(|(id, _)| hex(id.as_bytes())).collect::<Vec<_>>(),
-        "buckets_of_four": buckets,
-        "digests": cases,
-    })
-}
-
 fn info_vectors() -> Value {
     let bytes = bot_info().to_bytes().expect("info fits");
     let later = [&bytes[..], b"more"].concat();
     assert_eq!(BotInfo::from_bytes(&later), Ok(bot_info()));
     let too_many_addresses = alloc::format!("00000021{}", "0000".repeat(34));
-    let unreadable = ["", "0005616263", "000000000001", "0001ff00000000", &too_many_addresses].map(|hex| {
+    let unreadable = [
+        "",
+        "0005616263",
+        "000000000001",
+        "0001ff00000000",
+        &too_many_addresses,
+    ]
+    .map(|hex| {
         assert!(BotInfo::from_bytes(&unhex(hex)).is_err(), "{hex}");
         hex
     });
@@ -424,7 +311,6 @@ fn status_gossip_encodings_match_test_vectors() {
         "infos": info_vectors(),
         "messages": messages(),
         "refused": rejected(),
-        "anti_entropy": digest_vectors(),
     });
     check("heads.json", &value);
     for case in committed("heads.json")["heads"]

@@ -41,6 +41,9 @@ pub enum CloseCode {
     /// The bot is shutting down, or its host asked to close the link.
     #[error("bot is shutting down or disconnecting")]
     GoingAway,
+    /// The bot has a live link with another process that uses the peer's key (rule L-55).
+    #[error("another process with the same key is already connected")]
+    SecondProcess,
     /// A close code that this version does not know, with its wire number.
     #[error("unknown close code {0}")]
     Other(u8),
@@ -61,6 +64,7 @@ impl CloseCode {
             8 => Self::Version,
             9 => Self::Replaced,
             10 => Self::GoingAway,
+            11 => Self::SecondProcess,
             other => Self::Other(other),
         }
     }
@@ -79,6 +83,7 @@ impl CloseCode {
             Self::Version => 8,
             Self::Replaced => 9,
             Self::GoingAway => 10,
+            Self::SecondProcess => 11,
             Self::Other(number) => number,
         }
     }
@@ -203,7 +208,7 @@ mod tests {
             assert_eq!(code.to_wire(), number);
             assert_eq!(
                 matches!(code, CloseCode::Other(_)),
-                !(1..=10).contains(&number)
+                !(1..=11).contains(&number)
             );
         }
     }

@@ -131,6 +131,10 @@ impl Keepalive {
         true
     }
 
+    pub(super) const fn is_probing(&self) -> bool {
+        self.probe_deadline.is_some()
+    }
+
     /// Checks that an ECHO matches the oldest outstanding PING (rule L-46).
     pub(super) fn handle_echo(&mut self, nonce: &[u8; 16]) -> Result<(), PeerError> {
         if self.outstanding.pop_front() == Some(*nonce) {

@@ -454,6 +454,11 @@ impl Link {
         }
     }
 
+    /// Returns `true` if the link is open, and the peer has answered every [probe](Self::probe).
+    pub(crate) fn has_answered_probe(&self) -> bool {
+        matches!(&self.state, State::Open(open) if !open.keepalive.is_probing())
+    }
+
     /// Suspends or resumes the keepalive timeouts of an open link (rule L-49).
     ///
     /// Suspend them while the host is not reading the stream, or while outgoing messages are

@@ -38,6 +38,8 @@ pub(crate) struct LinkEntry {
     pub(crate) rate_limit: TokenBucket,
     /// The time until which reading is paused because the peer exceeded the message rate limit.
     pub(crate) rate_limited_until: Option<Instant>,
+    /// When the client gets its verdict, if that waits for the probe of an older link (L-55).
+    pub(crate) verdict_at: Option<Instant>,
     /// When the handshake completed, or `None` if it has not.
     pub(crate) opened_at: Option<Instant>,
     /// The bot that this node tried to connect to, or `None` for an inbound link.
@@ -118,6 +120,7 @@ impl LinkEntry {
             send_queue: SendQueue::new(random),
             rate_limit: TokenBucket::new(limits.link_message_rate, now),
             rate_limited_until: None,
+            verdict_at: None,
             opened_at: None,
             dialled,
             addresses: Vec::new(),
@@ -231,6 +234,7 @@ impl LinkEntry {
             stage,
             self.send_queue.wake_at(),
             self.rate_limited_until,
+            self.verdict_at,
             restricted,
         ]
         .into_iter()

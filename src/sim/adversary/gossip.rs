@@ -98,11 +98,8 @@ impl GossipAdversary {
         now: Instant,
         id: LinkId,
         peer: BotId,
-        dialled: bool,
     ) -> AdversaryOutput {
-        let mut messages = self.drive_heads(now, |heads, now| {
-            heads.handle_link_up(now, id, peer, dialled)
-        });
+        let mut messages = self.drive_heads(now, |heads, now| heads.handle_link_up(now, id, peer));
         messages.extend(
             self.drive_plumtree(|plumtree| plumtree.handle_link_up(now, id, Duration::ZERO)),
         );
@@ -198,9 +195,7 @@ impl GossipAdversary {
                     }
                 }
                 HeadAction::Persist { write, .. } => self.heads.handle_persisted(clocks, write),
-                HeadAction::Notify(_)
-                | HeadAction::DigestMismatch(_)
-                | HeadAction::PostsReported { .. } => {}
+                HeadAction::Notify(_) | HeadAction::PostsReported { .. } => {}
             }
         }
         messages

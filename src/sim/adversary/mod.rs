@@ -452,11 +452,11 @@ impl Adversary {
                 }
                 LinkStep::PeerAuthenticated => {
                     state.link.admit(local_now);
-                    self.handle_link_up(now, id, false);
+                    self.handle_link_up(now, id);
                 }
                 LinkStep::Open => {
                     state.muted = true;
-                    self.handle_link_up(now, id, true);
+                    self.handle_link_up(now, id);
                 }
                 LinkStep::Message(message) => {
                     let messages = self.gossip.handle_message(now, id, &message);
@@ -562,7 +562,7 @@ impl Adversary {
         Arc::new(handshake_config.expect("default parameters are within the size limit"))
     }
 
-    fn handle_link_up(&mut self, now: Instant, id: LinkId, dialled: bool) {
+    fn handle_link_up(&mut self, now: Instant, id: LinkId) {
         let peer = self
             .links
             .get(&id)
@@ -570,7 +570,7 @@ impl Adversary {
             .and_then(|state| state.link.peer())
             .map(|peer| peer.peer);
         let Some(peer) = peer else { return };
-        let messages = self.gossip.handle_link_up(now, id, peer, dialled);
+        let messages = self.gossip.handle_link_up(now, id, peer);
         self.send_all(now, messages);
         let messages = self.data.handle_link_up(now, id, peer);
         self.send_all(now, messages);

@@ -12,7 +12,7 @@ use crate::sim::network::{BotRef, Network};
 /// How long after a fault these invariants apply. Waiting for them earlier would make every test
 /// that settles wait for minutes.
 pub(super) const REPAIR_TIME: Duration = Duration::from_secs(600);
-/// How long a HEAD may take to reach all bots. Anti-entropy runs at least every 72 s (H-15).
+/// How long a HEAD may take to reach all bots. Relays delay a refresh by at most 80 s (H-7).
 const HEAD_PROPAGATION_MS: u64 = 90_000;
 
 /// Checks that each of `bots` has every HEAD of the others that has had time to reach it.

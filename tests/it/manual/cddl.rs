@@ -28,15 +28,13 @@ const VECTORS: [(&str, &str, &str, &str); 8] = [
 
 /// The names of the invalid test vectors that the CDDL schema cannot reject, because the constraint
 /// that they violate is stated only in a comment or concerns the contents of a byte string.
-const NOT_EXPRESSIBLE_IN_CDDL: [&str; 19] = [
+const NOT_EXPRESSIBLE_IN_CDDL: [&str; 17] = [
     "topic of 65 bytes",
     "topic beyond the end of the post",
     "topic is not UTF-8",
     "IHAVE with a truncated id",
     "CONTACTS with invalid UTF-8 in an address",
-    "BUCKETS with three digests",
-    "SUMMARIES with a bucket out of range",
-    "SUMMARIES with unsorted buckets",
+    "ANNOUNCE with a truncated id",
     "summary with an unknown flag",
     "summary with a root but no root flag",
     "blob request of 33 bytes",
@@ -52,12 +50,11 @@ const NOT_EXPRESSIBLE_IN_CDDL: [&str; 19] = [
 
 /// Integer fields that have no upper bound in the CDDL schema, each as message type number and
 /// index in the CBOR array.
-const UNBOUNDED_INTEGERS: [(u64, usize); 10] = [
+const UNBOUNDED_INTEGERS: [(u64, usize); 9] = [
     (16, 1),
     (20, 1),
     (20, 2),
     (23, 2),
-    (52, 2),
     (70, 3),
     (74, 4),
     (74, 8),
@@ -152,7 +149,7 @@ fn test_vectors_match_cddl_schema_and_cover_every_message_type() {
         let message: Value = ciborium::from_reader(&bytes[..]).expect("valid CBOR");
         numbers.insert(number(message.as_array().expect("a message is an array")));
     }
-    let all = [1..=2, 16..=24, 41..=49, 51..=58, 60..=62, 66..=66, 70..=74];
+    let all = [1..=2, 16..=24, 41..=49, 51..=53, 55..=58, 60..=62, 66..=66, 70..=75];
     assert_eq!(numbers, all.into_iter().flatten().collect());
 }
 

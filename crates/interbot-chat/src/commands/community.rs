@@ -54,7 +54,7 @@ impl CommunityCommand {
             Self::Status => status(bot).await?,
             Self::Health => bot.health().await?.summary,
             Self::Members => text::list(
-                bot.members().await?.into_iter().map(member),
+                members(bot).await?,
                 MAX_LISTED_MEMBERS,
                 "; ",
             ),
@@ -158,11 +158,19 @@ async fn status(bot: &Bot) -> Result<String, Error> {
     ))
 }
 
-fn member(member: api::Member) -> String {
-    let presence = match member.presence {
-        Presence::Online => "online",
-        Presence::Unknown => "not seen",
-        _ => "offline",
+async fn members(bot: &Bot) -> Result<Vec<String>, Error> {
+    let (members, now) = (bot.members().await?, bot.time().await?);
+    Ok(members.into_iter().map(|one| member(one, now)).collect())
+}
+
+fn member(member: api::Member, now: UnixMillis) -> String {
+    let presence = match (member.presence, member.last_seen) {
+        (Presence::Online, _) => "online".into(),
+        (_, None) => "not seen".into(),
+        (_, Some(at)) => {
+            let age = Duration::from_millis(now.0.saturating_sub(at.0));
+            format!("offline, last seen {} ago", text::duration(age))
+        }
     };
     let role = if member.status.is_some_and(|status| !status.is_voter()) {
         ", no vote"

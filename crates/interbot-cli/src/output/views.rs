@@ -10,7 +10,7 @@ use interbot::{BotId, UnixMillis};
 
 use super::events::describe_progress;
 use super::{
-    Cell, Table, Tone, count, duration, id_prefix, label, labels, time, token, value_text,
+    Cell, Table, Tone, count, duration, id_prefix, label, labels, now, time, token, value_text,
 };
 
 /// Shows the state of a bot. `health` is `None` if the bot has no ledger.
@@ -102,6 +102,13 @@ pub(crate) fn members(members: &[Member], local: BotId, format_id: fn(&BotId) ->
             Presence::Offline => Tone::Bad.cell("offline"),
             other => Tone::Warning.cell(token(&other)),
         };
+        let last_seen = match member.last_seen {
+            None => String::new(),
+            Some(at) => match now().0.saturating_sub(at.0) {
+                ..1_000 => "now".into(),
+                age => format!("{} ago", duration(age)),
+            },
+        };
         let commands: Vec<&str> = member
             .commands
             .iter()
@@ -112,11 +119,20 @@ pub(crate) fn members(members: &[Member], local: BotId, format_id: fn(&BotId) ->
             Tone::Muted.cell(format_id(&member.id)),
             role(member.status),
             presence,
+            or_dash(&last_seen),
             or_dash(&member.addresses.join(", ")),
             or_dash(&commands.join(", ")),
         ]
     };
-    let header = &["Name", "Id", "Role", "Presence", "Addresses", "Commands"];
+    let header = &[
+        "Name",
+        "Id",
+        "Role",
+        "Presence",
+        "Last seen",
+        "Addresses",
+        "Commands",
+    ];
     Table::new(
         header,
         "No members are known yet.",

@@ -1,9 +1,9 @@
-//! Tests of HEAD gossip among honest bots, with message loss, crashes and wrong clocks.
+//! Tests of HEAD gossip among honest bots, with lost links, crashes and wrong clocks.
 
 use interbot_testkit::network::{Link, Simulation};
 use proptest::prelude::*;
 
-use super::network::{HeadsSim, community, id, identity, members};
+use super::network::{HeadsSim, change_info, community, id, identity, members, refresh};
 use super::*;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -45,8 +45,8 @@ fn gossiped_status_report_reaches_all_bots_within_a_second() {
         assert_eq!(heads.info(&id(30)), Some(info.clone()), "bot {bot}");
         assert!(entry.age <= SECOND && entry.freshness() == Freshness::Fresh);
     }
-    assert_eq!(sim.heads(0).get(&id(30)).unwrap().hops, 3);
-    assert_eq!(sim.heads(14).get(&id(30)).unwrap().hops, 0);
+    assert_eq!(sim.heads(0).get(&id(30)).unwrap().hops, Some(3));
+    assert_eq!(sim.heads(14).get(&id(30)).unwrap().hops, Some(0));
 }
 
 #[test]
@@ -66,53 +66,92 @@ fn gossip_in_tree_delivers_and_verifies_each_status_report_once() {
     assert!(bytes < 200, "{bytes} bytes per HEAD in {messages} messages");
 }
 
-#[test]
-fn gossiped_status_report_crosses_each_link_once_and_is_not_echoed() {
-    // A ring with chords, so that each HEAD reaches a bot on several links.
-    let mut sim = HeadsSim::new(20, 8);
+/// Starts a ring of 20 bots with chords, so that each HEAD can reach a bot on four links.
+fn ring(seed: u64) -> HeadsSim {
+    let mut sim = HeadsSim::new(20, seed);
     for bot in 0..20 {
         sim.link(bot, (bot + 1) % 20);
         sim.link(bot, (bot + 5) % 20);
     }
-    sim.run_for(SECOND * 20);
-    sim.redundant_sends = 0;
-    sim.run_for(SECOND * 3_000);
-    assert_eq!(sim.redundant_sends, 0);
+    sim.run_for(SECOND * 40);
+    sim
 }
 
 #[test]
-fn anti_entropy_repairs_lost_status_reports_within_three_rounds() {
-    // Links are reliable streams that lose messages only when they break, so a burst of loss is the
-    // realistic case. Sustained loss also hits the anti-entropy messages, and gets more time.
-    for seed in 0..20 {
-        for (later_loss_percent, limit) in [(0, SECOND * 30), (30, SECOND * 180)] {
-            // An eager tree, and up to two lazy links from each bot.
-            let mut sim = tree(50, seed);
-            for bot in (0..50).flat_map(|bot| [bot; 2]) {
-                let other = sim.net.rng.usize(..50);
-                if other != bot {
-                    let link = LinkId(sim.link(bot, other).0);
-                    for end in [bot, other] {
-                        sim.with(end, |heads, now| heads.set_eager(now, link, false));
-                    }
-                }
-            }
-            sim.run_for(SECOND * 20);
+fn refresh_reaches_each_bot_about_once_and_is_not_echoed() {
+    let mut sim = ring(8);
+    (sim.redundant_sends, sim.received) = Default::default();
+    sim.run_for(SECOND * 3_000);
+    assert_eq!(sim.redundant_sends, 0);
+    let ReceiveStats { new, duplicates } = sim.received;
+    assert!(
+        new >= 9 * 20 * 19 && duplicates < new / 20,
+        "{new}, {duplicates}"
+    );
+}
 
-            // All bots publish a HEAD at once. Their next refresh is minutes away.
-            let deadline = sim.net.now() + limit;
-            sim.net.loss_percent = 30;
-            for bot in 0..50 {
-                sim.with(bot, |heads, now| heads.set_capabilities(now, 2));
-            }
-            sim.run_for(SECOND * 2);
-            sim.net.loss_percent = later_loss_percent;
-            while !sim.tables_agree(50) {
-                assert!(sim.net.now() < deadline, "no agreement within {limit:?}");
-                sim.run_for(SECOND);
-            }
+#[test]
+fn member_that_hides_heads_delays_nobody() {
+    for seed in 0..5 {
+        // The attacker has a link with everybody, and is thus always the first to announce a HEAD.
+        let mut sim = ring(seed);
+        for bot in (2..19).filter(|bot| bot % 10 != 5) {
+            sim.link(0, bot);
         }
+        sim.run_for(SECOND);
+        sim.bots[0].hides_heads = true;
+        for bot in 1..20 {
+            sim.with(bot, |heads, now| change_info(heads, now, bot));
+        }
+        sim.run_for(SECOND);
+        assert!(sim.tables_agree(20), "news takes less than a second");
+        for bot in 1..20 {
+            sim.with(bot, refresh);
+        }
+        sim.run_for(SECOND * 81);
+        assert!(sim.tables_agree(20), "a refresh takes at most 80 s");
     }
+}
+
+#[test]
+fn refresh_crosses_a_long_chain_within_90_seconds() {
+    let mut sim = HeadsSim::new(30, 1);
+    for bot in 1..30 {
+        sim.link(bot, bot - 1);
+    }
+    sim.run_for(SECOND * 40);
+    sim.with(0, refresh);
+    sim.run_for(SECOND * 90);
+    assert_eq!(sim.heads(29).get(&id(0)).unwrap().head.version().seq, 2);
+}
+
+#[test]
+fn last_head_of_many_quick_restarts_is_fetched_despite_rate_limit() {
+    let mut sim = tree(3, 1);
+    for _ in 0..12 {
+        sim.crash(2);
+        sim.start(2);
+        sim.link(2, 0);
+        sim.run_for(SECOND / 5);
+    }
+    sim.run_for(SECOND * 5);
+    assert!(sim.tables_agree(3));
+}
+
+#[test]
+fn head_that_arrived_before_its_author_was_a_member_is_fetched_again() {
+    let mut sim = HeadsSim::new(3, 1);
+    sim.bots[0].members = members(0..2);
+    sim.start(0);
+    sim.link(0, 1);
+    sim.link(2, 1);
+    sim.run_for(SECOND * 40);
+    assert_eq!(sim.heads(0).get(&id(2)), None);
+    sim.with(0, |heads, now| {
+        heads.set_members(now, Epoch::default(), members(0..3))
+    });
+    sim.run_for(SECOND);
+    assert!(sim.heads(0).is_online(&id(2)));
 }
 
 #[test]
@@ -150,7 +189,7 @@ fn status_report_of_offline_member_keeps_its_age_when_relayed() {
     assert!(entry.age >= SECOND * 7_190, "{entry:?}");
     let mut appeared = Vec::new();
     for event in &sim.bots[5].events {
-        if let HeadEvent::Appeared { member, .. } = event {
+        if let HeadEvent::PresenceChanged { member } = event {
             appeared.push(*member);
         }
     }
@@ -201,7 +240,7 @@ fn older_process_is_notified_when_second_process_uses_same_key() {
     let mut duplicate = Heads::new(crypto, &identity(6), community(), [9; 32], now, None);
     duplicate.set_members(now, Epoch::of_list(members(0..7).iter()), members(0..7));
     duplicate.handle_persisted(now, 1);
-    duplicate.handle_link_up(now, LinkId(9_999), id(0), false);
+    duplicate.handle_link_up(now, LinkId(9_999), id(0));
     let Some(message @ HeadMessage::Heads(_)) = duplicate.next_message(LinkId(9_999)) else {
         panic!("the second process did not send its HEAD")
     };
@@ -214,16 +253,37 @@ fn older_process_is_notified_when_second_process_uses_same_key() {
         duplicates: 0,
     };
     assert_eq!(stats, Ok(expected));
-    sim.run_for(SECOND * 700);
+    sim.run_for(SECOND * 40);
     assert_eq!(duplicate_identity_events(&sim, 6), 1);
-    assert!(sim.tables_agree(7));
 
-    // The second process stays silent, so the first one takes over with a higher incarnation.
-    sim.run_for(SECOND * 300);
+    // The first process has taken over with a higher incarnation.
     let entry = sim.heads(0).get(&id(6)).unwrap();
     assert!(entry.head.version().incarnation > duplicate.version().incarnation);
     assert_eq!(entry.freshness(), Freshness::Fresh);
     assert!(sim.tables_agree(7));
+}
+
+#[test]
+fn two_processes_that_share_no_neighbour_are_both_notified_and_do_not_race() {
+    let mut sim = tree(8, 6);
+    sim.run_for(SECOND * 20);
+    sim.crash(7);
+    sim.net.disk_mut(7).items.clear();
+    sim.bots[7].key = 6;
+    sim.start(7);
+    sim.link(7, 3);
+    sim.run_for(SECOND * 120);
+    let notifications = |sim: &HeadsSim| [6, 7].map(|bot| duplicate_identity_events(sim, bot));
+    assert_eq!(notifications(&sim), [2, 1]);
+    sim.run_for(SECOND * 1_300);
+    // There is one exchange in ten minutes, and the first process also sees a refresh in between.
+    assert_eq!(notifications(&sim), [6, 3]);
+
+    // When the second process stops, the first one takes over.
+    sim.with(7, Heads::shut_down);
+    sim.run_for(SECOND * 30);
+    let version = sim.heads(6).version();
+    assert_eq!(sim.heads(0).get(&id(6)).unwrap().head.version(), version);
 }
 
 #[test]
@@ -241,7 +301,7 @@ fn peer_with_different_member_list_triggers_mismatch_event() {
     assert_eq!(mismatches.collect::<Vec<_>>(), [id(2)]);
 }
 
-/// Simulates gossip among 12 bots with message loss and the faults in `steps`, then heals the
+/// Simulates gossip among 12 bots with the faults in `steps`, then heals the
 /// network and asserts that their status tables converge. Returns the bytes sent and the final
 /// tables.
 ///
@@ -249,7 +309,6 @@ fn peer_with_different_member_list_triggers_mismatch_event() {
 fn run_random_faults(seed: u64, steps: &[(u8, usize, usize)]) -> (usize, Vec<Vec<[u8; HEAD_LEN]>>) {
     let mut sim = HeadsSim::new(12, seed);
     let mut latest_versions: [BTreeMap<BotId, HeadVersion>; 12] = Default::default();
-    sim.net.loss_percent = 20;
     for &(action, bot, other) in steps {
         match action {
             0 if sim.net.is_up(bot) => {
@@ -267,8 +326,9 @@ fn run_random_faults(seed: u64, steps: &[(u8, usize, usize)]) -> (usize, Vec<Vec
                 sim.link(bot, other);
             }
             4 if sim.net.is_up(bot) => {
-                sim.with(bot, |heads, now| {
-                    heads.set_free_slots(now, (other % 2) as u8);
+                sim.with(bot, |heads, now| match other % 2 {
+                    0 => refresh(heads, now),
+                    _ => change_info(heads, now, other),
                 });
             }
             _ => sim.run_for(Duration::from_millis(50 << other)),
@@ -282,7 +342,6 @@ fn run_random_faults(seed: u64, steps: &[(u8, usize, usize)]) -> (usize, Vec<Vec
         }
     }
 
-    sim.net.loss_percent = 0;
     let running: Vec<usize> = (0..12).filter(|bot| sim.net.is_up(*bot)).collect();
     for pair in running.windows(2) {
         sim.link(pair[1], pair[0]);
@@ -290,12 +349,21 @@ fn run_random_faults(seed: u64, steps: &[(u8, usize, usize)]) -> (usize, Vec<Vec
     sim.run_for(SECOND * 130);
     let known = running.first().map_or(0, |bot| sim.table(*bot).len());
     assert!(known >= running.len(), "HEADs are missing");
-    // Sample several times, because a periodic refresh may be in flight.
-    let converged = (0..5).any(|_| {
-        sim.run_for(SECOND);
-        sim.tables_agree(known)
-    });
-    assert!(converged, "the tables did not converge");
+    // Some refresh is usually on its way, so each HEAD is given the time to reach all bots.
+    let versions = |sim: &mut HeadsSim, bot: usize| -> Vec<HeadVersion> {
+        sim.heads(bot)
+            .iter()
+            .map(|entry| entry.head.version())
+            .collect()
+    };
+    let before: Vec<_> = running.iter().map(|bot| versions(&mut sim, *bot)).collect();
+    sim.run_for(SECOND * 90);
+    for bot in &running {
+        let now = versions(&mut sim, *bot);
+        assert_eq!(now.len(), known);
+        let is_covered = |old: &Vec<HeadVersion>| now.iter().zip(old).all(|(now, old)| now >= old);
+        assert!(before.iter().all(is_covered), "the tables did not converge");
+    }
     let tables = running.iter().map(|bot| sim.table(*bot)).collect();
     (sim.net.stats.bytes, tables)
 }
@@ -344,7 +412,7 @@ fn bot_with_wrong_clock_is_accepted_and_reports_clock_skew() {
 
         // The bot's HEADs are still accepted after its clock is corrected, and after a restart.
         sim.net.set_clock_offset_ms(3, 0);
-        sim.with(3, |heads, now| heads.set_capabilities(now, 2));
+        sim.with(3, |heads, now| change_info(heads, now, 2));
         sim.run_for(SECOND * 2);
         assert!(sim.tables_agree(4), "skew {skew_ms} ms, after correction");
         sim.start(3);

@@ -4,46 +4,11 @@ use bytes::BytesMut;
 use proptest::prelude::*;
 
 use super::*;
-use crate::protocol::heads::message::{DigestParams, HeadSummary};
 use crate::wire::MessageKind;
-
-fn any_params() -> impl Strategy<Value = DigestParams> {
-    (any::<u32>(), any::<u32>()).prop_map(|(salt, cutoff)| DigestParams { salt, cutoff })
-}
 
 fn any_raw_head() -> impl Strategy<Value = RawHead> {
     prop::collection::vec(any::<u8>(), HEAD_LEN)
         .prop_map(|bytes| RawHead(bytes.try_into().expect("vector has HEAD_LEN bytes")))
-}
-
-fn any_summaries() -> impl Strategy<Value = HeadMessage> {
-    let summaries = (
-        any::<[u8; 32]>().prop_map(BotId::from_bytes_unchecked),
-        any::<u64>(),
-        any::<u32>(),
-        any::<u32>(),
-    );
-    let summaries = summaries.prop_map(|(author, incarnation, seq, tag)| HeadSummary {
-        author,
-        version: HeadVersion { incarnation, seq },
-        tag,
-    });
-    (
-        0_u8..=10,
-        prop::collection::btree_set(any::<u16>(), 1..40),
-        prop::collection::vec(summaries, 0..40),
-    )
-        .prop_map(|(bits, buckets, summaries)| {
-            let buckets: BTreeSet<u16> = buckets
-                .into_iter()
-                .map(|bucket| bucket % (1 << bits))
-                .collect();
-            HeadMessage::Summaries {
-                bits,
-                buckets: buckets.into_iter().collect(),
-                summaries,
-            }
-        })
 }
 
 pub(super) fn any_message() -> impl Strategy<Value = HeadMessage> {
@@ -51,17 +16,9 @@ pub(super) fn any_message() -> impl Strategy<Value = HeadMessage> {
         .prop_map(|(hops, age, head)| RelayedHead { hops, age, head });
     prop_oneof![
         prop::collection::vec(relayed, 1..5).prop_map(HeadMessage::Heads),
-        (any_params(), any::<u64>())
-            .prop_map(|(params, digest)| HeadMessage::Digest { params, digest }),
-        (any_params(), 0_u32..=10, any::<u32>()).prop_map(|(params, bits, digest)| {
-            HeadMessage::Buckets {
-                params,
-                digests: (0..1 << bits)
-                    .map(|bucket: u32| bucket.wrapping_mul(digest))
-                    .collect(),
-            }
-        }),
-        any_summaries(),
+        prop::collection::vec(any::<[u8; 8]>().prop_map(HeadId), 1..40)
+            .prop_map(HeadMessage::Announce),
+        Just(HeadMessage::SecondProcess),
         prop::collection::vec(
             any::<[u8; 32]>().prop_map(BotId::from_bytes_unchecked),
             1..=MAX_REQUESTED

@@ -57,6 +57,18 @@ pub(super) fn relayed(head: &Head) -> RelayedHead {
     }
 }
 
+/// Makes a bot sign a HEAD with news: bot info that depends on `number`.
+pub(super) fn change_info(heads: &mut Heads, now: Now, number: usize) {
+    let info = BotInfo::new(alloc::format!("version {number}"), []);
+    heads.set_info(now, &info).expect("info fits");
+}
+
+/// Makes a bot sign a HEAD without news.
+pub(super) fn refresh(heads: &mut Heads, now: Now) {
+    heads.local.is_changed = true;
+    heads.handle_timeout(now);
+}
+
 /// Returns the encoded HEADs that `message` carries.
 fn heads_in(message: &HeadMessage) -> impl Iterator<Item = [u8; HEAD_LEN]> {
     let heads = match message {
@@ -71,8 +83,12 @@ pub(super) struct Bot {
     pub(super) heads: Option<Heads>,
     /// The member list with which the bot starts.
     pub(super) members: Arc<[BotId]>,
+    /// The bot whose key this one has, which is normally itself.
+    pub(super) key: usize,
     pub(super) crypto: Arc<CountingCrypto>,
     pub(super) events: Vec<HeadEvent>,
+    /// `true` if the bot announces HEADs, but sends none.
+    pub(super) hides_heads: bool,
 }
 
 pub(super) struct HeadsSim {
@@ -100,13 +116,9 @@ impl Simulation for HeadsSim {
             Input::Start => self.restore(bot),
             Input::Crash => self.bots[bot].heads = None,
             Input::Timeout => self.heads(bot).handle_timeout(now),
-            Input::LinkUp {
-                link,
-                peer,
-                is_outbound,
-            } => {
-                let heads = self.heads(bot);
-                heads.handle_link_up(now, LinkId(link.0), id(peer), is_outbound);
+            Input::LinkUp { link, peer, .. } => {
+                let peer = id(self.bots[peer].key);
+                self.heads(bot).handle_link_up(now, LinkId(link.0), peer);
             }
             Input::LinkDown { link } => self.heads(bot).handle_link_down(now, LinkId(link.0)),
             Input::Message { link, message } => {
@@ -127,7 +139,7 @@ impl Simulation for HeadsSim {
         while let Some(action) = self.heads(bot).poll() {
             match action {
                 HeadAction::Notify(event) => self.bots[bot].events.push(event),
-                HeadAction::DigestMismatch(_) | HeadAction::PostsReported { .. } => {}
+                HeadAction::PostsReported { .. } => {}
                 HeadAction::Persist { write, key, value } => {
                     assert_eq!(&key[..], Heads::STORAGE_KEY);
                     self.net.persist(bot, write, key, value);
@@ -149,11 +161,13 @@ impl HeadsSim {
     /// Starts a simulation of `bots` members that have no links yet.
     pub(super) fn new(bots: usize, seed: u64) -> Self {
         let members = members(0..bots);
-        let new_bot = |_| Bot {
+        let new_bot = |key| Bot {
             heads: None,
+            key,
             members: members.clone(),
             crypto: Arc::default(),
             events: Vec::new(),
+            hides_heads: false,
         };
         let mut sim = Self {
             net: TestNetwork::new(bots, seed),
@@ -218,11 +232,14 @@ impl HeadsSim {
         self.net.rng.fill(&mut seed);
         let stored = self.net.disk(bot).read(Heads::STORAGE_KEY);
         let Bot {
-            crypto, members, ..
+            crypto,
+            members,
+            key,
+            ..
         } = &self.bots[bot];
         let mut heads = Heads::new(
             crypto.clone(),
-            &identity(bot),
+            &identity(*key),
             community(),
             seed,
             now,
@@ -233,6 +250,9 @@ impl HeadsSim {
     }
 
     fn send(&mut self, bot: usize, link: Link, message: &HeadMessage) {
+        if self.bots[bot].hides_heads && matches!(message, HeadMessage::Heads(_)) {
+            return;
+        }
         let mut bytes = BytesMut::new();
         message.encode(&mut bytes);
         assert_eq!(MessageKind::of(&bytes), Some(MessageKind::Head));

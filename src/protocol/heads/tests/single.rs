@@ -34,7 +34,7 @@ fn bot() -> (Heads, Arc<CountingCrypto>) {
     heads.set_members(now(0), Epoch::of_list(members(0..8).iter()), members(0..8));
     heads.handle_persisted(now(0), 1);
     for peer in [1, 2] {
-        heads.handle_link_up(now(0), LinkId(peer), id(peer as usize), false);
+        heads.handle_link_up(now(0), LinkId(peer), id(peer as usize));
     }
     drain(&mut heads);
     (heads, crypto)
@@ -53,9 +53,7 @@ fn drain(heads: &mut Heads) -> (Vec<(u64, HeadMessage)>, Vec<HeadEvent>) {
                 );
             }
             HeadAction::Notify(event) => events.push(event),
-            HeadAction::Persist { .. }
-            | HeadAction::DigestMismatch(_)
-            | HeadAction::PostsReported { .. } => {}
+            HeadAction::Persist { .. } | HeadAction::PostsReported { .. } => {}
         }
     }
     (sent, events)
@@ -104,11 +102,7 @@ fn new_status_report_is_relayed_after_delay_except_to_sender_and_author() {
             duplicates: 0
         })
     );
-    let appeared = |bot| HeadEvent::Appeared {
-        member: id(bot),
-        age: Duration::ZERO,
-        hops: 0,
-    };
+    let appeared = |bot| HeadEvent::PresenceChanged { member: id(bot) };
     assert_eq!(drain(&mut heads), (vec![], vec![appeared(3), appeared(1)]));
     assert_eq!(heads.wake_at(), Some(Instant::from_millis(120)));
     heads.handle_timeout(now(120));
@@ -127,7 +121,7 @@ fn new_status_report_is_relayed_after_delay_except_to_sender_and_author() {
 #[test]
 fn slow_link_receives_only_newest_status_report_of_member() {
     let (mut heads, _) = bot();
-    let [old, new] = [1, 2].map(|seq| head(3, (INCARNATION, seq), &default_state(), START));
+    let [old, new] = [1, 2].map(|run| head(3, (INCARNATION + run, 1), &default_state(), START));
     for (ms, head) in [(100, old), (200, new)] {
         receive(&mut heads, ms, 2, &[head]).expect("valid signature");
         heads.handle_timeout(now(ms + 50));
@@ -143,21 +137,43 @@ fn slow_link_receives_only_newest_status_report_of_member() {
 }
 
 #[test]
-fn lazy_plumtree_link_carries_own_status_report_but_no_relayed_ones() {
+fn refresh_is_announced_and_requested_from_each_announcer_until_it_arrives() {
     let (mut heads, _) = bot();
-    heads.set_eager(now(0), LinkId(1), false);
-    receive(
-        &mut heads,
-        100,
-        2,
-        &[head(3, (INCARNATION, 1), &default_state(), START)],
-    )
-    .expect("valid signature");
-    heads.handle_timeout(now(900));
-    assert_eq!(drain(&mut heads).0, []);
-    heads.set_capabilities(now(2_000), 2);
-    let (sent, _) = drain(&mut heads);
-    assert_eq!(sent.iter().map(|(to, _)| *to).collect::<Vec<_>>(), [1, 2]);
+    let [first, second] = [1, 2].map(|seq| head(3, (INCARNATION, seq), &default_state(), START));
+    receive(&mut heads, 0, 2, &[first]).expect("valid signature");
+    heads.handle_timeout(now(100));
+    drain(&mut heads);
+
+    let announcement = HeadMessage::Announce(vec![HeadId::of(&second)]);
+    let announce = |heads: &mut Heads, link| {
+        let result = heads.handle_message(now(40_000), LinkId(link), announcement.clone());
+        result.expect("valid message");
+        drain(heads).0
+    };
+    let request = HeadMessage::GetHeads(vec![id(3)]);
+    assert_eq!(announce(&mut heads, 1), [(1, request.clone())]);
+    assert_eq!(announce(&mut heads, 2), [(2, request)]);
+    receive(&mut heads, 40_000, 2, &[second]).expect("valid signature");
+    assert_eq!(announce(&mut heads, 2), []);
+    heads.handle_timeout(now(49_999));
+    assert_eq!(drain(&mut heads), (vec![], vec![]));
+    heads.handle_timeout(now(65_000));
+    assert_eq!(drain(&mut heads), (vec![(1, announcement)], vec![]));
+}
+
+#[test]
+fn report_of_a_lost_link_is_believed_only_with_the_first_head_of_a_member() {
+    let (mut heads, _) = bot();
+    for (seq, is_online) in [(1, false), (2, true)] {
+        let lost = RelayedHead {
+            hops: RelayedHead::NO_ROUTE,
+            ..relayed(&head(3, (INCARNATION, seq), &default_state(), START))
+        };
+        let result = heads.handle_message(now(0), LinkId(1), HeadMessage::Heads(vec![lost]));
+        result.expect("valid signature");
+        assert_eq!(heads.is_online(&id(3)), is_online);
+        assert!(heads.get(&id(3)).is_some_and(|entry| entry.is_current()));
+    }
 }
 
 #[test]
@@ -185,7 +201,7 @@ fn duplicate_status_report_with_fewer_hops_is_stored_but_not_relayed() {
     assert_eq!(
         (
             drain(&mut heads).0,
-            heads.get(&id(3)).map(|entry| entry.hops)
+            heads.get(&id(3)).and_then(|entry| entry.hops)
         ),
         (vec![], Some(0))
     );
@@ -265,7 +281,7 @@ fn equivocation_proof_is_independent_of_arrival_order_of_conflicting_reports() {
         3,
         (INCARNATION, 4),
         &HeadState {
-            free_slots: 9,
+            last_post: 9,
             ..default_state()
         },
         START,
@@ -354,12 +370,9 @@ fn status_report_is_not_sent_before_incarnation_number_is_durable() {
         None,
     );
     heads.set_members(now(0), Epoch::default(), members(0..8));
-    heads.handle_link_up(now(0), LinkId(1), id(1), false);
+    heads.handle_link_up(now(0), LinkId(1), id(1));
     heads.handle_timeout(now(60_000));
-    assert!(
-        matches!(&drain(&mut heads).0[..], [(1, HeadMessage::Digest { .. })]),
-        "only DIGEST should be sent"
-    );
+    assert_eq!(drain(&mut heads).0, []);
     assert_eq!(
         heads.wake_at(),
         None,
@@ -393,7 +406,7 @@ fn own_status_report_with_unknown_version_reveals_storage_rollback() {
         let mut heads = Heads::new(crypto, &identity(0), community(), [1; 32], now(0), stored);
         heads.set_members(now(0), Epoch::of_list(members(0..8).iter()), members(0..8));
         heads.handle_persisted(now(0), 1);
-        heads.handle_link_up(now(0), LinkId(1), id(1), true);
+        heads.handle_link_up(now(0), LinkId(1), id(1));
         drain(&mut heads);
         let sent = head(0, version, &default_state(), START);
         let expected = is_rollback.then(|| HeadEvent::RollbackDetected { head: sent.into() });
@@ -430,7 +443,7 @@ fn storage_rollback_is_still_detected_after_an_offline_run_and_restart() {
     // The first run has no stored state and no link. The second run reaches a neighbour.
     let alone = stored(&mut begin(0, None));
     let mut heads = begin(60_000, Some(&alone));
-    heads.handle_link_up(now(60_000), LinkId(1), id(1), true);
+    heads.handle_link_up(now(60_000), LinkId(1), id(1));
     let sent = head(0, (INCARNATION - 100, 1), &default_state(), START);
     receive(&mut heads, 60_010, 1, &[sent]).expect("valid signature");
     assert_eq!(
@@ -441,7 +454,7 @@ fn storage_rollback_is_still_detected_after_an_offline_run_and_restart() {
     receive(&mut heads, 240_000, 1, &[sent]).expect("valid signature");
     let known = stored(&mut heads);
     let mut heads = begin(300_000, Some(&known));
-    heads.handle_link_up(now(300_000), LinkId(1), id(1), true);
+    heads.handle_link_up(now(300_000), LinkId(1), id(1));
     receive(&mut heads, 300_010, 1, &[sent]).expect("valid signature");
     assert_eq!(drain(&mut heads).1, []);
 }
@@ -452,7 +465,7 @@ fn reconnecting_peer_is_sent_the_last_status_report_that_it_published() {
     let third = head(3, (INCARNATION, 7), &default_state(), START);
     receive(&mut heads, 0, 1, &[third]).expect("valid signature");
     drain(&mut heads);
-    heads.handle_link_up(now(10), LinkId(3), id(3), false);
+    heads.handle_link_up(now(10), LinkId(3), id(3));
     let (sent, _) = drain(&mut heads);
     let is_match = |relayed: &RelayedHead| relayed.head == RawHead(*third.as_bytes());
     assert!(sent.iter().any(|(to, sent)| *to == 3
@@ -600,7 +613,7 @@ proptest! {
         network.link(1, 0);
         network.run_for(Duration::from_secs(5));
         let (mut heads, _) = (network.bots[0].heads.take().expect("it runs"), ());
-        heads.handle_link_up(network.clock(0), LinkId(77), id(2), false);
+        heads.handle_link_up(network.clock(0), LinkId(77), id(2));
         drain(&mut heads);
         for message in messages {
             let mut bytes = bytes::BytesMut::new();
@@ -646,7 +659,7 @@ fn bot_info_that_a_relay_withholds_is_requested_from_its_author() {
     )
     .unwrap();
     assert_eq!(requests(&mut heads), [1]);
-    heads.handle_link_up(now(0), LinkId(3), id(3), false);
+    heads.handle_link_up(now(0), LinkId(3), id(3));
     assert_eq!(requests(&mut heads), [3]);
 }
 
@@ -679,6 +692,15 @@ fn heads_of_keys_that_share_a_long_prefix_are_told_apart() {
         let mut all = [&members(0..8), known].concat();
         all.sort_unstable();
         heads.set_members(now(0), Epoch::default(), all.into());
+        drain(&mut heads);
+        let announcement = HeadMessage::Announce(signed.iter().map(HeadId::of).collect());
+        heads
+            .handle_message(now(0), LinkId(1), announcement)
+            .unwrap();
+        assert_eq!(
+            drain(&mut heads).0,
+            [(1, HeadMessage::GetHeads(known.into()))]
+        );
         let accepted = receive(&mut heads, 0, 1, &signed).map(|stats| stats.new);
         assert_eq!(accepted, Ok(known.len()));
         for head in signed {

@@ -1,0 +1,54 @@
+//! Tells a second process with a member's key from a restart of that member (L-55).
+//!
+//! Both dial while this bot has a link with another run of the member. After a restart that link is
+//! dead, so the verdict waits for a probe of it.
+
+use core::time::Duration;
+
+use super::{LinkContext, Links};
+use crate::ids::LinkId;
+use crate::protocol::link::{Link, LinkKind};
+use crate::protocol::link_table::LinkEntry;
+
+/// How long a verdict waits for the probe of the older link.
+const PROBE_WAIT: Duration = Duration::from_secs(2);
+
+impl Links {
+    /// Returns `true` if the verdict for the authenticated client of `id` has to wait.
+    pub(super) fn defer_verdict(&mut self, cx: &LinkContext<'_>, id: LinkId) -> bool {
+        let now = cx.now.instant;
+        if (self.table.get(id)).is_some_and(|entry| entry.verdict_at.is_some()) {
+            return true;
+        }
+        let old = self.link_of_other_run(id);
+        let Some(old) = old.and_then(|old| self.table.get_mut(old)?.link_mut()) else {
+            return false;
+        };
+        old.probe(now);
+        if let Some(entry) = self.table.get_mut(id) {
+            entry.verdict_at = Some(now + PROBE_WAIT);
+        }
+        true
+    }
+
+    /// Returns the link with a process that has the key of the client of `id`, and is alive.
+    pub(super) fn link_of_first_process(&self, id: LinkId) -> Option<LinkId> {
+        let old = self.link_of_other_run(id)?;
+        let is_alive = self.table.get(old)?.link()?.has_answered_probe();
+        is_alive.then_some(old)
+    }
+
+    /// Returns the open member link whose peer has the key of the client of `id`, but has presented
+    /// another run id.
+    fn link_of_other_run(&self, id: LinkId) -> Option<LinkId> {
+        let proof_of = |id| {
+            self.table
+                .get(id)
+                .and_then(LinkEntry::link)
+                .and_then(Link::peer)
+        };
+        let new = proof_of(id).filter(|proof| proof.kind == LinkKind::Member)?;
+        let (old, _) = self.table.find_duplicate(id, new.peer)?;
+        (proof_of(old)?.params.credentials != new.params.credentials).then_some(old)
+    }
+}

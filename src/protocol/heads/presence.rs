@@ -1,0 +1,74 @@
+//! Which members are online, and when each was last seen (H-11).
+
+use super::{Freshness, HeadEntry, Heads};
+use crate::identity::BotId;
+use crate::time::UnixMillis;
+
+impl Heads {
+    /// Notes that the link with `member` was lost. Its stored HEAD no longer shows it online.
+    pub(crate) fn handle_link_lost(&mut self, member: &BotId) {
+        self.set_link_lost(member, true);
+    }
+
+    /// Returns `true` if `member` has a link with this bot, or its HEAD shows it online.
+    pub(crate) fn is_online(&self, member: &BotId) -> bool {
+        self.is_linked(member) || self.get(member).is_some_and(|entry| entry.is_online())
+    }
+
+    /// Returns the latest time at which `member` is known to have been running, on this bot's wall
+    /// clock. It survives restarts.
+    pub(crate) fn last_seen(&self, member: &BotId) -> Option<UnixMillis> {
+        let now = self.now.wall;
+        if *member == self.local_id || self.is_linked(member) {
+            return Some(now);
+        }
+        let by_head = (self.get(member))
+            .map(|entry| UnixMillis(now.0.saturating_sub(entry.age.as_secs() * 1_000)));
+        // A time in the future was noted while the clock was wrong.
+        let noted = self.local.last_seen.get(member).filter(|at| **at <= now);
+        by_head.max(noted.copied())
+    }
+
+    pub(super) fn set_link_lost(&mut self, member: &BotId, is_lost: bool) {
+        let index = self.table.index_of(member);
+        if let Some(entry) = index.and_then(|index| self.table.get_mut(index)) {
+            entry.is_link_lost = is_lost;
+        }
+    }
+
+    /// Updates the times that are persisted, and forgets former members.
+    pub(super) fn note_last_seen(&mut self) {
+        // There is no member list before the first call of `set_members`, or during a recovery.
+        if !self.members().is_empty() {
+            let others = self.members().iter().filter(|id| **id != self.local_id);
+            self.local.last_seen = others
+                .filter_map(|member| Some((*member, self.last_seen(member)?)))
+                .collect();
+        }
+    }
+
+    fn is_linked(&self, member: &BotId) -> bool {
+        self.peers.values().any(|peer| peer.id == *member)
+    }
+}
+
+impl HeadEntry {
+    /// Returns `true` if the HEAD is recent, is not its author's last, and this bot has not lost
+    /// its link with the author since. No relay can make this `false` (M-39).
+    pub(crate) fn is_current(&self) -> bool {
+        // The first relay of a HEAD can overstate its age, but not change its signing time.
+        let is_recent = self.freshness() == Freshness::Fresh || self.is_dated_recently;
+        is_recent && !self.is_link_lost && !self.head.state().is_stopped
+    }
+
+    /// Like [`is_current`](Self::is_current), but also believes the neighbours that have lost their
+    /// links with the author (H-14.3).
+    pub(crate) fn is_online(&self) -> bool {
+        self.is_current() && self.hops.is_some()
+    }
+
+    /// Returns `true` if the author has not merely fallen silent, but is known to have gone.
+    pub(crate) fn has_departed(&self) -> bool {
+        self.is_link_lost || self.hops.is_none() || self.head.state().is_stopped
+    }
+}

@@ -1,0 +1,124 @@
+//! Passes new HEADs on to the neighbours (H-7, H-10).
+//!
+//! A HEAD with news is pushed on every link. A mere refresh, which is almost all of an idle
+//! community's traffic, is announced by its id in slow batches, so that each bot fetches it once.
+//! Either way every link takes part, so a member that hides HEADs delays nobody.
+
+use core::time::Duration;
+
+use super::message::HeadId;
+use super::peers::{HeadPeer, MemberQueue};
+use super::table::{MemberIndex, TableEntry};
+use super::{HeadEntry, Heads};
+use crate::ids::LinkId;
+use crate::time::Instant;
+
+/// How long a pushed HEAD waits to share a message with others (H-7.2).
+const PUSH_DELAY: Duration = Duration::from_millis(20);
+/// The range of the delay of a batch of announcements, in milliseconds (H-7.3). The spread keeps
+/// several neighbours from announcing a HEAD within one round trip, and all being asked for it.
+const ANNOUNCE_DELAY_MS: (u64, u64) = (10_000, 25_000);
+/// The age from which a refresh is pushed, which bounds its total delay on long paths (H-7.1).
+const MAX_REFRESH_AGE: Duration = Duration::from_secs(55);
+/// When a HEAD that exceeded its author's rate limit is requested again (H-10.4).
+const RETRY_DELAY: Duration = Duration::from_secs(2);
+
+/// When the waiting entries of each kind of [`MemberQueue`] are released, on all links together.
+#[derive(Default)]
+pub(super) struct RelayTimers {
+    push_at: Option<Instant>,
+    announce_at: Option<Instant>,
+    retry_at: Option<Instant>,
+}
+
+impl RelayTimers {
+    pub(super) fn wake_at(&self) -> Option<Instant> {
+        [self.push_at, self.announce_at, self.retry_at]
+            .into_iter()
+            .flatten()
+            .min()
+    }
+}
+
+/// Returns `true` if `new` changes nothing that other bots need to know at once (H-7.1).
+///
+/// A new epoch is no news: every member has one after each block.
+pub(super) fn is_refresh(previous: &HeadEntry, new: &HeadEntry) -> bool {
+    previous.is_online()
+        && new.is_online()
+        && new.age < MAX_REFRESH_AGE
+        && new.head.version().incarnation == previous.head.version().incarnation
+        && new.head.state().info_hash == previous.head.state().info_hash
+}
+
+impl Heads {
+    /// Queues the new HEAD of the member at `index` on all links except `from`.
+    pub(super) fn schedule_relay(&mut self, from: LinkId, index: MemberIndex, is_refresh: bool) {
+        let (now, author) = (self.now.instant, self.table.member(index));
+        for (_, peer) in self.peers.iter_mut().filter(|(link, _)| **link != from) {
+            // The author lacks the HEAD only if another process has signed it (H-8).
+            if is_refresh || Some(peer.id) == author {
+                peer.announcements.waiting.insert(index);
+                self.timers.announce_at.get_or_insert_with(|| {
+                    let (min, max) = ANNOUNCE_DELAY_MS;
+                    now + Duration::from_millis(min + self.random.below(max - min))
+                });
+            } else {
+                peer.heads.waiting.insert(index);
+                self.timers.push_at.get_or_insert(now + PUSH_DELAY);
+            }
+        }
+    }
+
+    /// Arranges to request the HEAD of the member at `index` from `link` again.
+    pub(super) fn schedule_retry(&mut self, link: LinkId, index: MemberIndex) {
+        if let Some(peer) = self.peers.get_mut(&link) {
+            peer.requests.waiting.insert(index);
+            let retry_at = self.now.instant + RETRY_DELAY;
+            self.timers.retry_at.get_or_insert(retry_at);
+        }
+    }
+
+    /// Releases the batches whose delay has elapsed.
+    pub(super) fn relay(&mut self) {
+        let now = self.now.instant;
+        let mut release = |timer: &mut Option<Instant>,
+                           of: fn(&mut HeadPeer) -> &mut MemberQueue| {
+            if timer.take_if(|at| *at <= now).is_none() {
+                return;
+            }
+            for (link, peer) in &mut self.peers {
+                if of(peer).release() {
+                    self.links_with_output.insert(*link);
+                }
+            }
+        };
+        release(&mut self.timers.push_at, |peer| &mut peer.heads);
+        release(&mut self.timers.announce_at, |peer| &mut peer.announcements);
+        release(&mut self.timers.retry_at, |peer| &mut peer.requests);
+    }
+
+    /// Requests the announced HEADs that differ from the stored ones (H-10.2).
+    ///
+    /// Each announcer is asked until the HEAD has arrived, so no request needs a timeout.
+    pub(super) fn handle_announcement(&mut self, from: LinkId, ids: &[HeadId]) {
+        for id in ids {
+            for index in self.table.indices_with_prefix(id.author_prefix()) {
+                let stored = self.table.get(index);
+                let has_equivocated = stored.is_some_and(|entry| entry.has_equivocated);
+                let Some(peer) = self.peers.get_mut(&from) else {
+                    return;
+                };
+                if stored.map(TableEntry::id) != Some(*id) {
+                    peer.requests.ready.insert(index);
+                    self.links_with_output.insert(from);
+                } else if has_equivocated {
+                    // H-9.3: a peer that announces an equivocator's HEAD lacks the proof.
+                    self.send_proof(from, index);
+                } else {
+                    peer.mark_as_known(index);
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,200 @@
+//! Tests of who is listed as online, of one key on two computers, and of what it costs to stay
+//! online (rules H-7 to H-14 and L-55).
+#![cfg(feature = "sim")]
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use interbot::api::{self, Presence, Rules, WarningKind};
+use interbot::sim::{BotRef, Network};
+use interbot::{Action, Monitor, Options, Output};
+
+use crate::unadvertised;
+
+const SECOND: Duration = Duration::from_secs(1);
+const MINUTE: Duration = Duration::from_secs(60);
+
+/// Connects `count` bots in a line, in which each bot dials the previous one.
+fn line(count: usize) -> (Network, Vec<BotRef>) {
+    let mut net = Network::new(1);
+    let bots = net.open_fixed("test", count, unadvertised);
+    for pair in bots.windows(2) {
+        net.dial(pair[1], pair[0]);
+    }
+    net.run_for(MINUTE);
+    (net, bots)
+}
+
+/// Returns the presence of `member` at `bot`, and how many seconds ago it was last seen.
+fn view(net: &mut Network, bot: BotRef, member: BotRef) -> (Presence, Option<u64>) {
+    let member = net.id(member).to_string();
+    let member = net.call(bot, api::GetMember { member }).expect("a member");
+    let now = net.call(bot, api::GetTime {}).expect("the bot runs").wall;
+    let age = member.last_seen.map(|at| (now.0 - at.0) / 1_000);
+    (member.presence, age)
+}
+
+/// Returns the messages of the warnings about a second process that `bot` has given, and whether its
+/// status shows one.
+fn duplicate_reports(net: &mut Network, bot: BotRef) -> (Vec<String>, bool) {
+    let status = net.call(bot, api::GetStatus {}).expect("the bot runs");
+    let warnings = net
+        .delivered(bot)
+        .iter()
+        .filter_map(|one| match &one.event {
+            api::Event::Warning(warning) if warning.kind == WarningKind::DuplicateIdentity => {
+                Some(warning.message.clone())
+            }
+            _ => None,
+        });
+    (warnings.collect(), status.duplicate_seen_ms.is_some())
+}
+
+#[test]
+fn stopped_member_is_offline_everywhere_also_for_a_bot_that_restarts() {
+    let (mut net, bots) = line(4);
+    net.stop(bots[3]);
+    net.run_for(SECOND);
+    for bot in &bots[..3] {
+        assert_eq!(view(&mut net, *bot, bots[3]), (Presence::Offline, Some(0)));
+    }
+    net.run_for(MINUTE);
+    net.restart(bots[0]);
+    net.run_for(9 * SECOND);
+    assert!(matches!(
+        view(&mut net, bots[0], bots[3]),
+        (Presence::Offline, Some(69..=71))
+    ));
+    assert_eq!(view(&mut net, bots[0], bots[2]).0, Presence::Online);
+
+    net.restart(bots[3]);
+    net.run_for(SECOND);
+    assert_eq!(view(&mut net, bots[0], bots[3]).0, Presence::Online);
+}
+
+#[test]
+fn restarted_bot_learns_of_a_crash_from_the_neighbour_that_noticed_it() {
+    let (mut net, bots) = line(3);
+    net.crash(bots[2]);
+    net.run_for(MINUTE);
+    assert_eq!(view(&mut net, bots[1], bots[2]).0, Presence::Offline);
+    net.restart(bots[0]);
+    net.run_for(MINUTE);
+    assert_eq!(view(&mut net, bots[0], bots[1]).0, Presence::Online);
+    assert_eq!(view(&mut net, bots[0], bots[2]).0, Presence::Offline);
+}
+
+#[test]
+fn time_last_seen_survives_a_restart_without_any_peer() {
+    let (mut net, bots) = line(2);
+    assert_eq!(
+        view(&mut net, bots[0], bots[1]),
+        (Presence::Online, Some(0))
+    );
+    for bot in [bots[1], bots[0]] {
+        net.stop(bot);
+        net.run_for(30 * MINUTE);
+    }
+    net.restart(bots[0]);
+    assert!(matches!(
+        view(&mut net, bots[0], bots[1]),
+        (Presence::Unknown, Some(3_599..=3_601))
+    ));
+}
+
+#[test]
+fn copy_of_a_running_bot_is_reported_at_both() {
+    // Either bot can have the lower id, and can have dialled the existing link.
+    for (original, other) in [(0, 1), (1, 0)] {
+        for dialler in [original, other] {
+            let mut net = Network::new(1);
+            let bots = net.open_fixed("test", 2, unadvertised);
+            net.dial(bots[dialler], bots[1 - dialler]);
+            net.run_for(MINUTE);
+            let (original, other) = (bots[original], bots[other]);
+            let copy = net.copy_bot(original);
+            net.restart(copy);
+            net.dial(copy, other);
+            net.run_for(3 * SECOND);
+
+            for bot in [original, copy] {
+                let (warnings, is_in_status) = duplicate_reports(&mut net, bot);
+                let reporter = format!("bot{}\"", other.index());
+                assert!(is_in_status && warnings.len() == 1, "{warnings:?}");
+                assert!(warnings[0].contains(&reporter), "{warnings:?}");
+            }
+            assert_eq!(duplicate_reports(&mut net, other), (vec![], false));
+            assert_eq!(net.peers(original), [net.id(other)]);
+            assert_eq!(net.peers(copy), []);
+        }
+    }
+}
+
+#[test]
+fn restart_behind_a_dead_link_is_no_second_process() {
+    let (mut net, bots) = line(2);
+    let copy = net.copy_bot(bots[1]);
+    // The first computer falls silent without closing its link, and the bot moves to the second.
+    net.pause(bots[1], 60 * MINUTE);
+    net.restart(copy);
+    net.run_for(MINUTE);
+    assert_eq!(net.peers(copy), [net.id(bots[0])]);
+    assert_eq!(duplicate_reports(&mut net, copy), (vec![], false));
+}
+
+/// Adds up the bytes that all bots put on the wire.
+#[derive(Debug, Default)]
+struct WireBytes(AtomicU64);
+
+impl WireBytes {
+    /// The Ethernet, IP and TCP headers of a segment and of its acknowledgement.
+    const PER_WRITE: usize = 2 * 66;
+}
+
+impl Monitor for WireBytes {
+    fn on_output(&self, output: &Output) {
+        if let Output::Do(Action::Send { bytes, .. }) = output {
+            let size = bytes.len() + Self::PER_WRITE;
+            self.0.fetch_add(size as u64, Ordering::Relaxed);
+        }
+    }
+}
+
+/// Returns the megabytes that each of 30 idle bots sends per day, extrapolated from half an hour.
+fn idle_megabytes_per_day(are_voters: bool) -> f64 {
+    let (mut net, wire) = (Network::new(1), Arc::new(WireBytes::default()));
+    net.enable_fast_mode();
+    let monitor = wire.clone();
+    let configure = move |options: &mut Options| options.monitors.push(monitor.clone());
+    let bots = if are_voters {
+        net.open_founders(Rules::default(), 30, configure)
+    } else {
+        net.open_fixed("test", 30, configure)
+    };
+    for pair in bots.windows(2) {
+        net.dial(pair[1], pair[0]);
+    }
+    net.run_for(10 * MINUTE);
+    wire.0.store(0, Ordering::Relaxed);
+    net.run_for(30 * MINUTE);
+    let megabytes = wire.0.load(Ordering::Relaxed) as f64 * 48.0 / 30.0 / 1e6;
+
+    let links: usize = bots.iter().map(|bot| net.peers(*bot).len()).sum();
+    println!("{megabytes:.1} MB with {} links per bot", links / 30);
+    for bot in bots {
+        let status = net.call(bot, api::GetStatus {}).expect("the bot runs");
+        assert_eq!(status.online_members, 30);
+    }
+    megabytes
+}
+
+#[test]
+fn idle_bot_among_30_sends_under_15_mb_per_day() {
+    assert!(idle_megabytes_per_day(false) < 15.0);
+}
+
+#[test]
+fn idle_voter_among_30_voters_sends_under_30_mb_per_day() {
+    assert!(idle_megabytes_per_day(true) < 30.0);
+}
