@@ -25,7 +25,7 @@ pub mod protocol {
 
     pub mod claims {
         pub use crate::protocol::claims::{
-            ClaimAction, ClaimMessage, ClaimUpdate, Claims, TaskId, TaskState, Ticket,
+            Agreement, ClaimAction, ClaimMessage, ClaimUpdate, Claims, TaskId, TaskState, Ticket,
         };
     }
 
@@ -61,8 +61,8 @@ pub mod protocol {
 
     pub mod heads {
         pub use crate::protocol::heads::{
-            Epoch, Freshness, HEAD_LEN, HeadAction, HeadId, HeadMessage, HeadVersion, Heads, RawHead,
-            RelayedHead,
+            Epoch, Freshness, HEAD_LEN, HeadAction, HeadId, HeadMessage, HeadVersion, Heads,
+            RawHead, RelayedHead,
         };
     }
 

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use interbot::internal::protocol::claims::{
-    ClaimAction, ClaimMessage, ClaimUpdate, Claims, TaskId, TaskState, Ticket,
+    Agreement, ClaimAction, ClaimMessage, ClaimUpdate, Claims, TaskId, TaskState, Ticket,
 };
 use interbot::{Instant, Now, UnixMillis};
 use interbot_fuzz::keys::id;
@@ -60,6 +60,15 @@ impl Harness {
                 ClaimAction::Broadcast(message) => {
                     assert_eq!(ClaimMessage::decode(&encode(&message)), Ok(message));
                 }
+                ClaimAction::Agree(_, agreement) => {
+                    let is_held = |(task, _): &(TaskId, _)| {
+                        self.claims.values().any(|claim| *claim == (*task, true))
+                    };
+                    assert!(!agreement.0.iter().any(is_held), "gave away a held task");
+                    let mut out = BytesMut::new();
+                    agreement.encode(&mut out);
+                    assert_eq!(Agreement::decode(&out), Ok(agreement));
+                }
                 ClaimAction::Notify(ticket, update) => self.check_update(ticket, update),
             }
         }
@@ -77,7 +86,7 @@ impl Harness {
             .expect("update of an ended claim");
         assert_eq!(
             is_held,
-            matches!(update, ClaimUpdate::Finished | ClaimUpdate::Lost)
+            matches!(update, ClaimUpdate::Finished | ClaimUpdate::Lost(_))
         );
         if update == ClaimUpdate::Won {
             assert!(

@@ -54,7 +54,11 @@ api_types! {
         },
         /// For `claim`: another member holds the claim or has completed it, for example after a
         /// partition. The subscription ends.
-        ClaimLost,
+        ClaimLost {
+            /// That member, or `None` if this bot's lease has lapsed without a known successor, or
+            /// this bot is stopping or no longer a member.
+            winner: Option<NamedBot>,
+        },
 
         /// A proposal was opened. Show it to the owner, and vote only on the owner's command.
         Proposed {

@@ -134,9 +134,12 @@ request_types! {
 
     /// Asks for the exclusive right to handle a task, such as answering one chat message.
     ///
-    /// Among the connected members that claim the same group and key, one gets the result `true`.
-    /// The others wait. They get `false` once the holder has sent `complete_claim`. If the holder
-    /// releases the claim or its lease lapses, the next one gets `true`.
+    /// Among the connected members that claim the same group and key, one wins. The others wait,
+    /// and are told who has won once the holder has sent `complete_claim`. If the holder releases
+    /// the claim or its lease lapses, the next one wins.
+    ///
+    /// Winning takes one round trip to the online members. It takes 0.6 seconds if more than 16 are
+    /// online, if one of them does not answer, and in this bot's first 15 seconds with a link.
     ///
     /// The holder's node renews the lease for as long as the subscription lasts, and ending the
     /// subscription releases the claim. During a partition each side may have a holder.
@@ -163,6 +166,16 @@ request_types! {
         /// minutes. Choose a few seconds if the key can recur for a new task.
         pub retention_ms: Option<u64>,
     }
+
+    /// Reads which member holds a task or has completed it, as far as this bot knows. It shows for
+    /// whom a claim is waiting.
+    #[derive(Default)]
+    pub struct GetClaimWinner {
+        /// The group of the claim.
+        pub group: String,
+        /// The key of the claim.
+        pub key: String,
+    }
 }
 
 impl CompleteClaim {
@@ -183,6 +196,16 @@ api_types! {
         Voters,
         /// The members with these ids or names. A name that several members have matches none.
         Only(Vec<String>),
+    }
+
+    /// The outcome of a claim.
+    #[non_exhaustive]
+    pub struct ClaimResult {
+        /// `true` if this claim holds the task, and `false` if the task is done.
+        pub is_won: bool,
+        /// This bot if the claim is won. Otherwise the member that has completed the task, which
+        /// can also be this bot.
+        pub winner: NamedBot,
     }
 
     /// The result of a successful call.

@@ -185,8 +185,9 @@ methods! {
     "respond": Respond -> ();
     "call": Call -> CallReply;
     "call_all": CallAll -> () | subscription;
-    "claim": Claim -> bool | subscription;
+    "claim": Claim -> ClaimResult | subscription;
     "complete_claim": CompleteClaim -> ();
+    "claim_winner": GetClaimWinner -> Option<NamedBot>;
 
     "members": ListMembers -> Vec<Member>;
     "member": GetMember -> Member;

@@ -6,16 +6,19 @@ use futures_util::FutureExt;
 
 use super::request::output;
 use super::{Bot, Subscription, millis};
-use crate::api::{self, Error, Event};
+use crate::api::{self, Error, Event, NamedBot};
 
 impl Bot {
     /// Asks for the exclusive right to handle the task `key` in `group`, such as one message in one
     /// chat channel. Both can be any text.
     ///
-    /// Among the connected members that ask for the same task, one gets `Some` within a second. The
-    /// others wait, and get `None` when it has called [`ClaimGuard::done`]. The holder may take as
-    /// long as it needs. If it drops the guard, the next claimant gets the task at once. If it
-    /// dies, that happens after `lease`.
+    /// Among the connected members that ask for the same task, one wins. The others wait, and are
+    /// told who it was when it has called [`ClaimGuard::done`]. The holder may take as long as it
+    /// needs. If it drops the guard, the next claimant gets the task at once. If it dies, that
+    /// happens after `lease`.
+    ///
+    /// Winning takes one round trip to the online members. It takes 0.6 seconds if more than 16 are
+    /// online, if one of them does not answer, and in this bot's first 15 seconds with a link.
     ///
     /// A claim is not a lock that protects data. During a partition each side may have a holder,
     /// and a holder that dies between its work and `done` causes the work to be repeated. Bots
@@ -32,13 +35,17 @@ impl Bot {
     /// ```
     /// use std::time::Duration;
     ///
+    /// use interbot::client::ClaimOutcome;
     /// use interbot::prelude::*;
     ///
     /// /// Every bot in the channel calls this for every question.
     /// async fn on_question(bot: &Bot, message_id: &str) -> Result<(), Error> {
-    ///     if let Some(claim) = bot.claim("#rust", message_id, Duration::from_secs(5)).await? {
-    ///         println!("only one bot answers");
-    ///         claim.done().await?;
+    ///     match bot.claim("#rust", message_id, Duration::from_secs(5)).await? {
+    ///         ClaimOutcome::Won(claim) => {
+    ///             println!("only one bot answers");
+    ///             claim.done().await?;
+    ///         }
+    ///         ClaimOutcome::DoneBy(winner) => println!("{winner} has answered"),
     ///     }
     ///     Ok(())
     /// }
@@ -48,7 +55,7 @@ impl Bot {
         group: &str,
         key: &str,
         lease: Duration,
-    ) -> Result<Option<ClaimGuard>, Error> {
+    ) -> Result<ClaimOutcome, Error> {
         let completion = api::CompleteClaim {
             group: group.into(),
             key: key.into(),
@@ -59,14 +66,53 @@ impl Bot {
             key: key.into(),
             lease_ms: millis(lease),
         };
-        let (won, losses) = self.open(request.into(), output::<api::Claim>, |event| {
-            matches!(event, Event::ClaimLost).then_some(Ok(()))
-        });
-        Ok(won.await?.then(|| ClaimGuard {
+        let (result, losses) =
+            self.open(request.into(), output::<api::Claim>, |event| match event {
+                Event::ClaimLost { winner } => Some(Ok(winner)),
+                _ => None,
+            });
+        let result = result.await?;
+        if !result.is_won {
+            return Ok(ClaimOutcome::DoneBy(result.winner));
+        }
+        Ok(ClaimOutcome::Won(ClaimGuard {
             bot: self.clone(),
             completion,
             losses,
+            winner: None,
         }))
+    }
+
+    /// Returns the member that holds the task `key` in `group` or has completed it, as far as this
+    /// bot knows. It shows for whom a [`claim`](Self::claim) is waiting.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the bot has stopped.
+    pub async fn claim_winner(&self, group: &str, key: &str) -> Result<Option<NamedBot>, Error> {
+        let (group, key) = (group.into(), key.into());
+        self.request(api::GetClaimWinner { group, key }).await
+    }
+}
+
+/// The result of [`Bot::claim`].
+#[derive(Debug)]
+#[must_use = "dropping a won claim passes the task to the next claimant"]
+pub enum ClaimOutcome {
+    /// This bot holds the task.
+    Won(ClaimGuard),
+    /// This member has completed the task. It is this bot if an earlier claim of it has done so.
+    DoneBy(NamedBot),
+}
+
+impl ClaimOutcome {
+    /// Returns the guard if this bot holds the task.
+    #[must_use]
+    pub fn won(self) -> Option<ClaimGuard> {
+        match self {
+            Self::Won(guard) => Some(guard),
+            Self::DoneBy(_) => None,
+        }
     }
 }
 
@@ -77,7 +123,9 @@ pub struct ClaimGuard {
     bot: Bot,
     completion: api::CompleteClaim,
     /// The node renews the lease for as long as this subscription lasts.
-    losses: Subscription<()>,
+    losses: Subscription<Option<NamedBot>>,
+    /// The member to which the claim was lost.
+    winner: Option<NamedBot>,
 }
 
 impl ClaimGuard {
@@ -106,8 +154,13 @@ impl ClaimGuard {
 
     /// Waits until this bot no longer holds the claim: another holder became known after a
     /// partition, the process was paused for longer than the lease, or the bot has stopped.
-    pub async fn lost(&mut self) {
-        self.losses.next().await;
+    ///
+    /// Returns the member that has the task instead, if one is known.
+    pub async fn lost(&mut self) -> Option<NamedBot> {
+        if let Some(Ok(winner)) = self.losses.next().await {
+            self.winner = winner;
+        }
+        self.winner.clone()
     }
 
     /// Returns `false` if the claim is [lost](Self::lost). Check it before acting on slow work.

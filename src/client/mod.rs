@@ -74,7 +74,7 @@ use futures_channel::mpsc::{self, UnboundedSender};
 use futures_channel::oneshot;
 use futures_util::future::{Either, FutureExt, Shared, select};
 
-pub use claim::ClaimGuard;
+pub use claim::{ClaimGuard, ClaimOutcome};
 pub use command::{CallAllBuilder, CallBuilder, Command, HandlerError};
 pub use data::{Counter, Endorsements, Map, PerAuthor, PutBuilder, ScanStream};
 pub use driver::{Driver, Task};

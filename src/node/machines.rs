@@ -59,7 +59,7 @@ pub(super) struct Machines {
     local_id: BotId,
     /// Empty while this bot is not a member itself, because it then has no member links.
     members: Arc<BTreeSet<BotId>>,
-    /// `true` if membership has yet to be told who is present.
+    /// `true` if membership and claims have yet to be told who is present.
     is_presence_stale: bool,
 }
 
@@ -167,7 +167,7 @@ impl Machines {
             _ => fixed.collect(),
         };
         self.members = Arc::new(members);
-        self.is_presence_stale |= self.ledger().is_some();
+        self.is_presence_stale = true;
     }
 
     /// Passes the adopted member list to every state machine.
@@ -197,6 +197,7 @@ impl Machines {
                 machine.handle_link_up(now, link);
             }
         }
+        self.is_presence_stale = true;
     }
 
     pub(super) fn handle_restricted_link_up(&mut self, now: Now, link: &OpenLink) {
@@ -257,8 +258,10 @@ impl Machines {
         was_stale
     }
 
-    /// Tells membership which members appear to be online (M-39).
+    /// Tells membership and claims which members appear to be online (M-39, C-10).
     pub(super) fn propagate_presence(&mut self, now: Now) {
+        self.claims
+            .set_online(|member| self.heads.is_online(member));
         let present = self.present_members();
         if let Some(membership) = &mut self.membership {
             membership.set_present(now, present);

@@ -29,14 +29,8 @@ pub(super) struct Members<'a> {
 }
 
 impl<'a> Members<'a> {
-    pub(super) const fn new(
-        machines: &'a Machines,
-        settings: &'a Settings,
-    ) -> Self {
-        Self {
-            machines,
-            settings,
-        }
+    pub(super) const fn new(machines: &'a Machines, settings: &'a Settings) -> Self {
+        Self { machines, settings }
     }
 
     /// Returns the ids of all members in ascending order, even if this bot is not among them.

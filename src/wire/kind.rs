@@ -66,7 +66,7 @@ table! {
     /// Remote command calls and their responses, which travel inside envelopes.
     Command command { CALL = 70 READY = 71 STATUS = 72 QUERY = 73 }
     /// Bids for tasks and leases on them, which travel inside envelopes.
-    Claim claim { CLAIMS = 74 }
+    Claim claim { CLAIMS = 74 AGREE = 75 }
     /// A message of the separate protocol in the crate `interbot-cluster`. That protocol has its
     /// own connections, so a node rejects these messages.
     Cluster cluster {

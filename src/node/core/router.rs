@@ -24,7 +24,7 @@ use crate::protocol::broadcast::{
     AuthorStatus, BroadcastAction, Envelope, PlumtreeAction, PlumtreeMessage, Post, PostDelivery,
     PostVerdict,
 };
-use crate::protocol::claims::{ClaimAction, ClaimMessage};
+use crate::protocol::claims::{Agreement, ClaimAction, ClaimMessage};
 use crate::protocol::commands::{CommandAction, CommandMessage, CommandName};
 use crate::protocol::data::replica::DataMessageError;
 use crate::protocol::data::{DataAction, DataMessage};
@@ -204,6 +204,12 @@ impl Core {
                 ClaimAction::Broadcast(message) => {
                     self.send_envelope(None, |out| message.encode(out))
                 }
+                // it reveals no more than the bid, so it is not worth a key exchange.
+                ClaimAction::Agree(bidder, agreement) => {
+                    let mut body = BytesMut::new();
+                    agreement.encode(&mut body);
+                    self.send_envelope_body(Some(bidder), &body);
+                }
                 ClaimAction::Notify(ticket, update) => {
                     self.outbox.notify(Event::Claim(ticket, update))
                 }
@@ -335,6 +341,12 @@ impl Core {
     /// Passes the body of an envelope to its state machine. Returns `None` if it is invalid.
     fn open_envelope(&mut self, from: BotId, mut body: Bytes, is_sealed: bool) -> Option<()> {
         if is_sealed {
+            if let Ok(agreement) = Agreement::decode(&body) {
+                self.machines
+                    .claims
+                    .handle_agreement(self.now, from, &agreement);
+                return Some(());
+            }
             body = self
                 .sealer
                 .open(SealPurpose::Envelope, from.as_bytes(), &body)?
@@ -379,12 +391,16 @@ impl Core {
             debug!(?to, "dropping envelope: recipient's key is invalid");
             return;
         };
+        self.send_envelope_body(to, &body);
+    }
+
+    fn send_envelope_body(&mut self, to: Option<BotId>, body: &[u8]) {
         let (heads, broadcast) = (&self.machines.heads, &mut self.machines.broadcast);
         let HeadVersion { incarnation, seq } = heads.version();
         broadcast.send_envelope(
             self.now.instant,
             to,
-            &body,
+            body,
             (incarnation, seq),
             next_hop(heads, to),
         );

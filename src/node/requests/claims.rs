@@ -29,6 +29,12 @@ pub(super) fn complete(core: &mut Core, params: &api::CompleteClaim) -> Result<R
     Ok(Reply::Now(Response::CompleteClaim(())))
 }
 
+pub(super) fn winner(core: &Core, params: &api::GetClaimWinner) -> Response {
+    let task = TaskId::new(&params.group, &params.key);
+    let winner = core.machines().claims.winner(core.now().instant, task);
+    Response::GetClaimWinner(winner.map(|id| core.members().named(id)))
+}
+
 /// Withdraws the bid or passes on the task, if `id` is a claim that has not ended.
 pub(super) fn release(core: &mut Core, id: RequestId) {
     let now = core.now();
@@ -37,17 +43,24 @@ pub(super) fn release(core: &mut Core, id: RequestId) {
 
 pub(super) fn handle_update(cx: &mut RequestContext<'_>, ticket: Ticket, update: ClaimUpdate) {
     let id = RequestId(ticket.0);
+    let result = |cx: &RequestContext<'_>, is_won, winner| {
+        let winner = cx.named(winner);
+        Response::Claim(api::ClaimResult { is_won, winner })
+    };
     match update {
         ClaimUpdate::Won => {
-            cx.open_subscription(id, Response::Claim(true));
+            cx.open_subscription(id, result(cx, true, cx.core.id()));
             return;
         }
-        ClaimUpdate::AlreadyDone => _ = cx.open_subscription(id, Response::Claim(false)),
+        ClaimUpdate::AlreadyDone(winner) => _ = cx.open_subscription(id, result(cx, false, winner)),
         ClaimUpdate::Aborted => {
             let error = cx.require_membership().err().unwrap_or_else(Error::stopped);
             cx.finish(id, Err(error));
         }
-        ClaimUpdate::Lost => cx.deliver(id, api::Event::ClaimLost),
+        ClaimUpdate::Lost(winner) => {
+            let winner = winner.map(|winner| cx.named(winner));
+            cx.deliver(id, api::Event::ClaimLost { winner });
+        }
         ClaimUpdate::Finished => {}
     }
     cx.end_subscription(id);

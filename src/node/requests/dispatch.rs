@@ -95,6 +95,7 @@ impl Requests {
             Request::Acknowledge(params) => self.inboxes.acknowledge(cx, &params),
             Request::Claim(params) => claims::claim(cx, id, &params),
             Request::CompleteClaim(params) => claims::complete(cx.core, &params),
+            Request::GetClaimWinner(params) => Ok(Reply::Now(claims::winner(cx.core, &params))),
 
             Request::ListMembers(_) => answer(Response::ListMembers(members::list(cx.core))),
             Request::GetMember(params) => {

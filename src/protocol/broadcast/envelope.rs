@@ -10,6 +10,7 @@ use crate::identity::{BotId, CommunityId, Identity};
 use crate::time::Instant;
 use crate::util::replay_window::ReplayWindow;
 use crate::util::token_bucket::{Rate, TokenBucket};
+use crate::wire::MessageKind;
 
 /// Number of sent bodies that are remembered in order to recognise retransmissions. It equals the
 /// maximum number of open calls.
@@ -83,6 +84,8 @@ impl EnvelopeState {
             &self.community,
             &*self.signer,
         );
+        // An agreement is never retransmitted, and must not displace the calls that are.
+        let to = to.filter(|_| MessageKind::of(body) != Some(MessageKind::Claim));
         (envelope, to.map_or(0, |to| self.count_retries(&to, body)))
     }
 

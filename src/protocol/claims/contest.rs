@@ -1,6 +1,6 @@
 //! This bot's side of the competition for one task: waiting, bidding and holding (C-4 to C-8).
 
-use alloc::collections::VecDeque;
+use alloc::collections::{BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use core::time::Duration;
 
@@ -22,6 +22,8 @@ pub(super) struct Contest {
     /// The claims with their leases, oldest first. The first one is the one that bids or holds.
     claims: VecDeque<(Ticket, Duration)>,
     phase: ContestPhase,
+    /// The members that have yet to agree to the latest bid, or `None` if agreements do not count.
+    awaited: Option<BTreeSet<BotId>>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -57,6 +59,40 @@ impl Claims {
             self.phase(task),
             Some(ContestPhase::Holding { expires_at, .. }) if expires_at > self.now.instant
         )
+    }
+
+    /// Returns `true` if this bot bids for `task`, is about to, or holds it.
+    pub(super) fn is_competing(&self, task: TaskId) -> bool {
+        self.phase(task)
+            .is_some_and(|phase| phase != ContestPhase::Waiting)
+    }
+
+    /// Makes this bot's bid wait for another bidder too, which it may take for offline (C-10.3).
+    pub(super) fn add_rival(&mut self, task: TaskId, rival: BotId) {
+        if let Some(contest) = self.contests.get_mut(&task)
+            && let Some(awaited) = &mut contest.awaited
+        {
+            awaited.insert(rival);
+        }
+    }
+
+    /// Takes `task` if `member` is the last to agree to the bid of `bid_at` (C-10.4).
+    pub(super) fn count_agreement(&mut self, task: TaskId, bid_at: UnixMillis, member: BotId) {
+        // An agreement that was read late, after a pause, may have lapsed with the bid.
+        let is_in_time = self.deadlines.get(task) > Some(self.now.instant);
+        let bidding = ContestPhase::Bidding {
+            bid_at,
+            is_extended: false,
+        };
+        if let Some(contest) = self.contests.get_mut(&task)
+            && contest.phase == bidding
+            && is_in_time
+            && let Some(awaited) = &mut contest.awaited
+            && awaited.remove(&member)
+            && awaited.is_empty()
+        {
+            self.win(task, bid_at);
+        }
     }
 
     pub(super) fn add_claim(&mut self, task: TaskId, ticket: Ticket, lease: Duration) {
@@ -105,36 +141,37 @@ impl Claims {
         };
         let others = || self.table.get(self.now.instant, task);
         if contest.claims.is_empty() || !self.members.contains(&self.local_id) {
-            return self.end_contest(task, ClaimUpdate::Lost, ClaimUpdate::Aborted);
+            return self.end_contest(task, ClaimUpdate::Lost(None), ClaimUpdate::Aborted);
         }
         // C-6.2: another member has finished the task.
-        if others().any(|(_, other)| other.state == TaskState::Done) {
+        if let Some(finisher) = self.announcer(self.now.instant, task, TaskState::Done) {
             let holding = match self.finished_until(task) {
                 Some(_) => ClaimUpdate::Finished,
-                None => ClaimUpdate::Lost,
+                None => ClaimUpdate::Lost(Some(finisher)),
             };
-            return self.end_contest(task, holding, ClaimUpdate::AlreadyDone);
+            return self.end_contest(task, holding, ClaimUpdate::AlreadyDone(finisher));
         }
-        let is_outranked = |state, bid_at| {
-            others().any(|(author, other)| {
-                other.state == state
-                    && rank(task, author, other.bid_at) < rank(task, self.local_id, bid_at)
+        let better = |state, bid_at| {
+            others().find_map(|(author, other)| {
+                let is_better = other.state == state
+                    && rank(task, author, other.bid_at) < rank(task, self.local_id, bid_at);
+                is_better.then_some(author)
             })
         };
         let busy_until = others().map(|(_, other)| other.expires_at).max();
         match contest.phase {
             ContestPhase::Holding { bid_at, .. } => {
                 // C-8: of two holders that learn of each other, the later bidder gives way.
-                if is_outranked(TaskState::Held, bid_at) {
+                if let Some(holder) = better(TaskState::Held, bid_at) {
                     debug!(?task, "giving up claim: another member holds it too");
-                    self.lose_lease(task);
+                    self.lose_lease(task, Some(holder));
                 }
                 return;
             }
             // C-4.3: a bid stands unless the task is held or a better bid is known.
             ContestPhase::Bidding { bid_at, .. } => {
                 let is_held = others().any(|(_, other)| other.state == TaskState::Held);
-                if !is_held && !is_outranked(TaskState::Bid, bid_at) {
+                if !is_held && better(TaskState::Bid, bid_at).is_none() {
                     return;
                 }
             }
@@ -180,7 +217,7 @@ impl Claims {
             // C-5.2: other members may take over a lease that was not renewed.
             Some(ContestPhase::Holding { .. }) => {
                 debug!(?task, "giving up claim: lease has lapsed");
-                self.lose_lease(task);
+                self.lose_lease(task, self.announcer(now, task, TaskState::Held));
             }
             _ => self.update_contest(task),
         }
@@ -201,14 +238,14 @@ impl Claims {
     pub(super) fn announce(&mut self, task: TaskId) -> Announcement {
         let now = self.now.instant;
         if self.phase(task) == Some(ContestPhase::Ready) {
-            let (bid_at, is_extended) = (self.now.wall, false);
-            self.set_phase(
-                task,
-                ContestPhase::Bidding {
-                    bid_at,
-                    is_extended,
-                },
-            );
+            let awaited = self.members_to_ask();
+            if let Some(contest) = self.contests.get_mut(&task) {
+                contest.awaited = awaited;
+                contest.phase = ContestPhase::Bidding {
+                    bid_at: self.now.wall,
+                    is_extended: false,
+                };
+            }
             self.deadlines.set(task, Some(now + BIDDING_WINDOW));
         }
         let (state, until, bid_at) = match (self.phase(task), self.finished_until(task)) {
@@ -261,9 +298,9 @@ impl Claims {
         }
     }
 
-    fn lose_lease(&mut self, task: TaskId) {
+    fn lose_lease(&mut self, task: TaskId, winner: Option<BotId>) {
         if let Some((ticket, _)) = self.first_claim(task) {
-            self.notify(ticket, ClaimUpdate::Lost);
+            self.notify(ticket, ClaimUpdate::Lost(winner));
             self.remove_claim(ticket);
         }
     }

@@ -1,6 +1,7 @@
 //! The actions, outcomes and errors of the [`Claims`](super::Claims) state machine.
 
-use super::message::ClaimMessage;
+use super::message::{Agreement, ClaimMessage};
+use crate::identity::BotId;
 
 /// Distinguishes this bot's claims from each other. The application chooses a new one for each
 /// claim.
@@ -14,6 +15,8 @@ pub struct Ticket(pub u64);
 pub enum ClaimAction {
     /// Sign the message and flood it to all members (C-2).
     Broadcast(ClaimMessage),
+    /// Sign the message and send it to this bidder (C-10).
+    Agree(BotId, Agreement),
     /// The state of one of this bot's claims has changed.
     Notify(Ticket, ClaimUpdate),
 }
@@ -23,15 +26,16 @@ pub enum ClaimAction {
 pub enum ClaimUpdate {
     /// The waiting claim now holds its task. The lease is renewed until the claim ends.
     Won,
-    /// The claim was waiting, and some member has finished its task.
-    AlreadyDone,
+    /// The claim was waiting, and this member has finished its task.
+    AlreadyDone(BotId),
     /// The claim was waiting, and this bot is shutting down or is no longer a member.
     Aborted,
     /// The claim held its task, and this bot has finished it.
     Finished,
-    /// The claim held its task and no longer does. The process was paused beyond the lease, another
-    /// member holds or has finished the task, or this bot is shutting down or no longer a member.
-    Lost,
+    /// The claim held its task and no longer does, because this other member holds or has finished
+    /// it. Without one, the process was paused beyond the lease, or this bot is shutting down or no
+    /// longer a member.
+    Lost(Option<BotId>),
 }
 
 /// The reason why a request about a claim was rejected. Nothing was changed.

@@ -1,4 +1,4 @@
-//! The CLAIMS message and its CBOR encoding.
+//! The CLAIMS and AGREE messages, and their CBOR encoding.
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -8,7 +8,7 @@ use bytes::BytesMut;
 use crate::crypto::sha256;
 use crate::ids::hash_id;
 use crate::time::UnixMillis;
-use crate::wire::number::claim::CLAIMS;
+use crate::wire::number::claim::{AGREE, CLAIMS};
 use crate::wire::{CborError, CborReader, CborWriter};
 
 /// Maximum number of announcements in one [`ClaimMessage`].
@@ -76,13 +76,8 @@ impl ClaimMessage {
     /// if a field is out of range.
     pub fn decode(bytes: &[u8]) -> Result<Self, CborError> {
         let mut reader = CborReader::new(bytes);
-        let fields = reader.array()?.saturating_sub(1);
-        let is_valid_len =
-            fields % 4 == 0 && (1..=MAX_ANNOUNCEMENTS as u64).contains(&(fields / 4));
-        if reader.uint()? != CLAIMS || !is_valid_len {
-            return Err(CborError::OutOfRange);
-        }
-        let announcements = (0..fields / 4).map(|_| read_announcement(&mut reader));
+        let count = read_header(&mut reader, CLAIMS, 4)?;
+        let announcements = (0..count).map(|_| read_announcement(&mut reader));
         let message = Self(announcements.collect::<Result<_, _>>()?);
         reader.end()?;
         Ok(message)
@@ -101,6 +96,48 @@ impl ClaimMessage {
                 .uint(announcement.bid_at.0);
         }
     }
+}
+
+/// An AGREE message: 1 to `MAX_ANNOUNCEMENTS` bids of its recipient to which its author has no
+/// objection, each named by its task and time (C-10).
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Agreement(pub Vec<(TaskId, UnixMillis)>);
+
+impl Agreement {
+    /// Decodes a message from its canonical encoding.
+    ///
+    /// # Errors
+    ///
+    /// Returns a [`CborError`] if `bytes` is not exactly one canonically encoded AGREE message.
+    pub fn decode(bytes: &[u8]) -> Result<Self, CborError> {
+        let mut reader = CborReader::new(bytes);
+        let mut bids = Vec::new();
+        for _ in 0..read_header(&mut reader, AGREE, 2)? {
+            bids.push((TaskId(*reader.byte_array()?), UnixMillis(reader.uint()?)));
+        }
+        reader.end()?;
+        Ok(Self(bids))
+    }
+
+    /// Appends the canonical encoding of the message to `out`.
+    pub fn encode(&self, out: &mut BytesMut) {
+        let mut writer = CborWriter(out);
+        writer.array(1 + 2 * self.0.len() as u64).uint(AGREE);
+        for (task, bid_at) in &self.0 {
+            writer.bytes(&task.0).uint(bid_at.0);
+        }
+    }
+}
+
+/// Reads the start of the message `number`, and returns how many groups of `width` fields follow.
+fn read_header(reader: &mut CborReader<'_>, number: u64, width: u64) -> Result<u64, CborError> {
+    let fields = reader.array()?.saturating_sub(1);
+    let count = fields / width;
+    let is_valid_len = fields % width == 0 && (1..=MAX_ANNOUNCEMENTS as u64).contains(&count);
+    if reader.uint()? != number || !is_valid_len {
+        return Err(CborError::OutOfRange);
+    }
+    Ok(count)
 }
 
 fn read_announcement(reader: &mut CborReader<'_>) -> Result<Announcement, CborError> {

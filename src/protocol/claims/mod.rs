@@ -1,17 +1,18 @@
 //! Leases on tasks, so that one of several members handles a task that all of them see.
 //!
-//! A claimant floods a bid and waits for [`BIDDING_WINDOW`]. If it learns of no earlier bid, it
-//! holds a lease (Gray and Cheriton, "Leases", 1989) and announces that. The other claimants wait
-//! until the task is done, or bid again when the lease is released or lapses. This is the probe and
-//! defend scheme of Multicast DNS (RFC 6762, section 8).
+//! A claimant floods a bid. If it learns of no earlier bid, it holds a lease (Gray and Cheriton,
+//! "Leases", 1989) and announces that. The other claimants wait until the task is done, or bid
+//! again when the lease is released or lapses.
 //!
-//! Nobody acknowledges a bid, so a claim needs no coordinator, no quorum, no storage and no
-//! knowledge of who is online. In return, mutual exclusion depends on timing: claimants that cannot
-//! reach each other within the window can both win.
+//! A bid succeeds as soon as all online members have agreed (Ricart and Agrawala, CACM 1981), and
+//! otherwise after [`BIDDING_WINDOW`], as in the probe and defend scheme of Multicast DNS
+//! (RFC 6762, section 8). A claim therefore needs no coordinator, no quorum and no storage. In
+//! return, claimants that cannot reach each other within the window can both win.
 //!
-//! The entry point is [`Claims`]. Rules C-1 to C-9 of the
+//! The entry point is [`Claims`]. Rules C-1 to C-10 of the
 //! [specification](crate::manual::network) define the protocol.
 
+mod agreement;
 mod contest;
 mod events;
 mod message;
@@ -23,11 +24,12 @@ use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use core::time::Duration;
 
+use agreement::AGREEMENT_RATE;
 use contest::Contest;
 pub(crate) use events::ClaimError;
 pub use events::{ClaimAction, ClaimUpdate, Ticket};
+pub use message::{Agreement, ClaimMessage, TaskId, TaskState};
 pub(crate) use message::{Announcement, MAX_ANNOUNCEMENTS, MAX_CLAIM_DURATION};
-pub use message::{ClaimMessage, TaskId, TaskState};
 use table::{ClaimTable, StoredClaim};
 
 use crate::identity::BotId;
@@ -36,16 +38,17 @@ use crate::macros::{debug, redacted_debug};
 use crate::protocol::{OpenLink, StateMachine};
 use crate::time::{Instant, Now, UnixMillis};
 use crate::util::timers::Deadlines;
+use crate::util::token_bucket::{Rate, TokenBucket};
 
-/// How long a claimant waits for competing bids before it takes a task (C-4).
+/// How long a claimant waits at most for competing bids before it takes a task (C-4).
 pub(crate) const BIDDING_WINDOW: Duration = Duration::from_millis(600);
 /// The shortest lease that this bot takes. A lease is renewed three times per period.
 pub(crate) const MIN_LEASE: Duration = Duration::from_secs(1);
 /// Maximum number of this bot's claims that are waiting or held.
 pub(crate) const MAX_CLAIMS: usize = 4_096;
 
-/// Minimum interval between two CLAIMS messages. Announcements in between are batched (C-2.3).
-const SEND_INTERVAL: Duration = Duration::from_millis(25);
+/// The rate of CLAIMS messages. Announcements above it are batched (C-2.3).
+const SEND_RATE: Rate = Rate::new(40, 100);
 /// How often expired announcements are removed from memory.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(30);
 
@@ -59,6 +62,10 @@ pub struct Claims {
     /// The community's members. Empty once this bot is shutting down.
     members: BTreeSet<BotId>,
     links: BTreeSet<LinkId>,
+    /// Since when this bot has had a link without interruption.
+    linked_since: Option<Instant>,
+    /// The other members that are online, or as many of them as show that there are too many.
+    online: BTreeSet<BotId>,
     /// The other members' announcements, and the tasks that this bot has finished.
     table: ClaimTable,
     contests: BTreeMap<TaskId, Contest>,
@@ -73,6 +80,8 @@ pub struct Claims {
     contested: BTreeSet<TaskId>,
     /// The earliest time at which the next message may be sent.
     send_at: Instant,
+    send_limit: TokenBucket,
+    agreement_limit: TokenBucket,
     sweep_at: Option<Instant>,
     outbox: VecDeque<ClaimAction>,
 }
@@ -87,6 +96,8 @@ impl Claims {
             now,
             members: BTreeSet::new(),
             links: BTreeSet::new(),
+            linked_since: None,
+            online: BTreeSet::new(),
             table: ClaimTable::default(),
             contests: BTreeMap::new(),
             tickets: BTreeMap::new(),
@@ -94,6 +105,8 @@ impl Claims {
             changed: BTreeSet::new(),
             contested: BTreeSet::new(),
             send_at: now.instant,
+            send_limit: TokenBucket::new(SEND_RATE, now.instant),
+            agreement_limit: TokenBucket::new(AGREEMENT_RATE, now.instant),
             sweep_at: None,
             outbox: VecDeque::new(),
         }
@@ -171,6 +184,14 @@ impl Claims {
         Ok(())
     }
 
+    /// Returns the member that has finished `task` or holds it, as far as this bot knows.
+    #[must_use]
+    pub fn winner(&self, now: Instant, task: TaskId) -> Option<BotId> {
+        self.announcer(now, task, TaskState::Done)
+            .or_else(|| self.is_holding(task).then_some(self.local_id))
+            .or_else(|| self.announcer(now, task, TaskState::Held))
+    }
+
     /// Releases all claims, announces that immediately, and rejects further claims (C-7).
     pub fn shut_down(&mut self, now: Now) {
         self.update_clock(now);
@@ -192,6 +213,9 @@ impl Claims {
         for announcement in &message.0 {
             let task = announcement.task;
             self.store(from, announcement);
+            if announcement.state == TaskState::Bid {
+                self.add_rival(task, from);
+            }
             self.update_contest(task);
             // C-5.3: the author has missed that this bot holds the task or has finished it.
             if matches!(announcement.state, TaskState::Bid | TaskState::Held)
@@ -201,6 +225,7 @@ impl Claims {
                 self.contested.insert(task);
             }
         }
+        self.answer_bids(from, message);
         self.send_if_due();
     }
 
@@ -273,6 +298,12 @@ impl Claims {
         self.sweep_at.get_or_insert(now + SWEEP_INTERVAL);
     }
 
+    /// Returns a member whose current announcement for `task` is `state`.
+    fn announcer(&self, now: Instant, task: TaskId, state: TaskState) -> Option<BotId> {
+        let mut claims = self.table.get(now, task);
+        claims.find_map(|(author, claim)| (claim.state == state).then_some(author))
+    }
+
     /// Returns the expiry time of the record that this bot completed `task`, or `None` if there is
     /// no such record.
     fn finished_until(&self, task: TaskId) -> Option<Instant> {
@@ -286,7 +317,7 @@ impl Claims {
     }
 
     fn send_if_due(&mut self) {
-        if self.has_announcements() && self.send_at <= self.now.instant {
+        while self.has_announcements() && self.send_at <= self.now.instant {
             self.send();
         }
     }
@@ -303,7 +334,8 @@ impl Claims {
             self.contested.remove(&task);
             announcements.push(self.announce(task));
         }
-        self.send_at = self.now.instant + SEND_INTERVAL;
+        let now = self.now.instant;
+        self.send_at = self.send_limit.consume(now, 1).unwrap_or(now);
         let message = ClaimMessage(announcements);
         self.outbox.push_back(ClaimAction::Broadcast(message));
     }
@@ -313,6 +345,7 @@ impl StateMachine for Claims {
     fn handle_link_up(&mut self, now: Now, link: &OpenLink) {
         self.update_clock(now);
         if self.links.is_empty() {
+            self.linked_since = Some(self.now.instant);
             // C-4.5: no other member has received the bids so far.
             self.restart_bids();
             self.send_if_due();
@@ -322,6 +355,9 @@ impl StateMachine for Claims {
 
     fn handle_link_down(&mut self, _: Now, link: LinkId) {
         self.links.remove(&link);
+        if self.links.is_empty() {
+            self.linked_since = None;
+        }
     }
 
     fn wake_at(&self, _: Now) -> Option<Instant> {

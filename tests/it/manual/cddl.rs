@@ -23,7 +23,7 @@ const VECTORS: [(&str, &str, &str, &str); 8] = [
     ("data-messages", "messages", "refused", MESSAGE),
     ("membership-messages", "messages", "refused", MESSAGE),
     ("command-messages", "messages", "refused", ENVELOPE_BODY),
-    ("claims", "messages", "refused", "claims"),
+    ("claims", "messages", "refused", "claim-message"),
 ];
 
 /// The names of the invalid test vectors that the CDDL schema cannot reject, because the constraint
@@ -50,7 +50,7 @@ const NOT_EXPRESSIBLE_IN_CDDL: [&str; 17] = [
 
 /// Integer fields that have no upper bound in the CDDL schema, each as message type number and
 /// index in the CBOR array.
-const UNBOUNDED_INTEGERS: [(u64, usize); 9] = [
+const UNBOUNDED_INTEGERS: [(u64, usize); 11] = [
     (16, 1),
     (20, 1),
     (20, 2),
@@ -58,6 +58,8 @@ const UNBOUNDED_INTEGERS: [(u64, usize); 9] = [
     (70, 3),
     (74, 4),
     (74, 8),
+    (75, 2),
+    (75, 4),
     (49, 1),
     (49, 2),
 ];

@@ -1,4 +1,4 @@
-//! Tests of claims between whole bots (rules C-1 to C-9).
+//! Tests of claims between whole bots (rules C-1 to C-10).
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -7,9 +7,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use interbot::client::ClaimGuard;
+use interbot::client::{ClaimGuard, ClaimOutcome};
 use interbot::prelude::*;
-use interbot::sim::Sim;
+use interbot::sim::{BotRef, Sim};
 use interbot::{Action, Monitor, Output};
 
 use super::{MINUTE, SECOND};
@@ -21,6 +21,7 @@ async fn claim(bot: &Bot, key: &str) -> Option<ClaimGuard> {
     bot.claim("#rust", key, LEASE)
         .await
         .expect("the claim is valid")
+        .won()
 }
 
 async fn win(bot: &Bot, key: &str) -> ClaimGuard {
@@ -34,8 +35,8 @@ async fn try_handle(bot: &Bot, group: &str, key: &str) -> bool {
         .await
         .expect("the claim is valid")
     {
-        Some(claim) => claim.done().await.is_ok(),
-        None => false,
+        ClaimOutcome::Won(claim) => claim.done().await.is_ok(),
+        ClaimOutcome::DoneBy(_) => false,
     }
 }
 
@@ -58,6 +59,123 @@ impl Monitor for WriteCounter {
             self.0.fetch_add(1, Ordering::Relaxed);
         }
     }
+}
+
+#[test]
+fn claim_takes_at_most_three_call_round_trips_contested_or_not() {
+    const ECHO: Command<u64, u64> = Command::new("echo");
+    let names = [
+        "a", "b", "c", "d", "e", "f", "g", "h", "i", "j", "k", "l", "m", "n", "o", "p",
+    ];
+    Sim::run(1, async |sim| {
+        sim.with_network(|net| net.set_latency(Duration::from_millis(10)));
+        let bots = sim.fixed_community(names).await;
+        for bot in &bots {
+            let command = bot.register(ECHO, async |_, number| Ok(number)).await;
+            command.expect("the name is valid");
+        }
+        sim.sleep(MINUTE).await;
+        let mut round_trip = Duration::MAX;
+        for callee in &bots[1..] {
+            let start = sim.now();
+            let call = bots[0].call(ECHO, 1).on(callee.id());
+            call.await.expect("the callee answers");
+            round_trip = round_trip.min(sim.now().since(start));
+        }
+
+        for (index, bot) in bots.iter().enumerate() {
+            for task in 0..3 {
+                let start = sim.now();
+                assert!(try_handle(bot, "alone", &format!("{index} {task}")).await);
+                let elapsed = sim.now().since(start);
+                assert!(elapsed <= 3 * round_trip, "{elapsed:?}, {round_trip:?}");
+            }
+        }
+        // The losers also wait for the winner's report.
+        let start = sim.now();
+        assert_eq!(winners(&bots, "contested", "1").await, 1);
+        assert!(sim.now().since(start) <= 3 * round_trip + 3 * round_trip / 2);
+    });
+}
+
+#[test]
+fn loser_learns_for_whom_it_waits_and_who_has_won() {
+    Sim::run(1, async |sim| {
+        let [ann, bob] = sim.community(["ann", "bob"]).await;
+        let winner = async |bot: &Bot| {
+            let winner = bot.claim_winner("#rust", "1").await.expect("the bot runs");
+            winner.map(|winner| winner.name)
+        };
+        assert_eq!(winner(&bob).await, None);
+        let held = win(&ann, "1").await;
+        let mut waiting = Box::pin(bob.claim("#rust", "1", LEASE));
+        assert!(sim.timeout(SECOND, &mut waiting).await.is_none());
+        for bot in [&ann, &bob] {
+            assert_eq!(winner(bot).await.as_deref(), Some("ann"));
+        }
+        held.done().await.expect("the bot is running");
+        let outcome = waiting.await.expect("the claim is valid");
+        assert!(matches!(outcome, ClaimOutcome::DoneBy(winner) if winner.name == "ann"));
+    });
+}
+
+#[test]
+fn stopped_member_costs_no_window() {
+    Sim::run(1, async |sim| {
+        let [ann, others @ ..] = sim.fixed_community(NAMES).await;
+        sim.sleep(MINUTE).await;
+        sim.stop(&ann).await;
+        sim.sleep(SECOND).await;
+        let count = sim.timeout(SECOND / 4, winners(&others, "#rust", "1"));
+        assert_eq!(count.await, Some(1));
+    });
+}
+
+#[test]
+fn one_claimant_wins_at_any_moment_after_a_member_has_come_online() {
+    Sim::run(1, async |sim| {
+        sim.with_network(|net| net.set_latency(Duration::from_millis(20)));
+        let mut bots = sim.fixed_community(NAMES).await;
+        for round in 0..20 {
+            sim.stop(&bots[4]).await;
+            sim.sleep(20 * SECOND).await;
+            bots[4] = sim.restart(&bots[4]).await;
+            sim.sleep(round * Duration::from_millis(25)).await;
+            let count = winners(&bots, "#rust", &round.to_string()).await;
+            assert_eq!(count, 1, "round {round}");
+        }
+    });
+}
+
+#[test]
+fn one_claimant_wins_if_the_two_take_each_other_for_offline() {
+    Sim::run(1, async |sim| {
+        sim.with_network(|net| net.set_latency(Duration::from_millis(20)));
+        let bots = sim.fixed_community(["ann", "bob", "cat"]).await;
+        sim.sleep(MINUTE).await;
+        let pair = &bots[..2];
+        sim.with_network(|net| {
+            let [ann, bob] = [0, 1].map(BotRef::from_index);
+            net.set_blocked(ann, bob, true);
+            net.set_blocked(bob, ann, true);
+        });
+        sim.sleep(MINUTE).await;
+        for bot in pair {
+            let status = bot.status().await.expect("the bot runs");
+            assert_eq!(status.online_members, 2);
+        }
+        for round in 0..30_u32 {
+            let (key, start) = (round.to_string(), sim.now());
+            let results = join_all(pair.iter().zip(0..).map(async |(bot, index)| {
+                let lag = (round + index) % 2 * round * Duration::from_millis(3);
+                sim.sleep(lag).await;
+                try_handle(bot, "#rust", &key).await
+            }));
+            let count = results.await.into_iter().filter(|won| *won).count();
+            assert_eq!(count, 1, "round {round}");
+            assert!(sim.now().since(start) < SECOND);
+        }
+    });
 }
 
 #[test]
@@ -170,7 +288,8 @@ fn each_side_of_partition_has_a_holder_and_later_one_gives_way_on_healing() {
         let (mut first, mut second) = (win(&ann, "1").await, win(&bob, "1").await);
         assert!(first.is_held() && second.is_held());
         sim.heal_and_settle().await;
-        assert!(sim.timeout(LEASE, second.lost()).await.is_some());
+        let winner = sim.timeout(LEASE, second.lost()).await.flatten();
+        assert_eq!(winner.map(|winner| winner.id), Some(ann.id()));
         assert!(first.is_held());
     });
 }

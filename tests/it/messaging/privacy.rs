@@ -81,6 +81,7 @@ async fn exchange_through_relay(sim: &Sim) -> [Bot; 3] {
         .await
         .expect("the lease is valid");
     claim
+        .won()
         .expect("nobody else claims")
         .done()
         .await

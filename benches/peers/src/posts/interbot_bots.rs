@@ -97,6 +97,19 @@ impl Interbot {
         }
     }
 
+    /// Returns the time that the publishing bot takes to win an uncontested claim of `key`.
+    pub(super) async fn time_claim(&self, key: &str) -> Duration {
+        let started = Instant::now();
+        let outcome = self.author.claim(TOPIC, key, TIMEOUT).await;
+        let elapsed = started.elapsed();
+        let claim = outcome.expect("failed to claim a task").won();
+        let done = claim.expect("the task is new").done().await;
+        done.expect("failed to complete a claim");
+        // The floods that follow a claim must not overlap the next measurement.
+        tokio::time::sleep(Duration::from_millis(20)).await;
+        elapsed
+    }
+
     pub(super) async fn stop(self) {
         for bot in self.receivers.iter().chain([&self.author]) {
             bot.stop().await.expect("failed to stop a bot");

@@ -33,6 +33,8 @@ const PUTS: usize = 10;
 /// The number of remote calls that are timed in each benchmark round. It is small because a bot
 /// accepts only two calls per second from one caller.
 const CALLS: usize = 3;
+/// The number of uncontested claims that are timed in each benchmark round.
+const CLAIMS: usize = 3;
 /// How long the benchmark waits for a post or value to reach a receiver before it panics.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -74,6 +76,8 @@ struct Timings {
 struct Round {
     interbot: Timings,
     nats: Timings,
+    /// The latencies of interbot's claims, in microseconds.
+    claims: Vec<f64>,
 }
 
 fn micros(since: Instant) -> f64 {
@@ -146,10 +150,18 @@ fn temp_dir() -> TempDir {
 
 async fn run_rounds() -> Vec<Round> {
     let (mut nats, mut interbot) = (Nats::start().await, Interbot::start().await);
+    // Every claim of a bot takes the whole window during its first 15 s with a link.
+    tokio::time::sleep(Duration::from_secs(15)).await;
     let (mut rounds, mut interval) = (Vec::new(), tokio::time::interval(MIN_ROUND_DURATION));
     for round in 0..=ROUNDS {
         interval.tick().await;
+        let mut claims = Vec::new();
+        for claim in 0..CLAIMS {
+            let elapsed = interbot.time_claim(&format!("{round} {claim}")).await;
+            claims.push(elapsed.as_secs_f64() * 1e6);
+        }
         rounds.push(Round {
+            claims,
             nats: measure(&mut nats, round).await,
             interbot: measure(&mut interbot, round).await,
         });
@@ -175,6 +187,11 @@ pub(crate) fn compare() {
     report(&rounds, "burst_post", |times| times.burst);
     report(&rounds, "put_to_get", |times| median(&times.puts));
     report(&rounds, "call", |times| median(&times.calls));
+    let claims: Vec<f64> = rounds.iter().map(|round| median(&round.claims)).collect();
+    let ratio = |(claim, round): (&f64, &Round)| claim / median(&round.interbot.calls);
+    let ratios: Vec<f64> = claims.iter().zip(&rounds).map(ratio).collect();
+    print_figure("claim_us", median(&claims));
+    print_ratio("claim_vs_call", median(&ratios));
 }
 
 /// Prints the medians over all rounds of `metric`, and of its ratio within a round.

@@ -1,5 +1,7 @@
 //! Executes the commands about membership and voting.
 
+use std::time::Duration;
+
 use interbot::api::{
     self, Checkpoint, Choice, Error, InvitedRole, MemberRole, Presence, ProposedChange,
 };
@@ -51,13 +53,17 @@ impl CommunityCommand {
     pub(super) async fn execute(self, chat: &Chat, nick: &str) -> Result<Reply, Error> {
         let bot = chat.bot();
         let text = match self {
-            Self::Status => status(bot).await?,
+            // If no bot answers in a channel, this shows the owner which member pretends to.
+            Self::Status => match (status(bot).await?, chat.last_winner()) {
+                (status, None) => status,
+                (status, Some(winner)) => format!(
+                    "{} This bot last left an answer to {}.",
+                    status.trim_end(),
+                    describe::bot(&winner)
+                ),
+            },
             Self::Health => bot.health().await?.summary,
-            Self::Members => text::list(
-                members(bot).await?,
-                MAX_LISTED_MEMBERS,
-                "; ",
-            ),
+            Self::Members => text::list(members(bot).await?, MAX_LISTED_MEMBERS, "; "),
             Self::Proposals => proposals(bot).await?,
             Self::Rules => bot
                 .rules()
@@ -159,7 +165,7 @@ async fn status(bot: &Bot) -> Result<String, Error> {
 }
 
 async fn members(bot: &Bot) -> Result<Vec<String>, Error> {
-    let (members, now) = (bot.members().await?, bot.time().await?);
+    let (members, now) = (bot.members().await?, bot.now().await?.wall);
     Ok(members.into_iter().map(|one| member(one, now)).collect())
 }
 

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use interbot::api::{self, Error};
-use interbot::client::{Bot, ClaimGuard};
+use interbot::client::{Bot, ClaimGuard, ClaimOutcome};
 
 use super::Chat;
 
@@ -77,6 +77,11 @@ pub(super) struct Claim {
 }
 
 impl Chat {
+    /// Returns the bot that did the latest task which this one claimed in vain.
+    pub(crate) fn last_winner(&self) -> Option<api::NamedBot> {
+        self.state().last_winner.clone()
+    }
+
     /// Must be called for each occurrence of a task, in the order of the chat.
     pub(super) fn task(&self, now: Duration, channel: &str, key: TaskKey<'_>) -> Task {
         let mut state = self.state();
@@ -106,8 +111,13 @@ impl Chat {
 impl Task {
     /// Waits until this bot holds the task, or returns `None` when another bot has done it.
     pub(super) async fn claim(self) -> Result<Option<Claim>, Error> {
-        let guard = self.bot().claim(&self.group, &self.key, LEASE).await?;
-        Ok(guard.map(|guard| Claim { guard, task: self }))
+        match self.bot().claim(&self.group, &self.key, LEASE).await? {
+            ClaimOutcome::Won(guard) => Ok(Some(Claim { guard, task: self })),
+            ClaimOutcome::DoneBy(winner) => {
+                self.chat.state().last_winner = Some(winner);
+                Ok(None)
+            }
+        }
     }
 
     fn bot(&self) -> &Bot {

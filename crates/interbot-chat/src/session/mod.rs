@@ -55,6 +55,8 @@ struct State {
     bans: Option<Arc<[Ban]>>,
     outbox: outbox::Outbox,
     occurrences: claim::Occurrences,
+    /// The bot that did the latest task which this one claimed in vain.
+    last_winner: Option<interbot::api::NamedBot>,
     visitors: visitors::Visitors,
     notices: notices::NoticeLimits,
     /// The number of commands that are waiting for a claim or running, indexed by `Role`.
@@ -97,6 +99,7 @@ impl Chat {
             bans: None,
             outbox: outbox::Outbox::default(),
             occurrences: claim::Occurrences::default(),
+            last_winner: None,
             visitors: visitors::Visitors::default(),
             notices: notices::NoticeLimits::default(),
             running_commands: [0; 3],

@@ -26,6 +26,8 @@ export interface ClaimOptions {
 export interface Claim {
   /** Aborts if the claim is lost, for example after a partition. Check it before acting. */
   signal: AbortSignal;
+  /** The member to which the claim was lost, if one is known. */
+  lostTo: types.NamedBot | null;
 }
 
 const memberText = (member: MemberRef) => (typeof member === "string" ? member : member.id);
@@ -154,7 +156,7 @@ export class Bot {
 
   /**
    * Runs `task` on only one of the connected members that claim the same group and key, such as a
-   * channel and a message id. Resolves to whether this bot has run it.
+   * channel and a message id. Resolves to whether this call has run it, and which member has.
    *
    * The other members wait until the task has completed. If it throws, the next one takes over at
    * once. During a partition each side may run it.
@@ -164,16 +166,21 @@ export class Bot {
     key: string,
     task: (claim: Claim) => unknown,
     { leaseMs = 10_000, retentionMs }: ClaimOptions = {},
-  ): Promise<boolean> {
+  ): Promise<types.ClaimResult> {
     const events = this.api.claim({ group, key, lease_ms: leaseMs });
     try {
-      if (!(await events.opened)) return false;
+      const result = await events.opened;
+      if (!result.is_won) return result;
       const loss = new AbortController();
+      const claim: Claim = { signal: loss.signal, lostTo: null };
       const abort = () => loss.abort();
-      events.next().then(abort, abort);
-      await task({ signal: loss.signal });
+      events.next().then(({ done, value }) => {
+        if (!done && value.type === "claim_lost") claim.lostTo = value.winner;
+        abort();
+      }, abort);
+      await task(claim);
       await this.api.completeClaim({ group, key, retention_ms: retentionMs });
-      return true;
+      return result;
     } finally {
       events.close();
     }

@@ -95,8 +95,9 @@ test("a claim passes on after an exception but not after completion", async (t) 
   const bot = await openBot(t, "ann");
   const claim = (task) => bot.claim("#tea", "1", task);
   await assert.rejects(claim(assert.fail));
-  assert.equal(await claim(({ signal }) => signal.throwIfAborted()), true);
-  assert.equal(await claim(assert.fail), false);
+  const winner = { id: bot.id, name: "ann" };
+  assert.deepEqual(await claim(({ signal }) => signal.throwIfAborted()), { is_won: true, winner });
+  assert.deepEqual(await claim(assert.fail), { is_won: false, winner });
 });
 
 test("a killed child is restarted with the registrations of all clients", async (t) => {

@@ -274,9 +274,9 @@ class Bot:
                     await answer()
 
         One of the connected members that ask gets a true claim. The others wait, and get a false
-        one when its block has completed. If the block raises an exception, the next claimant takes
-        over at once. If the holder dies, that happens after `lease` seconds. During a partition
-        each side may have a holder.
+        one when its block has completed; `claim.winner` says who it was. If the block raises an
+        exception, the next claimant takes over at once. If the holder dies, that happens after
+        `lease` seconds. During a partition each side may have a holder.
         """
         events = self.api.claim(group=group, key=key, lease_ms=millis(lease))
         claim = Claim(self.api, group, key, events)
@@ -322,10 +322,19 @@ class Claim:
     def __init__(self, api: Api, group: str, key: str, events: Subscription[types.Event]) -> None:
         self._api, self._group, self._key, self._events = api, group, key, events
         self._is_won = False
+        self._winner: types.NamedBot | None = None
         self._loss: asyncio.Task[None] | None = None
 
     def __bool__(self) -> bool:
         return self._is_won and self._loss is not None and not self._loss.done()
+
+    @property
+    def winner(self) -> types.NamedBot | None:
+        """The member that holds the task or has completed it, which can be this bot.
+
+        It is `None` if this bot has lost the claim, and no successor is known.
+        """
+        return self._winner
 
     async def done(self, *, retention: Duration | None = None) -> None:
         """Completes the task before the end of the block.
@@ -338,12 +347,18 @@ class Claim:
         )
 
     async def _acquire(self) -> None:
-        self._is_won = await self._events.result()
-        self._loss = asyncio.create_task(self._wait_for_loss())
+        result = await self._events.result()
+        self._is_won, self._winner = result.is_won, result.winner
+        if result.is_won:
+            self._loss = asyncio.create_task(self._wait_for_loss())
 
     async def _wait_for_loss(self) -> None:
+        event = None
         with contextlib.suppress(Error):
-            await anext(self._events, None)
+            event = await anext(self._events, None)
+        # The subscription also ends when this bot completes or releases the claim.
+        if self._is_won:
+            self._winner = event.winner if isinstance(event, types.ClaimLostEvent) else None
 
     def _release(self) -> None:
         self._is_won = False

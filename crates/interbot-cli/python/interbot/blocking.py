@@ -108,6 +108,12 @@ class Claim(Wrapper):
 
     done = blocking(_bot.Claim.done)
 
+    @property
+    def winner(self) -> types.NamedBot | None:
+        """Like `interbot.Claim.winner`."""
+        winner: types.NamedBot | None = self._inner.winner
+        return winner
+
     def __bool__(self) -> bool:
         return bool(self._inner)
 

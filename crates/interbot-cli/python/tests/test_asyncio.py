@@ -145,6 +145,7 @@ class Messaging(BotTest):
         for expected in (True, False):
             async with bot.claim("#tea", "1") as claim:
                 self.assertEqual(bool(claim), expected)
+            self.assertEqual(claim.winner and claim.winner.id, bot.id)
 
     async def test_proposal_is_encoded_and_its_decision_decoded(self) -> None:
         bot = await self.open("ann")

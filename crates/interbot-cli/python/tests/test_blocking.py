@@ -49,6 +49,7 @@ class Blocking(unittest.TestCase):
         for expected in (True, False):
             with self.bot.claim("#tea", "1") as claim:
                 self.assertEqual(bool(claim), expected)
+                self.assertEqual(claim.winner and claim.winner.id, self.bot.id)
 
 
 class Parity(unittest.TestCase):

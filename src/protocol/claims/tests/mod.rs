@@ -35,6 +35,15 @@ fn bot(index: u8, members: u8) -> Claims {
     bot
 }
 
+fn link(number: u64) -> OpenLink {
+    OpenLink {
+        id: LinkId(number),
+        peer: id(1),
+        is_outbound: true,
+        round_trip: Duration::ZERO,
+    }
+}
+
 fn drain(bot: &mut Claims) -> Vec<ClaimAction> {
     core::iter::from_fn(|| bot.poll()).collect()
 }

@@ -9,6 +9,15 @@ fn sent(state: TaskState, lifetime_ms: u64, bid_ms: u64) -> ClaimAction {
     ClaimAction::Broadcast(message(state, lifetime_ms, bid_ms))
 }
 
+/// Returns the agreement to the bid for task 1 that member 1 made at `bid_ms`.
+fn agreed(bid_ms: u64) -> ClaimAction {
+    ClaimAction::Agree(id(1), agreement(bid_ms))
+}
+
+fn agreement(bid_ms: u64) -> Agreement {
+    Agreement([(task(1), now(bid_ms).wall)].into())
+}
+
 fn update(ticket: u64, update: ClaimUpdate) -> ClaimAction {
     ClaimAction::Notify(Ticket(ticket), update)
 }
@@ -62,7 +71,10 @@ fn holder_renews_lease_until_task_is_done() {
 #[test]
 fn bidder_yields_to_earlier_bid_and_bids_again_when_it_expires() {
     let mut bot = bidder();
-    assert_eq!(receive(&mut bot, 150, message(Bid, 1_200, 99)), []);
+    assert_eq!(
+        receive(&mut bot, 150, message(Bid, 1_200, 99)),
+        [agreed(99)]
+    );
     assert_eq!(wake(&mut bot, 1_350), [sent(Bid, 1_200, 1_350)]);
 }
 
@@ -93,7 +105,7 @@ fn finished_task_stays_finished_until_its_retention_ends() {
     receive(&mut bot, 0, message(Done, 5_000, 0));
     receive(&mut bot, 1, message(Released, 0, 0));
     bot.claim(now(4_999), task(1), Ticket(1), LEASE).unwrap();
-    assert_eq!(drain(&mut bot), [update(1, AlreadyDone)]);
+    assert_eq!(drain(&mut bot), [update(1, AlreadyDone(id(1)))]);
     bot.claim(now(5_000), task(1), Ticket(2), LEASE).unwrap();
     assert_eq!(drain(&mut bot), [sent(Bid, 1_200, 5_000)]);
 }
@@ -122,7 +134,7 @@ fn later_of_two_holders_gives_way() {
     for other in [message(Held, 3_000, 99), message(Done, 3_000, 0)] {
         assert_eq!(
             receive(&mut holder(), 800, other),
-            [update(1, Lost), sent(Released, 0, 0)]
+            [update(1, Lost(Some(id(1)))), sent(Released, 0, 0)]
         );
     }
 }
@@ -140,19 +152,16 @@ fn paused_bidder_extends_its_window_once() {
 fn holder_paused_beyond_its_lease_loses_claim_but_can_finish() {
     let mut bot = holder();
     bot.handle_timeout(now(3_700));
-    assert_eq!(drain(&mut bot), [update(1, Lost), sent(Released, 0, 0)]);
+    assert_eq!(
+        drain(&mut bot),
+        [update(1, Lost(None)), sent(Released, 0, 0)]
+    );
     bot.finish(now(3_800), task(1), MINUTE).unwrap();
     assert_eq!(drain(&mut bot), [sent(Done, 60_000, 0)]);
 }
 
 #[test]
 fn first_link_restarts_bidding_window() {
-    let link = |number| OpenLink {
-        id: LinkId(number),
-        peer: id(1),
-        is_outbound: true,
-        round_trip: Duration::ZERO,
-    };
     let mut bot = bidder();
     bot.handle_link_up(now(500), &link(1));
     bot.handle_link_up(now(600), &link(2));
@@ -178,15 +187,15 @@ fn two_claims_of_one_bot_hold_task_in_turn() {
         drain(&mut bot),
         [
             update(2, Finished),
-            update(3, AlreadyDone),
+            update(3, AlreadyDone(id(0))),
             sent(Done, 60_000, 0)
         ]
     );
 }
 
 #[test]
-fn shutdown_releases_claims_without_waiting_for_send_interval() {
-    for (mut bot, ms, expected) in [(bidder(), 101, Aborted), (holder(), 701, Lost)] {
+fn shutdown_releases_claims_at_once() {
+    for (mut bot, ms, expected) in [(bidder(), 101, Aborted), (holder(), 701, Lost(None))] {
         bot.shut_down(now(ms));
         assert_eq!(drain(&mut bot), [update(1, expected), sent(Released, 0, 0)]);
         let refused = bot.claim(now(ms), task(1), Ticket(2), LEASE);
@@ -234,17 +243,98 @@ fn flood_of_announcements_is_bounded_and_displaces_only_its_author() {
     }
     assert_eq!(bot.table.len(), MAX_STORED_ANNOUNCEMENTS);
     bot.claim(now(2), task(1), Ticket(1), LEASE).unwrap();
-    assert_eq!(drain(&mut bot), [update(1, AlreadyDone)]);
+    assert_eq!(drain(&mut bot), [update(1, AlreadyDone(id(1)))]);
     bot.set_members(now(3), [id(0), id(1)]);
     assert_eq!(bot.table.len(), 1);
 }
 
 #[test]
-fn flood_of_bids_gets_one_answer_per_send_interval() {
+fn flood_of_bids_gets_a_limited_number_of_answers() {
     let mut bot = holder();
     let mut answers = 0;
     for ms in 700..1_700 {
         answers += receive(&mut bot, ms, message(Bid, 1_200, 0)).len();
     }
-    assert_eq!(answers, 39);
+    assert_eq!(answers, 100 + 39, "a burst, and then one per 25 ms");
+
+    let mut bot = super::bot(0, 3);
+    let agreements = (0..2_000).map(|_| receive(&mut bot, 0, message(Bid, 1_200, 0)).len());
+    assert_eq!(agreements.sum::<usize>(), 400);
+}
+
+/// Returns one of 20 members that has had a link since the start, takes members 1 to `online` for
+/// online, and has bid for task 1 at `ms`.
+fn linked_bidder(online: u8, ms: u64) -> Claims {
+    let mut bot = bot(0, 20);
+    bot.handle_link_up(now(0), &link(1));
+    let online: Vec<BotId> = (1..=online).map(id).collect();
+    bot.set_online(|member| online.contains(member));
+    bot.claim(now(ms), task(1), Ticket(1), LEASE).unwrap();
+    assert_eq!(drain(&mut bot), [sent(Bid, 1_200, ms)]);
+    bot
+}
+
+/// Returns the bot's actions after `member` has agreed at `ms` to its bid of `bid_ms`.
+fn agree(bot: &mut Claims, ms: u64, member: u8, bid_ms: u64) -> Vec<ClaimAction> {
+    bot.handle_agreement(now(ms), id(member), &agreement(bid_ms));
+    drain(bot)
+}
+
+#[test]
+fn bidder_wins_when_each_online_member_has_agreed_to_this_bid() {
+    let mut bot = linked_bidder(2, 15_000);
+    for (member, bid_ms) in [(1, 15_000), (1, 15_000), (3, 15_000), (2, 14_999)] {
+        assert_eq!(agree(&mut bot, 15_010, member, bid_ms), []);
+    }
+    assert_eq!(
+        agree(&mut bot, 15_020, 2, 15_000),
+        [update(1, Won), sent(Held, 3_000, 15_000)]
+    );
+}
+
+#[test]
+fn agreements_do_not_count_at_first_above_16_members_or_after_the_window() {
+    for (online, bid_ms, delay, wins) in [
+        (15, 15_000, 599, true),
+        (15, 14_999, 10, false),
+        (16, 15_000, 10, false),
+        (15, 15_000, 600, false),
+    ] {
+        let mut bot = linked_bidder(online, bid_ms);
+        let mut actions =
+            (1..=online).flat_map(|member| agree(&mut bot, bid_ms + delay, member, bid_ms));
+        assert_eq!(actions.any(|action| action == update(1, Won)), wins);
+    }
+}
+
+#[test]
+fn member_that_vanishes_during_a_bid_costs_the_whole_window() {
+    let mut bot = linked_bidder(2, 15_000);
+    bot.set_online(|member| *member == id(1));
+    assert_eq!(agree(&mut bot, 15_010, 1, 15_000), []);
+    assert_eq!(
+        wake(&mut bot, 15_600),
+        [update(1, Won), sent(Held, 3_000, 15_000)]
+    );
+}
+
+#[test]
+fn bidder_also_waits_for_a_rival_that_it_takes_for_offline() {
+    let mut bot = linked_bidder(1, 15_000);
+    bot.handle_message(now(15_005), id(2), &message(Bid, 1_200, 15_001));
+    assert_eq!(agree(&mut bot, 15_010, 1, 15_000), []);
+    assert_eq!(
+        agree(&mut bot, 15_020, 2, 15_000),
+        [update(1, Won), sent(Held, 3_000, 15_000)]
+    );
+}
+
+#[test]
+fn bystander_agrees_unless_it_knows_that_the_task_is_held_or_done() {
+    for (state, expected) in [(Bid, vec![agreed(10)]), (Held, vec![]), (Done, vec![])] {
+        let mut bot = bot(0, 3);
+        bot.handle_message(now(0), id(2), &message(state, 1_200, 0));
+        drain(&mut bot);
+        assert_eq!(receive(&mut bot, 10, message(Bid, 1_200, 10)), expected);
+    }
 }

@@ -1,4 +1,4 @@
-//! Tests of the encoding of CLAIMS, and its test vectors.
+//! Tests of the encoding of CLAIMS and AGREE, and their test vectors.
 
 use bytes::BytesMut;
 use interbot_testkit::vectors::{check, hex};
@@ -62,6 +62,18 @@ fn claim_messages_match_vectors() {
         assert!(ClaimMessage::decode(&bytes).is_err(), "{name}");
         json!({"name": name, "message": hex(&bytes)})
     });
+    let agreement = |count| {
+        let (agreement, mut out) = (
+            Agreement(vec![(task(1), now(0).wall); count]),
+            BytesMut::new(),
+        );
+        agreement.encode(&mut out);
+        let is_valid = (1..=MAX_ANNOUNCEMENTS).contains(&count);
+        assert_eq!(Agreement::decode(&out).ok(), is_valid.then_some(agreement));
+        json!({"name": alloc::format!("AGREE to {count} bids"), "message": hex(&out)})
+    };
+    let messages = [&messages[..], &[1, 2].map(agreement)].concat();
+    let refused = [&refused[..], &[0, MAX_ANNOUNCEMENTS + 1].map(agreement)].concat();
     let tasks = [
         ("", ""),
         ("ab", "c"),

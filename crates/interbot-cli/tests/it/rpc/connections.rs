@@ -37,7 +37,7 @@ fn closed_connection_releases_only_its_own_commands_and_claims() {
     let (mut first, mut second) = (Connection::open(&bot), Connection::open(&bot));
     let claim = json!({ "group": "g", "key": "k", "lease_ms": AN_HOUR_MS });
     first.call(1, "register_command", json!({ "name": "gone" }));
-    assert_eq!(first.call(2, "claim", claim.clone()), true);
+    assert_eq!(first.call(2, "claim", claim.clone())["is_won"], true);
     second.call(1, "register_command", json!({ "name": "kept" }));
     // This is the id of the first connection's claim.
     second.call(3, "cancel", json!({ "request": 2 }));
@@ -48,7 +48,7 @@ fn closed_connection_releases_only_its_own_commands_and_claims() {
         let member = second.call(2, "member", json!({ "member": "ann" }));
         member["commands"] == json!([{ "name": "kept", "help": "" }])
     });
-    assert_eq!(second.call(4, "claim", claim), true);
+    assert_eq!(second.call(4, "claim", claim)["is_won"], true);
 }
 
 #[test]
