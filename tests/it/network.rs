@@ -351,7 +351,7 @@ fn reconnecting_peer_is_refused_until_its_dead_link_times_out() {
     net.restart(bots[1]);
     net.set_path(bots[1], bots[0], PathConfig::default());
     net.dial(bots[1], bots[0]);
-    // The probe times out after 10 s. Without it, the old link would stay until its 25 s idle
+    // The probe times out after 10 s. Without it, the old link would stay until its 35 s idle
     // timeout.
     net.run_for(11 * SECOND);
     let refused = CloseReason::Local(CloseCode::AlreadyConnected);

@@ -273,7 +273,7 @@ fn each_bot_delivers_only_one_of_two_conflicting_posts_with_same_id() {
 fn silent_member_hits_idle_timeout() {
     let (mut net, bots) = star(8, 3, Attack::Silent);
     assert!(net.peers(bots[0]).contains(&net.id(bots[2])));
-    net.run_for(30 * SECOND);
+    net.run_for(31 * SECOND);
     assert_eq!(
         close_reasons(&net, bots[0]),
         [PeerError::IdleTimeout.into()]

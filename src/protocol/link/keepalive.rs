@@ -16,7 +16,7 @@ use crate::time::Instant;
 #[non_exhaustive]
 pub struct KeepaliveConfig {
     /// Time without sending, or without receiving, after which the server sends a PING. Defaults to
-    /// 10 s.
+    /// 20 s.
     pub interval: Duration,
     /// Time that the server waits for any traffic after a keepalive PING before it counts that PING
     /// as missed. Defaults to 5 s.
@@ -34,7 +34,7 @@ pub struct KeepaliveConfig {
 impl Default for KeepaliveConfig {
     fn default() -> Self {
         Self {
-            interval: Duration::from_secs(10),
+            interval: Duration::from_secs(20),
             timeout: Duration::from_secs(5),
             max_missed: 3,
             client_idle_timeout: Duration::from_secs(35),
@@ -56,7 +56,7 @@ impl KeepaliveConfig {
 }
 
 /// Maximum number of keepalive PINGs awaiting their ECHO response (rule L-47). A peer that sends
-/// data but never responds to PINGs hits this limit after about five minutes by default.
+/// data but never responds to PINGs hits this limit after about ten minutes by default.
 const MAX_OUTSTANDING_PINGS: usize = 32;
 /// A timer that fires later than this indicates that the local process was suspended (rule L-49).
 const LATE_TIMER_THRESHOLD: Duration = Duration::from_secs(1);
@@ -277,12 +277,12 @@ mod tests {
     #[test]
     fn server_that_keeps_pausing_and_resuming_still_pings() {
         let mut keepalive = Keepalive::new(KeepaliveConfig::default(), Side::Server, Instant::ZERO);
-        for second in 1..=10 {
+        for second in 1..=20 {
             let now = Instant::from_millis(second * 1000);
             keepalive.handle_received(now);
             keepalive.set_paused(now, true);
             keepalive.set_paused(now, false);
-            assert_eq!(keepalive.handle_timeout(now), Ok(second == 10));
+            assert_eq!(keepalive.handle_timeout(now), Ok(second == 20));
         }
     }
 }

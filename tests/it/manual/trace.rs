@@ -358,8 +358,8 @@ fn page() -> String {
         LinkStep::Message(post.message().clone())
     );
 
-    page.line("## 6. Ten seconds later: PING, from the server\n");
-    let now = now + Duration::from_secs(10);
+    page.line("## 6. Twenty seconds later: PING, from the server\n");
+    let now = now + Duration::from_secs(20);
     assert_eq!(server.handle_timeout(now), None);
     let ping = server.take_output();
     page.sealed(&ping, &[], "k_app_s", &bobs, &[(1, "PING"), (16, "nonce")]);

@@ -21,9 +21,10 @@ const BACKLOG: u32 = 1024;
 /// How long opening a connection may take with a proxy. Tor has to build several circuits.
 const PROXY_CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 /// The TCP keepalive of outbound connections. After a NAT router's public address has changed, a
-/// probe draws a reset, so that an idle link is redialled long before its own keepalive is due.
+/// probe draws a reset, so that an idle link is redialled before its own timeout. The time exceeds
+/// the interval of PINGs (L-42), so that a healthy link is never probed.
 const KEEPALIVE: TcpKeepalive = TcpKeepalive::new()
-    .with_time(Duration::from_secs(12))
+    .with_time(Duration::from_secs(22))
     .with_interval(Duration::from_secs(2));
 
 /// A listening socket.

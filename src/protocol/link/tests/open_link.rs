@@ -43,19 +43,19 @@ fn link_closes_when_its_own_frames_are_reflected_back() {
 #[test]
 fn server_pings_idle_link_and_client_echoes() {
     let (mut client, mut server) = open_pair();
-    let quiet = Instant::from_millis(10_000);
+    let quiet = Instant::from_millis(20_000);
     assert_eq!(
         (server.wake_at(), client.wake_at()),
         (Some(quiet), Some(Instant::from_millis(35_000)))
     );
     assert_eq!(server.handle_timeout(quiet), None);
-    assert_eq!(server.wake_at(), Some(Instant::from_millis(15_000)));
+    assert_eq!(server.wake_at(), Some(Instant::from_millis(25_000)));
     assert_eq!(
         exchange(&mut client, &mut server, quiet),
         ([].into(), [].into())
     );
-    assert_eq!(server.wake_at(), Some(Instant::from_millis(20_000)));
-    assert_eq!(client.wake_at(), Some(Instant::from_millis(45_000)));
+    assert_eq!(server.wake_at(), Some(Instant::from_millis(40_000)));
+    assert_eq!(client.wake_at(), Some(Instant::from_millis(55_000)));
 }
 
 #[test]
@@ -69,7 +69,7 @@ fn server_sends_keepalive_pings_when_traffic_flows_only_from_client() {
             (None, None)
         );
         let bytes = server.take_output();
-        assert_eq!(!bytes.is_empty(), second % 10 == 0, "second {second}");
+        assert_eq!(!bytes.is_empty(), second % 20 == 0, "second {second}");
         feed(&mut client, now, &bytes);
         let bytes = client.take_output();
         assert!(
@@ -83,14 +83,14 @@ fn server_sends_keepalive_pings_when_traffic_flows_only_from_client() {
 #[test]
 fn unresponsive_peer_times_out_on_both_sides() {
     let (mut client, mut server) = open_pair();
-    for second in [10, 15, 20] {
+    for second in [20, 25, 30] {
         assert_eq!(
             server.handle_timeout(Instant::from_millis(second * 1000)),
             None
         );
     }
     assert_eq!(
-        server.handle_timeout(Instant::from_millis(25_000)),
+        server.handle_timeout(Instant::from_millis(35_000)),
         Some(PeerError::IdleTimeout.into())
     );
     assert_eq!(
@@ -131,7 +131,7 @@ fn wrong_or_unsolicited_keepalive_response_closes_link() {
     );
 
     let (mut client, mut server) = open_pair();
-    assert_eq!(server.handle_timeout(Instant::from_millis(10_000)), None);
+    assert_eq!(server.handle_timeout(Instant::from_millis(20_000)), None);
     let bytes = echo(&mut client, &[0; 16]);
     assert_eq!(
         feed(&mut server, T0, &bytes),
@@ -160,7 +160,7 @@ fn mobile_capability_triples_keepalive_interval() {
         new_pair().1,
     );
     exchange(&mut client, &mut server, T0);
-    assert_eq!(server.wake_at(), Some(Instant::from_millis(30_000)));
+    assert_eq!(server.wake_at(), Some(Instant::from_millis(60_000)));
     assert_eq!(client.wake_at(), Some(Instant::from_millis(105_000)));
 }
 
@@ -201,7 +201,7 @@ fn unanswered_liveness_probe_closes_link_at_client_or_server() {
 fn link_closes_at_32_outstanding_pings() {
     let (mut client, mut server) = open_pair();
     for ping in 1..=33 {
-        let now = Instant::from_millis(ping * 10_000);
+        let now = Instant::from_millis(ping * 20_000);
         assert_eq!(
             server.handle_timeout(now),
             (ping == 33).then_some(PeerError::IdleTimeout.into()),
@@ -237,26 +237,26 @@ fn second_liveness_probe_does_not_extend_deadline_of_first() {
 #[test]
 fn link_with_reading_paused_keeps_pinging_without_timing_out() {
     let (mut client, mut server) = open_pair();
-    assert_eq!(server.handle_timeout(Instant::from_millis(10_000)), None);
-    server.set_paused(Instant::from_millis(11_000), true);
-    client.set_paused(Instant::from_millis(11_000), true);
+    assert_eq!(server.handle_timeout(Instant::from_millis(20_000)), None);
+    server.set_paused(Instant::from_millis(21_000), true);
+    client.set_paused(Instant::from_millis(21_000), true);
     assert_eq!(
         (server.wake_at(), client.wake_at()),
-        (Some(Instant::from_millis(20_000)), None)
+        (Some(Instant::from_millis(40_000)), None)
     );
     let _ = server.take_output();
-    for second in 1..=600 {
-        let now = Instant::from_millis(11_000 + second * 1000);
+    for second in 1..=900 {
+        let now = Instant::from_millis(21_000 + second * 1000);
         assert_eq!(
             (server.handle_timeout(now), client.handle_timeout(now)),
             (None, None)
         );
     }
-    // The server sent a PING every 10 s until 32 were outstanding.
+    // The server sent a PING every 20 s until 32 were outstanding.
     assert_eq!(server.take_output().len(), 31 * (5 + 17 + 16));
     assert_eq!(server.wake_at(), None);
-    server.set_paused(Instant::from_millis(620_000), false);
-    assert_eq!(server.wake_at(), Some(Instant::from_millis(625_000)));
+    server.set_paused(Instant::from_millis(930_000), false);
+    assert_eq!(server.wake_at(), Some(Instant::from_millis(935_000)));
 }
 
 #[test]
