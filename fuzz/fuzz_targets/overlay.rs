@@ -104,21 +104,20 @@ impl Harness {
                 HeadAction::Notify(_) | HeadAction::PostsReported { .. } => {}
             }
         }
-            while let Some(action) = self.plumtree.poll() {
-                match action {
-                    PlumtreeAction::Forward { bytes, .. } => self.sent_bytes += bytes.len(),
-                    PlumtreeAction::Send { message, .. } => {
-                        message.encode(&mut out);
-                        assert_eq!(
-                            PlumtreeMessage::decode(&out),
-                            Ok(message),
-                            "sent message does not round-trip"
-                        );
-                        self.sent_bytes += out.split().len();
-                    }
-                    PlumtreeAction::ModeChanged { .. } => {}
-}
-}
+        while let Some(action) = self.plumtree.poll() {
+            match action {
+                PlumtreeAction::Forward { bytes, .. } => self.sent_bytes += bytes.len(),
+                PlumtreeAction::Send { message, .. } => {
+                    message.encode(&mut out);
+                    assert_eq!(
+                        PlumtreeMessage::decode(&out),
+                        Ok(message),
+                        "sent message does not round-trip"
+                    );
+                    self.sent_bytes += out.split().len();
+                }
+            }
+        }
         for entry in self.heads.iter() {
             let previous = self
                 .newest
@@ -128,12 +127,9 @@ impl Harness {
                 "HEAD version decreased"
             );
         }
-        let deadlines = [
-            self.heads.wake_at(),
-            self.plumtree.wake_at(),
-        ]
-        .into_iter()
-        .flatten();
+        let deadlines = [self.heads.wake_at(), self.plumtree.wake_at()]
+            .into_iter()
+            .flatten();
         assert!(
             deadlines.min().is_none_or(|at| at > self.now.instant),
             "deadline is not in the future"
@@ -248,9 +244,7 @@ fuzz_target!(|input: &[u8]| {
                     continue;
                 }
                 harness.links.insert(id, number % ids.len());
-                harness
-                    .heads
-                    .handle_link_up(harness.now, id, peer);
+                harness.heads.handle_link_up(harness.now, id, peer);
                 harness
                     .plumtree
                     .handle_link_up(harness.now.instant, id, Duration::from_millis(50));

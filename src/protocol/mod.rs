@@ -79,8 +79,6 @@ pub(crate) trait StateMachine {
 pub(crate) struct OpenLink {
     pub(crate) id: LinkId,
     pub(crate) peer: BotId,
-    /// `true` if this bot dialled the link.
-    pub(crate) is_outbound: bool,
     /// The round-trip time that was measured during the handshake.
     pub(crate) round_trip: Duration,
 }

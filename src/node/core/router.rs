@@ -291,7 +291,6 @@ impl Core {
                 self.links
                     .send_encoded(now, link, |out| message.encode(out));
             }
-            PlumtreeAction::ModeChanged { .. } => {}
         }
     }
 

@@ -296,7 +296,6 @@ impl Links {
         let link = OpenLink {
             id,
             peer,
-            is_outbound: side == Side::Client,
             round_trip,
         };
         if is_member_link {

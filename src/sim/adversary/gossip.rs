@@ -233,7 +233,6 @@ impl GossipAdversary {
                     }
                     (id, encoded(|out| message.encode(out)))
                 }
-                PlumtreeAction::ModeChanged { .. } => continue,
             };
             messages.push((id, bytes));
         }

@@ -65,14 +65,6 @@ pub enum PlumtreeAction {
         /// The GRAFT, PRUNE or IHAVE to send.
         message: PlumtreeMessage,
     },
-    /// A Plumtree link switched between eager (full messages) and lazy (ids only). Other layers
-    /// need to know, because gossip uses eager links.
-    ModeChanged {
-        /// The link whose mode changed.
-        link: LinkId,
-        /// `true` if the link now carries full messages, `false` if it carries only their ids.
-        is_eager: bool,
-    },
 }
 
 /// State machine for one bot's part of a Plumtree broadcast tree.
@@ -127,22 +119,10 @@ impl Plumtree {
         peer.supports_lazy_push = true;
         match message {
             PlumtreeMessage::Graft { version, ids } => {
-                if peer.merge_mode(version, true) {
-                    self.outbox.push_back(PlumtreeAction::ModeChanged {
-                        link: link_id,
-                        is_eager: true,
-                    });
-                }
+                peer.merge_mode(version, true);
                 self.serve(slot, link_id, &ids);
             }
-            PlumtreeMessage::Prune { version } => {
-                if peer.merge_mode(version, false) {
-                    self.outbox.push_back(PlumtreeAction::ModeChanged {
-                        link: link_id,
-                        is_eager: false,
-                    });
-                }
-            }
+            PlumtreeMessage::Prune { version } => peer.merge_mode(version, false),
             PlumtreeMessage::IHave { ids } => {
                 for message_id in ids {
                     let is_cached = self.cache.add_holder(message_id, PeerSet::single(slot));
@@ -334,12 +314,6 @@ impl Plumtree {
                 peer.set_mode(true)
             };
             self.send(link_id, PlumtreeMessage::Graft { version, ids });
-            if !is_eager {
-                self.outbox.push_back(PlumtreeAction::ModeChanged {
-                    link: link_id,
-                    is_eager: true,
-                });
-            }
         }
     }
 
@@ -352,10 +326,6 @@ impl Plumtree {
         if peer.supports_lazy_push && peer.is_eager() {
             let (version, link_id) = (peer.set_mode(false), peer.id);
             self.send(link_id, PlumtreeMessage::Prune { version });
-            self.outbox.push_back(PlumtreeAction::ModeChanged {
-                link: link_id,
-                is_eager: false,
-            });
         }
     }
 

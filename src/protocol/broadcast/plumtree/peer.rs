@@ -69,13 +69,9 @@ impl PlumtreePeer {
 
     /// Applies the peer's switch of the link to eager or lazy, unless a later change supersedes it
     /// (S-4).
-    ///
-    /// Returns `true` if the link switched between eager and lazy.
-    pub(super) fn merge_mode(&mut self, version: ModeVersion, is_eager: bool) -> bool {
-        let before = self.mode;
+    pub(super) fn merge_mode(&mut self, version: ModeVersion, is_eager: bool) {
         // `true > false`, so GRAFT wins if the versions are equal.
-        self.mode = before.max((version, is_eager));
-        self.mode.1 != before.1
+        self.mode = self.mode.max((version, is_eager));
     }
 }
 

@@ -39,7 +39,6 @@ fn link(number: u64) -> OpenLink {
     OpenLink {
         id: LinkId(number),
         peer: id(1),
-        is_outbound: true,
         round_trip: Duration::ZERO,
     }
 }

@@ -73,7 +73,6 @@ impl Simulation for PlumtreeSim {
                 PlumtreeAction::Send { link, message } => {
                     self.net.send(node, Link(link.0), Message::Control(message));
                 }
-                PlumtreeAction::ModeChanged { .. } => {}
             }
         }
         Some(plumtree.wake_at()?.since(Instant::ZERO))

@@ -9,26 +9,8 @@ const BOB: LinkId = LinkId(2);
 const EVE: LinkId = LinkId(3);
 const RTT: Duration = Duration::from_millis(40);
 
-/// Drains all Plumtree actions, omitting `ModeChanged`.
 fn actions(plumtree: &mut Plumtree) -> Vec<PlumtreeAction> {
-    let all = core::iter::from_fn(|| plumtree.poll());
-    all.filter(|action| !matches!(action, PlumtreeAction::ModeChanged { .. }))
-        .collect()
-}
-
-/// Drains the actions of the Plumtree under test, and returns each switch between eager and lazy as
-/// a link and its new `is_eager` flag.
-fn mode_changes(plumtree: &mut Plumtree) -> Vec<(LinkId, bool)> {
-    let mode_change = |action| {
-        if let PlumtreeAction::ModeChanged { link, is_eager } = action {
-            Some((link, is_eager))
-        } else {
-            None
-        }
-    };
-    core::iter::from_fn(|| plumtree.poll())
-        .filter_map(mode_change)
-        .collect()
+    core::iter::from_fn(|| plumtree.poll()).collect()
 }
 
 fn forward(link: LinkId, number: u64) -> PlumtreeAction {
@@ -241,11 +223,11 @@ fn peer_without_plumtree_support_keeps_receiving_full_messages() {
 }
 
 #[test]
-fn plumtree_link_switch_between_eager_and_lazy_is_reported_once() {
+fn plumtree_link_switches_between_eager_and_lazy() {
     let mut plumtree = linked(&[ANN, BOB]);
     plumtree.set_eager(ms(1), BOB, false);
     plumtree.set_eager(ms(1), BOB, false);
-    assert_eq!(mode_changes(&mut plumtree), [(BOB, false)]);
+    assert!(!plumtree.is_eager(BOB));
     plumtree.handle_message(
         ms(2),
         BOB,
@@ -253,15 +235,15 @@ fn plumtree_link_switch_between_eager_and_lazy_is_reported_once() {
             version: ModeVersion(9),
         },
     );
-    assert_eq!(mode_changes(&mut plumtree), []);
+    assert!(!plumtree.is_eager(BOB));
     plumtree.handle_message(ms(3), BOB, graft(10, &[]));
     plumtree.handle_message(ms(3), BOB, graft(11, &[]));
-    assert_eq!(mode_changes(&mut plumtree), [(BOB, true)]);
+    assert!(plumtree.is_eager(BOB));
     for at in [4, 5] {
         broadcast(&mut plumtree, at, Some(ANN), at);
         plumtree.handle_duplicate(ms(at), BOB, message_id(at));
     }
-    assert_eq!(mode_changes(&mut plumtree), [(BOB, false)]);
+    assert!(!plumtree.is_eager(BOB));
 }
 
 #[test]
