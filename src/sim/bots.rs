@@ -166,8 +166,8 @@ impl Network {
         (0..count).map(open).collect()
     }
 
-    /// Adds a computer with the key, options, subscriptions and present disk of `original`, but with
-    /// an address of its own. It is down until it is [restarted](Self::restart).
+    /// Adds a computer with the key, options, subscriptions and present disk of `original`, but
+    /// with an address of its own. It is down until it is [restarted](Self::restart).
     pub fn copy_bot(&mut self, original: BotRef) -> BotRef {
         let copy = self.add_stopped_host();
         let (hosts, new) = self.hosts.split_at_mut(copy.0);

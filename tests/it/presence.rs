@@ -35,8 +35,8 @@ fn view(net: &mut Network, bot: BotRef, member: BotRef) -> (Presence, Option<u64
     (member.presence, age)
 }
 
-/// Returns the messages of the warnings about a second process that `bot` has given, and whether its
-/// status shows one.
+/// Returns the messages of the warnings about a second process that `bot` has given, and whether
+/// its status shows one.
 fn duplicate_reports(net: &mut Network, bot: BotRef) -> (Vec<String>, bool) {
     let status = net.call(bot, api::GetStatus {}).expect("the bot runs");
     let warnings = net
