@@ -83,6 +83,13 @@ request_types! {
 
     /// Deletes a key, and responds when the deletion is durable. The result is `false` if the key
     /// had no value. In a per-author namespace, only this bot's value is deleted.
+    ///
+    /// A deleted counter reads as 0 and is not listed, until a member adds to it again. A member
+    /// that adds to it before it has received the deletion also keeps what it had added earlier in
+    /// the same run.
+    ///
+    /// Deleting a counter or another member's value uses one entry of this bot's quota, until the
+    /// authors have dropped what it hides. That takes them at least 30 days of running time.
     #[derive(Default)]
     pub struct Delete {
         /// The name of the namespace: 1 to 32 lower-case ASCII letters, digits and `-`.
@@ -154,7 +161,7 @@ request_types! {
         pub amount: i64,
     }
 
-    /// Reads the total of a counter, which is 0 if it was never incremented.
+    /// Reads the total of a counter, which is 0 if it does not exist.
     #[derive(Default)]
     pub struct GetCounter {
         /// The name of the namespace: 1 to 32 lower-case ASCII letters, digits and `-`.

@@ -196,7 +196,9 @@ api_types! {
         pub key: String,
         /// The new total.
         pub total: i64,
-        /// A member whose contribution has changed.
+        /// `true` if the counter no longer exists, in which case the total is 0.
+        pub is_deleted: bool,
+        /// A member whose contribution has changed, or that has deleted the counter.
         pub author: NamedBot,
         /// What caused the change.
         pub cause: ChangeCause,

@@ -114,6 +114,8 @@ api_types! {
         pub height: Option<u64>,
         /// The state of the replicated store.
         pub data: SyncStatus,
+        /// How much of its share of the replicated store this bot uses.
+        pub quota: QuotaStatus,
         /// The seconds by which this bot's wall clock is ahead of the other members' median, or
         /// `None` if that is not known.
         pub clock_offset_s: Option<i64>,
@@ -137,6 +139,36 @@ api_types! {
         pub confirmations: u32,
         /// The number of members that reported a different root.
         pub mismatches: u32,
+    }
+
+    /// How much of its quota a bot uses. Its current values count, and so do its deletions for as
+    /// long as they hide a value.
+    #[non_exhaustive]
+    pub struct QuotaStatus {
+        /// The number of entries that count.
+        pub entries: u64,
+        /// The limit on `entries`.
+        pub max_entries: u64,
+        /// The size of those entries in bytes.
+        pub bytes: u64,
+        /// The limit on `bytes`.
+        pub max_bytes: u64,
+        /// The deletions among those entries, by the author of the value that they hide. The member
+        /// that accounts for the largest part of the quota is first.
+        pub deletions: Vec<HeldDeletions>,
+        /// If 80% of either limit is used: why, and what the owner can do about it.
+        pub warning: Option<String>,
+    }
+
+    /// The deletions that a bot has to keep until a member has dropped the values that they hide.
+    #[non_exhaustive]
+    pub struct HeldDeletions {
+        /// The author of the hidden values.
+        pub member: NamedBot,
+        /// The number of tombstones and expired values.
+        pub entries: u64,
+        /// Their size in bytes.
+        pub bytes: u64,
     }
 
     /// The progress of the local replica towards being synchronised.

@@ -296,9 +296,10 @@ pub(super) fn epoch_of(block: Checkpoint) -> Epoch {
 
 /// Returns the membership and the quota that the ledger's latest block sets for the shared data.
 fn data_policy(state: &MembershipState) -> DataPolicy {
-    let rules = state.rules();
+    let (rules, (max_entries, max_bytes)) = (state.rules(), state.highest_quota());
     DataPolicy {
         quota: Quota::new(rules.max_entries, rules.max_bytes),
+        highest_quota: Some(Quota::new(max_entries, max_bytes)),
         members: state.members().map(|(member, _)| member).collect(),
         voters: state.voters().collect(),
         former_members: state

@@ -9,6 +9,7 @@ mod crypto;
 mod determinism;
 mod diagram;
 mod fuzzing;
+mod garbage;
 mod host;
 mod host_check;
 mod hostile;

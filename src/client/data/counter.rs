@@ -38,10 +38,20 @@ impl Counter {
         })
     }
 
-    /// Returns the total of a counter, which is 0 if it was never incremented.
+    /// Returns the total of a counter, which is 0 if it does not exist.
     pub fn get(&self, key: &str) -> Pending<i64> {
         self.bot.request(api::GetCounter {
             namespace: self.name.clone(),
+            key: key.into(),
+        })
+    }
+
+    /// Deletes a counter on all members. Returns `false` if it did not exist. Increments that
+    /// follow start at 0; see [`api::Delete`] for concurrent ones.
+    pub fn delete(&self, key: &str) -> Pending<bool> {
+        self.bot.request(api::Delete {
+            namespace: self.name.clone(),
+            kind: MergeKind::Counter,
             key: key.into(),
         })
     }

@@ -21,7 +21,7 @@ impl Requests {
                     .finish_with_blobs(cx, &mut self.blob_loads, id, response, missing);
             }
             Ok(Reply::Later) => {}
-            Err(error) => cx.finish(id, Err(error)),
+            Err(error) => cx.finish(id, Err(super::quota::explain(cx.core, error))),
         }
     }
 

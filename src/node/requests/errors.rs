@@ -52,11 +52,7 @@ classify! {
         WriteError::ValueTooLarge => TooLarge: "split it across several keys",
         WriteError::ClockBehind => ClockSkew: "check this computer's clock",
         WriteError::NotFound => NotFound,
-        WriteError::EntryQuotaExceeded(_) | WriteError::ByteQuotaExceeded(_) =>
-            QuotaExceeded: "delete some keys, or raise the community's quota",
-        WriteError::GarbageLimitExceeded => QuotaExceeded:
-            "try again once all members have been online, or raise the community's quota",
-        WriteError::TooManyShards => Unavailable: "try again once most members are online",
+        WriteError::EntryQuotaExceeded(_) | WriteError::ByteQuotaExceeded(_) => QuotaExceeded,
     }
 
     PublishError {

@@ -30,6 +30,7 @@ mod members;
 mod peers;
 mod posts;
 mod proposals;
+mod quota;
 mod read;
 mod readiness;
 mod recovery;

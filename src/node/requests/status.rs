@@ -83,6 +83,7 @@ pub(super) fn status(
         links: links.count() as u64,
         height: machines.ledger().map(|ledger| ledger.tip().height),
         data,
+        quota: super::quota::status(cx.core),
         clock_offset_s: machines.heads.clock_offset_secs(),
         duplicate_seen_ms: (cx.feed.duplicate_seen_at).map(|at| millis(cx.now().since(at))),
         uptime_ms: millis(cx.now().since(started_at)),

@@ -114,6 +114,7 @@ impl Watches {
             let change = api::CounterChange {
                 key: change.key.clone(),
                 total: change.total,
+                is_deleted: change.is_deleted,
                 author: cx.named(change.author),
                 cause: change.cause,
             };

@@ -7,7 +7,7 @@ use alloc::string::String;
 use bytes::Bytes;
 
 use super::read::{check_key, value_author, value_namespace};
-use super::{Reply, RequestContext, invalid_argument};
+use super::{Reply, RequestContext, invalid_argument, quota};
 use crate::api::{self, Error, ErrorKind, Json, MergeKind, Response, WriteMode};
 use crate::protocol::data::store::{EntryStore, WriteError};
 use crate::protocol::data::{MAX_VALUE_LEN, Namespace};
@@ -130,7 +130,7 @@ pub(super) fn put_batch(
             Ok(()) => report.written += 1,
             Err(error) => report.rejected.push(api::RejectedEntry {
                 key: entry.key,
-                error,
+                error: quota::explain(cx.core, error),
             }),
         }
     }
@@ -138,7 +138,7 @@ pub(super) fn put_batch(
 }
 
 pub(super) fn delete(cx: &mut RequestContext<'_>, params: &api::Delete) -> Result<Reply, Error> {
-    let namespace = value_namespace(params.kind, &params.namespace)?;
+    let namespace = Namespace::new(params.kind, &params.namespace)?;
     cx.require_membership()?;
     let now = cx.core.now();
     let has_deleted = match cx.core.replica().delete(now, namespace, &params.key) {

@@ -1,7 +1,7 @@
 //! Hybrid logical clock (Kulkarni et al., "Logical Physical Clocks", 2014) for entry versions.
 //!
 //! A new version is greater than the wall clock and than every version seen so far. Unlike the
-//! published algorithm, versions more than [`MAX_AHEAD_MS`] in the future are ignored (E-5).
+//! published algorithm, versions that are far ahead of the wall clock are ignored (E-5).
 
 use super::ids::EntryVersion;
 use crate::time::UnixMillis;
@@ -16,20 +16,27 @@ pub(crate) const MAX_AHEAD_MS: u64 = 10 * 60 * 1000;
 /// Exclusive upper bound for the 64-bit versions of data entries. The top bit is reserved (E-5).
 pub(super) const VERSION_LIMIT: EntryVersion = EntryVersion(1 << 63);
 
-/// Returns the version for a new write: one more than the maximum of `now` and `seen` (E-5).
-///
-/// Future versions in `seen` are ignored. Otherwise one wrong clock would push all later versions
-/// into the future.
+/// Returns the version for a new write: one more than the maximum of `now`, the versions that the
+/// bot has `seen`, and those of the entries that the write overrides (E-5).
 pub(super) fn next_version(
     now: UnixMillis,
     seen: impl IntoIterator<Item = EntryVersion>,
+    overridden: impl IntoIterator<Item = EntryVersion>,
 ) -> EntryVersion {
-    let plausible = seen.into_iter().filter(|version| !is_future(now, *version));
-    let last = plausible
-        .max()
-        .unwrap_or_default()
-        .max(EntryVersion::at(now));
+    let seen = seen.into_iter().filter(|seen| is_adoptable(now, *seen));
+    let overridden = overridden.into_iter().filter(|old| !is_future(now, *old));
+    let last = seen
+        .chain(overridden)
+        .fold(EntryVersion::at(now), EntryVersion::max);
     EntryVersion((last.0 + 1).min(VERSION_LIMIT.0 - 1))
+}
+
+/// Returns `true` if the writes to other keys should follow `version`.
+///
+/// The limit is half of [`MAX_AHEAD_MS`]. Otherwise one fast clock would push all members' versions
+/// so far ahead that a bot whose clock is slightly slow defers them.
+pub(super) const fn is_adoptable(now: UnixMillis, version: EntryVersion) -> bool {
+    version.time().0 <= now.0.saturating_add(MAX_AHEAD_MS / 2)
 }
 
 /// Returns `true` if `version` is more than [`MAX_AHEAD_MS`] ahead of `now`.
@@ -43,41 +50,32 @@ mod tests {
 
     const NOW: UnixMillis = UnixMillis(1_000_000_000);
 
+    fn ahead(ms: u64) -> EntryVersion {
+        EntryVersion::at(UnixMillis(NOW.0 + ms))
+    }
+
+    fn after(version: EntryVersion) -> EntryVersion {
+        EntryVersion(version.0 + 1)
+    }
+
     #[test]
     fn hybrid_clock_timestamp_exceeds_wall_clock_and_observed_timestamps() {
-        let none = EntryVersion::default();
-        let first = next_version(NOW, [none; 3]);
-        assert_eq!(first, EntryVersion(EntryVersion::at(NOW).0 + 1));
-        assert_eq!(
-            next_version(NOW, [first, none, none]),
-            EntryVersion(first.0 + 1)
-        );
-        let ahead = EntryVersion::at(UnixMillis(NOW.0 + MAX_AHEAD_MS));
-        assert_eq!(
-            next_version(NOW, [first, ahead, none]),
-            EntryVersion(ahead.0 + 1)
-        );
-        assert_eq!(
-            next_version(NOW, [first, ahead, EntryVersion(ahead.0 + 5)]),
-            EntryVersion(ahead.0 + 6)
-        );
+        let first = next_version(NOW, [], []);
+        assert_eq!(first, after(ahead(0)));
+        assert_eq!(next_version(NOW, [first], []), after(first));
+        let (seen, overridden) = (ahead(MAX_AHEAD_MS / 2), ahead(MAX_AHEAD_MS));
+        assert_eq!(next_version(NOW, [seen, first], []), after(seen));
+        assert_eq!(next_version(NOW, [seen], [overridden]), after(overridden));
     }
 
     #[test]
     fn hybrid_clock_ignores_observed_versions_far_in_future() {
-        let tomorrow = EntryVersion::at(UnixMillis(NOW.0 + MAX_AHEAD_MS + 1));
-        assert_eq!(
-            next_version(NOW, [tomorrow; 3]),
-            EntryVersion(EntryVersion::at(NOW).0 + 1)
-        );
+        let (seen, overridden) = (ahead(MAX_AHEAD_MS / 2 + 1), ahead(MAX_AHEAD_MS + 1));
+        assert_eq!(next_version(NOW, [seen], [overridden]), after(ahead(0)));
         // Ignoring a future version does not hide the other observed versions.
-        let plausible = EntryVersion(EntryVersion::at(NOW).0 + 7);
+        assert_eq!(next_version(NOW, [ahead(7), seen], []), after(ahead(7)));
         assert_eq!(
-            next_version(NOW, [plausible, tomorrow, EntryVersion::default()]),
-            EntryVersion(plausible.0 + 1)
-        );
-        assert_eq!(
-            next_version(UnixMillis(u64::MAX >> 16), [EntryVersion::default(); 3]).0,
+            next_version(UnixMillis(u64::MAX >> 16), [], []).0,
             VERSION_LIMIT.0 - 1
         );
     }

@@ -107,7 +107,7 @@ pub(super) struct BlobRef {
 /// The value of a counter entry: what its author added to the counter during one run (E-13).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct CounterShard {
-    /// A random number that identifies the run, or 0 for the sum of earlier shards (the *base*).
+    /// A random number that identifies the run, or [`BASE`](Self::BASE).
     pub(super) id: u64,
     pub(super) total: i64,
 }
@@ -116,6 +116,15 @@ struct_codec!(CounterShard { id, total });
 struct_codec!(BlobRef { length, hash });
 
 impl CounterShard {
+    /// The id of the shard that holds the sum of earlier ones.
+    pub(super) const BASE: u64 = 0;
+    /// The id that takes the place of a shard's in the tree key of a tombstone. No shard has it.
+    pub(super) const TOMBSTONE: u64 = u64::MAX;
+
+    pub(super) const fn is_base(self) -> bool {
+        self.id == Self::BASE
+    }
+
     pub(super) fn to_value(self) -> Value {
         Value::Inline(self.encoded().into())
     }
@@ -250,9 +259,9 @@ impl SignedEntry {
         let key_length = r.u8()?;
         let key = r.bytes(key_length.into())?;
         let is_valid = since <= version && core::str::from_utf8(key).is_ok_and(is_valid_key);
-        // E-13.1: a counter entry holds one shard, and never expires.
+        // E-13.1: a counter entry holds one shard or is a tombstone, and never expires.
         let is_counter = namespace.kind() == MergeKind::Counter;
-        if is_counter && (flags != FLAG_INLINE || expiry != 0) {
+        if is_counter && (flags == FLAG_BLOB || expiry != 0) {
             return Err(DecodeError);
         }
         match flags {
@@ -265,9 +274,11 @@ impl SignedEntry {
             FLAG_INLINE => {
                 let length = r.u16()?.into();
                 let value = r.bytes(length)?;
-                if length > MAX_INLINE_LEN
-                    || (is_counter && CounterShard::decode_exact(value).is_err())
-                {
+                let is_shard = || {
+                    CounterShard::decode_exact(value)
+                        .is_ok_and(|shard| shard.id != CounterShard::TOMBSTONE)
+                };
+                if length > MAX_INLINE_LEN || (is_counter && !is_shard()) {
                     return Err(DecodeError);
                 }
             }
@@ -406,12 +417,19 @@ impl SignedEntry {
         (self.header().flags == FLAG_INLINE).then(|| &self.value_field()[2..])
     }
 
-    /// Returns the shard that a counter entry holds, or `None` for any other entry.
+    /// Returns the shard that a counter entry holds, or `None` for any other entry. For a
+    /// tombstone, this is an empty shard with the id [`CounterShard::TOMBSTONE`].
     pub(super) fn counter_shard(&self) -> Option<CounterShard> {
         if self.0[FIXED_FIELDS_LEN - 1] != MergeKind::Counter as u8 {
             return None;
         }
-        CounterShard::decode_exact(self.inline_value()?).ok()
+        match self.inline_value() {
+            Some(value) => CounterShard::decode_exact(value).ok(),
+            None => Some(CounterShard {
+                id: CounterShard::TOMBSTONE,
+                total: 0,
+            }),
+        }
     }
 
     /// Returns the number of bytes that the entry counts towards its author's quota: the lengths of
@@ -501,7 +519,12 @@ impl TreeKeyHasher {
     /// this is the key of the author's base.
     #[must_use]
     pub fn tree_key(&self, namespace: Namespace, author: &BotId, key: &str) -> TreeKey {
-        self.shard_key(namespace, author, key, 0)
+        self.shard_key(namespace, author, key, CounterShard::BASE)
+    }
+
+    /// Returns the Merkle tree key of `author`'s tombstone for `key`.
+    pub(super) fn tombstone_key(&self, namespace: Namespace, author: &BotId, key: &str) -> TreeKey {
+        self.shard_key(namespace, author, key, CounterShard::TOMBSTONE)
     }
 
     /// Returns the Merkle tree key of `author`'s entry for `key`. `shard` selects the shard of a

@@ -14,9 +14,9 @@ const MIN_RETENTION: Duration = Duration::from_secs(30 * 24 * 3_600);
 /// Limits on what each member may keep in the shared data, over all namespaces (rule E-4 of the
 /// [specification](crate::manual::data)).
 ///
-/// Only entries that currently supply a value count. Deleted, expired and overwritten keys do not,
-/// whichever member deleted or overwrote them. Replicas hold up to twice the quota for each member,
-/// which leaves room for those.
+/// A member's current values count, and so do its deletions for as long as they hide a value. Its
+/// values that are deleted, expired or overwritten do not. Replicas hold up to twice the quota for
+/// each member, which leaves room for those.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
@@ -36,6 +36,14 @@ impl Quota {
             max_entries,
             max_bytes,
         }
+    }
+
+    /// Returns the greater of each of the two limits.
+    fn max(self, other: Self) -> Self {
+        Self::new(
+            self.max_entries.max(other.max_entries),
+            self.max_bytes.max(other.max_bytes),
+        )
     }
 
     /// Returns both limits multiplied by `numerator / denominator`, rounded down.
@@ -60,6 +68,9 @@ impl Default for Quota {
 pub struct DataPolicy {
     /// The limits on what each member may keep in the shared data.
     pub quota: Quota,
+    /// The highest limits that the community has ever had, or `None` if it has no ledger. Replicas
+    /// keep room for them, so that lowering the quota evicts nothing (E-4.2).
+    pub highest_quota: Option<Quota>,
     /// The current members, which may write.
     pub members: BTreeSet<BotId>,
     /// The members whose endorsements count.
@@ -86,6 +97,11 @@ impl DataPolicy {
             members,
             ..Self::default()
         }
+    }
+
+    /// Returns the quota by which the size of the tree is measured: Q in E-4.2.
+    pub(super) fn capacity(&self) -> Quota {
+        self.quota.max(self.highest_quota.unwrap_or(self.quota))
     }
 
     /// Returns `true` if the members and the quota are known, and come from this bot's
@@ -115,10 +131,15 @@ impl DataPolicy {
         }
     }
 
-    /// Returns the time for which overwritten and deleted values stay recoverable, in milliseconds:
-    /// 30 days, or four voting periods if that is longer (E-11).
-    pub(super) fn retention_ms(&self) -> u64 {
+    /// Returns the time for which overwritten and deleted values stay recoverable: 30 days, or four
+    /// voting periods if that is longer (E-10.1, E-11).
+    pub(super) fn retention(&self) -> Duration {
         let periods = self.voting_period.unwrap_or_default().saturating_mul(4);
-        u64::try_from(periods.max(MIN_RETENTION).as_millis()).unwrap_or(u64::MAX)
+        periods.max(MIN_RETENTION)
+    }
+
+    /// Returns the [retention period](Self::retention) in milliseconds.
+    pub(super) fn retention_ms(&self) -> u64 {
+        u64::try_from(self.retention().as_millis()).unwrap_or(u64::MAX)
     }
 }

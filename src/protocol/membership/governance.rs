@@ -527,7 +527,7 @@ impl Execution {
         }
         let cause = StatusCause::Decision(proposal.id.number);
         match &proposal.change {
-            Change::Amend(rules) => self.state.rules = *rules,
+            Change::Amend(rules) => self.state.set_rules(*rules),
             Change::Remove { key, cutoff } => self.remove(*key, *cutoff, cause),
             Change::SetRole { key, role, name } => {
                 match role {

@@ -182,6 +182,8 @@ pub struct MembershipState {
     pub(super) tip: Checkpoint,
     pub(super) branch: BlockId,
     pub(super) rules: Rules,
+    /// The greatest `max_entries` and `max_bytes` of all rules so far.
+    pub(super) highest_quota: (u64, u64),
     pub(super) members: BTreeMap<BotId, Member>,
     pub(super) former_members: BTreeMap<BotId, FormerMember>,
     /// The open proposals by number, and the void ones whose voting period has not ended.
@@ -209,6 +211,7 @@ impl MembershipState {
             tip,
             branch: tip.id,
             rules: *draft.rules(),
+            highest_quota: (draft.rules().max_entries, draft.rules().max_bytes),
             members: draft
                 .founders()
                 .map(|(key, name)| (key, founder(name)))
@@ -241,6 +244,17 @@ impl MembershipState {
     #[must_use]
     pub const fn rules(&self) -> &Rules {
         &self.rules
+    }
+
+    /// Returns the greatest `max_entries` and the greatest `max_bytes` that the rules have had.
+    pub(crate) const fn highest_quota(&self) -> (u64, u64) {
+        self.highest_quota
+    }
+
+    pub(super) fn set_rules(&mut self, rules: Rules) {
+        let (entries, bytes) = self.highest_quota;
+        self.highest_quota = (entries.max(rules.max_entries), bytes.max(rules.max_bytes));
+        self.rules = rules;
     }
 
     /// Returns the current quorum and voting thresholds.

@@ -23,6 +23,9 @@ use crate::time::{Instant, UnixMillis};
 /// A write that is this much later than another one must win even if its author never saw the
 /// other. The time exceeds the amount by which a wrong clock can advance a correct one's versions.
 const CLEARLY_LATER: Duration = Duration::from_secs(36 * 3600);
+/// The retention period. A deletion that is older may have been dropped, and then no longer hides
+/// a write that its author has never seen (E-10).
+const RETENTION: Duration = Duration::from_secs(30 * 24 * 3600);
 
 /// The place of one value.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -159,7 +162,7 @@ impl DataModel {
                 let can_expire = put.ttl_ms.is_some() || put.expires_at.is_some();
                 return Some(self.write(net, bot, slot, Some(put.value.clone()), can_expire));
             }
-            Request::Delete(delete) => {
+            Request::Delete(delete) if delete.kind != MergeKind::Counter => {
                 let slot = slot(delete.kind, &delete.namespace, &delete.key, None);
                 return Some(self.write(net, bot, slot, None, false));
             }
@@ -267,7 +270,7 @@ impl DataModel {
             if history.checked == Some(net.disturbances) || !history.writes.iter().any(is_held) {
                 continue;
             }
-            let candidates = history.candidates(is_held);
+            let candidates = history.candidates(net.now(), is_held);
             for &bot in bots {
                 let Slot { namespace, key, .. } = slot;
                 let problem = match net.query(BotRef(bot), slot.read()) {
@@ -298,7 +301,7 @@ impl DataModel {
             }
             for bots in groups {
                 let is_held = |write: &Write| bots.iter().any(|bot| write.holders.contains(bot));
-                for id in history.candidates(is_held) {
+                for id in history.candidates(net.now(), is_held) {
                     if is_held(&history.writes[id]) {
                         history.writes[id].holders.extend(bots);
                         for bot in bots {
@@ -319,9 +322,14 @@ impl SlotHistory {
     }
 
     /// Returns the writes that can determine the value: those that no held write supersedes.
-    fn candidates(&self, is_held: impl Fn(&Write) -> bool) -> BTreeSet<usize> {
+    fn candidates(&self, now: Instant, is_held: impl Fn(&Write) -> bool) -> BTreeSet<usize> {
         let held = self.writes.iter().filter(|write| is_held(write));
+        let may_be_dropped = |write: &Write| {
+            (write.value.is_none() || write.can_expire)
+                && write.at.unwrap_or(Instant::ZERO) + RETENTION <= now
+        };
         let latest = held.filter_map(|write| write.at).max();
+        let latest = latest.filter(|_| !self.writes.iter().any(may_be_dropped));
         let mut candidates = BTreeSet::new();
         for (id, write) in self.writes.iter().enumerate().rev() {
             let counts =

@@ -271,9 +271,9 @@ fn garbage_collecting_many_store_entries_fills_at_most_half_of_output_queue() {
 
     let start = T0 + Duration::from_secs(31 * 24 * 3_600);
     let (mut now, mut deleted) = (start, 0);
-    while deleted < 3_000 {
+    // Each tombstone has two storage items: itself, and the note on it.
+    while deleted < 2 * 3_000 {
         node.input(now, Input::Timeout);
-        assert_eq!(entries(&node), 1, "only the GC marker remains");
         // The host polls all queued actions before it executes them.
         let mut writes = Vec::new();
         while let Output::Do(Action::Persist { id, item }) = node.poll() {
@@ -287,4 +287,5 @@ fn garbage_collecting_many_store_entries_fills_at_most_half_of_output_queue() {
         now = now + Duration::from_millis(5);
         assert!(now.since(start) < Duration::from_secs(1), "{deleted}");
     }
+    assert_eq!(entries(&node), 1, "only the GC marker remains");
 }

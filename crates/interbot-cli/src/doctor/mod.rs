@@ -98,6 +98,7 @@ async fn check_running(client: &Client) -> Result<Vec<(&'static str, Finding)>> 
         ("links", links(&status)),
         ("clock", clock(status.clock_offset_s)),
         ("data", data(&status)),
+        ("quota", quota(&status.quota)),
     ]);
     // A bot without a ledger has no health report.
     if let Ok(health) = client.request(api::GetHealth {}).await {
@@ -244,6 +245,23 @@ fn data(status: &Status) -> Finding {
             token(&data.phase)
         ),
     )
+}
+
+fn quota(quota: &api::QuotaStatus) -> Finding {
+    let Some(warning) = &quota.warning else {
+        let message = format!(
+            "{} of {} entries and {} of {} bytes are used",
+            quota.entries, quota.max_entries, quota.bytes, quota.max_bytes
+        );
+        return (Outcome::Ok, message);
+    };
+    let is_full = quota.entries >= quota.max_entries || quota.bytes >= quota.max_bytes;
+    let outcome = if is_full {
+        Outcome::Failed
+    } else {
+        Outcome::Warning
+    };
+    (outcome, warning.clone())
 }
 
 #[cfg(test)]

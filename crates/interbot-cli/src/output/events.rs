@@ -19,6 +19,9 @@ pub(crate) fn describe_event(event: &Event) -> Option<String> {
             }
             None => format!("{}: {} has no value", label(&change.author), change.key),
         },
+        Event::CounterChanged(change) if change.is_deleted => {
+            format!("{}: {} has no value", label(&change.author), change.key)
+        }
         Event::CounterChanged(change) => {
             format!(
                 "{}: {} = {}",

@@ -39,7 +39,7 @@ pub(crate) enum DataVerb {
         #[arg(default_value_t = 1, allow_negative_numbers = true)]
         amount: i64,
     },
-    /// Delete a key
+    /// Delete a key or a counter
     Delete(WriteArgs),
     /// List the namespaces, or the keys and values in one
     List {
@@ -175,13 +175,7 @@ impl DataVerb {
                         ..
                     },
                 ..
-            }
-            | Self::Delete(WriteArgs {
-                kind: Kind::Counter,
-                ..
-            }) => {
-                Err(invalid("a counter can only be added to").with_hint("use `interbot increment`"))
-            }
+            } => Err(invalid("a counter cannot be set").with_hint("use `interbot increment`")),
             Self::Put {
                 target:
                     WriteArgs {
@@ -226,8 +220,10 @@ impl DataVerb {
                 kind,
             }) => {
                 let mut missing = no_value(&namespace, &key);
-                if Kind::existing(session, &namespace).await? == [Kind::Counter] {
-                    missing = missing.with_hint("it has counters, which can only be added to");
+                if kind != Kind::Counter
+                    && Kind::existing(session, &namespace).await? == [Kind::Counter]
+                {
+                    missing = missing.with_hint("it has counters, so add `--kind counter`");
                 }
                 if !session
                     .request(api::Delete {

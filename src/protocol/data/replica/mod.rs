@@ -99,8 +99,6 @@ pub struct Replica {
     random: Random,
     now: Now,
     store: EntryStore,
-    /// The id of the counter shards to which this bot adds until it restarts (E-13).
-    shard_id: u64,
     peers: BTreeMap<LinkId, DataPeer>,
     queues: DataSendQueues,
     push_limits: PushLimits,
@@ -141,8 +139,9 @@ impl Replica {
         let others = items
             .into_iter()
             .filter(|(key, value)| !blobs.insert(key, value));
-        let (store, corrupted) =
+        let (mut store, corrupted) =
             EntryStore::restore(crypto.clone(), identity, community, now.wall, others);
+        store.choose_shards(Random::derive(&seed, "counter shard").below(u64::MAX));
         let mut replica = Self {
             local_id: identity.id(),
             community,
@@ -150,8 +149,6 @@ impl Replica {
             now,
             watermark: Watermark::new(store.newest(), now.instant),
             store,
-            // The shard 0 is the base.
-            shard_id: 1 + Random::derive(&seed, "counter shard").below(u64::MAX),
             peers: BTreeMap::new(),
             queues: DataSendQueues::default(),
             push_limits: PushLimits::new(now.instant),
@@ -272,7 +269,7 @@ impl Replica {
         let has_new_quota = old.quota != policy.quota;
         // Neighbours may hold entries that this bot has rejected so far, or has never seen.
         let may_differ = !old.members.is_empty()
-            && (has_new_quota || old.former_members != policy.former_members);
+            && (old.capacity() != policy.capacity() || old.former_members != policy.former_members);
         self.store.set_policy(now.wall, policy);
         if has_new_quota && let Some(quota) = self.quota_message() {
             self.queues.send_to_all(&quota, None);
@@ -343,6 +340,7 @@ impl Replica {
             self.blobs.wake_at(now),
             self.fetchers.wake_at(now),
             store,
+            self.store.next_collection_step().map(|delay| now + delay),
         ]
         .into_iter()
         .chain(throttled)
@@ -417,7 +415,7 @@ impl Replica {
         Ok(())
     }
 
-    /// Deletes `key` by writing a tombstone.
+    /// Deletes `key`, which may be a counter, by writing a tombstone.
     ///
     /// # Errors
     ///
@@ -445,8 +443,7 @@ impl Replica {
         amount: i64,
     ) -> Result<(), WriteError> {
         self.update_time(now);
-        self.store
-            .increment(now.wall, namespace, key, self.shard_id, amount)?;
+        self.store.increment(now.wall, namespace, key, amount)?;
         self.drive();
         Ok(())
     }
@@ -511,6 +508,7 @@ impl Replica {
 
     fn update_time(&mut self, now: Now) {
         let instant = now.instant.max(self.now.instant);
+        self.store.add_running_time(instant.since(self.now.instant));
         self.now = Now {
             instant,
             wall: now.wall,
@@ -593,6 +591,9 @@ impl Replica {
         self.store.handle_timeout(self.now.wall);
         self.drain_store(None);
         self.reconcile();
+        if self.round.confirmations().is_some() {
+            self.store.set_synchronised();
+        }
         self.fetch_blobs();
         self.blobs
             .abandon_repairs(|hash| self.fetchers.is_wanted(hash), &mut self.out);

@@ -1,12 +1,16 @@
 //! The work that a neighbour asks of this bot: its queued sync requests and uploads, and
 //! the rate limits on them and on its other messages.
 
-use alloc::collections::VecDeque;
+use alloc::collections::{BTreeMap, VecDeque};
+use alloc::vec::Vec;
 
 use bytes::Bytes;
 
 use super::DataMessageError;
 use super::message::DataMessage;
+use super::receive::EntryOrigin;
+use crate::identity::BotId;
+use crate::protocol::data::SignedEntry;
 use crate::protocol::data::sync::RequestKind;
 use crate::time::Instant;
 use crate::util::token_bucket::{Rate, TokenBucket};
@@ -20,6 +24,8 @@ const PEER_WORK_RATE: Rate = Rate {
 };
 /// Tokens deducted from a neighbour's rate limit for responding to one of its sync requests.
 const RESPONSE_COST: u32 = 4;
+/// Tokens deducted for a pushed GC marker that is dropped, which takes a search to decide.
+const EARLY_MARKER_COST: u32 = 32;
 /// Maximum total size in bytes of a neighbour's queued uploads. The initiator waits for
 /// responses, which wait for its earlier uploads, so it rarely gets this far ahead.
 const MAX_QUEUED_UPLOAD_BYTES: usize = 4 * 1024 * 1024;
@@ -45,6 +51,8 @@ pub(super) struct DataPeer {
     upload_bytes: usize,
     /// Number of uploads that have been taken from `uploads`.
     merged_uploads: u64,
+    /// The GC markers from sync sessions that wait for the other entries, by author (E-9.3).
+    markers: BTreeMap<BotId, (SignedEntry, EntryOrigin)>,
     /// Rate limit on the sync requests and uploaded entries.
     sync_bucket: TokenBucket,
     /// When `sync_bucket` has tokens again, if it has run out.
@@ -62,6 +70,7 @@ impl DataPeer {
             uploads: VecDeque::new(),
             upload_bytes: 0,
             merged_uploads: 0,
+            markers: BTreeMap::new(),
             sync_bucket: TokenBucket::new(PEER_WORK_RATE, now),
             throttled_until: None,
             work_bucket: TokenBucket::new(PEER_WORK_RATE, now),
@@ -165,6 +174,35 @@ impl DataPeer {
         }
         self.sync_bucket.consume(now, RESPONSE_COST);
         self.requests.pop_front().map(|queued| queued.request)
+    }
+
+    pub(super) fn holds_marker_of(&self, author: &BotId) -> bool {
+        self.markers.contains_key(author)
+    }
+
+    /// Holds back a GC marker until its sync session has delivered the other entries.
+    pub(super) fn hold_marker(&mut self, signed: SignedEntry, origin: EntryOrigin) {
+        self.markers.insert(signed.author(), (signed, origin));
+    }
+
+    pub(super) fn take_markers(&mut self, origin: EntryOrigin) -> Vec<SignedEntry> {
+        let all = core::mem::take(&mut self.markers).into_iter();
+        let (taken, kept): (BTreeMap<_, _>, _) = all.partition(|(_, held)| held.1 == origin);
+        self.markers = kept;
+        taken.into_values().map(|(signed, _)| signed).collect()
+    }
+
+    pub(super) fn charge_early_marker(&mut self, now: Instant) {
+        self.work_bucket.consume(now, EARLY_MARKER_COST);
+    }
+
+    /// Returns `true` if markers are held, and the comparison with which the neighbour confirms its
+    /// uploads is the next request to be served (D-12).
+    pub(super) fn has_finished_uploading(&self, awaits_blobs: bool) -> bool {
+        let next = self.requests.front().map(|queued| queued.kind);
+        !self.markers.is_empty()
+            && next == Some(RequestKind::CompareTree)
+            && self.has_ready_request(awaits_blobs)
     }
 
     pub(super) fn has_uploads(&self) -> bool {

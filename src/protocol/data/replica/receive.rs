@@ -12,7 +12,7 @@ use crate::ids::LinkId;
 use crate::macros::{debug, trace};
 use crate::protocol::data::store::MergeOutcome;
 use crate::protocol::data::sync::ReceivedEntry;
-use crate::protocol::data::{SignedEntry, ValueHash};
+use crate::protocol::data::{Namespace, SignedEntry, ValueHash};
 
 /// The way in which an entry reached this bot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -71,6 +71,14 @@ impl Replica {
         if self.out.is_storage_behind() {
             // the writes of consensus must not queue behind those of a flood.
             debug!(?link, %author, "dropping entry: storage lags");
+            return Err(DataMessageError::Dropped);
+        }
+        if self.store.is_early_marker(self.now.wall, &signed) {
+            // E-9.3: the roots now differ, so a sync session delivers it after the renewals.
+            debug!(?link, %author, "dropping GC marker that would void needed entries");
+            if let Some(peer) = self.peers.get_mut(&link) {
+                peer.charge_early_marker(self.now.instant);
+            }
             return Err(DataMessageError::Dropped);
         }
         let value = Some(value).filter(|value| !value.is_empty());
@@ -156,6 +164,14 @@ impl Replica {
         for ReceivedEntry { payload, .. } in received {
             let signed =
                 SignedEntry::decode(payload.clone()).map_err(|_| DataMessageError::Malformed)?;
+            if signed.namespace() == Namespace::GC
+                && let Some(peer) = self.peers.get_mut(&link)
+                && (peer.holds_marker_of(&signed.author())
+                    || self.store.is_early_marker(self.now.wall, &signed))
+            {
+                peer.hold_marker(signed, origin);
+                continue;
+            }
             match self.receive_entry(link, &signed, None, origin) {
                 Ok(()) | Err(DataMessageError::Dropped) => {}
                 Err(error) => return Err(error),
@@ -163,6 +179,16 @@ impl Replica {
         }
         self.drain_store(None);
         Ok(())
+    }
+
+    /// Merges the GC markers that have waited for the other entries of a sync session (E-9.3).
+    pub(super) fn merge_held_markers(&mut self, link: LinkId, origin: EntryOrigin) {
+        let peer = self.peers.get_mut(&link);
+        for marker in peer.map_or(Vec::new(), |peer| peer.take_markers(origin)) {
+            let result = self.receive_entry(link, &marker, None, origin);
+            self.blame(link, result);
+        }
+        self.drain_store(None);
     }
 
     /// Accounts for an entry that the store has accepted, and passes it on to the other neighbours.

@@ -8,17 +8,17 @@ use bytes::Bytes;
 
 use super::message::DataMessage;
 use super::queries::QueryVerdict;
-use super::query_routing::{NextHop, SAMPLING_THRESHOLD, is_sampled};
+use super::query_routing::{NextHop, is_sampled};
 use super::receive::EntryOrigin;
 use super::root_query::{RootQuery, RootReport, RootSummary};
-use super::round::{COLLECTION_DELAY, RoundTally, SyncRoundStep};
+use super::round::{RoundTally, SyncRoundStep};
 use super::session::SyncSession;
 use super::watermark::max_cutoff;
 use super::{DataEvent, DataMessageError, MergeReport, Replica, SyncState};
 use crate::identity::BotId;
 use crate::ids::LinkId;
 use crate::macros::{debug, trace};
-use crate::protocol::data::sync::{self, SyncOutcome};
+use crate::protocol::data::sync::{self, RequestKind, SyncOutcome};
 use crate::protocol::data::{EntryVersion, Quota};
 use crate::time::{Instant, Now};
 
@@ -56,10 +56,6 @@ impl Replica {
         self.advance_round();
         if !self.round.is_idle() {
             return;
-        }
-        // E-10: the store needs a confirmed root to collect garbage.
-        if self.store.take_confirmation_request() {
-            self.round.schedule(now + COLLECTION_DELAY);
         }
         if self.session.is_none()
             && let Some(link) = self.neighbours.due_session(now, self.entry_count())
@@ -245,10 +241,6 @@ impl Replica {
         let now = self.now.instant;
         if !self.neighbours.has_replica() {
             self.round.suspend(now, self.has_other_members());
-            if !self.has_other_members() {
-                self.store
-                    .collect_garbage(self.now.wall, self.store.newest());
-            }
             return;
         }
         let others = self.policy().members.len().saturating_sub(1);
@@ -320,14 +312,6 @@ impl Replica {
     fn become_synchronised(&mut self, tally: RoundTally) {
         self.round
             .confirm(self.now.instant, tally, &mut self.random);
-        let others = self.policy().members.len().saturating_sub(1);
-        // E-10: collect garbage only if a majority matches. Members that did not report count as
-        // not matching.
-        if tally.is_majority_of(others.min(SAMPLING_THRESHOLD)) || others == 0 {
-            let cutoff = self.round.cutoff().unwrap_or_default();
-            self.store.collect_garbage(self.now.wall, cutoff);
-            self.drain_store(None);
-        }
         let report = core::mem::take(&mut self.report);
         if report != MergeReport::default() {
             self.out.notify(DataEvent::Merged(report));
@@ -350,6 +334,10 @@ impl Replica {
         let entries = self.neighbours.summary(link).map(|summary| summary.entries);
         let (session, requests) = SyncSession::start(now, link, peer, entries, &mut self.store);
         self.session = Some(session);
+        if let Some(peer) = self.peers.get_mut(&link) {
+            // They are from a session that was aborted.
+            peer.take_markers(EntryOrigin::Session);
+        }
         self.neighbours.on_session_started(now, link);
         self.queues.clear_sync_requests(link);
         self.queues.send_sync_requests(link, requests);
@@ -402,8 +390,17 @@ impl Replica {
         };
         let (progress, requests) = session.handle_response(&mut self.store, response)?;
         let event = session.progress_event(&progress);
+        let compares_trees =
+            |request: &Bytes| sync::request_kind(request) == Ok(RequestKind::CompareTree);
+        let is_pass_complete = match progress.outcome {
+            Some(outcome) => outcome != SyncOutcome::Aborted,
+            None => requests.iter().any(compares_trees),
+        };
         self.queues.send_sync_requests(link, requests);
         self.receive_synced(link, &progress.received, EntryOrigin::Session)?;
+        if is_pass_complete {
+            self.merge_held_markers(link, EntryOrigin::Session);
+        }
         if let Some(event) = event {
             self.out.notify(event);
         }
@@ -492,6 +489,12 @@ impl Replica {
                 };
                 self.blame(link, result);
             }
+        }
+        let finished = self.peers.iter().filter(|(link, peer)| {
+            peer.has_finished_uploading(self.fetchers.has_waiting(**link, EntryOrigin::Upload))
+        });
+        for link in finished.map(|(link, _)| *link).collect::<Vec<_>>() {
+            self.merge_held_markers(link, EntryOrigin::Upload);
         }
     }
 

@@ -50,9 +50,6 @@ const MAX_BACKOFF_DOUBLINGS: u32 = 8;
 /// Delay between a change of the quota or a removal and the next round, in which the other members
 /// apply the change too.
 pub(super) const POLICY_DELAY: Duration = Duration::from_secs(10);
-/// Delay before the round that a garbage collection waits for. By then the cutoff covers the
-/// entries that made the collection necessary.
-pub(super) const COLLECTION_DELAY: Duration = Duration::from_secs(5);
 
 /// How long a member's report shows that this bot has its data. The member was connected when it
 /// reported, so it has pushed what it wrote soon afterwards.
@@ -99,7 +96,7 @@ pub(super) struct RoundTally {
 
 impl RoundTally {
     /// Returns `true` if more than half of `members` confirm the local root.
-    pub(super) const fn is_majority_of(self, members: usize) -> bool {
+    const fn is_majority_of(self, members: usize) -> bool {
         2 * self.matching as usize > members
     }
 
@@ -209,7 +206,7 @@ impl SyncRound {
     }
 
     /// Returns the cutoff of the latest query.
-    pub(super) fn cutoff(&self) -> Option<EntryVersion> {
+    fn cutoff(&self) -> Option<EntryVersion> {
         self.query.map(|(_, cutoff)| cutoff)
     }
 

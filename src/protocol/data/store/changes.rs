@@ -13,7 +13,8 @@ use crate::time::UnixMillis;
 #[derive(PartialEq, Eq)]
 enum Snapshot {
     Value(Option<ResolvedValue>),
-    Total(i64),
+    /// The total of a counter, or `None` if it has no shard that counts.
+    Total(Option<i64>),
 }
 
 /// A key whose entries the current operation has modified.
@@ -63,7 +64,8 @@ impl EntryStore {
                     StoreEvent::CounterChanged(CounterChange {
                         namespace,
                         key,
-                        total,
+                        total: total.unwrap_or(0),
+                        is_deleted: total.is_none(),
                         author,
                         cause,
                     })
@@ -90,17 +92,22 @@ impl EntryStore {
         if now == self.index.clock() {
             return;
         }
-        for signed in self.index.expiring(now) {
-            self.begin_change(&signed);
+        let expiring = self.index.expiring(now);
+        for signed in &expiring {
+            self.begin_change(signed);
         }
         self.index.set_clock(now);
+        for signed in &expiring {
+            self.review_change(signed, false);
+        }
         self.report_changes(ChangeCause::Expiry);
     }
 
     fn snapshot(&self, signed: &SignedEntry) -> Snapshot {
         let (namespace, key) = (signed.namespace(), signed.key());
         if namespace.kind() == MergeKind::Counter {
-            return Snapshot::Total(self.counter(namespace, key));
+            let exists = self.has_counter(namespace, key);
+            return Snapshot::Total(exists.then(|| self.counter(namespace, key)));
         }
         let author = reader_author(signed);
         Snapshot::Value(self.get(self.index.clock(), namespace, author.as_ref(), key))

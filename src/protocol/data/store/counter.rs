@@ -2,28 +2,56 @@
 //!
 //! In the published algorithm each replica keeps one running total. A bot that was restored from a
 //! backup would overwrite its total with an older one, and lose increments. Here each run of a bot
-//! adds to a *shard* of its own, with a random id. Garbage collection later folds old shards into
+//! adds to a *shard* of its own, with a random id, and later folds the shards of earlier runs into
 //! shard 0, the *base*.
+//!
+//! A tombstone deletes a counter by hiding all older shards. As in Riak's maps, a bot that adds to
+//! a shard before it has seen the tombstone keeps that shard's whole total.
 
+use alloc::collections::BTreeMap;
+use alloc::string::String;
 use alloc::vec::Vec;
-use core::cmp::Reverse;
 
+use super::gc::STEP_ENTRIES;
 use super::index::key_path;
 use super::write::LocalWrite;
-use super::{EntryStore, WriteError};
+use super::{ChangeCause, EntryStore, WriteError};
 use crate::protocol::data::clock::is_future;
 use crate::protocol::data::entry::CounterShard;
-use crate::protocol::data::{EntryVersion, MergeKind, Namespace, SignedEntry};
+use crate::protocol::data::{MergeKind, Namespace, SignedEntry};
 use crate::time::UnixMillis;
 
 /// Maximum number of one author's entries that count towards one counter (E-13.2). It bounds the
 /// cost of a read and of a merge.
 pub(super) const MAX_COUNTED_SHARDS: usize = 256;
-/// Number of own entries for one counter at which this bot adds no further shard. The margin to
-/// [`MAX_COUNTED_SHARDS`] allows for shards that the bot has lost locally.
-pub(super) const MAX_OWN_SHARDS: usize = 192;
-/// Number of own entries for one counter beyond which shards are folded regardless of their age.
-const FOLD_THRESHOLD: usize = 32;
+/// Number of effective shards of one counter at which this bot adds to its newest one instead of
+/// starting another (E-13.3).
+pub(super) const MAX_OWN_SHARDS: usize = 32;
+
+/// The ids of the shards that this run has started. It needs more than one, because a shard that a
+/// tombstone hides must stay as it is: a removal can bring it back.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct ShardIds {
+    first: u64,
+    last: u64,
+}
+
+impl ShardIds {
+    pub(super) const fn new(random: u64) -> Self {
+        // This avoids the ids of the base and of the tombstone, and leaves room to count up.
+        let first = random % (1 << 63) + 1;
+        Self { first, last: first }
+    }
+
+    fn includes(self, signed: &SignedEntry) -> bool {
+        let shard = signed.counter_shard();
+        shard.is_some_and(|shard| (self.first..=self.last).contains(&shard.id))
+    }
+}
+
+fn is_base(signed: &SignedEntry) -> bool {
+    signed.counter_shard().is_some_and(CounterShard::is_base)
+}
 
 fn total_of(signed: &SignedEntry) -> i128 {
     signed.counter_shard().map_or(0, |shard| shard.total.into())
@@ -32,7 +60,7 @@ fn total_of(signed: &SignedEntry) -> i128 {
 impl EntryStore {
     /// Returns the sum of all members' increments of the counter `key`.
     ///
-    /// Returns 0 if the counter was never incremented, or if `namespace` does not hold counters.
+    /// Returns 0 if the counter does not exist, or if `namespace` does not hold counters.
     /// The sum saturates at the limits of `i64`.
     #[must_use]
     pub fn counter(&self, namespace: Namespace, key: &str) -> i64 {
@@ -55,7 +83,8 @@ impl EntryStore {
             .map(move |key| (key, self.counter(namespace, key)))
     }
 
-    /// Returns `true` if a member has added to the counter `key`, even if its total is 0.
+    /// Returns `true` if a member has added to the counter `key` since it was last deleted, even if
+    /// its total is 0.
     pub(crate) fn has_counter(&self, namespace: Namespace, key: &str) -> bool {
         let path = key_path(namespace, key, None);
         self.index.visible_under(&path).next().is_some()
@@ -66,9 +95,12 @@ impl EntryStore {
         counted.map(total_of).sum()
     }
 
-    /// Adds `amount` to the counter `key`, in this bot's shard `shard_id`.
-    ///
-    /// `shard_id` must not be 0, and must be chosen at random whenever the bot starts.
+    /// Chooses the shards to which this run adds. `random` must differ at every start.
+    pub(crate) const fn choose_shards(&mut self, random: u64) {
+        self.shard_ids = ShardIds::new(random);
+    }
+
+    /// Adds `amount` to the counter `key`.
     ///
     /// # Errors
     ///
@@ -79,7 +111,6 @@ impl EntryStore {
         now: UnixMillis,
         namespace: Namespace,
         key: &str,
-        shard_id: u64,
         amount: i64,
     ) -> Result<SignedEntry, WriteError> {
         if namespace.kind() != MergeKind::Counter {
@@ -88,80 +119,113 @@ impl EntryStore {
         self.check_writable(now, namespace, key)?;
         let path = key_path(namespace, key, Some(&self.local_id));
         let own: Vec<&SignedEntry> = self.index.visible_under(&path).collect();
-        let find = |id| {
-            own.iter()
-                .find(|signed| signed.counter_shard().is_some_and(|shard| shard.id == id))
-        };
-        if find(0).is_some_and(|base| is_future(now, base.since())) {
+        if (own.iter()).any(|signed| is_base(signed) && is_future(now, signed.since())) {
             // The base would cover the new entry.
             return Err(WriteError::ClockBehind);
         }
-        // A shard that was folded into the base is hidden, and so starts again at 0.
-        let current = find(shard_id).map(|signed| total_of(signed));
-        if current.is_none() && own.len() >= MAX_OWN_SHARDS {
-            return Err(WriteError::TooManyShards);
-        }
-        let add = |total: i128| {
-            i64::try_from(total + i128::from(amount)).map_err(|_| WriteError::CounterOverflow)
+        let shards = || own.iter().filter(|signed| !is_base(signed));
+        let current = shards()
+            .find(|signed| self.shard_ids.includes(signed))
+            .or_else(|| {
+                shards()
+                    .next()
+                    .filter(|_| shards().count() >= MAX_OWN_SHARDS)
+            });
+        let shard = match current.and_then(|signed| signed.counter_shard()) {
+            Some(shard) => shard,
+            None => self.start_shard(namespace, key),
         };
-        add(self.counter(namespace, key).into())?;
-        let total = add(current.unwrap_or(0))?;
-        let should_fold = current.is_none() && own.len() >= FOLD_THRESHOLD;
-        let value = Some(
-            CounterShard {
-                id: shard_id,
-                total,
-            }
-            .to_value(),
-        );
+        let add = |total: i64| total.checked_add(amount).ok_or(WriteError::CounterOverflow);
+        add(self.counter(namespace, key))?;
+        let total = add(shard.total)?;
         let write = LocalWrite {
             namespace,
             key,
-            value,
+            value: Some(CounterShard { total, ..shard }.to_value()),
             expiry: None,
             since: None,
         };
-        let signed = self.commit(now, &write)?;
-        if should_fold {
-            self.request_collection();
-        }
-        Ok(signed)
+        self.commit(now, &write)
     }
 
-    /// Returns the write that folds this bot's old shards of the counter `key` into its base, or
-    /// `None` if there is nothing to gain (E-13.3).
-    ///
-    /// A majority of the members must hold all entries up to the version `confirmed`.
-    pub(super) fn fold<'a>(
+    /// Returns an empty shard of this run that replaces no entry of the counter `key`.
+    fn start_shard(&mut self, namespace: Namespace, key: &str) -> CounterShard {
+        let id = self.shard_ids.last;
+        let tree_key = (self.index.hasher).shard_key(namespace, &self.local_id, key, id);
+        self.shard_ids.last += u64::from(self.index.find(&tree_key).is_some());
+        CounterShard {
+            id: self.shard_ids.last,
+            total: 0,
+        }
+    }
+
+    /// Folds the shards of earlier runs, as far as one step allows. Returns `true` if counters may
+    /// remain to be folded.
+    pub(super) fn fold_counters(&mut self, now: UnixMillis) -> bool {
+        let mut old_shards: BTreeMap<(Namespace, &str), usize> = BTreeMap::new();
+        for signed in self.index.by_author(&self.local_id) {
+            if signed.counter_shard().is_some()
+                && !self.shard_ids.includes(signed)
+                && !self.index.is_hidden(signed)
+            {
+                *old_shards
+                    .entry((signed.namespace(), signed.key()))
+                    .or_default() += 1;
+            }
+        }
+        let crowded = old_shards.into_iter().filter(|(_, count)| *count > 1);
+        let counters: Vec<(Namespace, String)> = crowded
+            .map(|((namespace, key), _)| (namespace, key.into()))
+            .collect();
+        let mut folded = 0;
+        for (namespace, key) in &counters {
+            if let Some(write) = self.fold(now, *namespace, key)
+                && self.make_room(now, &write)
+            {
+                self.sign_and_insert(now, &write);
+                self.report_changes(ChangeCause::Repair);
+                folded += 1;
+            }
+            if folded == STEP_ENTRIES {
+                return true;
+            }
+        }
+        false
+    }
+
+    /// Returns the base that covers this bot's shards of earlier runs, or `None` if the counter
+    /// cannot be folded (E-13.4).
+    fn fold<'a>(
         &self,
         now: UnixMillis,
         namespace: Namespace,
         key: &'a str,
-        confirmed: EntryVersion,
     ) -> Option<LocalWrite<'a>> {
         let path = key_path(namespace, key, Some(&self.local_id));
         // Shards beyond `MAX_COUNTED_SHARDS` are hidden, and count again once they are folded.
         let own = self.index.under(&path).map(|stored| &stored.signed);
-        let mut newest_first: Vec<&SignedEntry> = own
-            .filter(|signed| !self.index.is_covered(signed))
+        let shards: Vec<&SignedEntry> = own
+            .filter(|signed| !signed.is_tombstone() && !self.index.is_covered(signed))
             .collect();
-        newest_first.sort_by_key(|signed| Reverse(signed.since()));
-        let is_crowded = newest_first.len() > FOLD_THRESHOLD;
-        let (_, last) = newest_first.iter().enumerate().find(|(index, signed)| {
-            let is_old = self.is_past_retention(now, signed.since().time());
-            signed.since() <= confirmed && (is_old || (is_crowded && *index >= FOLD_THRESHOLD / 2))
-        })?;
-        let folded = newest_first
-            .iter()
-            .filter(|signed| signed.since() <= last.since());
-        let totals: Vec<i128> = folded.map(|signed| total_of(signed)).collect();
-        let total = i64::try_from(totals.iter().sum::<i128>()).ok()?;
-        (totals.len() > 1).then(|| LocalWrite {
+        let old = shards.iter().filter(|old| !self.shard_ids.includes(old));
+        let since = old.map(|signed| signed.since()).max()?;
+        // The base would cover a deleted shard for good, although a removal can void the deletion.
+        let is_deleted = |signed: &&SignedEntry| self.index.is_deleted_shard(signed);
+        if is_future(now, since) || shards.iter().any(is_deleted) {
+            return None;
+        }
+        let covered = shards.iter().filter(|signed| signed.since() <= since);
+        let total = covered.map(|signed| total_of(signed)).sum::<i128>();
+        let base = CounterShard {
+            id: CounterShard::BASE,
+            total: total.try_into().ok()?,
+        };
+        Some(LocalWrite {
             namespace,
             key,
-            value: Some(CounterShard { id: 0, total }.to_value()),
+            value: Some(base.to_value()),
             expiry: None,
-            since: Some(last.since()),
+            since: Some(since),
         })
     }
 }

@@ -53,8 +53,8 @@ pub enum RejectReason {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum WriteError {
-    /// The operation does not suit the namespace. Counters can only be incremented, and only
-    /// counters can.
+    /// The operation does not suit the namespace. Counters can only be incremented and deleted,
+    /// and only counters can be incremented.
     #[error("operation does not match the namespace's merge kind")]
     WrongMergeKind,
     /// The key is empty, is longer than 128 bytes, or contains a control character.
@@ -90,23 +90,10 @@ pub enum WriteError {
     /// Delete some keys, or raise the community's quota.
     #[error("quota of {0} bytes exceeded")]
     ByteQuotaExceeded(u64),
-    /// This bot's tombstones and overwritten values, together with its current values, fill twice
-    /// the quota.
-    ///
-    /// They are collected within seconds if more than half of the members are online. Collecting
-    /// the tombstones of last-writer-wins keys needs all members. Retry later, raise the
-    /// community's quota, or remove members that are gone for good. With a fixed member list, a
-    /// removal voids all entries of the removed member.
-    #[error("too many deleted entries are waiting for garbage collection")]
-    GarbageLimitExceeded,
     /// The increment would take the counter, or what this bot has added to it since it started, out
     /// of the range of `i64`.
     #[error("counter overflow")]
     CounterOverflow,
-    /// This bot has incremented the counter in 192 runs without synchronising with a majority of
-    /// the members in between. Retry once it has.
-    #[error("counter has too many shards")]
-    TooManyShards,
 }
 
 /// An action that the caller of [`EntryStore::poll`](super::EntryStore::poll) must perform. The
@@ -146,8 +133,8 @@ pub enum StoreEvent {
     /// An entry is dated more than 10 minutes in the future and was deferred. The author's clock is
     /// fast, or the local clock is slow.
     Deferred(SignedEntry),
-    /// Entries were removed because their author's removal voided them, or because the quota was
-    /// lowered. The keys whose values changed are reported separately.
+    /// Entries were removed because their author's removal voided them, or because a recovery
+    /// undid an increase of the quota. The keys whose values changed are reported separately.
     Purged {
         /// The author of the removed entries.
         author: BotId,
@@ -189,6 +176,8 @@ pub struct CounterChange {
     pub key: String,
     /// The sum of all members' increments.
     pub total: i64,
+    /// `true` if the counter no longer exists, in which case the total is 0.
+    pub is_deleted: bool,
     /// A member whose contribution to the total has changed.
     pub author: BotId,
     /// What changed the total.
@@ -210,7 +199,8 @@ pub enum ChangeCause {
     Expiry,
     /// A change of the membership or the quota voided entries, or made them valid again.
     Policy,
-    /// This bot repaired its replica, after its clock was corrected or its storage lost a value.
+    /// This bot repaired its replica, after its clock was corrected or its storage lost a value, or
+    /// it dropped a deletion to make room.
     Repair,
 }
 

@@ -7,6 +7,8 @@
 //! merge kind ‖ name length ‖ name ‖ key ‖ 0x00 ‖ author ‖ (for counters) !since ‖ shard
 //! ```
 //!
+//! A counter's tombstone has 0 in place of its `since`, and so follows all shards of its author.
+//!
 //! Keys contain no zero bytes, so paths sort like keys. Entries that supply a value (*visible*) and
 //! all others (*hidden*) are in separate maps, so that a scan never steps over tombstones.
 
@@ -18,6 +20,7 @@ use core::ops::{Add, Bound, Sub};
 use super::counter::MAX_COUNTED_SHARDS;
 use super::gc::Marker;
 use crate::identity::BotId;
+use crate::protocol::data::entry::CounterShard;
 use crate::protocol::data::{
     EntryVersion, MergeKind, Namespace, Quota, SignedEntry, TreeKey, TreeKeyHasher,
 };
@@ -25,9 +28,9 @@ use crate::time::UnixMillis;
 
 /// The number and total size of some entries, for comparison with a [`Quota`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct QuotaUsage {
-    pub(super) entries: u64,
-    pub(super) bytes: u64,
+pub(crate) struct QuotaUsage {
+    pub(crate) entries: u64,
+    pub(crate) bytes: u64,
 }
 
 impl QuotaUsage {
@@ -96,13 +99,29 @@ pub(super) fn path_end(path: &[u8]) -> Vec<u8> {
 }
 
 fn entry_path(signed: &SignedEntry) -> Vec<u8> {
-    let mut path = key_path(signed.namespace(), signed.key(), Some(&signed.author()));
-    if let Some(shard) = signed.counter_shard() {
-        // Newest first, and a base before the shards that it covers.
-        path.extend((!signed.since().0).to_be_bytes());
-        path.extend(shard.id.to_be_bytes());
+    let path = key_path(signed.namespace(), signed.key(), Some(&signed.author()));
+    match signed.counter_shard() {
+        Some(shard) if signed.is_tombstone() => shard_path(path, EntryVersion(0), shard.id),
+        Some(shard) => shard_path(path, signed.since(), shard.id),
+        None => path,
     }
+}
+
+/// Completes the path of one author's counter. The newest shard sorts first, and a base before the
+/// shards that it covers.
+fn shard_path(mut path: Vec<u8>, since: EntryVersion, id: u64) -> Vec<u8> {
+    path.extend((!since.0).to_be_bytes());
+    path.extend(id.to_be_bytes());
     path
+}
+
+/// Returns the greatest path of a shard whose `since` is at least `since`.
+fn last_shard_path(path: Vec<u8>, since: EntryVersion) -> Vec<u8> {
+    shard_path(path, since, CounterShard::TOMBSTONE - 1)
+}
+
+fn is_counter_tombstone(signed: &SignedEntry) -> bool {
+    signed.is_tombstone() && signed.counter_shard().is_some()
 }
 
 /// An entry in the Merkle tree.
@@ -124,7 +143,6 @@ type PathMap = BTreeMap<Box<[u8]>, EntrySlot>;
 struct AuthorEntries {
     by_version: BTreeSet<(EntryVersion, TreeKey)>,
     total: QuotaUsage,
-    visible: QuotaUsage,
     marker: Option<Marker>,
 }
 
@@ -135,6 +153,8 @@ pub(super) struct EntryIndex {
     by_tree_key: BTreeMap<TreeKey, EntrySlot>,
     visible: PathMap,
     hidden: PathMap,
+    /// The tombstones of counters, which are also in `hidden`.
+    counter_tombstones: PathMap,
     by_expiry: BTreeSet<(UnixMillis, EntrySlot)>,
     authors: BTreeMap<BotId, AuthorEntries>,
     /// The time at which the visibility of entries with an expiry is evaluated.
@@ -150,6 +170,7 @@ impl EntryIndex {
             by_tree_key: BTreeMap::new(),
             visible: BTreeMap::new(),
             hidden: BTreeMap::new(),
+            counter_tombstones: BTreeMap::new(),
             by_expiry: BTreeSet::new(),
             authors: BTreeMap::new(),
             clock: UnixMillis(0),
@@ -183,16 +204,19 @@ impl EntryIndex {
                 signed.namespace(),
             );
             if namespace == Namespace::GC {
-                author.marker = Marker::decode(signed);
+                author.marker = Marker::of(signed);
                 continue;
             }
             author.total = author.total + QuotaUsage::of(signed);
-            author.visible = author.total;
             versions
                 .entry(signed.author())
                 .or_default()
                 .push((signed.version(), tree_key));
             paths.push((entry_path(signed).into(), slot));
+            if is_counter_tombstone(signed) {
+                self.counter_tombstones
+                    .insert(entry_path(signed).into(), slot);
+            }
             self.by_expiry
                 .extend(signed.expiry().map(|expiry| (expiry, slot)));
             if namespace.kind() == MergeKind::Counter || signed.is_deleted_at(self.clock) {
@@ -227,12 +251,15 @@ impl EntryIndex {
         self.by_tree_key.insert(*tree_key, slot);
         let author = self.authors.entry(signed.author()).or_default();
         if signed.namespace() == Namespace::GC {
-            author.marker = Marker::decode(signed);
+            author.marker = Marker::of(signed);
         } else {
             author.by_version.insert((signed.version(), *tree_key));
             author.total = author.total + QuotaUsage::of(signed);
-            author.visible = author.visible + QuotaUsage::of(signed);
             self.visible.insert(entry_path(signed).into(), slot);
+            if is_counter_tombstone(signed) {
+                self.counter_tombstones
+                    .insert(entry_path(signed).into(), slot);
+            }
             self.by_expiry
                 .extend(signed.expiry().map(|expiry| (expiry, slot)));
         }
@@ -261,10 +288,9 @@ impl EntryIndex {
             author.by_version.remove(&(signed.version(), *tree_key));
             author.total = author.total - QuotaUsage::of(signed);
             let path = entry_path(signed);
-            if self.visible.remove(&path[..]).is_some() {
-                author.visible = author.visible - QuotaUsage::of(signed);
-            } else {
+            if self.visible.remove(&path[..]).is_none() {
                 self.hidden.remove(&path[..]);
+                self.counter_tombstones.remove(&path[..]);
             }
             if let Some(expiry) = signed.expiry() {
                 self.by_expiry.remove(&(expiry, slot));
@@ -305,25 +331,13 @@ impl EntryIndex {
     fn misplaced(&self, changed: &SignedEntry) -> Vec<EntrySlot> {
         let (namespace, key, author) = (changed.namespace(), changed.key(), changed.author());
         if namespace.kind() == MergeKind::Counter {
-            // E-13.2: the entries that count end with the base, or at the limit for one author. The
-            // limit also bounds how many entries one write can move.
-            let start = key_path(namespace, key, Some(&author));
-            let end = path_end(&start);
-            let base = self.find(&self.hasher.shard_key(namespace, &author, key, 0));
-            let base = base.map_or_else(|| end.clone(), entry_path);
-            let uncovered = (Bound::Included(&start[..]), Bound::Included(&base[..]));
-            let mut paths: Vec<&[u8]> = [&self.visible, &self.hidden]
-                .into_iter()
-                .flat_map(|map| map.range::<[u8], _>(uncovered).take(MAX_COUNTED_SHARDS))
-                .map(|(path, _)| &path[..])
-                .collect();
-            paths.sort();
-            let last = paths.get(MAX_COUNTED_SHARDS - 1).copied().unwrap_or(&base);
-            let counted = (Bound::Included(&start[..]), Bound::Included(last));
-            let ignored = (Bound::Excluded(last), Bound::Included(&end[..]));
-            let misplaced = self.hidden.range::<[u8], _>(counted);
-            let misplaced = misplaced.chain(self.visible.range::<[u8], _>(ignored));
-            return misplaced.map(|(_, slot)| *slot).collect();
+            let deleted_at = self.counter_deleted_at(namespace, key);
+            let misplaced = |author| self.misplaced_shards(namespace, key, author, deleted_at);
+            return if changed.is_tombstone() {
+                self.authors.keys().flat_map(misplaced).collect()
+            } else {
+                misplaced(&author)
+            };
         }
         let is_per_author = namespace.kind() == MergeKind::PerAuthor;
         let path = key_path(namespace, key, is_per_author.then_some(&author));
@@ -339,18 +353,44 @@ impl EntryIndex {
             .collect()
     }
 
+    /// Returns `author`'s entries for a counter whose visibility is wrong.
+    ///
+    /// E-13.2: the shards that count end with the base, at the latest deletion, or at the limit for
+    /// one author. The limit also bounds how many entries one write can move.
+    fn misplaced_shards(
+        &self,
+        namespace: Namespace,
+        key: &str,
+        author: &BotId,
+        deleted_at: EntryVersion,
+    ) -> Vec<EntrySlot> {
+        let start = key_path(namespace, key, Some(author));
+        let end = path_end(&start);
+        let base = self.find(&self.hasher.tree_key(namespace, author, key));
+        let limit = last_shard_path(start.clone(), deleted_at);
+        let limit = base.map(entry_path).into_iter().fold(limit, Ord::min);
+        let valid = (Bound::Included(&start[..]), Bound::Included(&limit[..]));
+        let mut paths: Vec<&[u8]> = [&self.visible, &self.hidden]
+            .into_iter()
+            .flat_map(|map| map.range::<[u8], _>(valid).take(MAX_COUNTED_SHARDS))
+            .map(|(path, _)| &path[..])
+            .collect();
+        paths.sort();
+        let last = paths.get(MAX_COUNTED_SHARDS - 1).copied().unwrap_or(&limit);
+        let counted = (Bound::Included(&start[..]), Bound::Included(last));
+        let ignored = (Bound::Excluded(last), Bound::Included(&end[..]));
+        let misplaced = self.hidden.range::<[u8], _>(counted);
+        let misplaced = misplaced.chain(self.visible.range::<[u8], _>(ignored));
+        misplaced.map(|(_, slot)| *slot).collect()
+    }
+
     /// Moves each of these entries from the visible map to the hidden map, or the reverse.
     fn move_entries(&mut self, slots: Vec<EntrySlot>) {
         for slot in slots {
-            let signed = self.signed(slot);
-            let (path, author, usage) =
-                (entry_path(signed), signed.author(), QuotaUsage::of(signed));
-            let author = self.authors.entry(author).or_default();
+            let path = entry_path(self.signed(slot));
             if self.visible.remove(&path[..]).is_some() {
-                author.visible = author.visible - usage;
                 self.hidden.insert(path.into(), slot);
             } else if self.hidden.remove(&path[..]).is_some() {
-                author.visible = author.visible + usage;
                 self.visible.insert(path.into(), slot);
             }
         }
@@ -445,35 +485,54 @@ impl EntryIndex {
             .unwrap_or_default()
     }
 
-    /// Returns the usage of the entries of `author` that supply a value.
-    pub(super) fn visible_usage(&self, author: &BotId) -> QuotaUsage {
-        self.authors
-            .get(author)
-            .map(|author| author.visible)
-            .unwrap_or_default()
-    }
-
-    pub(super) fn is_visible(&self, signed: &SignedEntry) -> bool {
-        self.visible.contains_key(&entry_path(signed)[..])
-    }
-
-    /// Returns `true` if `signed` is stored and supplies no value. For a stored entry this is the
-    /// opposite of [`is_visible`](Self::is_visible), and usually searches a much smaller map.
+    /// Returns `true` if `signed` is stored and supplies no value.
     pub(super) fn is_hidden(&self, signed: &SignedEntry) -> bool {
         !self.hidden.is_empty() && self.hidden.contains_key(&entry_path(signed)[..])
+    }
+
+    /// Iterates over the entries of `author` that supply no value.
+    pub(super) fn hidden_of(&self, author: BotId) -> impl Iterator<Item = &SignedEntry> {
+        let hidden = self.hidden.values().map(|slot| self.signed(*slot));
+        hidden.filter(move |signed| signed.author() == author)
+    }
+
+    /// Returns the greatest `since` of a counter's tombstones, or 0 if it has none.
+    pub(super) fn counter_deleted_at(&self, namespace: Namespace, key: &str) -> EntryVersion {
+        let tombstones = slots_under(&self.counter_tombstones, &key_path(namespace, key, None));
+        let times = tombstones.map(|slot| self.signed(slot).since());
+        times.max().unwrap_or_default()
+    }
+
+    /// Returns `true` if a tombstone hides the counter shard `signed` (E-13.2).
+    pub(super) fn is_deleted_shard(&self, signed: &SignedEntry) -> bool {
+        signed.since() < self.counter_deleted_at(signed.namespace(), signed.key())
+    }
+
+    /// Returns the author of some shard that a counter's stored `tombstone` hides.
+    pub(super) fn author_of_shard_hidden_by(&self, tombstone: &SignedEntry) -> Option<BotId> {
+        self.authors.keys().copied().find(|author| {
+            let path = key_path(tombstone.namespace(), tombstone.key(), Some(author));
+            let newer = last_shard_path(path.clone(), tombstone.since());
+            let oldest = last_shard_path(path, EntryVersion(0));
+            let older = (Bound::Excluded(&newer[..]), Bound::Included(&oldest[..]));
+            self.hidden.range::<[u8], _>(older).next().is_some()
+        })
     }
 
     /// Returns `true` if `signed` is a counter shard that its author's base covers (E-13.2).
     pub(super) fn is_covered(&self, signed: &SignedEntry) -> bool {
         let (namespace, author) = (signed.namespace(), signed.author());
-        signed.counter_shard().is_some_and(|shard| shard.id != 0)
+        signed.counter_shard().is_some_and(|shard| !shard.is_base())
+            && !signed.is_tombstone()
             && self
                 .find(&self.hasher.tree_key(namespace, &author, signed.key()))
                 .is_some_and(|base| signed.since() <= base.since())
     }
 
-    pub(super) fn marker(&self, author: &BotId) -> Option<Marker> {
-        self.authors.get(author)?.marker
+    /// Returns the version up to which `author`'s entries are void, or 0 if it has no marker.
+    pub(super) fn floor(&self, author: &BotId) -> EntryVersion {
+        let marker = self.authors.get(author).and_then(|author| author.marker);
+        marker.unwrap_or_default().floor
     }
 
     /// Returns every bot that has at least one entry.

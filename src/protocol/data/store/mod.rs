@@ -18,6 +18,7 @@ mod events;
 mod gc;
 mod history;
 mod index;
+mod notes;
 mod persist;
 mod read;
 mod retire;
@@ -40,10 +41,13 @@ pub(crate) use events::{
 
 use self::blob_refs::BlobRefs;
 use self::changes::PendingChange;
+use self::counter::ShardIds;
 use self::deferred::{DeferredEntries, DeferredEntry, deferred_id};
 use self::gc::{GcSchedule, Marker};
 use self::history::History;
-use self::index::{EntryIndex, QuotaUsage, StoredEntry};
+pub(crate) use self::index::QuotaUsage;
+use self::index::{EntryIndex, StoredEntry};
+use self::notes::Notes;
 use self::undo_log::UndoLog;
 use super::clock::{VERSION_LIMIT, is_future};
 use super::entry::{SignedEntry, TreeKeyHasher};
@@ -105,7 +109,9 @@ pub struct EntryStore {
     deferred: DeferredEntries,
     /// The keys that the current operation has modified, by [path](index).
     pending_changes: BTreeMap<Vec<u8>, PendingChange>,
+    notes: Notes,
     gc: GcSchedule,
+    shard_ids: ShardIds,
     pub(super) blob_refs: BlobRefs,
     outbox: VecDeque<StoreAction>,
 }
@@ -133,7 +139,9 @@ impl EntryStore {
             last_issued: EntryVersion::default(),
             deferred: DeferredEntries::default(),
             pending_changes: BTreeMap::new(),
+            notes: Notes::default(),
             gc: GcSchedule::default(),
+            shard_ids: ShardIds::new(0),
             blob_refs: BlobRefs::default(),
             outbox: VecDeque::new(),
         }
@@ -230,7 +238,8 @@ impl EntryStore {
     }
 
     /// Runs the store's timers: reports expired values, rewrites entries that this bot dated in the
-    /// future, merges deferred entries that have become due, and prunes the history.
+    /// future, merges deferred entries that have become due, collects garbage, and prunes the
+    /// history.
     ///
     /// While the membership is unknown, only expiry is reported.
     pub(crate) fn handle_timeout(&mut self, now: UnixMillis) {
@@ -252,6 +261,7 @@ impl EntryStore {
                 self.release(now, &deferred);
             }
         }
+        self.collect_garbage(now);
         self.prune_history(now);
     }
 
@@ -346,7 +356,7 @@ impl EntryStore {
         self.policy.authorise(signed)?;
         let is_marker = signed.namespace() == Namespace::GC;
         // E-9.2: a future marker is dropped instead of deferred.
-        if is_marker && (Marker::decode(signed).is_none() || is_future(now, entry.version)) {
+        if is_marker && (Marker::of(signed).is_none() || is_future(now, entry.version)) {
             return Err(RejectReason::InvalidMarker);
         }
         let old = self.tree.get(&entry.key);
@@ -377,9 +387,9 @@ impl EntryStore {
         signed.verify(&self.community, &*self.crypto)
     }
 
-    /// Returns the most that the tree holds of one author: twice the quota (E-4.2).
-    const fn author_limit(&self) -> Quota {
-        self.policy.quota.scaled(2, 1)
+    /// Returns the most that the tree holds of one author: twice the highest quota (E-4.2).
+    fn author_limit(&self) -> Quota {
+        self.policy.capacity().scaled(2, 1)
     }
 
     /// Returns `true` if `signed` fits in its author's limit once older entries of that author are
@@ -436,14 +446,16 @@ impl EntryStore {
             None => {}
         }
         self.persist_entry(&entry.key, &stored);
+        let replaced = self.index.find(&entry.key);
+        let is_new_write = replaced.is_none_or(|old| old.since() != signed.since());
         self.index.insert(&entry.key, stored);
+        self.review_change(signed, is_new_write);
         let author = signed.author();
         self.observe(&author, entry.version);
         if signed.namespace() == Namespace::GC {
             self.remove_below_floor(&author, removal);
         }
         self.enforce_quota(&author, removal);
-        self.schedule_collection(signed);
         old.map_or(MergeOutcome::New, |_| MergeOutcome::Replaced)
     }
 
@@ -478,9 +490,10 @@ impl EntryStore {
             Removal::Discarded => {}
         }
         if removal != Removal::Discarded {
-            self.retire(stored, removal);
+            self.retire(stored.clone(), removal);
         }
         self.unpersist_entry(tree_key);
+        self.review_change(&stored.signed, false);
     }
 
     fn notify(&mut self, event: StoreEvent) {

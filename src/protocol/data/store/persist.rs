@@ -12,6 +12,7 @@ use bytes::Bytes;
 use super::deferred::{DeferredEntry, DeferredId, deferred_id};
 use super::history::RetiredEntry;
 use super::index::StoredEntry;
+use super::notes::NOTE_PREFIX;
 use super::{EntryStore, Removal, StoreAction};
 use crate::crypto::CryptoProvider;
 use crate::identity::{CommunityId, Identity};
@@ -85,7 +86,7 @@ impl EntryStore {
         store.set_clock(now);
         let (mut entries, mut corrupted) = (RestoredEntries::default(), Vec::new());
         for (key, value) in items {
-            let prefix = [ENTRY_PREFIX, DEFERRED_PREFIX, HISTORY_PREFIX]
+            let prefix = [ENTRY_PREFIX, DEFERRED_PREFIX, HISTORY_PREFIX, NOTE_PREFIX]
                 .into_iter()
                 .find(|prefix| key.starts_with(prefix.as_bytes()));
             let Some(prefix) = prefix.filter(|_| !value.is_empty()) else {
@@ -95,6 +96,7 @@ impl EntryStore {
             let result = body.and_then(|body| match prefix {
                 ENTRY_PREFIX => store.restore_entry(FixedReader::new(&body), &mut entries),
                 DEFERRED_PREFIX => store.restore_deferred(FixedReader::new(&body)),
+                NOTE_PREFIX => store.notes.restore(&key, &body).map(|()| None),
                 _ => store.restore_retired(FixedReader::new(&body)),
             });
             match result {
@@ -106,9 +108,9 @@ impl EntryStore {
         store.remove_released_deferred();
         // A crash may have left entries below a GC floor.
         for author in store.index.authors() {
-            let marker = store.index.marker(&author).unwrap_or_default();
-            store.remove_below_floor(&author, Removal::By(marker.version));
+            store.remove_below_floor(&author, Removal::By(store.marker_version(&author)));
         }
+        store.review_all();
         store.pending_changes.clear();
         (store, corrupted)
     }
@@ -199,13 +201,13 @@ impl EntryStore {
     }
 
     /// Writes a storage item, which keeps the blob `blob` from being deleted.
-    fn persist(&mut self, key: Bytes, body: &[u8], blob: Option<ValueHash>) {
+    pub(super) fn persist(&mut self, key: Bytes, body: &[u8], blob: Option<ValueHash>) {
         self.blob_refs.set(&key, blob);
         let value = storage::encode_item(&self.local_id, &key, body);
         self.outbox.push_back(StoreAction::Persist { key, value });
     }
 
-    fn unpersist(&mut self, key: Bytes) {
+    pub(super) fn unpersist(&mut self, key: Bytes) {
         self.blob_refs.set(&key, None);
         self.outbox.push_back(StoreAction::Persist {
             key,

@@ -47,6 +47,7 @@ impl EntryStore {
         self.reinstate(now);
         if !purged.is_empty() {
             self.recompute_newest();
+            self.review_all();
         }
         self.report_changes(ChangeCause::Policy);
         for (author, entries) in purged {
@@ -55,8 +56,9 @@ impl EntryStore {
         if old.voters != self.policy.voters && !old.members.is_empty() && !self.is_empty() {
             self.notify(StoreEvent::VotersChanged);
         }
-        if old.quota != self.policy.quota || old.members != self.policy.members {
-            self.request_collection_if_needed();
+        if old.members.len() == 1 && self.policy.members.len() > 1 {
+            // A bot that catches up on the ledger only seemed to be alone.
+            self.gc.has_synchronised = false;
         }
     }
 
@@ -99,11 +101,8 @@ impl EntryStore {
     fn recompute_newest(&mut self) {
         self.newest = [EntryVersion::default(); 2];
         for author in self.index.authors() {
-            let marker = self.index.marker(&author).unwrap_or_default();
-            self.observe(
-                &author,
-                self.index.newest_version(&author).max(marker.version),
-            );
+            let newest = self.index.newest_version(&author);
+            self.observe(&author, newest.max(self.marker_version(&author)));
         }
     }
 
@@ -123,7 +122,7 @@ impl EntryStore {
         };
         self.persist_retired(&retired);
         self.history.insert(retired);
-        let limit = history::author_limit(self.policy.quota);
+        let limit = history::author_limit(self.policy.capacity());
         while let Some(id) = self.history.next_eviction(&signed, limit) {
             self.forget_retired(id);
         }

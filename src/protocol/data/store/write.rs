@@ -3,9 +3,10 @@
 use alloc::vec::Vec;
 
 use super::deferred::{DeferredEntry, DeferredId, deferred_id};
+use super::gc::{MARKER_KEY, Marker};
 use super::index::{QuotaUsage, key_path};
-use super::{ChangeCause, EntryStore, Removal, StoreAction, WriteError};
-use crate::protocol::data::clock::{is_future, next_version};
+use super::{ChangeCause, EntryStore, StoreAction, WriteError};
+use crate::protocol::data::clock::{is_adoptable, is_future, next_version};
 use crate::protocol::data::entry::{
     CounterShard, MAX_INLINE_LEN, MAX_VALUE_LEN, SignedEntry, UnsignedEntry, Value, entry_size,
     is_valid_key,
@@ -39,7 +40,18 @@ impl<'a> LocalWrite<'a> {
         }
     }
 
-    fn usage(&self) -> QuotaUsage {
+    /// Returns the write of this bot's GC marker.
+    pub(super) fn marker(floor: EntryVersion) -> Self {
+        Self {
+            namespace: Namespace::GC,
+            key: MARKER_KEY,
+            value: Some(Marker { floor }.to_value()),
+            expiry: None,
+            since: None,
+        }
+    }
+
+    pub(super) fn usage(&self) -> QuotaUsage {
         QuotaUsage {
             entries: 1,
             bytes: entry_size(self.namespace, self.key, self.value.as_ref()),
@@ -132,12 +144,18 @@ impl EntryStore {
         namespace: Namespace,
         key: &str,
     ) -> Result<SignedEntry, WriteError> {
-        if namespace.kind() == MergeKind::Counter {
-            return Err(WriteError::WrongMergeKind);
-        }
         self.check_writable(now, namespace, key)?;
-        let author = (namespace.kind() == MergeKind::PerAuthor).then_some(&self.local_id);
-        if self.get(now, namespace, author, key).is_none() {
+        let exists = if namespace.kind() == MergeKind::Counter {
+            let mut shards = self.index.visible_under(&key_path(namespace, key, None));
+            if shards.any(|shard| is_future(now, shard.since())) {
+                return Err(WriteError::ClockBehind);
+            }
+            self.has_counter(namespace, key)
+        } else {
+            let author = (namespace.kind() == MergeKind::PerAuthor).then_some(&self.local_id);
+            self.get(now, namespace, author, key).is_some()
+        };
+        if !exists {
             return Err(WriteError::NotFound);
         }
         self.commit(
@@ -159,39 +177,89 @@ impl EntryStore {
         now: UnixMillis,
         write: &LocalWrite<'_>,
     ) -> Result<SignedEntry, WriteError> {
-        if write.value.is_some() {
-            let old = self.index.find(&self.own_tree_key(write));
-            let old = old
-                .filter(|old| self.index.is_visible(old))
-                .map(QuotaUsage::of);
-            let before = self.index.visible_usage(&self.local_id);
-            let after = before + write.usage() - old.unwrap_or_default();
-            // After the quota was lowered, a write that adds nothing still succeeds.
-            let quota = self.policy.quota;
-            if after.entries > quota.max_entries.max(before.entries) {
-                return Err(WriteError::EntryQuotaExceeded(quota.max_entries));
-            }
-            if after.bytes > quota.max_bytes.max(before.bytes) {
-                return Err(WriteError::ByteQuotaExceeded(quota.max_bytes));
-            }
+        let quota = self.policy.quota;
+        let before = self.counted_usage();
+        let after = before + self.counted_usage_of(write) - self.usage_freed_by(write);
+        // A bot that is over its quota can still make a write that adds nothing.
+        if after.entries > quota.max_entries.max(before.entries) {
+            return Err(WriteError::EntryQuotaExceeded(quota.max_entries));
         }
-        if !self.has_room_for(write) {
-            return Err(WriteError::GarbageLimitExceeded);
+        if after.bytes > quota.max_bytes.max(before.bytes) {
+            return Err(WriteError::ByteQuotaExceeded(quota.max_bytes));
+        }
+        if !self.make_room(now, write) {
+            return Err(if is_future(now, self.newest[0]) {
+                WriteError::ClockBehind
+            } else if before.entries >= quota.max_entries {
+                WriteError::EntryQuotaExceeded(quota.max_entries)
+            } else {
+                WriteError::ByteQuotaExceeded(quota.max_bytes)
+            });
         }
         let signed = self.sign_and_insert(now, write);
         self.report_changes(ChangeCause::LocalWrite);
         Ok(signed)
     }
 
-    /// Returns `true` if `write` would evict none of this bot's entries (E-4.3).
-    pub(super) fn has_room_for(&self, write: &LocalWrite<'_>) -> bool {
-        let old = self
-            .index
-            .find(&self.own_tree_key(write))
-            .map(QuotaUsage::of);
-        let after =
-            self.index.total_usage(&self.local_id) + write.usage() - old.unwrap_or_default();
-        !after.exceeds(self.author_limit())
+    /// Returns what the entry of `write` will count against the quota. A tombstone counts only if
+    /// it hides a value, which the value that it replaces is not.
+    fn counted_usage_of(&self, write: &LocalWrite<'_>) -> QuotaUsage {
+        let has_other_value = || {
+            let rivals = self
+                .index
+                .under(&key_path(write.namespace, write.key, None));
+            rivals.map(|stored| &stored.signed).any(|rival| {
+                rival.author() != self.local_id && !rival.is_deleted_at(self.index.clock())
+            })
+        };
+        let counts = write.value.is_some()
+            || match write.namespace.kind() {
+                MergeKind::LastWriterWins => has_other_value(),
+                MergeKind::PerAuthor => false,
+                MergeKind::Counter => true,
+            };
+        if counts {
+            write.usage()
+        } else {
+            QuotaUsage::default()
+        }
+    }
+
+    /// Returns the usage of the entries that count against the quota until `write` is made.
+    fn usage_freed_by(&self, write: &LocalWrite<'_>) -> QuotaUsage {
+        let tree_key = self.own_tree_key(write);
+        let note = self.notes.get(&tree_key);
+        let replaced = self.index.find(&tree_key);
+        let replaced = replaced.filter(|_| note.is_none_or(|note| note.spare_rank.is_none()));
+        let freed = replaced.map(QuotaUsage::of).unwrap_or_default();
+        if write.namespace.kind() != MergeKind::Counter || write.value.is_some() {
+            return freed;
+        }
+        let path = key_path(write.namespace, write.key, Some(&self.local_id));
+        let shards = self.index.visible_under(&path);
+        shards.fold(freed, |sum, shard| sum + QuotaUsage::of(shard))
+    }
+
+    /// Returns the greatest `since` among the entries that `write` must win against.
+    fn latest_rival(&self, now: UnixMillis, write: &LocalWrite<'_>) -> EntryVersion {
+        let (namespace, key) = (write.namespace, write.key);
+        let since = |rival: &SignedEntry| Some(rival.since()).filter(|at| !is_future(now, *at));
+        let latest = match namespace.kind() {
+            MergeKind::PerAuthor => None,
+            MergeKind::LastWriterWins => {
+                let rivals = self.index.under(&key_path(namespace, key, None));
+                rivals.filter_map(|stored| since(&stored.signed)).max()
+            }
+            // A tombstone must hide all shards. A shard must escape the tombstones and its base.
+            MergeKind::Counter => {
+                let author = write.value.is_some().then_some(&self.local_id);
+                let shards = self.index.visible_under(&key_path(namespace, key, author));
+                let deleted_at = Some(self.index.counter_deleted_at(namespace, key));
+                let deleted_at = deleted_at.filter(|at| !is_future(now, *at));
+                shards.filter_map(since).max().max(deleted_at)
+            }
+        };
+        latest.unwrap_or_default()
     }
 
     /// Signs an entry of this bot, inserts it and queues it for the neighbours, without checking
@@ -201,28 +269,32 @@ impl EntryStore {
         now: UnixMillis,
         write: &LocalWrite<'_>,
     ) -> SignedEntry {
+        self.sign_above(now, write, self.latest_rival(now, write))
+    }
+
+    /// Like [`sign_and_insert`](Self::sign_and_insert), but the entry's version exceeds `lower`
+    /// instead of those of its rivals.
+    pub(super) fn sign_above(
+        &mut self,
+        now: UnixMillis,
+        write: &LocalWrite<'_>,
+        lower: EntryVersion,
+    ) -> SignedEntry {
         let tree_key = self.own_tree_key(write);
         let old = self.signed_entry(&tree_key);
-        if let Some(old) = old
-            .as_ref()
-            .filter(|old| is_future(now, old.version()) && old.namespace() != Namespace::GC)
-        {
+        if let Some(old) = old.as_ref().filter(|old| is_future(now, old.version())) {
             self.defer_superseded(old);
         }
         self.supersede_deferred(&tree_key);
         let last = old.map_or(EntryVersion::default(), |old| old.version());
-        let floor = self.index.marker(&self.local_id).unwrap_or_default().floor;
         let version = next_version(
             now,
-            [
-                self.newest[0],
-                self.newest[1],
-                self.last_issued,
-                last,
-                floor,
-            ],
+            [self.newest[0], self.newest[1], self.last_issued],
+            [lower, last, self.index.floor(&self.local_id)],
         );
-        self.last_issued = version;
+        if is_adoptable(now, version) {
+            self.last_issued = version;
+        }
         let unsigned = UnsignedEntry {
             author: self.local_id,
             version,
@@ -247,7 +319,9 @@ impl EntryStore {
         if !self.policy.members.contains(&self.local_id) {
             return;
         }
-        self.newest[0] = self.newest[0].max(future.version());
+        if future.namespace() == Namespace::GC {
+            return self.supersede_marker(now, future);
+        }
         let current = self.signed_entry(&self.index.hasher.tree_key_of(future));
         // Without a current entry, write a tombstone or an empty shard with `since` 0. It hides
         // `future` but no other write.
@@ -255,6 +329,7 @@ impl EntryStore {
             || LocalWrite {
                 value: future
                     .counter_shard()
+                    .filter(|_| !future.is_tombstone())
                     .map(|shard| CounterShard { total: 0, ..shard }.to_value()),
                 expiry: None,
                 since: Some(EntryVersion(0)),
@@ -262,8 +337,10 @@ impl EntryStore {
             },
             LocalWrite::renewal,
         );
-        self.sign_and_insert(now, &write);
-        self.report_changes(ChangeCause::Repair);
+        if self.make_room(now, &write) {
+            self.sign_above(now, &write, future.version());
+            self.report_changes(ChangeCause::Repair);
+        }
     }
 
     /// Rewrites this bot's future-dated entries with current versions, after the local clock has
@@ -286,15 +363,17 @@ impl EntryStore {
             .max()
             .unwrap_or_default();
         let mut future: Vec<SignedEntry> = future.into_iter().cloned().collect();
-        // Remove the marker first, and keep each counter's base after the shards that it covers.
+        // Rewrite the marker first, and keep each counter's base after the shards that it covers.
         future.sort_by_key(|signed| {
-            let is_base = signed.counter_shard().is_some_and(|shard| shard.id == 0);
+            let is_base = signed.counter_shard().is_some_and(CounterShard::is_base);
             (signed.namespace() != Namespace::GC, signed.since(), is_base)
         });
         for signed in future {
             if signed.namespace() == Namespace::GC {
-                // No other bot has accepted a future marker (E-9.2), so it can simply be removed.
-                self.remove(&self.marker_key(&self.local_id), Removal::Discarded);
+                // A future floor would void the rewritten entries.
+                let floor = Some(self.index.floor(&self.local_id));
+                let floor = floor.filter(|floor| !is_future(now, *floor));
+                self.write_marker(now, floor.unwrap_or(EntryVersion::at(now)));
             } else {
                 self.sign_and_insert(now, &LocalWrite::renewal(&signed));
             }
@@ -343,11 +422,12 @@ impl EntryStore {
     /// Marks this bot's deferred entries under `tree_key` as overwritten, so that they never take
     /// effect.
     fn supersede_deferred(&mut self, tree_key: &TreeKey) {
-        let of_key = self.deferred.by_author_mut(&self.local_id);
-        let of_key = of_key
-            .filter(|(_, deferred)| self.index.hasher.tree_key_of(&deferred.signed) == *tree_key);
+        let own = self.deferred.by_author_mut(&self.local_id);
+        let of_key = own.filter(|(_, deferred)| {
+            !deferred.is_superseded && self.index.hasher.tree_key_of(&deferred.signed) == *tree_key
+        });
         let mut changed = Vec::new();
-        for (id, deferred) in of_key.filter(|(_, deferred)| !deferred.is_superseded) {
+        for (id, deferred) in of_key {
             deferred.is_superseded = true;
             changed.push((*id, deferred.clone()));
         }
@@ -371,12 +451,12 @@ impl EntryStore {
     }
 
     /// Returns the tree key of the entry that `write` creates or replaces.
-    fn own_tree_key(&self, write: &LocalWrite<'_>) -> TreeKey {
+    pub(super) fn own_tree_key(&self, write: &LocalWrite<'_>) -> TreeKey {
         let shard = match &write.value {
             Some(Value::Inline(bytes)) => CounterShard::decode_exact(bytes).ok(),
             _ => None,
         };
-        let shard = shard.map_or(0, |shard| shard.id);
+        let shard = shard.map_or(CounterShard::TOMBSTONE, |shard| shard.id);
         self.index
             .hasher
             .shard_key(write.namespace, &self.local_id, write.key, shard)
@@ -396,8 +476,12 @@ impl EntryStore {
         if !self.policy.members.contains(&self.local_id) {
             return Err(WriteError::NotAMember);
         }
-        let floor = self.index.marker(&self.local_id).unwrap_or_default().floor;
-        if is_future(now, floor) || self.has_future_write(now, namespace, key) {
+        let is_deleted_in_future = namespace.kind() == MergeKind::Counter
+            && is_future(now, self.index.counter_deleted_at(namespace, key));
+        if is_future(now, self.index.floor(&self.local_id))
+            || is_deleted_in_future
+            || self.has_future_write(now, namespace, key)
+        {
             return Err(WriteError::ClockBehind);
         }
         Ok(())

@@ -88,18 +88,18 @@ fn remove(policy: &mut DataPolicy, bot: usize, cutoff: Option<UnixMillis>) {
     policy.former_members.insert(id, cutoff);
 }
 
-/// Has bot 1 write 20 keys and bot 2 delete them, and waits for garbage collection.
+/// Has bot 1 write 20 keys, and delete them again.
 fn run_jobs(sim: &mut ReplicaSim, batch: u32) -> Result<(), WriteError> {
     let keys = || (0..20).map(|job| format!("job {batch}/{job}"));
     keys().try_for_each(|key| try_put(sim, 1, &key))?;
     sim.run_for(SECOND);
-    keys().try_for_each(|key| delete(sim, 2, &key))?;
-    sim.run_for(60 * SECOND);
+    keys().try_for_each(|key| delete(sim, 1, &key))?;
+    sim.run_for(SECOND);
     Ok(())
 }
 
 #[test]
-fn work_queue_passes_ten_times_the_quota_within_an_hour() {
+fn work_queue_passes_ten_times_the_quota_within_a_minute() {
     let mut sim = community_of(3, Quota::new(40, 1 << 20));
     sim.put_in(1, TOPICS, "fact", "old but needed".into());
     for batch in 0..20 {
@@ -113,36 +113,32 @@ fn work_queue_passes_ten_times_the_quota_within_an_hour() {
 }
 
 #[test]
-fn deleted_key_stays_deleted_when_member_returns_after_months_with_older_write() {
-    for is_busy in [false, true] {
-        let mut sim = community_of(4, Quota::new(40, 1 << 20));
-        sim.put_in(1, TOPICS, "key", "first".into());
-        sim.run_for(SECOND);
-        // Bot 3 writes while it has no link, and is then switched off.
-        sim.crash(3);
-        sim.start(3);
-        sim.put_in(3, TOPICS, "key", "stale".into());
-        sim.put_in(3, TOPICS, "other", "never deleted".into());
-        sim.run_for(SECOND);
-        sim.crash(3);
-        assert_eq!(delete(&mut sim, 2, "key"), Ok(()));
-        for days in [4, 40, 80, 200] {
-            skip_to_day(&mut sim, &[0, 1, 2], days);
+fn member_that_missed_renewals_never_sees_their_values_vanish() {
+    // The bot with fewer entries initiates, which in the second case is the author.
+    for (author, absent) in [(0, 1), (1, 0)] {
+        let mut sim = community_of(2, Quota::new(400, 1 << 20));
+        for key in 0..300 {
+            assert_eq!(try_put(&mut sim, author, &format!("fact {key}")), Ok(()));
         }
-        if is_busy {
-            // The deleting bot runs out of room rather than forget what bot 3 has not seen.
-            let result = (0..10).try_for_each(|batch| run_jobs(&mut sim, batch));
-            assert_eq!(result, Err(WriteError::GarbageLimitExceeded));
+        sim.run_for(10 * SECOND);
+        sim.crash(absent);
+        for key in (0..450).map(|key| format!("job {key}")) {
+            assert_eq!(try_put(&mut sim, author, &key), Ok(()));
+            assert_eq!(delete(&mut sim, author, &key), Ok(()));
         }
-        sim.start(3);
-        sim.link(0, 3);
-        sim.run_until_synced(&[0, 1, 2, 3], SYNC_TIMEOUT);
-        sim.run_for(120 * SECOND);
-        assert_eq!(run_jobs(&mut sim, 99), Ok(()));
-        for bot in 0..4 {
-            assert_eq!(read(&mut sim, bot, "key"), None, "bot {bot}");
-            assert_eq!(read(&mut sim, bot, "other"), value("never deleted"));
+        assert!(sim.replica(author).store().len() < 700, "it has collected");
+        sim.run_for(10 * SECOND);
+        sim.crash(author);
+        sim.start(author);
+        sim.bots[absent].events.clear();
+        sim.start(absent);
+        for key in (0..author * 390).map(|key| format!("own {key}")) {
+            assert_eq!(try_put(&mut sim, absent, &key), Ok(()));
         }
+        sim.link(0, 1);
+        sim.run_until_synced(&[0, 1], SYNC_TIMEOUT);
+        let is_loss = |event: &&DataEvent| matches!(event, DataEvent::Store(StoreEvent::Changed(change)) if change.value.is_none());
+        assert_eq!(sim.bots[absent].events.iter().filter(is_loss).count(), 0);
     }
 }
 

@@ -72,13 +72,17 @@ fn entry_dated_within_clock_skew_limit_is_accepted() {
     );
     let too_late = signed_at(2, UnixMillis(last.0 + 1), NOTES, "b", &some_inline("x"));
     assert_eq!(store.merge(T0, &too_late), MergeOutcome::Deferred);
-    let own = store
-        .write(T0, NOTES, "mine", inline("x"), None)
-        .expect("write is within the quota");
-    assert!(
-        own.version() > EntryVersion::at(last),
-        "a local write must be newer than every accepted entry"
-    );
+}
+
+#[test]
+fn fast_clock_of_another_member_advances_only_writes_to_its_keys() {
+    let mut store = store(1);
+    let ahead = signed_at(2, after(9 * MINUTE), TOPICS, "a", &some_inline("theirs"));
+    merge_at(&mut store, T0, &[ahead]);
+    let times =
+        ["b", "a", "c"].map(|key| put(&mut store, T0, TOPICS, key, "mine").version().time());
+    assert_eq!(times, [T0, after(9 * MINUTE), T0]);
+    assert_eq!(text(store.get(T0, TOPICS, None, "a")), Some("mine".into()));
 }
 
 #[test]

@@ -118,19 +118,21 @@ fn expiry_is_reported_once_and_does_not_reveal_older_value() {
 }
 
 #[test]
-fn increment_is_reported_with_new_total() {
+fn increment_and_deletion_are_reported_with_new_total() {
     let mut store = store(1);
     merge_at(
         &mut store,
         T0,
         &[signed_at(2, T0, KARMA, "key", &shard(7, 5))],
     );
-    assert!(store.increment(T0, KARMA, "key", 7, -2).is_ok());
+    assert!(store.increment(T0, KARMA, "key", -2).is_ok());
+    assert!(store.delete(T0, KARMA, "key").is_ok());
     let event = |total, author, cause| {
         StoreEvent::CounterChanged(CounterChange {
             namespace: KARMA,
             key: "key".into(),
             total,
+            is_deleted: total == 0,
             author: id(author),
             cause,
         })
@@ -139,7 +141,8 @@ fn increment_is_reported_with_new_total() {
         events(&mut store),
         [
             event(5, 2, ChangeCause::RemoteWrite),
-            event(3, 1, ChangeCause::LocalWrite)
+            event(3, 1, ChangeCause::LocalWrite),
+            event(0, 1, ChangeCause::LocalWrite)
         ]
     );
 }

@@ -1,11 +1,14 @@
 //! Tests of garbage collection with GC floors, the versions up to which an author declares its
-//! entries void (E-8 to E-10, E-12).
+//! entries void (E-8 to E-10).
+
+use alloc::format;
 
 use super::*;
+use crate::protocol::data::store::gc::STEP_ENTRIES;
 
 #[test]
 fn gc_bounds_tombstones_and_keeps_live_values() {
-    let [mut author, mut other] = [1, 2].map(store);
+    let [mut author, mut other] = [1, 2].map(synchronised_store);
     let (mut max_len, mut first) = (0, None);
     for day in 0..365 {
         let now = after(day * DAY);
@@ -13,17 +16,11 @@ fn gc_bounds_tombstones_and_keeps_live_values() {
             if key >= 90 {
                 // Delete the oldest keys, so that 90 remain.
                 author
-                    .delete(now, NOTES, &alloc::format!("{}", key - 90 + 20))
+                    .delete(now, NOTES, &format!("{}", key - 90 + 20))
                     .expect("key exists");
             }
             author
-                .write(
-                    now,
-                    NOTES,
-                    &alloc::format!("{}", key + 20),
-                    inline("x"),
-                    None,
-                )
+                .write(now, NOTES, &format!("{}", key + 20), inline("x"), None)
                 .expect("write is within the quota");
         }
         if day == 0 {
@@ -31,7 +28,7 @@ fn gc_bounds_tombstones_and_keeps_live_values() {
                 .write(now, NOTES, "first", inline("x"), None)
                 .expect("write is within the quota");
         }
-        collect(&mut author, now);
+        run_for_days(&mut author, 1, now);
         for signed in announced(&mut author) {
             first = first.or(Some(signed.clone()));
             let _ = other.merge(now, &signed);
@@ -58,157 +55,241 @@ fn gc_bounds_tombstones_and_keeps_live_values() {
     assert_consistent(&other);
 }
 
-/// Returns the store of bot 1 in a community with bot 2. Bot 1 has deleted the keys `0` to `6`,
-/// which puts it under pressure.
-fn store_under_pressure() -> EntryStore {
-    let mut store = store_with(1, Arc::new(InsecureCrypto), &[1, 2]);
-    set_quota(&mut store, SMALL_QUOTA);
-    for key in ["0", "1", "2", "3", "4", "5", "6"] {
-        put(&mut store, T0, TOPICS, key, "x");
-        store.delete(T0, TOPICS, key).expect("key exists");
-    }
-    store
-}
-
-fn acknowledgement(at: UnixMillis, version: EntryVersion) -> SignedEntry {
-    signed_at(
-        2,
-        at,
-        Namespace::GC,
-        MARKER_KEY,
-        &marker_value(EntryVersion(0), version),
-    )
-}
-
 fn own_entries(store: &EntryStore) -> u64 {
     store.index.total_usage(&id(1)).entries
 }
 
-#[test]
-fn tombstone_of_shared_key_is_kept_until_all_members_acknowledge_it() {
-    let mut store = store_under_pressure();
-    assert!(store.take_confirmation_request());
-    let now = after(400 * DAY);
-    collect(&mut store, now);
-    assert_eq!(own_entries(&store), 7);
-    let (acknowledged, confirmed) = (store.newest(), store.newest());
-    merge_at(&mut store, now, &[acknowledgement(now, acknowledged)]);
-    store.collect_garbage(now, confirmed);
-    assert_eq!(
-        own_entries(&store),
-        7,
-        "the confirmed root must cover the acknowledgement"
-    );
-    collect(&mut store, now);
-    assert_eq!(
-        own_entries(&store),
-        5,
-        "only as much is collected as relieves the pressure"
-    );
-}
-
-#[test]
-fn garbage_collection_keeps_tombstone_that_hides_another_authors_value() {
-    let mut store = store_under_pressure();
-    let old = signed_at(2, UnixMillis(T0.0 - 1), TOPICS, "0", &some_inline("old"));
-    let marker = acknowledgement(after(1), store.newest());
-    merge_at(&mut store, T0, &[old, marker]);
-    for _ in 0..2 {
-        collect(&mut store, after(DAY));
+/// Writes and deletes one key for each of `numbers`, which leaves a spare tombstone.
+fn add_tombstones(store: &mut EntryStore, now: UnixMillis, numbers: core::ops::Range<usize>) {
+    for key in numbers.map(|number| format!("temporary {number}")) {
+        put(store, now, TOPICS, &key, "x");
+        store.delete(now, TOPICS, &key).expect("key exists");
     }
-    assert_eq!(
-        (
-            own_entries(&store),
-            store.get(after(DAY), TOPICS, None, "0")
-        ),
-        (5, None)
-    );
 }
 
-#[test]
-fn member_acknowledges_only_while_another_is_under_pressure() {
-    let mut entries = announced(&mut store_under_pressure());
-    let mut other = store_with(2, Arc::new(InsecureCrypto), &[1, 2]);
-    set_quota(&mut other, SMALL_QUOTA);
-    let last = entries.split_off(12);
-    merge_at(&mut other, T0, &entries);
-    collect(&mut other, T0);
-    assert_eq!(announced(&mut other), []);
-    merge_at(&mut other, T0, &last);
-    collect(&mut other, T0);
-    assert_eq!(
-        other.index.marker(&id(2)).map(|marker| marker.acknowledged),
-        Some(last[1].version())
-    );
+/// Returns a store with a quota of 16 that has 12 old values, and 16 spare tombstones.
+fn full_store() -> EntryStore {
+    let mut store = synchronised_store(1);
+    set_quota(&mut store, Quota::new(16, 1 << 20));
+    for key in 0..12 {
+        put(&mut store, T0, TOPICS, &format!("{key}"), "x");
+    }
+    add_tombstones(&mut store, T0, 0..16);
+    store
+}
+
+fn count_values(store: &EntryStore, now: UnixMillis) -> usize {
+    store.scan(now, TOPICS, "", None).count()
 }
 
 #[test]
 fn hidden_value_is_kept_for_retention_period_even_if_tombstone_is_backdated() {
-    let mut store = store(1);
+    let mut store = synchronised_store(1);
     put(&mut store, T0, TOPICS, "a", "precious");
-    merge_at(
-        &mut store,
-        after(100 * DAY),
-        &[signed_at(4, after(1), TOPICS, "a", &None)],
-    );
-    for (day, kept) in [(129, 1), (130, 0)] {
-        collect(&mut store, after(day * DAY));
-        assert_eq!(own_entries(&store), kept, "day {day}");
-    }
-}
-
-#[test]
-fn floor_is_raised_only_after_renewals_are_confirmed() {
-    let mut store = store(1);
-    put(&mut store, T0, NOTES, "needed", "x");
-    for key in (0..50).map(|key| alloc::format!("{key}")) {
-        put(&mut store, T0, NOTES, &key, "x");
-        store.delete(T0, NOTES, &key).expect("key exists");
-    }
-    let (now, confirmed) = (after(31 * DAY), store.newest());
-    for _ in 0..2 {
-        store.collect_garbage(now, confirmed);
-        assert_eq!(own_entries(&store), 51);
-        assert!(store.take_confirmation_request());
-    }
-    collect(&mut store, now);
-    assert_eq!(
-        (own_entries(&store), store.take_confirmation_request()),
-        (1, false)
-    );
-}
-
-#[test]
-fn long_expired_value_becomes_tombstone_that_hides_older_write() {
-    let mut store = store(1);
-    assert!(
-        store
-            .write(T0, TOPICS, "a", inline("x"), Some(after(1)))
-            .is_ok()
-    );
-    let now = after(31 * DAY);
-    collect(&mut store, now);
-    assert!(matches!(&stored_entries(&store)[..], [signed] if signed.is_tombstone()));
+    let now = after(100 * DAY);
+    run_for_days(&mut store, 100, now);
     merge_at(
         &mut store,
         now,
-        &[signed_at(
-            2,
-            UnixMillis(T0.0 - 1),
-            TOPICS,
-            "a",
-            &some_inline("older"),
-        )],
+        &[signed_at(4, after(1), TOPICS, "a", &None)],
     );
-    assert_eq!(store.get(now, TOPICS, None, "a"), None);
+    // Only the running time counts, whatever the wall clock shows.
+    for (days, kept) in [(29, 1), (1, 0)] {
+        run_for_days(&mut store, days, after(1_000 * DAY));
+        assert_eq!(own_entries(&store), kept);
+    }
+}
+
+#[test]
+fn retention_period_starts_again_after_an_interruption() {
+    let mut store = synchronised_store(1);
+    put(&mut store, T0, TOPICS, "a", "precious");
+    for (ms, value) in [(1, None), (2, some_inline("copy")), (3, None)] {
+        merge_at(
+            &mut store,
+            T0,
+            &[signed_at(4, after(ms), TOPICS, "a", &value)],
+        );
+        run_for_days(&mut store, if value.is_some() { 100 } else { 20 }, T0);
+        assert_eq!(own_entries(&store), 1);
+    }
+}
+
+#[test]
+fn bot_that_has_not_been_synchronised_collects_only_when_its_tree_is_full() {
+    let mut store = store(1);
+    set_quota(&mut store, SMALL_QUOTA);
+    add_tombstones(&mut store, T0, 0..8);
+    run_for_days(&mut store, 100, T0);
+    assert_eq!(own_entries(&store), 8);
+    add_tombstones(&mut store, T0, 8..9);
+    assert_eq!(own_entries(&store), 6 + 1);
+}
+
+#[test]
+fn full_tree_drops_the_entries_that_have_been_spare_for_longest() {
+    let mut store = full_store();
+    let vandalism = (0..12).map(|key| signed_at(4, after(1), TOPICS, &format!("{key}"), &None));
+    merge_at(&mut store, T0, &Vec::from_iter(vandalism));
+    drain(&mut store);
+    add_tombstones(&mut store, after(2), 16..17);
+    assert_eq!(own_entries(&store), 24 + 1);
+    let namespaces = Vec::from_iter(announced(&mut store).iter().map(SignedEntry::namespace));
+    let expected = [&[TOPICS; 12][..], &[Namespace::GC, TOPICS, TOPICS]].concat();
+    assert_eq!(namespaces, expected, "renewals precede the marker");
+
+    add_tombstones(&mut store, after(2), 17..23);
+    store.set_policy(after(2), policy_without_4(Some(UnixMillis(0))));
+    assert_eq!(count_values(&store, after(2)), 12);
+    assert_consistent(&store);
+}
+
+#[test]
+fn full_tree_keeps_tombstone_that_hides_another_authors_value() {
+    let mut store = synchronised_store(1);
+    set_quota(&mut store, SMALL_QUOTA);
+    merge_at(
+        &mut store,
+        T0,
+        &[signed_at(2, T0, TOPICS, "a", &some_inline("x"))],
+    );
+    store.delete(T0, TOPICS, "a").expect("key exists");
+    add_tombstones(&mut store, T0, 0..50);
+    run_for_days(&mut store, 100, T0);
+    assert_eq!(count_values(&store, T0), 0);
+}
+
+#[test]
+fn large_value_makes_room_in_bytes() {
+    let mut store = store(1);
+    set_quota(&mut store, Quota::new(1_000, 10_000));
+    add_tombstones(&mut store, T0, 0..100);
+    for now in [T0, after(1), after(2)] {
+        let value = Value::from_bytes(&[7; 9_000]).expect("value is not too long");
+        let expiry = Some(UnixMillis(now.0 + 1));
+        assert!(
+            store
+                .write(now, TOPICS, &format!("{now:?}"), value, expiry)
+                .is_ok()
+        );
+        assert!(store.index.total_usage(&id(1)).bytes <= 20_000);
+        assert_eq!(count_values(&store, now), 1);
+    }
+}
+
+#[test]
+fn lowering_the_quota_evicts_and_collects_nothing() {
+    let mut store = full_store();
+    let policy = DataPolicy {
+        quota: Quota::new(1, 1),
+        highest_quota: Some(store.policy.quota),
+        ..store.policy.clone()
+    };
+    store.set_policy(T0, policy);
+    store.delete(T0, TOPICS, "0").expect("key exists");
+    assert_eq!((own_entries(&store), count_values(&store, T0)), (28, 11));
+}
+
+#[test]
+fn large_collection_proceeds_in_steps_that_change_no_value() {
+    let [mut author, mut other] = [1, 2].map(synchronised_store);
+    let count = STEP_ENTRIES + 100;
+    for key in 0..count {
+        put(&mut author, T0, TOPICS, &format!("{key}"), "x");
+    }
+    add_tombstones(&mut author, T0, 0..count);
+    merge_at(&mut other, T0, &announced(&mut author));
+    author.add_running_time(Duration::from_millis(30 * DAY));
+    for step_len in [STEP_ENTRIES + 1, 100 + 1, 1] {
+        author.handle_timeout(T0);
+        let step = announced(&mut author);
+        assert_eq!(step.len(), step_len);
+        let (marker, renewals) = step.split_last().expect("a step ends with a marker");
+        assert_eq!(other.is_early_marker(T0, marker), !renewals.is_empty());
+        merge_at(&mut other, T0, renewals);
+        assert!(!other.is_early_marker(T0, marker));
+        merge_at(&mut other, T0, core::slice::from_ref(marker));
+        assert_eq!(count_values(&other, T0), count);
+        author.add_running_time(author.next_collection_step().unwrap_or_default());
+    }
+    assert_eq!((other.len(), other.root()), (count + 1, author.root()));
+}
+
+#[test]
+fn deleted_value_is_dropped_after_two_retention_periods_whatever_that_costs() {
+    let mut store = synchronised_store(1);
+    for key in 0..10 {
+        put(&mut store, T0, TOPICS, &format!("{key}"), "x");
+    }
+    merge_at(
+        &mut store,
+        T0,
+        &[signed_at(2, after(1), TOPICS, "9", &None)],
+    );
+    for (days, kept) in [(59, 10), (1, 9)] {
+        run_for_days(&mut store, days, T0);
+        assert_eq!(own_entries(&store), kept);
+    }
+}
+
+#[test]
+fn values_that_look_expired_survive_a_collection_with_fast_clock() {
+    let mut store = full_store();
+    for key in (0..12).map(|key| format!("{key}")) {
+        assert!(
+            store
+                .write(T0, TOPICS, &key, inline("x"), Some(after(DAY)))
+                .is_ok()
+        );
+    }
+    add_tombstones(&mut store, after(365 * DAY), 16..23);
+    run_for_days(&mut store, 29, after(394 * DAY));
+    store.handle_timeout(after(1));
+    assert_eq!(count_values(&store, after(1)), 12);
+    assert_consistent(&store);
+}
+
+#[test]
+fn collection_with_fast_clock_is_harmless_even_when_its_marker_becomes_due() {
+    let (mut author, mut other) = (full_store(), store(2));
+    merge_at(&mut other, T0, &announced(&mut author));
+    // Enough is written for the floor to lie in the future.
+    let next_year = after(365 * DAY);
+    add_tombstones(&mut author, next_year, 16..40);
+    let future = announced(&mut author);
+    let marker = future
+        .iter()
+        .rfind(|signed| signed.namespace() == Namespace::GC);
+    let marker = marker.expect("the tree was full");
+    assert!(Marker::of(marker).is_some_and(|marker| marker.floor.time() == next_year));
+
+    author.handle_timeout(after(1));
+    put(&mut author, after(1), TOPICS, "later", "x");
+    merge_at(&mut other, after(1), &announced(&mut author));
+    assert_eq!(
+        (count_values(&other, after(1)), other.root()),
+        (13, author.root())
+    );
+
+    // A member has kept the marker, and replays it.
+    merge_at(&mut other, next_year, core::slice::from_ref(marker));
+    author.handle_timeout(next_year);
+    assert_eq!(author.merge(next_year, marker), MergeOutcome::Superseded);
+    for signed in stored_entries(&author) {
+        let _ = other.merge(next_year, &signed);
+    }
+    assert_eq!(
+        (count_values(&other, next_year), other.root()),
+        (13, author.root())
+    );
 }
 
 #[test]
 fn write_dated_before_garbage_collection_cutoff_fails_with_clock_error() {
-    let mut store = store(1);
+    let mut store = synchronised_store(1);
     put(&mut store, T0, NOTES, "a", "x");
     store.delete(T0, NOTES, "a").expect("key exists");
-    collect(&mut store, after(31 * DAY));
+    run_for_days(&mut store, 31, after(31 * DAY));
     assert_eq!(
         store.write(UnixMillis(T0.0 - DAY), NOTES, "a", inline("x"), None),
         Err(WriteError::ClockBehind)

@@ -1,7 +1,5 @@
 //! Tests of the history of overwritten values, and of removals with a cutoff (E-3, E-11).
 
-use core::time::Duration;
-
 use super::*;
 use crate::protocol::data::store::history::{MAX_VERSIONS, MAX_VERSIONS_BYTES, MIN_AUTHOR_LIMIT};
 

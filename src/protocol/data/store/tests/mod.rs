@@ -1,6 +1,5 @@
 //! Tests of the entry store, and their shared fixtures.
 
-mod churn;
 mod clocks;
 mod counters;
 mod encoding;
@@ -18,6 +17,7 @@ mod vectors;
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
+use core::time::Duration;
 
 use bytes::Bytes;
 
@@ -85,9 +85,22 @@ pub(super) fn store_with(seed: u8, crypto: Arc<dyn CryptoProvider>, members: &[u
     store
 }
 
-/// Collects garbage as if a majority had just confirmed the store's root.
-pub(super) fn collect(store: &mut EntryStore, now: UnixMillis) {
-    store.collect_garbage(now, store.newest());
+/// Lets the store run for `days` until the wall clock shows `now`, and completes the garbage
+/// collection that is then due.
+pub(super) fn run_for_days(store: &mut EntryStore, days: u64, now: UnixMillis) {
+    store.add_running_time(Duration::from_millis(days * DAY));
+    store.handle_timeout(now);
+    while let Some(delay) = store.next_collection_step() {
+        store.add_running_time(delay);
+        store.handle_timeout(now);
+    }
+}
+
+/// Returns the store of bot `seed`, which has been synchronised and so collects garbage.
+pub(super) fn synchronised_store(seed: u8) -> EntryStore {
+    let mut store = store(seed);
+    store.set_synchronised();
+    store
 }
 
 /// Merges entries that the store must accept.
@@ -178,24 +191,11 @@ pub(super) fn forged(signed: &SignedEntry) -> SignedEntry {
 /// Signs a garbage collection marker with which the test bot `seed` voids its entries up to
 /// `floor`.
 pub(super) fn floor_at(seed: u8, at: UnixMillis, floor: EntryVersion) -> SignedEntry {
-    signed_at(
-        seed,
-        at,
-        Namespace::GC,
-        MARKER_KEY,
-        &marker_value(floor, EntryVersion(0)),
-    )
+    signed_at(seed, at, Namespace::GC, MARKER_KEY, &marker_value(floor))
 }
 
-pub(super) fn marker_value(floor: EntryVersion, acknowledged: EntryVersion) -> Option<Value> {
-    Some(
-        Marker {
-            floor,
-            acknowledged,
-            ..Marker::default()
-        }
-        .to_value(),
-    )
+pub(super) fn marker_value(floor: EntryVersion) -> Option<Value> {
+    Some(Marker { floor }.to_value())
 }
 
 pub(super) fn shard(id: u64, total: i64) -> Option<Value> {
@@ -258,14 +258,21 @@ pub(super) fn assert_consistent(store: &EntryStore) {
         "every change must have been reported"
     );
     for author in store.index.authors() {
-        let (mut total, mut visible) = (QuotaUsage::default(), QuotaUsage::default());
+        let mut total = QuotaUsage::default();
         for signed in store.index.by_author(&author) {
             let (namespace, key) = (signed.namespace(), signed.key());
             let is_visible = if namespace == KARMA {
                 let base = store
                     .index
                     .find(&store.index.hasher.tree_key(namespace, &author, key));
-                base.is_none_or(|base| base == signed || base.since() < signed.since())
+                let is_deleted = store.index.iter().any(|other| {
+                    (other.namespace(), other.key()) == (namespace, key)
+                        && other.is_tombstone()
+                        && other.since() > signed.since()
+                });
+                !signed.is_tombstone()
+                    && !is_deleted
+                    && base.is_none_or(|base| base == signed || base.since() < signed.since())
             } else {
                 let reader = (namespace != TOPICS).then_some(&author);
                 let resolved = store.get(store.index.clock(), namespace, reader, key);
@@ -273,23 +280,21 @@ pub(super) fn assert_consistent(store: &EntryStore) {
                     resolved.source == ValueSource::Member(author, signed.since())
                 })
             };
-            assert_eq!(store.index.is_visible(signed), is_visible, "{signed:?}");
+            assert_eq!(!store.index.is_hidden(signed), is_visible, "{signed:?}");
             total = total + QuotaUsage::of(signed);
-            visible = visible
-                + if is_visible {
-                    QuotaUsage::of(signed)
-                } else {
-                    QuotaUsage::default()
-                };
+            if author == store.local_id {
+                let note = store.notes.get(&store.index.hasher.tree_key_of(signed));
+                let is_spare = note.is_some_and(|note| note.spare_rank.is_some());
+                assert!(
+                    signed.is_deleted_at(store.index.clock()) || is_spare != is_visible,
+                    "a value must count exactly if it is effective: {signed:?}"
+                );
+            }
         }
-        assert_eq!(
-            (
-                store.index.total_usage(&author),
-                store.index.visible_usage(&author)
-            ),
-            (total, visible)
-        );
+        assert_eq!(store.index.total_usage(&author), total);
     }
+    let mut noted = store.notes.iter();
+    assert!(noted.all(|(tree_key, _)| store.index.find(tree_key).is_some()));
 }
 
 pub(super) fn text(resolved: Option<ResolvedValue>) -> Option<String> {

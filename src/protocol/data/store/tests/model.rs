@@ -23,7 +23,7 @@ pub(super) fn expected_tree(seen: &[SignedEntry], policy: &DataPolicy) -> Vec<Tr
         .values()
         .filter(|signed| signed.namespace() == Namespace::GC);
     let floors: BTreeMap<BotId, EntryVersion> = markers
-        .filter_map(|signed| Some((signed.author(), Marker::decode(signed)?.floor)))
+        .filter_map(|signed| Some((signed.author(), Marker::of(signed)?.floor)))
         .collect();
     newest.retain(|_, signed| floors.get(&signed.author()) < Some(&signed.version()));
     // E-4.2: keep an entry if its author has fewer newer ones than the limit.
@@ -89,7 +89,7 @@ pub(super) fn any_entry() -> impl Strategy<Value = SignedEntry> {
     )
         .prop_map(|(author, version, age, expiry, namespace, key, value)| {
             let (key, value) = match namespace {
-                KARMA => (key % 2, shard(u64::from(key / 4), key.into())),
+                KARMA => (key % 2, value.and(shard(u64::from(key / 4), key.into()))),
                 _ => (key, value),
             };
             let expiry = expiry.filter(|_| value.is_some() && namespace != KARMA);

@@ -71,12 +71,58 @@ fn local_writes_respect_quota_over_all_namespaces() {
         assert_eq!(write(&mut store, NOTES, key, 50), Ok(()));
     }
     store.delete(T0, NOTES, "e").expect("key exists");
+    assert_eq!(write(&mut store, NOTES, "i", 1), Ok(()));
     assert_eq!(
-        write(&mut store, NOTES, "i", 1),
-        Err(WriteError::GarbageLimitExceeded)
+        Vec::from_iter(store.scan_keys(NOTES, "", None)),
+        ["f", "g", "h", "i"]
     );
-    assert_eq!(write(&mut store, NOTES, "a", 1), Ok(()));
-    assert_eq!(store.len(), 8);
+    assert_consistent(&store);
+}
+
+#[test]
+fn deletion_counts_until_the_value_that_it_hides_is_dropped() {
+    let mut store = store(1);
+    set_quota(&mut store, Quota::new(1, 1 << 20));
+    let values = ["a", "b"].map(|key| signed_at(2, T0, TOPICS, key, &some_inline("x")));
+    merge_at(&mut store, T0, &values);
+    let tombstone = store.delete(T0, TOPICS, "a").expect("key exists");
+    assert_eq!(
+        Vec::from_iter(store.held_usage()),
+        [(id(2), QuotaUsage::of(&tombstone))]
+    );
+    assert_eq!(
+        store.delete(T0, TOPICS, "b"),
+        Err(WriteError::EntryQuotaExceeded(1))
+    );
+    merge_at(
+        &mut store,
+        T0,
+        &[floor_at(2, after(1), values[0].version())],
+    );
+    assert_eq!(store.counted_usage(), QuotaUsage::default());
+    // A late or backdated value is hidden too, but must not use this bot's quota.
+    let late = signed_at(3, T0, TOPICS, "a", &some_inline("late"));
+    merge_at(&mut store, T0, &[late]);
+    assert_eq!(store.counted_usage(), QuotaUsage::default());
+    assert_eq!(store.get(T0, TOPICS, None, "a"), None);
+}
+
+#[test]
+fn expired_value_counts_while_it_hides_the_value_that_it_overwrote() {
+    let mut store = store(1);
+    let old = signed_at(2, T0, TOPICS, "a", &some_inline("old"));
+    merge_at(&mut store, T0, &[old]);
+    for key in ["a", "b"] {
+        let result = store.write(T0, TOPICS, key, inline("x"), Some(after(1)));
+        assert!(result.is_ok());
+    }
+    store.handle_timeout(after(1));
+    let held = store.held_usage();
+    let held = Vec::from_iter(held.map(|(member, usage)| (member, usage.entries)));
+    assert_eq!(
+        (store.counted_usage().entries, held),
+        (1, [(id(2), 1)].into())
+    );
 }
 
 #[test]

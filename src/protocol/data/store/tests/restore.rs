@@ -7,6 +7,7 @@ use proptest::prelude::*;
 
 use super::model::any_entry;
 use super::*;
+use crate::protocol::data::store::notes::NOTE_PREFIX;
 
 type StoreDisk = BTreeMap<Bytes, Bytes>;
 
@@ -46,11 +47,12 @@ fn restored(
     let crypto = Arc::new(InsecureCrypto);
     let (mut store, corrupted) =
         EntryStore::restore(crypto, identity(seed), community(), T0, items);
-    assert_eq!(
-        drain(&mut store),
-        [],
-        "restoring a consistent store must not write"
-    );
+    // A crash can come between an entry and the note on it.
+    let mut actions = drain(&mut store);
+    actions.retain(|action| {
+        !matches!(action, StoreAction::Persist { key, .. } if key.starts_with(NOTE_PREFIX.as_bytes()))
+    });
+    assert_eq!(actions, [], "restoring a consistent store must not write");
     store.set_policy(T0, policy(&[1, 2, 3, 4]));
     (store, corrupted)
 }
@@ -189,6 +191,26 @@ fn crash_at_any_point_of_voiding_ends_in_same_state_after_restart() {
             assert_eq!(reloaded.root(), root);
             assert_consistent(&reloaded);
         }
+    }
+}
+
+#[test]
+fn notes_and_running_time_survive_restarts() {
+    let (mut store, mut disk) = (store(1), StoreDisk::new());
+    put(&mut store, T0, TOPICS, "mine", "x");
+    let theirs = [
+        signed_at(2, after(1), TOPICS, "mine", &None),
+        signed_at(2, after(1), TOPICS, "theirs", &some_inline("x")),
+    ];
+    merge_at(&mut store, T0, &theirs);
+    store.delete(T0, TOPICS, "theirs").expect("key exists");
+    for own_entries in [2, 2, 1] {
+        store.set_synchronised();
+        run_for_days(&mut store, 10, T0);
+        assert_eq!(store.index.total_usage(&id(1)).entries, own_entries);
+        apply_actions(&mut disk, drain(&mut store));
+        (store, _) = restored(1, disk.clone());
+        assert_eq!(store.counted_usage().entries, 1, "the tombstone counts");
     }
 }
 

@@ -311,7 +311,7 @@ fn threshold() -> Scenario {
 fn versions() -> Scenario {
     let ahead = 10 * MINUTE;
     let next = |version: EntryVersion| EntryVersion(version.0 + 1);
-    let last = EntryVersion(EntryVersion::at(at(ahead)).0 + 7);
+    let last = EntryVersion(EntryVersion::at(at(ahead / 2)).0 + 7);
     scenario("versions")
         .write(0, next(EntryVersion::at(at(0))))
         .write(0, EntryVersion(EntryVersion::at(at(0)).0 + 2))
@@ -329,9 +329,11 @@ fn versions() -> Scenario {
         .write(0, next(last))
         .wait(0)
         .wait(1)
-        .write(1, next(EntryVersion::at(at(ahead + 1))))
+        // The entry that has become due is too far ahead for the clock to follow it yet.
+        .write(1, next(next(last)))
+        .write(ahead / 2 + 1, next(EntryVersion::at(at(ahead + 1))))
         .merge(
-            1,
+            ahead,
             &sign(
                 2,
                 EntryVersion(1 << 63),
@@ -342,7 +344,7 @@ fn versions() -> Scenario {
             "rejected",
         )
         .merge(
-            1,
+            ahead,
             &sign(
                 2,
                 EntryVersion((1 << 63) - 1),
@@ -379,8 +381,8 @@ fn deleted() -> Scenario {
 fn floors() -> Scenario {
     let (marker, none) = ((Namespace::GC, MARKER_KEY), EntryVersion(0));
     let version = |ms| EntryVersion::at(at(ms));
-    let floor = |ms, floor| entry(2, ms, marker, &marker_value(floor, none));
-    let valid = marker_value(version(0), none);
+    let floor = |ms, floor| entry(2, ms, marker, &marker_value(floor));
+    let valid = marker_value(version(0));
     let a = entry(2, 0, (NOTES, "a"), &some_inline("a"));
     let b = entry(2, 1, (NOTES, "b"), &some_inline("b"));
     let renewed = sign_renewed(
@@ -404,14 +406,9 @@ fn floors() -> Scenario {
             &entry(3, 0, (NOTES, "a"), &some_inline("three")),
             "accepted",
         )
-        // Invalid markers: a floor or an acknowledgement that is not older than the marker, another
-        // key, a short value, a tombstone, an expiry, a renewal, and a date in the future.
+        // Invalid markers: a floor that is not older than the marker, another key, a long value,
+        // a tombstone, an expiry, a renewal, and a date in the future.
         .merge(9, &floor(9, version(9)), "rejected")
-        .merge(
-            9,
-            &entry(2, 9, marker, &marker_value(none, version(9))),
-            "rejected",
-        )
         .merge(
             9,
             &entry(2, 9, (Namespace::GC, "other"), &valid),
@@ -477,6 +474,25 @@ fn counters() -> Scenario {
         .count(9, key, 13)
 }
 
+/// Returns the test scenario for the deletion of a counter (E-13.2).
+fn deleted_counters() -> Scenario {
+    let key = (KARMA, "a");
+    scenario("deleted counters")
+        .merge(9, &entry(2, 0, key, &shard(0, 1)), "accepted")
+        .merge(9, &entry(3, 1, key, &shard(7, 10)), "accepted")
+        .merge(9, &entry(4, 2, key, &shard(7, 100)), "accepted")
+        // A tombstone hides the shards with a smaller `since`, also those of its author.
+        .merge(9, &entry(2, 2, key, &None), "accepted")
+        .count(9, key, 100)
+        // A bot that has not seen the tombstone keeps the whole total of its shard.
+        .merge(9, &entry(3, 3, key, &shard(7, 11)), "accepted")
+        .count(9, key, 111)
+        .merge(9, &entry(4, 4, key, &None), "accepted")
+        .count(9, key, 0)
+        .merge(9, &entry(2, 5, key, &shard(8, 2)), "accepted")
+        .count(9, key, 2)
+}
+
 pub(super) fn scenarios() -> Vec<Json> {
     [
         per_author(),
@@ -488,6 +504,7 @@ pub(super) fn scenarios() -> Vec<Json> {
         deleted(),
         floors(),
         counters(),
+        deleted_counters(),
     ]
     .map(Scenario::into_json)
     .into()

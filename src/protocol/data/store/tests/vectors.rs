@@ -91,13 +91,17 @@ fn entries() -> Vec<(&'static str, SignedEntry)> {
             sign(1, version, None, (KARMA, "key"), &shard(7, -2)),
         ),
         (
+            "counter tombstone",
+            sign(1, version, None, (KARMA, "key"), &None),
+        ),
+        (
             "GC marker",
             sign(
                 1,
                 version,
                 None,
                 (Namespace::GC, MARKER_KEY),
-                &marker_value(EntryVersion(1), EntryVersion(2)),
+                &marker_value(EntryVersion(1)),
             ),
         ),
         (
@@ -235,7 +239,10 @@ fn invalid_entries() -> Vec<Json> {
             "counter with expiry",
             with(&of("counter"), 49, &1_u64.to_be_bytes()),
         ),
-        ("counter tombstone", with(&deleted, 57, &[2])),
+        (
+            "counter shard with the id of the tombstone",
+            with(&of("counter"), 70, &[0xff; 8]),
+        ),
         (
             "reserved namespace with another merge kind",
             with(&of("GC marker"), 57, &[0]),
@@ -310,7 +317,7 @@ fn unions() -> Vec<Json> {
         at(8),
         None,
         (Namespace::GC, MARKER_KEY),
-        &marker_value(at(6), EntryVersion(0)),
+        &marker_value(at(6)),
     );
     // Tombstones count towards the limit, and each author has one limit for all namespaces.
     let tombstones = keys
