@@ -24,10 +24,24 @@ request_types! {
 
     /// Replaces the fixed member list of this bot. The list is stored, but not replicated.
     ///
-    /// Removing a member voids all of its entries in the shared data.
+    /// The request fails, and changes nothing, if the shared data has entries of a bot that is in
+    /// neither list.
+    #[derive(Default)]
     pub struct SetMembers {
         /// All members.
         pub members: Vec<NamedBot>,
+        /// The bots that were members. All members must have the same list.
+        #[cfg_attr(feature = "serde", serde(default))]
+        pub former_members: Vec<FormerBot>,
+    }
+
+    /// A bot that has been taken off a fixed member list, and whose entries stay in the shared data.
+    #[derive(Copy)]
+    pub struct FormerBot {
+        /// The bot's public key.
+        pub id: BotId,
+        /// Its writes after this time are void, and all of them if it is 0. By default none are.
+        pub cutoff_at: Option<UnixMillis>,
     }
 
     /// Reports whether the community can decide anything now, and what to do if it cannot.

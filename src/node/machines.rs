@@ -9,6 +9,7 @@ use alloc::sync::Arc;
 
 use super::Options;
 use super::open::StartContext;
+use super::settings::Settings;
 use crate::identity::BotId;
 use crate::ids::LinkId;
 use crate::protocol::broadcast::{AuthorLimits, Broadcast};
@@ -82,7 +83,7 @@ impl Machines {
             heads,
             commands: restore_commands(options, start),
             claims: Box::new(Claims::new(start.identity.id(), start.now)),
-            data: restore_replica(options, start),
+            data: restore_replica(start),
             local_id: start.identity.id(),
             members: Arc::default(),
             is_presence_stale: false,
@@ -171,14 +172,14 @@ impl Machines {
     }
 
     /// Passes the adopted member list to every state machine.
-    pub(super) fn propagate_members(&mut self, now: Now) {
+    pub(super) fn propagate_members(&mut self, now: Now, settings: &Settings) {
         let members = || self.members.iter().copied();
         let (epoch, policy) = match self.ledger() {
             Some(ledger) => (epoch_of(ledger.tip()), Some(data_policy(ledger.state()))),
             // An applicant keeps its stored entries until it has fetched the ledger.
             None if self.is_voted() => (Epoch::default(), None),
             None => {
-                let policy = DataPolicy::fixed(members(), self.data.policy().quota);
+                let policy = settings.fixed_policy();
                 (Epoch::of_list(self.members()), Some(policy))
             }
         };
@@ -365,10 +366,10 @@ fn restore_commands(options: &Options, start: &mut StartContext<'_>) -> Box<Comm
     Box::new(commands)
 }
 
-fn restore_replica(options: &Options, start: &mut StartContext<'_>) -> Box<Replica> {
+fn restore_replica(start: &mut StartContext<'_>) -> Box<Replica> {
     let (seed, items) = (start.seed("data"), start.stored.take(b"data/"));
     let crypto = start.crypto.clone();
-    let (mut data, corrupted) = Replica::restore(
+    let (data, corrupted) = Replica::restore(
         crypto,
         start.identity,
         start.community,
@@ -377,6 +378,5 @@ fn restore_replica(options: &Options, start: &mut StartContext<'_>) -> Box<Repli
         items,
     );
     start.corrupted_keys.extend(corrupted);
-    data.set_policy(start.now, DataPolicy::fixed([], options.quota));
     Box::new(data)
 }

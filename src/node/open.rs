@@ -116,15 +116,15 @@ impl StoredStart {
         })
     }
 
-    /// Returns the community that `start` asks for, and updates the settings accordingly.
+    /// Returns the community that `options` ask for, and updates the settings accordingly.
     fn choose(
         &mut self,
-        start: Start,
+        options: &Options,
         identity: &Identity,
         nonce: [u8; 16],
         crypto: &dyn CryptoProvider,
     ) -> Result<ChosenCommunity, Error> {
-        let chosen = match start {
+        let chosen = match options.start.clone() {
             Start::Resume => return Ok(self.resume()?.ok_or(RestoreError::NoLedger)?),
             Start::Create { rules, description } => {
                 if let Some(stored) = self.resume()? {
@@ -147,7 +147,9 @@ impl StoredStart {
                 })
             }
             Start::Fixed { community, members } => {
-                self.settings.set_fixed_members(identity.id(), members)?;
+                self.settings
+                    .set_fixed_members(identity.id(), members, &options.former_members)?;
+                self.settings.set_fixed_quota(options.quota);
                 ChosenCommunity::Fixed(CommunityId::from_name(&community))
             }
         };
@@ -190,7 +192,8 @@ impl Node {
     /// Nothing has been written if this fails. The error's kind is
     ///
     /// - [`InvalidArgument`](ErrorKind::InvalidArgument) or [`TooLarge`](ErrorKind::TooLarge) for
-    ///   an invalid name, address or rule;
+    ///   an invalid name, address or rule, and for a fixed member list or quota that would remove
+    ///   stored entries;
     /// - [`NoCommunity`](ErrorKind::NoCommunity) if there is nothing to resume;
     /// - [`WrongCommunity`](ErrorKind::WrongCommunity) if the items belong to another community or
     ///   another key;
@@ -254,7 +257,7 @@ impl Node {
         let crypto = options.crypto.clone().unwrap_or_else(default_crypto);
         let mut nonce = [0; 16];
         Random::derive(seed, "genesis nonce").fill(&mut nonce);
-        let chosen = stored.choose(options.start.clone(), identity, nonce, &*crypto)?;
+        let chosen = stored.choose(&options, identity, nonce, &*crypto)?;
         let community = chosen.id();
         if matches!(stored.voted, Some(StoredCommunity::Application(other)) if other != community) {
             items.retain(|item| !item.key.starts_with(Membership::STORAGE_PREFIX));

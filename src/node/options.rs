@@ -6,7 +6,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use super::{Limits, Monitor};
-use crate::api::{NamedBot, Rules};
+use crate::api::{FormerBot, NamedBot, Rules};
 use crate::crypto::CryptoProvider;
 use crate::identity::BotId;
 use crate::protocol::commands::CommandLimits;
@@ -43,8 +43,8 @@ pub enum Start {
         /// A message of at most 256 bytes that the voters read before they admit this bot.
         reason: String,
     },
-    /// Be part of a community with a fixed member list and no voting. The list replaces a stored
-    /// one.
+    /// Be part of a community with a fixed member list and no voting. The list,
+    /// [`Options::former_members`] and [`Options::quota`] replace the stored ones.
     Fixed {
         /// The name from which the community id is derived. All members must use the same.
         community: String,
@@ -79,8 +79,12 @@ pub struct Options {
     pub limits: Limits,
     /// Limits on the command calls of other members.
     pub command_limits: CommandLimits,
-    /// What each member may store in the shared data if the member list is fixed. All members
-    /// should use the same. With voted membership, the community's rules set the quota instead.
+    /// With [`Start::Fixed`], the bots that were members. All members must use the same list. The
+    /// bot refuses to start if it has entries of a bot that is neither here nor a member.
+    pub former_members: Vec<FormerBot>,
+    /// With [`Start::Fixed`], what each member may store in the shared data. All members must use
+    /// the same. The bot refuses to start with a quota that would evict entries. With voted
+    /// membership, the community's rules set the quota instead.
     pub quota: Quota,
     /// Hub mode: the only member that this bot dials, and which it trusts to forward everything.
     ///

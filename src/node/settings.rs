@@ -7,10 +7,12 @@ use alloc::vec::Vec;
 
 use bytes::{Bytes, BytesMut};
 
-use crate::api::{Error, ErrorKind, NamedBot};
+use crate::api::{Error, ErrorKind, FormerBot, NamedBot};
 use crate::identity::{BotId, CommunityId};
+use crate::protocol::data::{DataPolicy, EntryStore, Quota};
 use crate::protocol::membership::MAX_NAME_LEN;
 use crate::storage::{self, ItemError};
+use crate::time::UnixMillis;
 use crate::wire::{CborError, CborReader, CborWriter};
 
 /// Maximum number of stored addresses. The oldest that is not pinned makes room for a new one.
@@ -33,6 +35,10 @@ pub(super) struct Settings {
     fixed_community: Option<CommunityId>,
     /// The fixed member list, including this bot, with the members' names.
     fixed_members: BTreeMap<BotId, String>,
+    /// The bots that have been taken off the fixed list, with their cutoffs.
+    former_members: BTreeMap<BotId, Option<UnixMillis>>,
+    /// The quota that goes with the fixed list.
+    quota: Quota,
     /// The known addresses, oldest first.
     peers: Vec<KnownPeer>,
     /// The submissions whose receipts said that an event would report the result.
@@ -77,7 +83,14 @@ impl Settings {
         &mut self,
         local_id: BotId,
         members: Vec<NamedBot>,
+        former_members: &[FormerBot],
     ) -> Result<(), Error> {
+        for FormerBot { id, .. } in former_members {
+            if *id == local_id || members.iter().any(|member| member.id == *id) {
+                let message = format!("{id} is listed as a former member, but is a member");
+                return Err(Error::new(ErrorKind::InvalidArgument, message));
+            }
+        }
         for member in &members {
             Self::check_name(&member.name)?;
         }
@@ -86,6 +99,49 @@ impl Settings {
             .map(|member| (member.id, member.name))
             .collect();
         self.fixed_members.entry(local_id).or_default();
+        let former = former_members.iter();
+        self.former_members = former.map(|bot| (bot.id, bot.cutoff_at)).collect();
+        Ok(())
+    }
+
+    pub(super) const fn set_fixed_quota(&mut self, quota: Quota) {
+        self.quota = quota;
+    }
+
+    /// Returns the rules of the shared data if the member list is fixed.
+    pub(super) fn fixed_policy(&self) -> DataPolicy {
+        DataPolicy {
+            former_members: self.former_members.clone(),
+            ..DataPolicy::fixed(self.fixed_ids(), self.quota)
+        }
+    }
+
+    /// Checks that the fixed lists and quota would take nothing out of `store` by accident.
+    pub(super) fn check_keeps(&self, store: &EntryStore) -> Result<(), Error> {
+        let error = |message| Error::new(ErrorKind::InvalidArgument, message);
+        for (author, usage) in store.usage_by_author() {
+            let is_void = self.former_members.get(&author) == Some(&Some(UnixMillis(0)));
+            if !self.fixed_members.contains_key(&author)
+                && !self.former_members.contains_key(&author)
+            {
+                let message = format!(
+                    "the shared data has entries of {author}, which is neither a member nor a \
+                     former member"
+                );
+                return Err(error(message).with_hint(
+                    "list it as a former member; its entries then stay, unless a cutoff voids them",
+                ));
+            }
+            // E-4.2: the tree holds twice the quota.
+            let (entries, bytes) = (usage.entries.div_ceil(2), usage.bytes.div_ceil(2));
+            if !is_void && (entries > self.quota.max_entries || bytes > self.quota.max_bytes) {
+                let message = format!("the quota is too small for the stored entries of {author}");
+                return Err(error(message).with_hint(format_args!(
+                    "use the same quota as the other members, of at least {entries} entries and \
+                     {bytes} bytes"
+                )));
+            }
+        }
         Ok(())
     }
 
@@ -171,6 +227,15 @@ impl Settings {
         for (id, name) in &self.fixed_members {
             writer.bytes(id.as_bytes()).bytes(name.as_bytes());
         }
+        writer.array(self.former_members.len() as u64);
+        for (id, cutoff) in &self.former_members {
+            writer
+                .bytes(id.as_bytes())
+                .uint(cutoff.map_or(u64::MAX, |cutoff| cutoff.0));
+        }
+        writer
+            .uint(self.quota.max_entries)
+            .uint(self.quota.max_bytes);
         writer.array(self.peers.len() as u64);
         for KnownPeer {
             id,
@@ -215,6 +280,12 @@ impl Settings {
                 .fixed_members
                 .insert(id(&mut reader)?, text(&mut reader)?);
         }
+        for _ in 0..reader.array()? {
+            let (id, cutoff) = (id(&mut reader)?, reader.uint()?);
+            let cutoff = (cutoff < u64::MAX).then_some(UnixMillis(cutoff));
+            settings.former_members.insert(id, cutoff);
+        }
+        settings.quota = Quota::new(reader.uint()?, reader.uint()?);
         for _ in 0..reader.array()? {
             settings.peers.push(KnownPeer {
                 id: id(&mut reader)?,

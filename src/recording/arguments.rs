@@ -9,7 +9,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroize;
 
-use crate::api::{Error, NamedBot, Rules};
+use crate::api::{Error, FormerBot, NamedBot, Rules};
 use crate::crypto::CryptoProvider;
 use crate::identity::{BotId, Identity};
 use crate::node::{Limits, Node, Options, Start, StorageItem};
@@ -32,6 +32,7 @@ pub(super) struct OpenArguments {
     software: String,
     limits: Limits,
     command_limits: CommandLimits,
+    former_members: Vec<FormerBot>,
     quota: Quota,
     parent: Option<BotId>,
     prefer_aes: bool,
@@ -68,6 +69,7 @@ impl OpenArguments {
             monitors: _,
             limits,
             command_limits,
+            former_members,
             quota,
             parent,
             prefer_aes,
@@ -92,6 +94,7 @@ impl OpenArguments {
             software,
             limits,
             command_limits,
+            former_members,
             quota,
             parent,
             prefer_aes,
@@ -124,6 +127,7 @@ impl OpenArguments {
             monitors: Vec::new(),
             limits: self.limits.clone(),
             command_limits: self.command_limits,
+            former_members: self.former_members.clone(),
             quota: self.quota,
             parent: self.parent,
             prefer_aes: self.prefer_aes,

@@ -21,7 +21,7 @@ use super::open::StartContext;
 use super::outbox::{Outbox, QueuedOutput};
 use super::settings::Settings;
 use super::{Action, Event, Options, PersistId, Stats};
-use crate::api::{Error, NamedBot};
+use crate::api::{Error, SetMembers};
 use crate::crypto::{HpkeSealer, Random};
 use crate::identity::{BotId, CommunityId};
 use crate::ids::LinkId;
@@ -98,6 +98,9 @@ impl Core {
             last_timeouts: Default::default(),
             is_deferred: false,
         });
+        if !core.machines.is_voted() {
+            core.settings.check_keeps(core.store())?;
+        }
         if !start.corrupted_keys.is_empty() {
             core.outbox.notify(Event::StorageCorrupted {
                 keys: start.corrupted_keys,
@@ -433,8 +436,11 @@ impl Core {
             .persist(Bytes::from_static(Settings::STORAGE_KEY), value);
     }
 
-    pub(super) fn set_fixed_members(&mut self, members: Vec<NamedBot>) -> Result<(), Error> {
-        self.settings.set_fixed_members(self.id(), members)?;
+    pub(super) fn set_fixed_members(&mut self, lists: SetMembers) -> Result<(), Error> {
+        let mut settings = self.settings.clone();
+        settings.set_fixed_members(self.id(), lists.members, &lists.former_members)?;
+        settings.check_keeps(self.store())?;
+        self.settings = settings;
         self.save_settings();
         self.propagate_members();
         Ok(())

@@ -255,7 +255,7 @@ impl Core {
     pub(super) fn propagate_members(&mut self) {
         self.machines.adopt_members(self.settings.fixed_ids());
         self.with_links(Links::handle_members_changed);
-        self.machines.propagate_members(self.now);
+        self.machines.propagate_members(self.now, &self.settings);
     }
 
     fn on_broadcast_action(&mut self, action: BroadcastAction) {

@@ -89,7 +89,7 @@ pub(super) fn set(cx: &mut RequestContext<'_>, params: api::SetMembers) -> Resul
     }
     let everyone = |core: &Core| core.members().all_named(&core.members().ids());
     let old = everyone(cx.core);
-    cx.core.set_fixed_members(params.members)?;
+    cx.core.set_fixed_members(params)?;
     for member in everyone(cx.core) {
         if !old.iter().any(|other| other.id == member.id) {
             cx.announce(api::Event::MemberAdded { member });

@@ -166,6 +166,7 @@ fn allowed_name_stops_matching_once_it_is_ambiguous() {
         ANN,
         api::SetMembers {
             members: vec![named(ANN), named(BOB), impostor],
+            ..Default::default()
         },
     );
     for caller in [BOB, CAT] {

@@ -325,7 +325,13 @@ fn name_cannot_imitate_an_id() {
         rename(BOB, &id(CAT).short()),
         rename(CAT, "bot1"),
     ];
-    hosts.ok(ANN, api::SetMembers { members });
+    hosts.ok(
+        ANN,
+        api::SetMembers {
+            members,
+            ..Default::default()
+        },
+    );
     assert_eq!(find(&mut hosts, &id(CAT).short()), Ok(id(CAT)));
     assert_eq!(find(&mut hosts, &id(BOB).to_string()), Ok(id(BOB)));
     assert_eq!(find(&mut hosts, "bot1"), Err(ErrorKind::Ambiguous));
@@ -339,6 +345,7 @@ fn fixed_member_list_is_stored_and_does_not_vote() {
         ANN,
         api::SetMembers {
             members: vec![named(BOB)],
+            ..Default::default()
         },
     );
     hosts.start(ANN, Start::Resume);
@@ -351,14 +358,7 @@ fn fixed_member_list_is_stored_and_does_not_vote() {
     assert_eq!(names, ["ann", "bob"]);
     assert_eq!(hosts.error(ANN, amendment()).kind, ErrorKind::InvalidState);
     assert_eq!(
-        Hosts::founder()
-            .error(
-                ANN,
-                api::SetMembers {
-                    members: Vec::new()
-                }
-            )
-            .kind,
+        Hosts::founder().error(ANN, api::SetMembers::default()).kind,
         ErrorKind::InvalidState
     );
 }

@@ -361,3 +361,47 @@ fn bot_without_advertised_address_accepts_the_bots_that_dial_it() {
     assert_eq!(hosts.ok(ANN, api::GetStatus {}).links, 2);
     assert_eq!([BOB, CAT].map(|bot| hosts.dials(bot).len()), [1, 1]);
 }
+
+#[test]
+fn fixed_list_must_name_every_author_and_keeps_the_data_of_former_members() {
+    let mut hosts = Hosts::fixed(2);
+    hosts.ok(BOB, put("tea", json("hot")));
+    hosts.run(SECOND);
+    hosts.crash(BOB);
+    let refusal = hosts.error(ANN, api::SetMembers::default());
+    assert!(refusal.message.contains(&id(BOB).to_string()), "{refusal}");
+    assert_eq!(hosts.ok(ANN, api::ListMembers {}).len(), 2);
+    assert_eq!(
+        open_error(&mut hosts, ANN, fixed(1)),
+        ErrorKind::InvalidArgument
+    );
+
+    for (cutoff_at, value) in [(None, Some(json("hot"))), (Some(UnixMillis(0)), None)] {
+        let mut options = options(ANN, fixed(1));
+        options.former_members = vec![api::FormerBot {
+            id: id(BOB),
+            cutoff_at,
+        }];
+        hosts.open(ANN, options).expect("every author is listed");
+        hosts.run(SECOND);
+        hosts.start(ANN, Start::Resume);
+        assert_eq!(hosts.value(ANN, "tea"), value);
+    }
+}
+
+#[test]
+fn fixed_quota_is_stored_and_must_not_evict_entries() {
+    let mut hosts = Hosts::fixed(1);
+    for key in ["a", "b", "c"] {
+        hosts.ok(ANN, put(key, json("x")));
+    }
+    for (max_entries, is_accepted) in [(1, false), (2, true)] {
+        let mut options = options(ANN, fixed(1));
+        options.quota.max_entries = max_entries;
+        assert_eq!(hosts.open(ANN, options).is_ok(), is_accepted);
+    }
+    hosts.run(SECOND);
+    hosts.start(ANN, Start::Resume);
+    let quota = hosts.ok(ANN, api::GetStatus {}).quota;
+    assert_eq!((quota.entries, quota.max_entries), (3, 2));
+}

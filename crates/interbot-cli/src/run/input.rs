@@ -2,13 +2,16 @@
 
 use std::io::{self, IsTerminal};
 use std::path::Path;
+use std::time::UNIX_EPOCH;
 
-use interbot::api::NamedBot;
-use interbot::{BotId, Invitation};
+use interbot::api::{FormerBot, NamedBot};
+use interbot::data::Quota;
+use interbot::{BotId, Invitation, UnixMillis};
 
 use crate::config::read_text;
 use crate::error::{Context, Result, invalid};
 use crate::output::Output;
+use crate::output::millis;
 
 /// Reads the invitation that `argument` denotes: the text itself, `@FILE`, or `-` for standard
 /// input. White space is removed, because chats and terminals wrap long lines.
@@ -47,10 +50,13 @@ fn read_pasted_invitation(output: Output) -> Result<String> {
 pub(super) struct MemberList {
     pub(super) members: Vec<NamedBot>,
     pub(super) addresses: Vec<(BotId, String)>,
+    pub(super) former_members: Vec<FormerBot>,
+    pub(super) quota: Quota,
 }
 
 impl MemberList {
-    /// Reads a file with one `ID[@HOST:PORT] [NAME]` per line, in which `#` starts a comment.
+    /// Reads a file with one `ID[@HOST:PORT] [NAME]` per line, in which `#` starts a comment. A
+    /// line can also be `former ID [CUTOFF]` or `quota ENTRIES BYTES`.
     pub(super) fn read(file: &Path) -> Result<Self> {
         let mut list = Self::default();
         for (line, number) in read_text(file)?.lines().zip(1..) {
@@ -70,6 +76,11 @@ impl MemberList {
             return Ok(());
         }
         let (bot, name) = line.split_once(char::is_whitespace).unwrap_or((line, ""));
+        match bot {
+            "former" => return self.add_former(name.trim()),
+            "quota" => return self.set_quota(name),
+            _ => {}
+        }
         let (id, address) = bot
             .split_once('@')
             .map_or((bot, None), |(id, rest)| (id, Some(rest)));
@@ -83,5 +94,60 @@ impl MemberList {
             name: name.trim().into(),
         });
         Ok(())
+    }
+
+    fn add_former(&mut self, text: &str) -> Result<()> {
+        let (id, cutoff) = text.split_once(char::is_whitespace).unwrap_or((text, ""));
+        let cutoff_at = match cutoff.trim() {
+            "" => None,
+            "all" => Some(UnixMillis(0)),
+            time => {
+                let time = humantime::parse_rfc3339_weak(time).map_err(|_| {
+                    invalid("the cutoff must be `all`, or a time such as 2026-05-01T12:00:00Z")
+                })?;
+                let age = time.duration_since(UNIX_EPOCH).unwrap_or_default();
+                Some(UnixMillis(millis(age)))
+            }
+        };
+        let id = id.parse().map_err(invalid)?;
+        self.former_members.push(FormerBot { id, cutoff_at });
+        Ok(())
+    }
+
+    fn set_quota(&mut self, text: &str) -> Result<()> {
+        let limits: Vec<_> = text.split_whitespace().map(str::parse::<u64>).collect();
+        let [Ok(entries @ 1..), Ok(bytes @ 1..)] = limits[..] else {
+            return Err(invalid(
+                "expected `quota ENTRIES BYTES`, with two positive numbers",
+            ));
+        };
+        self.quota = Quota::new(entries, bytes);
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn member_list_names_former_members_and_the_quota() {
+        let id = interbot::Identity::from_seed([1; 32]).id();
+        let mut list = MemberList::default();
+        for cutoff in ["", "all", "1970-01-01T00:00:02Z"] {
+            list.add(&format!("former {id} {cutoff} # left")).unwrap();
+        }
+        list.add("quota 10 2000").unwrap();
+        let cutoffs = list.former_members.iter().map(|bot| bot.cutoff_at);
+        assert!(cutoffs.eq([None, Some(UnixMillis(0)), Some(UnixMillis(2_000))]));
+        for line in [
+            &format!("former {id} soon"),
+            "former",
+            "quota 10",
+            "quota 0 1",
+        ] {
+            assert!(list.add(line).is_err(), "{line}");
+        }
+        assert_eq!(list.quota, Quota::new(10, 2_000));
     }
 }

@@ -232,7 +232,12 @@ fn warn_of_unsaved_options(stored: &Settings, used: &Settings, output: Output) {
 }
 
 fn with_members(builder: Builder, community: &str, list: MemberList) -> Builder {
-    let builder = builder.fixed_members(community, list.members);
+    let builder = builder
+        .fixed_members(community, list.members)
+        .configure(move |options| {
+            options.former_members = list.former_members;
+            options.quota = list.quota;
+        });
     list.addresses
         .into_iter()
         .fold(builder, |builder, (id, address)| {

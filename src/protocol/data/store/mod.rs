@@ -290,6 +290,12 @@ impl EntryStore {
         self.tree.len()
     }
 
+    /// Iterates over the bots that have entries, each with all that it has in the tree.
+    pub(crate) fn usage_by_author(&self) -> impl Iterator<Item = (BotId, QuotaUsage)> {
+        let authors = self.index.authors().into_iter();
+        authors.map(|author| (author, self.index.total_usage(&author)))
+    }
+
     /// Returns `true` if the store has no entries.
     #[must_use]
     pub fn is_empty(&self) -> bool {
