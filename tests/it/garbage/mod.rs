@@ -41,9 +41,21 @@ fn rules(max_entries: u64) -> Rules {
     rules
 }
 
+/// Makes a proposal as the only voter, and waits until it has passed.
+async fn decide(voter: &Bot, change: ProposedChange) {
+    voter.propose(change, "").await.unwrap();
+    while !voter.proposals().await.unwrap().is_empty() {
+        voter
+            .request(api::Sleep { duration_ms: 100 })
+            .await
+            .unwrap();
+    }
+}
+
 async fn amend(voter: &Bot, rules: Rules) {
-    let amendment = ProposedChange::Amend { rules };
-    voter.propose(amendment, "").await.unwrap();
+    if voter.rules().await != Ok(rules) {
+        decide(voter, ProposedChange::Amend { rules }).await;
+    }
 }
 
 /// Removes `vandal`, and voids all its entries.
@@ -52,7 +64,7 @@ async fn expel(voter: &Bot, vandal: &Bot) {
         member: vandal.id().to_string(),
         cutoff_at: Some(UnixMillis(0)),
     };
-    voter.propose(removal, "").await.unwrap();
+    decide(voter, removal).await;
 }
 
 /// Lets `days` pass, which count as running time for the bots that are not stopped.
@@ -298,11 +310,14 @@ fn status_and_error_name_the_member_whose_values_hold_the_quota() {
 fn late_write_takes_effect_only_if_the_later_deletion_has_been_dropped() {
     for (days, facts) in [(29, 0), (31, 1)] {
         Sim::run(1, async |sim| {
-            let (ann, [bob, _cleo]) = community(&sim, Rules::default(), ["bob", "cleo"]).await;
-            sim.partition([&bob], []);
+            let (ann, [bob, cleo]) = community(&sim, Rules::default(), ["bob", "cleo"]).await;
+            sim.stop(&ann).await;
+            sim.stop(&cleo).await;
             put_facts(&bob, 1, None).await;
-            sim.crash(&bob);
-            sim.heal();
+            sim.stop(&bob).await;
+            let ann = sim.restart(&ann).await;
+            sim.restart(&cleo).await;
+            sim.sleep(MINUTE).await;
             put_facts(&ann, 1, None).await;
             delete_facts(&ann, 1).await;
             pass_days(&sim, days).await;

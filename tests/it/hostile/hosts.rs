@@ -272,7 +272,7 @@ fn garbage_collecting_many_store_entries_fills_at_most_half_of_output_queue() {
     let start = T0 + Duration::from_secs(31 * 24 * 3_600);
     let (mut now, mut deleted) = (start, 0);
     // Each tombstone has two storage items: itself, and the note on it.
-    while deleted < 2 * 3_000 {
+    while entries(&node) > 1 || deleted < 2 * 3_000 {
         node.input(now, Input::Timeout);
         // The host polls all queued actions before it executes them.
         let mut writes = Vec::new();

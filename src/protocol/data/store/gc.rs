@@ -117,7 +117,7 @@ impl EntryStore {
     }
 
     /// Returns `true` if `signed` is a marker that may have overtaken the renewals which preceded
-    /// it, because merging it now could change what a read returns (E-9.3).
+    /// it, because it would void a value, or a deletion that hides one (E-9.3).
     pub(crate) fn is_early_marker(&self, now: UnixMillis, signed: &SignedEntry) -> bool {
         if signed.namespace() != Namespace::GC || !self.would_keep(now, signed) {
             return false;
@@ -126,8 +126,7 @@ impl EntryStore {
         let entries = self.index.by_author(&signed.author());
         let mut voided = entries.take_while(|entry| entry.version() <= floor);
         let is_needed = |entry: &SignedEntry| {
-            !self.index.is_hidden(entry)
-                || (entry.is_deleted_at(now) && self.author_hidden_by(entry).is_some())
+            !entry.is_deleted_at(now) || self.author_hidden_by(entry).is_some()
         };
         // No step drops more, so there is no need to let a peer cause a longer search.
         voided.by_ref().take(STEP_ENTRIES).any(is_needed) || voided.next().is_some()
@@ -136,8 +135,11 @@ impl EntryStore {
     // ---- Scheduling ----
 
     /// Records that other members have confirmed the root, or that there are no other members.
-    pub(crate) const fn set_synchronised(&mut self) {
-        self.gc.has_synchronised = true;
+    pub(crate) fn set_synchronised(&mut self) {
+        if !core::mem::replace(&mut self.gc.has_synchronised, true) {
+            // A bot that runs only briefly must fold its counters too.
+            self.collect_garbage(self.index.clock());
+        }
     }
 
     /// Returns the running time until the next step of a collection, if one is in progress.

@@ -460,6 +460,7 @@ impl EntryStore {
         self.observe(&author, entry.version);
         if signed.namespace() == Namespace::GC {
             self.remove_below_floor(&author, removal);
+            self.review_after_marker();
         }
         self.enforce_quota(&author, removal);
         old.map_or(MergeOutcome::New, |_| MergeOutcome::Replaced)

@@ -14,7 +14,7 @@
 //!
 //! Only entries that are spare or hide a value have a [`Note`], so most values cost nothing here.
 
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use core::time::Duration;
 
@@ -84,6 +84,8 @@ pub(super) struct Notes {
     spare: QuotaUsage,
     /// The deletions that count against the quota, by [holder](Note::holder).
     held: BTreeMap<BotId, QuotaUsage>,
+    /// The deletions that count although they hide nothing, because a value may have been evicted.
+    in_doubt: BTreeSet<TreeKey>,
     last_rank: u64,
     /// The time for which the bot has run, in all its runs, on the monotonic clock.
     running_time: Duration,
@@ -138,6 +140,11 @@ impl Notes {
             && let Some(sum) = self.sum_for(&note)
         {
             *sum = *sum + note.usage();
+        }
+        if new.is_some_and(|note| note.spare_rank.is_none() && note.useless_since.is_some()) {
+            self.in_doubt.insert(tree_key);
+        } else {
+            self.in_doubt.remove(&tree_key);
         }
         let rank = new.and_then(|note| note.spare_rank);
         self.last_rank = self.last_rank.max(rank.unwrap_or(0));
@@ -213,6 +220,13 @@ impl EntryStore {
         }
     }
 
+    /// Updates the notes after a marker has been merged, and the entries below it removed.
+    pub(super) fn review_after_marker(&mut self) {
+        for tree_key in self.notes.in_doubt.clone() {
+            self.review(&tree_key, false);
+        }
+    }
+
     /// Brings all notes up to date, after a restart or a change of the policy.
     pub(super) fn review_all(&mut self) {
         let hidden = self.index.hidden_of(self.local_id);
@@ -253,7 +267,14 @@ impl EntryStore {
         let hidden = (is_deletion || may_be_pinned)
             .then(|| self.author_hidden_by(signed))
             .flatten();
-        let pinned_by = hidden.filter(|_| may_be_pinned);
+        // E-10.4: a session that overfills an author's share can evict a hidden value before it
+        // delivers that value's renewal. Only the marker that follows shows whether it is gone.
+        let is_overfull = |author: &BotId| {
+            let usage = self.index.total_usage(author);
+            usage.exceeds(self.policy.capacity().scaled(7, 4))
+        };
+        let in_doubt = old.and_then(|old| old.pinned_by).filter(is_overfull);
+        let pinned_by = hidden.or(in_doubt).filter(|_| may_be_pinned);
         let (is_spare, is_useless) = if is_deletion {
             (pinned_by.is_none(), hidden.is_none())
         } else if !self.index.is_hidden(signed) {

@@ -108,6 +108,31 @@ fn deletion_counts_until_the_value_that_it_hides_is_dropped() {
 }
 
 #[test]
+fn deletion_still_counts_after_its_value_was_evicted_ahead_of_a_renewal() {
+    for is_renewed in [true, false] {
+        let mut store = store(1);
+        set_quota(&mut store, SMALL_QUOTA);
+        let value = signed_at(2, T0, TOPICS, "a", &some_inline("x"));
+        merge_at(&mut store, T0, core::slice::from_ref(&value));
+        store.delete(T0, TOPICS, "a").expect("key exists");
+        // A session delivers these in an arbitrary order, and then the marker.
+        let others = (1..=8).map(|n| signed_at(2, after(n), NOTES, &alloc::format!("{n}"), &None));
+        merge_at(&mut store, T0, &Vec::from_iter(others));
+        if is_renewed {
+            let versions = [EntryVersion::at(after(9)), value.since()];
+            let renewal = renewed(2, versions, None, (TOPICS, "a"), &value.value());
+            merge_at(&mut store, T0, &[renewal]);
+        }
+        merge_at(
+            &mut store,
+            T0,
+            &[floor_at(2, after(10), EntryVersion::at(after(2)))],
+        );
+        assert_eq!(store.counted_usage().entries, u64::from(is_renewed));
+    }
+}
+
+#[test]
 fn expired_value_counts_while_it_hides_the_value_that_it_overwrote() {
     let mut store = store(1);
     let old = signed_at(2, T0, TOPICS, "a", &some_inline("old"));
