@@ -376,7 +376,10 @@ fn fixed_list_must_name_every_author_and_keeps_the_data_of_former_members() {
         ErrorKind::InvalidArgument
     );
 
-    for (cutoff_at, value) in [(None, Some(json("hot"))), (Some(UnixMillis(0)), None)] {
+    for (cutoff_at, value) in [
+        (None, Some(json("hot"))),
+        (Some(interbot::UnixMillis(0)), None),
+    ] {
         let mut options = options(ANN, fixed(1));
         options.former_members = vec![api::FormerBot {
             id: id(BOB),
