@@ -179,7 +179,6 @@ impl Cluster {
                     message.encode(&mut out);
                     self.send_bytes(link, out.freeze());
                 }
-                PlumtreeAction::ModeChanged { .. } => {}
             }
         }
     }
