@@ -297,9 +297,12 @@ export class Api {
   /**
    * Asks for the exclusive right to handle a task, such as answering one chat message.
    *
-   * Among the connected members that claim the same group and key, one gets the result `true`.
-   * The others wait. They get `false` once the holder has sent `complete_claim`. If the holder
-   * releases the claim or its lease lapses, the next one gets `true`.
+   * Among the connected members that claim the same group and key, one wins. The others wait,
+   * and are told who has won once the holder has sent `complete_claim`. If the holder releases
+   * the claim or its lease lapses, the next one wins.
+   *
+   * Winning takes one round trip to the online members. It takes 0.6 seconds if more than 16
+   * are online, if one of them does not answer, and in this bot's first 15 seconds with a link.
    *
    * The holder's node renews the lease for as long as the subscription lasts, and ending the
    * subscription releases the claim. During a partition each side may have a holder.
@@ -314,6 +317,14 @@ export class Api {
    */
   completeClaim(params: types.CompleteClaimParams, options?: RequestOptions): Promise<null> {
     return this.#client.request("complete_claim", params, options);
+  }
+
+  /**
+   * Reads which member holds a task or has completed it, as far as this bot knows. It shows for
+   * whom a claim is waiting.
+   */
+  claimWinner(params: types.ClaimWinnerParams, options?: RequestOptions): Promise<types.NamedBot | null> {
+    return this.#client.request("claim_winner", params, options);
   }
 
   /** Lists all members, including this bot, ordered by id. */

@@ -173,6 +173,11 @@ export interface Status {
    * if that is not known.
    */
   clock_offset_s: number | null;
+  /**
+   * The time since the latest sign that another process runs with this bot's key, or `null` if
+   * there has been none since the start. Such signs recur while both processes run.
+   */
+  duplicate_seen_ms: number | null;
   /** The height of the membership ledger, or `null` if there is no ledger. */
   height: number | null;
   /** The state of this bot's application, or `null` if it is not applying. */
@@ -466,6 +471,11 @@ export interface CallResultEvent {
  */
 export interface ClaimLostEvent {
   type: "claim_lost";
+  /**
+   * That member, or `null` if this bot's lease has lapsed without a known successor, or this
+   * bot is stopping or no longer a member.
+   */
+  winner: NamedBot | null;
 }
 
 /** A proposal's number, a colon and its hash. */
@@ -951,6 +961,17 @@ export interface CallReply {
   result: unknown;
 }
 
+/** The outcome of a claim. */
+export interface ClaimResult {
+  /** `true` if this claim holds the task, and `false` if the task is done. */
+  is_won: boolean;
+  /**
+   * This bot if the claim is won. Otherwise the member that has completed the task, which can
+   * also be this bot.
+   */
+  winner: NamedBot;
+}
+
 /** A command that a member has registered. */
 export interface CommandInfo {
   /** The name of the command. */
@@ -979,8 +1000,13 @@ export interface Member {
   head_age_ms: number | null;
   /** The ledger height in that HEAD. */
   height: number | null;
-  /** The number of bots that relayed that HEAD. */
+  /** The number of bots that relayed that HEAD, if it is known. */
   hops: number | null;
+  /**
+   * When the member was last known to be running, by this bot's clock, or `null` if this bot
+   * has never heard of it. It can be five minutes early, and survives restarts of this bot.
+   */
+  last_seen: UnixMillis | null;
   /** The member's part in voting, or `null` if the member list is fixed. */
   status: MemberStatus | null;
 }
@@ -1856,6 +1882,14 @@ export interface CompleteClaimParams {
    * minutes. Choose a few seconds if the key can recur for a new task.
    */
   retention_ms?: number | null;
+}
+
+/** The parameters of `claim_winner`. */
+export interface ClaimWinnerParams {
+  /** The group of the claim. */
+  group: string;
+  /** The key of the claim. */
+  key: string;
 }
 
 /** The parameters of `member`. */

@@ -830,9 +830,13 @@ class Api:
     ) -> Subscription[types.Event]:
         """Asks for the exclusive right to handle a task, such as answering one chat message.
 
-        Among the connected members that claim the same group and key, one gets the result
-        `true`. The others wait. They get `false` once the holder has sent `complete_claim`.
-        If the holder releases the claim or its lease lapses, the next one gets `true`.
+        Among the connected members that claim the same group and key, one wins. The others
+        wait, and are told who has won once the holder has sent `complete_claim`. If the
+        holder releases the claim or its lease lapses, the next one wins.
+
+        Winning takes one round trip to the online members. It takes 0.6 seconds if more than
+        16 are online, if one of them does not answer, and in this bot's first 15 seconds with
+        a link.
 
         The holder's node renews the lease for as long as the subscription lasts, and ending
         the subscription releases the claim. During a partition each side may have a holder.
@@ -874,6 +878,27 @@ class Api:
             {"group": group, "key": key},
             {"retention_ms": retention_ms},
             None,
+        )
+        return reply
+
+    async def claim_winner(
+        self,
+        *,
+        group: str,
+        key: str,
+    ) -> types.NamedBot | None:
+        """Reads which member holds a task or has completed it, as far as this bot knows. It
+        shows for whom a claim is waiting.
+
+        Args:
+            group: The group of the claim.
+            key: The key of the claim.
+        """
+        reply: types.NamedBot | None = await self._client.request(
+            "claim_winner",
+            {"group": group, "key": key},
+            {},
+            types.NamedBot | None,
         )
         return reply
 
@@ -1728,6 +1753,7 @@ class BlockingApi(Wrapper):
     call_all = blocking_subscription(Api.call_all)
     claim = blocking_subscription(Api.claim)
     complete_claim = blocking(Api.complete_claim)
+    claim_winner = blocking(Api.claim_winner)
     members = blocking(Api.members)
     member = blocking(Api.member)
     set_members = blocking(Api.set_members)

@@ -170,6 +170,10 @@ class Status:
     """The seconds by which this bot's wall clock is ahead of the other members' median, or
     `None` if that is not known.
     """
+    duplicate_seen_ms: int | None = None
+    """The time since the latest sign that another process runs with this bot's key, or `None` if
+    there has been none since the start. Such signs recur while both processes run.
+    """
     height: int | None = None
     """The height of the membership ledger, or `None` if there is no ledger."""
     joining: JoinProgress | None = None
@@ -464,6 +468,10 @@ class ClaimLostEvent:
     """
 
     type: Literal["claim_lost"] = "claim_lost"
+    winner: NamedBot | None = None
+    """That member, or `None` if this bot's lease has lapsed without a known successor, or this
+    bot is stopping or no longer a member.
+    """
 
 
 ProposalId: TypeAlias = str
@@ -967,6 +975,18 @@ class CallReply:
 
 
 @dataclass(frozen=True, kw_only=True)
+class ClaimResult:
+    """The outcome of a claim."""
+
+    is_won: bool
+    """`true` if this claim holds the task, and `false` if the task is done."""
+    winner: NamedBot
+    """This bot if the claim is won. Otherwise the member that has completed the task, which can
+    also be this bot.
+    """
+
+
+@dataclass(frozen=True, kw_only=True)
 class CommandInfo:
     """A command that a member has registered."""
 
@@ -999,7 +1019,11 @@ class Member:
     height: int | None = None
     """The ledger height in that HEAD."""
     hops: int | None = None
-    """The number of bots that relayed that HEAD."""
+    """The number of bots that relayed that HEAD, if it is known."""
+    last_seen: UnixMillis | None = None
+    """When the member was last known to be running, by this bot's clock, or `None` if this bot
+    has never heard of it. It can be five minutes early, and survives restarts of this bot.
+    """
     status: MemberStatus | None = None
     """The member's part in voting, or `None` if the member list is fixed."""
 
