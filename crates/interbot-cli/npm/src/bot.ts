@@ -169,7 +169,7 @@ export class Bot {
   ): Promise<types.ClaimResult> {
     const events = this.api.claim({ group, key, lease_ms: leaseMs });
     try {
-      const result = await events.opened;
+      const result = (await events.opened) as types.ClaimResult;
       if (!result.is_won) return result;
       const loss = new AbortController();
       const claim: Claim = { signal: loss.signal, lostTo: null };

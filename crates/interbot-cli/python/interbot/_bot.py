@@ -13,7 +13,7 @@ from typing import Any, TypeAlias, TypeVar
 from . import types
 from ._api import Api
 from ._client import Client, establish
-from ._codec import Duration, millis, optional_millis
+from ._codec import Duration, decode, millis, optional_millis
 from ._commands import Allow, Command, Handler, allow_list
 from ._connection import Connection
 from ._handles import Counter, Endorsements, Map, PerAuthor, Topic
@@ -347,7 +347,7 @@ class Claim:
         )
 
     async def _acquire(self) -> None:
-        result = await self._events.result()
+        result: types.ClaimResult = decode(types.ClaimResult, await self._events.result())
         self._is_won, self._winner = result.is_won, result.winner
         if result.is_won:
             self._loss = asyncio.create_task(self._wait_for_loss())
