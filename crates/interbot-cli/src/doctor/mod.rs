@@ -11,11 +11,13 @@ use serde_json::json;
 
 use self::reachability::Reachability;
 use crate::error::Result;
-use crate::output::{Output, Table, Tone, count, token, views};
+use crate::output::{Output, Table, Tone, count, duration, token, views};
 use crate::rpc::Client;
 
 /// The clock offset in seconds from which the clock counts as wrong.
 const MAX_CLOCK_OFFSET: u64 = 60;
+/// How long a sign of a second process counts, in milliseconds. Signs recur while it runs (H-8).
+const DUPLICATE_MS: u64 = 11 * 60 * 1_000;
 
 #[derive(Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
@@ -93,6 +95,18 @@ async fn check_running(client: &Client) -> Result<Vec<(&'static str, Finding)>> 
         .filter(|peer| !peer.is_outbound && peer.state == LinkState::Open);
     let reachability: Reachability = client.call(reachability::METHOD, json!({})).await?;
     let mut findings = vec![("membership", membership(&status))];
+    if let Some(age_ms) = status.duplicate_seen_ms.filter(|age| *age < DUPLICATE_MS) {
+        let message = format!(
+            "another process was running with this bot's key {} ago; stop one of the two, and run \
+             this again in a quarter of an hour",
+            duration(age_ms)
+        );
+        findings.push(("identity", (Outcome::Failed, message)));
+        // The members refuse a second process, so the other checks would give false advice.
+        if status.links == 0 {
+            return Ok(findings);
+        }
+    }
     findings.extend(reachability.findings(inbound.count() as u64));
     findings.extend([
         ("links", links(&status)),
