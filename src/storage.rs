@@ -84,6 +84,19 @@ pub fn item_key(kind: &str, name: &[u8]) -> Bytes {
         .collect()
 }
 
+/// Decodes the `digits` that [`item_key`] has appended to a prefix.
+pub(crate) fn item_name<const N: usize>(digits: &[u8]) -> Option<[u8; N]> {
+    let (pairs, []) = digits.as_chunks::<2>() else {
+        return None;
+    };
+    let digit = |digit: u8| u8::try_from(char::from(digit).to_digit(16)?).ok();
+    let mut name = [0; N];
+    for (byte, [high, low]) in name.iter_mut().zip(pairs) {
+        *byte = digit(*high)? << 4 | digit(*low)?;
+    }
+    (pairs.len() == N).then_some(name)
+}
+
 /// Returns the value to store under `key`: `body` with the item header and checksum added.
 pub fn encode_item(local_id: &BotId, key: &[u8], body: &[u8]) -> Bytes {
     let mut value = Vec::with_capacity(HEADER_LEN + body.len() + CHECKSUM_LEN);
@@ -142,7 +155,8 @@ pub(crate) fn is_from_newer_version(StorageItem { key, value }: &StorageItem) ->
         })
 }
 
-/// Prefix of the storage keys of blobs, the values of shared data that are longer than 1 KiB.
+/// Prefix of the storage keys of blobs, the values of shared data that are longer than 1 KiB, and of
+/// the pages of the history.
 ///
 /// [`Node::open`](crate::Node::open) needs only the keys of these items. To save memory, a
 /// host may pass any non-empty value in place of the stored one.
@@ -174,9 +188,14 @@ impl StorageItem {
     /// state that was written in a newer format.
     pub const FORMAT_VERSION: u8 = 2;
 
-    /// Prefix of the keys of large values, which the node loads on demand. At a start, the host may
-    /// pass any non-empty value in place of the stored one.
+    /// Prefix of the keys of large values and of the history, which the node loads on demand. At a
+    /// start, the host may pass any non-empty value in place of the stored one.
     pub const BLOB_PREFIX: &str = BLOB_PREFIX;
+
+    /// Prefix of the keys of the pages of the history, which are among those under
+    /// [`BLOB_PREFIX`](Self::BLOB_PREFIX). A host may keep them apart from the other items: they
+    /// never change, are rarely read, and have checksums.
+    pub const HISTORY_PREFIX: &str = "data/blob/history/";
 
     /// Returns `true` if the bot needs this item to know its community, or to find the other
     /// members. The answer depends only on the key.

@@ -261,13 +261,13 @@ impl Bot {
                     self.disk.insert(key, value);
                     self.replica.handle_persisted(now, write);
                 }
-                DataAction::LoadBlob { key } => {
+                DataAction::Load { key } => {
                     let value = self
                         .disk
                         .get(&key)
                         .filter(|value| !value.is_empty())
                         .cloned();
-                    self.replica.handle_blob_loaded(now, &key, value);
+                    self.replica.handle_loaded(now, &key, value);
                 }
                 DataAction::HasMessages(_) | DataAction::Notify(_) => {}
             }

@@ -120,7 +120,8 @@ request_types! {
     }
 
     /// Reads the writes and deletions of a key that this bot knows, most recent first. Overwritten
-    /// values are kept for 30 days, within a size limit.
+    /// values are kept for 30 days, within a size limit. At most 64 of them, or 1 MiB, are returned
+    /// for each member: its latest, and those that stood for the longest time.
     #[derive(Default)]
     pub struct History {
         /// The name of the namespace: 1 to 32 lower-case ASCII letters, digits and `-`.
@@ -132,6 +133,25 @@ request_types! {
         pub key: String,
         /// If given, only this member's writes are returned.
         pub author: Option<BotId>,
+    }
+
+    /// Deletes a member's overwritten and voided entries from this bot's storage, for example after
+    /// it has flooded the data and was removed. Current values and other bots are not affected.
+    ///
+    /// The entries would otherwise be kept for 30 days. Once they are purged at every bot, undoing
+    /// the removal does not bring them back.
+    pub struct PurgeHistory {
+        /// The current or former member: an id, a name, or a prefix of an id.
+        pub member: String,
+    }
+
+    /// What was deleted from the history.
+    #[non_exhaustive]
+    pub struct PurgeReport {
+        /// The number of entries.
+        pub entries: u64,
+        /// Their total size in bytes, including their values.
+        pub bytes: u64,
     }
 
     /// Subscribes to changes of values, including this bot's own writes and expiry.
@@ -251,7 +271,8 @@ api_types! {
         Overwrite,
         /// An entry is skipped if its key has a value.
         SkipExisting,
-        /// An entry is skipped if its key has a value, or had one that was deleted.
+        /// An entry is skipped if its key has a value, or a deletion or an expired value that has
+        /// not been garbage-collected.
         SkipExistingAndDeleted,
     }
 

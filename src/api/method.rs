@@ -165,6 +165,7 @@ methods! {
     "delete": Delete -> bool;
     "scan": Scan -> Page<Entry>;
     "history": History -> Vec<Revision>;
+    "purge_history": PurgeHistory -> PurgeReport;
     "watch": Watch -> () | subscription;
     "increment": Increment -> i64;
     "get_counter": GetCounter -> i64;

@@ -28,6 +28,7 @@ mod sim;
 mod sim_app;
 mod sim_faults;
 mod soak;
+mod storage;
 mod tutorial;
 
 /// The root of the repository.

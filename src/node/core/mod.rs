@@ -230,7 +230,7 @@ impl Core {
     }
 
     pub(super) fn handle_loaded(&mut self, key: &Bytes, value: Option<Bytes>) {
-        self.machines.data.handle_blob_loaded(self.now, key, value);
+        self.machines.data.handle_loaded(self.now, key, value);
     }
 
     /// Fires the timers that are due.

@@ -223,7 +223,7 @@ impl Core {
             MachineId::Data => match self.machines.data.poll()? {
                 DataAction::HasMessages(link) => self.links.request_fill(link),
                 DataAction::Persist { write, key, value } => self.persist(id, write, key, value),
-                DataAction::LoadBlob { key } => self.outbox.push(Action::Load { key }),
+                DataAction::Load { key } => self.outbox.push(Action::Load { key }),
                 DataAction::Notify(event) => self.outbox.notify(Event::Data(Box::new(event))),
             },
         }

@@ -2,9 +2,9 @@
 
 use alloc::string::ToString;
 
-use super::{RequestContext, Requests, claims, status};
-use crate::api;
+use super::{RequestContext, Requests, claims, read, status};
 use crate::api::text::Notice;
+use crate::api::{self, RequestId, Response};
 use crate::node::Event;
 use crate::node::core::Core;
 use crate::protocol::broadcast::PostDelivery;
@@ -79,6 +79,20 @@ impl Requests {
             DataEvent::Store(StoreEvent::Deferred(signed)) => {
                 cx.warn(Notice::FutureWrite(cx.named(signed.author())))
             }
+            DataEvent::Store(StoreEvent::History { ticket, entries }) => {
+                let (response, missing) = read::revisions(cx.core, entries);
+                self.reads
+                    .finish_with_blobs(cx, loads, RequestId(ticket), response, missing);
+            }
+            DataEvent::Store(StoreEvent::HistoryPurged {
+                ticket,
+                entries,
+                bytes,
+            }) => {
+                let response = Response::PurgeHistory(api::PurgeReport { entries, bytes });
+                cx.finish_when_durable(RequestId(ticket), response);
+            }
+            DataEvent::Store(StoreEvent::HistoryDamaged) => cx.warn(Notice::DamagedItems(1)),
             DataEvent::Store(_) => {}
             DataEvent::State(state) => {
                 self.readiness.handle_sync_state(state);

@@ -6,11 +6,11 @@ use alloc::vec::Vec;
 
 use super::blobs::MissingBlobs;
 use super::{Reply, invalid_argument};
-use crate::api::{self, Error, MergeKind, Response};
+use crate::api::{self, Error, MergeKind, RequestId, Response};
 use crate::identity::BotId;
 use crate::node::core::Core;
 use crate::protocol::data::store::{ResolvedValue, ScanCursor, ValueSource, WriteError};
-use crate::protocol::data::{MAX_KEY_LEN, Namespace, is_valid_key};
+use crate::protocol::data::{MAX_KEY_LEN, Namespace, SignedEntry, is_valid_key};
 
 /// Maximum number of items in a page.
 const MAX_PAGE_ITEMS: u32 = 1_000;
@@ -177,19 +177,28 @@ pub(super) fn scan(core: &Core, params: &api::Scan) -> Result<Reply, Error> {
     ))
 }
 
-pub(super) fn history(core: &Core, params: &api::History) -> Result<Reply, Error> {
+pub(super) fn history(
+    core: &mut Core,
+    id: RequestId,
+    params: &api::History,
+) -> Result<Reply, Error> {
     let namespace = value_namespace(params.kind, &params.namespace)?;
     check_key(&params.key)?;
+    let now = core.now();
+    core.replica()
+        .read_history(now, id.0, namespace, params.author, &params.key);
+    Ok(Reply::Later)
+}
+
+/// Returns the response to [`history`], once the store has read these entries.
+pub(super) fn revisions(core: &Core, mut history: Vec<SignedEntry>) -> (Response, MissingBlobs) {
     let mut missing = MissingBlobs::default();
-    let mut history = core
-        .store()
-        .history(namespace, params.author.as_ref(), &params.key);
     // E-8: a renewal repeats an earlier write.
     history.dedup_by_key(|signed| (signed.author(), signed.since()));
     let revisions = history.iter().map(|signed| {
         let (author, written_at) = (core.members().named(signed.author()), signed.since().time());
         let entry = signed.value().map(|value| api::Entry {
-            key: params.key.clone(),
+            key: signed.key().into(),
             value: missing.add(value),
             author: author.clone(),
             written_at,
@@ -201,8 +210,7 @@ pub(super) fn history(core: &Core, params: &api::History) -> Result<Reply, Error
             entry,
         }
     });
-    let response = Response::History(revisions.collect());
-    Ok(Reply::Incomplete(response, missing))
+    (Response::History(revisions.collect()), missing)
 }
 
 pub(super) fn get_counter(core: &Core, params: &api::GetCounter) -> Result<Reply, Error> {

@@ -8,7 +8,7 @@ use bytes::Bytes;
 
 use super::read::{check_key, value_author, value_namespace};
 use super::{Reply, RequestContext, invalid_argument, quota};
-use crate::api::{self, Error, ErrorKind, Json, MergeKind, Response, WriteMode};
+use crate::api::{self, Error, ErrorKind, Json, MergeKind, RequestId, Response, WriteMode};
 use crate::protocol::data::store::{EntryStore, WriteError};
 use crate::protocol::data::{MAX_VALUE_LEN, Namespace};
 use crate::time::UnixMillis;
@@ -105,7 +105,10 @@ pub(super) fn put_batch(
             WriteMode::Overwrite => false,
             WriteMode::SkipExisting => exists(),
             WriteMode::SkipExistingAndDeleted => {
-                exists() || !store.history(namespace, author.as_ref(), key).is_empty()
+                exists()
+                    || store
+                        .provenance(now.wall, namespace, author.as_ref(), key)
+                        .is_some()
             }
         };
         if is_skipped || entry.expires_at.is_some_and(|expiry| expiry <= now.wall) {
@@ -161,4 +164,19 @@ pub(super) fn increment(
         .increment(now, namespace, &params.key, params.amount)?;
     let total = cx.core.store().counter(namespace, &params.key);
     Ok(Reply::Durable(Response::Increment(total)))
+}
+
+pub(super) fn purge_history(
+    cx: &mut RequestContext<'_>,
+    id: RequestId,
+    params: &api::PurgeHistory,
+) -> Result<Reply, Error> {
+    // After a recovery, the history can hold entries of a key that the ledger does not know.
+    let author = match params.member.parse() {
+        Ok(author) => author,
+        Err(_) => cx.core.members().find_current_or_former(&params.member)?,
+    };
+    let now = cx.core.now();
+    cx.core.replica().purge_history(now, id.0, author);
+    Ok(Reply::Later)
 }

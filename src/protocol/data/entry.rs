@@ -84,15 +84,6 @@ impl Value {
             Self::Blob { hash, .. } => *hash,
         }
     }
-
-    /// Returns the hash and the declared length of the blob, or `None` if the value is inline.
-    #[cfg(test)]
-    pub(super) const fn blob(&self) -> Option<BlobRef> {
-        match *self {
-            Self::Inline(_) => None,
-            Self::Blob { length, hash } => Some(BlobRef { hash, length }),
-        }
-    }
 }
 
 /// An entry's reference to a blob. Entries can declare different lengths for one hash, of which at

@@ -152,13 +152,13 @@ impl DataAdversary {
                     self.disk.insert(key, value);
                     self.replica.handle_persisted(clocks, write);
                 }
-                DataAction::LoadBlob { key } => {
+                DataAction::Load { key } => {
                     let value = self
                         .disk
                         .get(&key)
                         .filter(|value| !value.is_empty())
                         .cloned();
-                    self.replica.handle_blob_loaded(clocks, &key, value);
+                    self.replica.handle_loaded(clocks, &key, value);
                 }
                 DataAction::Notify(_) => {}
             }

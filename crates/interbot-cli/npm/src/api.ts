@@ -128,10 +128,23 @@ export class Api {
 
   /**
    * Reads the writes and deletions of a key that this bot knows, most recent first. Overwritten
-   * values are kept for 30 days, within a size limit.
+   * values are kept for 30 days, within a size limit. At most 64 of them, or 1 MiB, are
+   * returned for each member: its latest, and those that stood for the longest time.
    */
   history(params: types.HistoryParams, options?: RequestOptions): Promise<Array<types.Revision>> {
     return this.#client.request("history", params, options);
+  }
+
+  /**
+   * Deletes a member's overwritten and voided entries from this bot's storage, for example
+   * after it has flooded the data and was removed. Current values and other bots are not
+   * affected.
+   *
+   * The entries would otherwise be kept for 30 days. Once they are purged at every bot, undoing
+   * the removal does not bring them back.
+   */
+  purgeHistory(params: types.PurgeHistoryParams, options?: RequestOptions): Promise<types.PurgeReport> {
+    return this.#client.request("purge_history", params, options);
   }
 
   /**

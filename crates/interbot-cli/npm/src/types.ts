@@ -901,6 +901,14 @@ export interface Revision {
   entry: Entry | null;
 }
 
+/** What was deleted from the history. */
+export interface PurgeReport {
+  /** The number of entries. */
+  entries: number;
+  /** Their total size in bytes, including their values. */
+  bytes: number;
+}
+
 /** The total of one counter. */
 export interface CounterEntry {
   /** The key of the counter. */
@@ -1695,6 +1703,12 @@ export interface HistoryParams {
   author?: BotId | null;
   /** How writes merge in the namespace. Defaults to last writer wins. */
   kind?: MergeKind;
+}
+
+/** The parameters of `purge_history`. */
+export interface PurgeHistoryParams {
+  /** The current or former member: an id, a name, or a prefix of an id. */
+  member: string;
 }
 
 /** The parameters of `watch`. */

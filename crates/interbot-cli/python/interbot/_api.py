@@ -356,7 +356,9 @@ class Api:
         kind: types.MergeKind | None = None,
     ) -> list[types.Revision]:
         """Reads the writes and deletions of a key that this bot knows, most recent first.
-        Overwritten values are kept for 30 days, within a size limit.
+        Overwritten values are kept for 30 days, within a size limit. At most 64 of them, or 1
+        MiB, are returned for each member: its latest, and those that stood for the longest
+        time.
 
         Args:
             namespace: The name of the namespace: 1 to 32 lower-case ASCII letters, digits and
@@ -370,6 +372,29 @@ class Api:
             {"namespace": namespace, "key": key},
             {"author": author, "kind": kind},
             list[types.Revision],
+        )
+        return reply
+
+    async def purge_history(
+        self,
+        *,
+        member: str,
+    ) -> types.PurgeReport:
+        """Deletes a member's overwritten and voided entries from this bot's storage, for example
+        after it has flooded the data and was removed. Current values and other bots are not
+        affected.
+
+        The entries would otherwise be kept for 30 days. Once they are purged at every bot,
+        undoing the removal does not bring them back.
+
+        Args:
+            member: The current or former member: an id, a name, or a prefix of an id.
+        """
+        reply: types.PurgeReport = await self._client.request(
+            "purge_history",
+            {"member": member},
+            {},
+            types.PurgeReport,
         )
         return reply
 
@@ -1732,6 +1757,7 @@ class BlockingApi(Wrapper):
     delete = blocking(Api.delete)
     scan = blocking(Api.scan)
     history = blocking(Api.history)
+    purge_history = blocking(Api.purge_history)
     watch = blocking_subscription(Api.watch)
     increment = blocking(Api.increment)
     get_counter = blocking(Api.get_counter)

@@ -908,6 +908,16 @@ class Revision:
 
 
 @dataclass(frozen=True, kw_only=True)
+class PurgeReport:
+    """What was deleted from the history."""
+
+    entries: int
+    """The number of entries."""
+    bytes: int
+    """Their total size in bytes, including their values."""
+
+
+@dataclass(frozen=True, kw_only=True)
 class CounterEntry:
     """The total of one counter."""
 

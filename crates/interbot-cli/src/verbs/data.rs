@@ -54,6 +54,11 @@ pub(crate) enum DataVerb {
     },
     /// List the recent writes and deletions of a key
     History(ReadArgs),
+    /// Delete a member's overwritten and voided values from this bot's disk, for good
+    PurgeHistory {
+        /// The current or former member: its name, id, or the start of its id
+        member: String,
+    },
     /// Print changes of values as they happen
     Watch {
         /// The namespace, such as facts
@@ -275,6 +280,15 @@ impl DataVerb {
                 session
                     .show(request, |revisions| views::history(revisions).to_string())
                     .await
+            }
+            Self::PurgeHistory { member } => {
+                let describe = |report: &api::PurgeReport| {
+                    format!(
+                        "Purged {} entries ({} bytes) from the history.",
+                        report.entries, report.bytes
+                    )
+                };
+                session.show(api::PurgeHistory { member }, describe).await
             }
             Self::Watch {
                 namespace,

@@ -28,9 +28,9 @@ pub enum DataAction {
         value: Bytes,
     },
     /// Read the latest value of a storage item, and pass it to
-    /// [`Replica::handle_blob_loaded`](super::Replica::handle_blob_loaded).
-    LoadBlob {
-        /// Storage key of the blob.
+    /// [`Replica::handle_loaded`](super::Replica::handle_loaded).
+    Load {
+        /// Storage key of a blob, or of a page of the history.
         key: Bytes,
     },
     /// Deliver an event to the application.

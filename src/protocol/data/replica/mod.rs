@@ -242,10 +242,11 @@ impl Replica {
         self.drive();
     }
 
-    /// Handles the result of [`DataAction::LoadBlob`]. `value` is `None` if the item does not
+    /// Handles the result of [`DataAction::Load`]. `value` is `None` if the item does not
     /// exist.
-    pub fn handle_blob_loaded(&mut self, now: Now, key: &Bytes, value: Option<Bytes>) {
+    pub fn handle_loaded(&mut self, now: Now, key: &Bytes, value: Option<Bytes>) {
         self.update_time(now);
+        self.store.handle_loaded(key, value.as_ref());
         if let Some((hash, value)) = self.blobs.handle_loaded(key, value, &mut self.out) {
             for server in self.servers.values_mut() {
                 server.handle_loaded(&hash, value.as_ref());
@@ -464,6 +465,28 @@ impl Replica {
         self.drive();
     }
 
+    /// Reads the history of `key`. The result is emitted as an event with this `ticket`.
+    pub(crate) fn read_history(
+        &mut self,
+        now: Now,
+        ticket: u64,
+        namespace: Namespace,
+        author: Option<BotId>,
+        key: &str,
+    ) {
+        self.update_time(now);
+        self.store.handle_timeout(now.wall);
+        self.store.read_history(ticket, namespace, author, key);
+        self.drive();
+    }
+
+    /// Deletes the history of `author`. The result is emitted as an event with this `ticket`.
+    pub(crate) fn purge_history(&mut self, now: Now, ticket: u64, author: BotId) {
+        self.update_time(now);
+        self.store.purge_history(ticket, author);
+        self.drive();
+    }
+
     // ---- Accessors ----
 
     /// Returns the membership and quota that the replica enforces.
@@ -615,6 +638,7 @@ impl Replica {
         while let Some(action) = self.store.poll() {
             match action {
                 StoreAction::Persist { key, value } => self.out.persist(key, value),
+                StoreAction::Load { key } => self.out.push(DataAction::Load { key }),
                 StoreAction::Announce(signed) => {
                     let needed = signed.blob().map(|blob| blob.hash);
                     let blob =

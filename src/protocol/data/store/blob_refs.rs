@@ -3,6 +3,7 @@
 //! The counts are kept per storage item, so they cover everything that survives a restart, whether
 //! or not it is in the Merkle tree.
 
+use alloc::boxed::Box;
 use alloc::collections::btree_map::Entry;
 use alloc::collections::{BTreeMap, BTreeSet};
 
@@ -13,32 +14,32 @@ use crate::protocol::data::ValueHash;
 /// The blobs to which the storage items of an entry store refer.
 #[derive(Debug, Default)]
 pub(crate) struct BlobRefs {
-    by_item: BTreeMap<Bytes, ValueHash>,
+    by_item: BTreeMap<Bytes, Box<[ValueHash]>>,
     counts: BTreeMap<ValueHash, usize>,
     /// Blobs that have lost their last reference, and that the caller has not been told about.
     released: BTreeSet<ValueHash>,
 }
 
 impl BlobRefs {
-    /// Sets the blob to which the storage item `key` refers. Pass `None` if the item was deleted or
-    /// has no blob.
-    pub(super) fn set(&mut self, key: &Bytes, blob: Option<ValueHash>) {
-        let old = match blob {
-            Some(hash) => {
-                *self.counts.entry(hash).or_default() += 1;
-                self.released.remove(&hash);
-                // Copy the key, so that it does not keep a larger buffer alive.
-                self.by_item.insert(Bytes::copy_from_slice(key), hash)
-            }
-            None => self.by_item.remove(key),
+    /// Sets the blobs to which the storage item `key` refers. Pass none if the item was deleted.
+    pub(super) fn set(&mut self, key: &[u8], blobs: impl IntoIterator<Item = ValueHash>) {
+        let blobs: Box<[ValueHash]> = blobs.into_iter().collect();
+        for hash in &blobs {
+            *self.counts.entry(*hash).or_default() += 1;
+            self.released.remove(hash);
+        }
+        let old = if blobs.is_empty() {
+            self.by_item.remove(key)
+        } else {
+            self.by_item.insert(Bytes::copy_from_slice(key), blobs)
         };
-        if let Some(old) = old
-            && let Entry::Occupied(mut count) = self.counts.entry(old)
-        {
-            *count.get_mut() -= 1;
-            if *count.get() == 0 {
-                count.remove();
-                self.released.insert(old);
+        for old in old.into_iter().flatten() {
+            if let Entry::Occupied(mut count) = self.counts.entry(old) {
+                *count.get_mut() -= 1;
+                if *count.get() == 0 {
+                    count.remove();
+                    self.released.insert(old);
+                }
             }
         }
     }

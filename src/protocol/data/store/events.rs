@@ -108,6 +108,11 @@ pub enum StoreAction {
         /// The value to store under the key, or empty to delete the storage item.
         value: Bytes,
     },
+    /// Read the latest value of a storage item, and pass it to `EntryStore::handle_loaded`.
+    Load {
+        /// Storage key of a page of the history.
+        key: Bytes,
+    },
     /// Push an entry that this bot wrote to the neighbours, once all earlier storage writes are
     /// durable.
     Announce(SignedEntry),
@@ -133,14 +138,24 @@ pub enum StoreEvent {
     /// An entry is dated more than 10 minutes in the future and was deferred. The author's clock is
     /// fast, or the local clock is slow.
     Deferred(SignedEntry),
-    /// Entries were removed because their author's removal voided them, or because a recovery
-    /// undid an increase of the quota. The keys whose values changed are reported separately.
-    Purged {
-        /// The author of the removed entries.
-        author: BotId,
-        /// Number of entries that were removed.
-        entries: u64,
+    /// The result of a request to read the history of a key.
+    History {
+        /// The number that the request was given.
+        ticket: u64,
+        /// The current and earlier entries for the key, most recent write first.
+        entries: Vec<SignedEntry>,
     },
+    /// The result of a request to purge the history of an author.
+    HistoryPurged {
+        /// The number that the request was given.
+        ticket: u64,
+        /// Number of entries that were deleted.
+        entries: u64,
+        /// Their total size in bytes.
+        bytes: u64,
+    },
+    /// Storage has lost or damaged a page of the history.
+    HistoryDamaged,
 }
 
 /// The new value of a key in a last-writer-wins or per-author namespace.

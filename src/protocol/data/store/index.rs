@@ -131,6 +131,7 @@ pub(super) struct StoredEntry {
     /// The local time at which the write arrived. Unlike the entry's own timestamp, the author
     /// cannot choose it.
     pub(super) received_at: UnixMillis,
+    pub(super) row: super::persist::Row,
 }
 
 /// The position of an entry in [`EntryIndex::slots`]. It is reused after the entry is removed.

@@ -21,6 +21,7 @@ mod index;
 mod notes;
 mod persist;
 mod read;
+mod recall;
 mod retire;
 mod sync_store;
 #[cfg(test)]
@@ -48,6 +49,8 @@ use self::history::History;
 pub(crate) use self::index::QuotaUsage;
 use self::index::{EntryIndex, StoredEntry};
 use self::notes::Notes;
+use self::persist::Row;
+use self::recall::Recall;
 use self::undo_log::UndoLog;
 use super::clock::{VERSION_LIMIT, is_future};
 use super::entry::{SignedEntry, TreeKeyHasher};
@@ -88,7 +91,7 @@ enum Removal {
 /// | values | [`get`](Self::get) | [`scan`](Self::scan) |
 /// | counters | [`counter`](Self::counter) | [`scan_counters`](Self::scan_counters) |
 /// | values on which voters agree | `endorsed` | `scan_endorsed` |
-/// | who wrote what | `provenance`, [`history`](Self::history) | |
+/// | who wrote what | `provenance`, `read_history` | |
 ///
 /// Writes go through the [`Node`](crate::Node), which also replicates them.
 pub struct EntryStore {
@@ -101,6 +104,9 @@ pub struct EntryStore {
     tree: Tree,
     log: UndoLog,
     history: History,
+    recall: Recall,
+    /// The row of the next new storage item.
+    next_row: Row,
     /// Newest entry version written by this bot (index 0) and by any other author (index 1).
     newest: [EntryVersion; 2],
     /// The timestamp that this bot gave its latest write. If the wall clock was set back, an
@@ -135,6 +141,8 @@ impl EntryStore {
             tree: Tree::new(sketch_seed(&community)),
             log: UndoLog::default(),
             history: History::default(),
+            recall: Recall::default(),
+            next_row: 0,
             newest: [EntryVersion::default(); 2],
             last_issued: EntryVersion::default(),
             deferred: DeferredEntries::default(),
@@ -186,26 +194,21 @@ impl EntryStore {
         for id in deferred.map(|(id, _)| *id).collect::<Vec<_>>() {
             self.remove_deferred(&id);
         }
-        let retired = self
-            .history
-            .iter()
-            .filter(|(_, retired)| has_lost_blob(&retired.signed));
-        for id in retired.map(|(id, _)| id).collect::<Vec<_>>() {
-            self.forget_retired(id);
-        }
+        self.forget_blobs(&is_lost);
         let entries: Vec<SignedEntry> = self
             .index
             .iter()
             .filter(|signed| has_lost_blob(signed))
             .cloned()
             .collect();
+        if !entries.is_empty() {
+            self.queue_reinstatement(ChangeCause::Repair);
+        }
         for signed in &entries {
             self.remove(&self.index.hasher.tree_key_of(signed), Removal::Discarded);
         }
-        if !entries.is_empty() {
-            self.reinstate(self.index.clock());
-            self.report_changes(ChangeCause::Repair);
-        }
+        self.run_recall();
+        self.report_changes(ChangeCause::Repair);
         entries
     }
 
@@ -440,18 +443,22 @@ impl EntryStore {
         };
         self.log.append(entry.version, entry.key, old);
         let removal = Removal::By(entry.version);
+        let replaced = self.index.find_stored(&entry.key).cloned();
         let mut stored = StoredEntry {
             signed: signed.deep_clone(),
             received_at: self.index.clock(),
+            row: replaced
+                .as_ref()
+                .map_or_else(|| self.new_row(), |replaced| replaced.row),
         };
-        match old.and_then(|_| self.index.find_stored(&entry.key)) {
+        match old.and(replaced) {
             Some(replaced) if signed.is_renewal_of(&replaced.signed) => {
                 stored.received_at = replaced.received_at
             }
-            Some(replaced) => self.retire(replaced.clone(), removal),
+            Some(replaced) => self.retire(entry.key, replaced, removal),
             None => {}
         }
-        self.persist_entry(&entry.key, &stored);
+        self.persist_entry(&stored);
         let replaced = self.index.find(&entry.key);
         let is_new_write = replaced.is_none_or(|old| old.since() != signed.since());
         self.index.insert(&entry.key, stored);
@@ -497,9 +504,9 @@ impl EntryStore {
             Removal::Discarded => {}
         }
         if removal != Removal::Discarded {
-            self.retire(stored.clone(), removal);
+            self.retire(*tree_key, stored.clone(), removal);
         }
-        self.unpersist_entry(tree_key);
+        self.unpersist_entry(stored.row);
         self.review_change(&stored.signed, false);
     }
 

@@ -1,55 +1,49 @@
 //! Persistence of the entry store.
 //!
-//! Each entry, deferred entry and entry of the history is one storage item, so writes are small
-//! and independent of each other.
+//! | prefix | name | body |
+//! | --- | --- | --- |
+//! | `data/entry/` | row | time of arrival, entry of the tree |
+//! | `data/deferred/` | entry hash | whether it is superseded, deferred entry |
+//! | `data/note/` | | see [`notes`](super::notes) |
+//! | `data/history/entry/` | row | level, entry of a tail of the [`history`](super::history) |
+//! | `data/history/summary/` | row | shelf, summary of a page |
+//! | `data/blob/history/` | row of the summary | the entries of a page, which are loaded on demand |
+//! | `data/history/policy` | | digest of the policy that the pages were checked against |
 
+use alloc::collections::BTreeSet;
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
+use core::cmp::Reverse;
 
 use bytes::Bytes;
 
 use super::deferred::{DeferredEntry, DeferredId, deferred_id};
-use super::history::RetiredEntry;
+use super::history::{PageSummary, RetiredEntry, ShelfId, TailEntry};
 use super::index::StoredEntry;
 use super::notes::NOTE_PREFIX;
 use super::{EntryStore, Removal, StoreAction};
 use crate::crypto::CryptoProvider;
 use crate::identity::{CommunityId, Identity};
 use crate::protocol::data::tree::{Tree, TreeEntry};
-use crate::protocol::data::{EntryHash, SignedEntry, TreeKey, ValueHash};
+use crate::protocol::data::{SignedEntry, TreeKey, ValueHash};
 use crate::storage;
 use crate::time::UnixMillis;
-use crate::wire::{Codec, DecodeError, FixedReader, struct_codec};
+use crate::wire::{Codec, DecodeError, FixedReader};
 
 const ENTRY_PREFIX: &str = "data/entry/";
 const DEFERRED_PREFIX: &str = "data/deferred/";
-const HISTORY_PREFIX: &str = "data/history/";
+pub(super) const RETIRED_PREFIX: &str = "data/history/entry/";
+pub(super) const SUMMARY_PREFIX: &str = "data/history/summary/";
+pub(super) const PAGE_PREFIX: &str = storage::StorageItem::HISTORY_PREFIX;
+pub(super) const CHECKED_POLICY_KEY: &str = "data/history/policy";
 
-/// The result of restoring a storage item: the hash of the blob that it refers to, if any.
-type Restored = Result<Option<ValueHash>, DecodeError>;
+/// The number in a storage key. Items that are created together get adjacent keys, so a database
+/// writes them to the same pages. An entry of the tree inherits the row of the one that it replaces.
+pub(super) type Row = u64;
 
-/// What precedes the entry in an item of the history.
-struct RetiredHeader {
-    received_at: UnixMillis,
-    retired_at: UnixMillis,
-    is_excluded: bool,
-}
-
-struct_codec!(RetiredHeader {
-    received_at,
-    retired_at,
-    is_excluded
-});
-
-/// The entries of the Merkle tree that have been decoded, but not indexed.
-#[derive(Default)]
-struct RestoredEntries {
-    /// The entries that arrived in ascending order of tree key, as all do when a node starts.
-    tree: Vec<TreeEntry>,
-    /// The contents of `tree`, in the same order.
-    stored: Vec<StoredEntry>,
-    unsorted: Vec<(TreeEntry, StoredEntry)>,
+pub(super) fn row_key(prefix: &str, row: Row) -> Bytes {
+    storage::item_key(prefix, &row.to_be_bytes())
 }
 
 /// Builds a storage key from a prefix and 24 bytes of a hash, which resist collisions and fit the
@@ -58,8 +52,15 @@ fn storage_key(prefix: &str, hash: &[u8; 32]) -> Bytes {
     storage::item_key(prefix, &hash[..24])
 }
 
-fn blob_hash(signed: &SignedEntry) -> Option<ValueHash> {
+pub(super) fn blob_hash(signed: &SignedEntry) -> Option<ValueHash> {
     signed.blob().map(|blob| blob.hash)
+}
+
+/// What has been decoded, but can be used only once all items are known.
+#[derive(Default)]
+struct RestoredItems {
+    entries: Vec<(TreeEntry, StoredEntry)>,
+    pages: BTreeSet<Row>,
 }
 
 fn read_entry(r: FixedReader<'_>) -> Result<SignedEntry, DecodeError> {
@@ -71,9 +72,9 @@ impl EntryStore {
     ///
     /// `items` may be in any order, and items of other state machines are ignored.
     ///
-    /// Also returns the keys of items that are corrupted or belong to another bot; the caller
-    /// should delete them. Other members can restore their content, except for the history and
-    /// own entries that were never sent.
+    /// Also returns the keys of items that are corrupted or belong to another bot, which the store
+    /// deletes. Other members can restore their content, except for the history and own entries
+    /// that were never sent.
     #[must_use]
     pub fn restore(
         crypto: Arc<dyn CryptoProvider>,
@@ -84,27 +85,26 @@ impl EntryStore {
     ) -> (Self, Vec<String>) {
         let mut store = Self::new(crypto, identity, community);
         store.set_clock(now);
-        let (mut entries, mut corrupted) = (RestoredEntries::default(), Vec::new());
-        for (key, value) in items {
-            let prefix = [ENTRY_PREFIX, DEFERRED_PREFIX, HISTORY_PREFIX, NOTE_PREFIX]
-                .into_iter()
-                .find(|prefix| key.starts_with(prefix.as_bytes()));
-            let Some(prefix) = prefix.filter(|_| !value.is_empty()) else {
-                continue;
-            };
-            let body = storage::decode_item(&store.local_id, &key, &value).map_err(|_| DecodeError);
-            let result = body.and_then(|body| match prefix {
-                ENTRY_PREFIX => store.restore_entry(FixedReader::new(&body), &mut entries),
-                DEFERRED_PREFIX => store.restore_deferred(FixedReader::new(&body)),
-                NOTE_PREFIX => store.notes.restore(&key, &body).map(|()| None),
-                _ => store.restore_retired(FixedReader::new(&body)),
-            });
-            match result {
-                Ok(blob) => store.blob_refs.set(&key, blob),
-                Err(DecodeError) => corrupted.push(String::from_utf8_lossy(&key).into_owned()),
+        let (mut restored, mut corrupted) = (RestoredItems::default(), Vec::new());
+        for (key, value) in items.into_iter().filter(|(_, value)| !value.is_empty()) {
+            if store.restore_item(&key, &value, &mut restored).is_err() {
+                corrupted.push(String::from_utf8_lossy(&key).into_owned());
+                store.unpersist(key);
             }
         }
-        store.index_entries(entries);
+        store.index_entries(restored.entries);
+        // A crash may have left a page without its summary.
+        for row in store
+            .history
+            .shelves
+            .values()
+            .flat_map(|shelf| shelf.pages.keys())
+        {
+            restored.pages.remove(row);
+        }
+        for row in restored.pages {
+            store.unpersist(row_key(PAGE_PREFIX, row));
+        }
         store.remove_released_deferred();
         // A crash may have left entries below a GC floor.
         for author in store.index.authors() {
@@ -115,70 +115,90 @@ impl EntryStore {
         (store, corrupted)
     }
 
-    fn restore_entry(&mut self, mut r: FixedReader<'_>, entries: &mut RestoredEntries) -> Restored {
-        let received_at = UnixMillis::decode(&mut r)?;
-        let signed = read_entry(r)?;
-        let (entry, blob) = (self.tree_entry(&signed), blob_hash(&signed));
-        self.observe(&signed.author(), entry.version);
-        let stored = StoredEntry {
-            signed,
-            received_at,
-        };
-        if entries.tree.last().is_none_or(|last| last.key < entry.key) {
-            entries.tree.push(entry);
-            entries.stored.push(stored);
-        } else {
-            entries.unsorted.push((entry, stored));
-        }
-        Ok(blob)
-    }
-
-    fn index_entries(
+    fn restore_item(
         &mut self,
-        RestoredEntries {
-            mut tree,
-            stored,
-            unsorted,
-        }: RestoredEntries,
-    ) {
-        self.index.fill(tree.iter().map(|entry| entry.key), stored);
-        for (entry, stored) in unsorted {
-            self.index.insert(&entry.key, stored);
-            tree.push(entry);
-        }
-        self.tree = Tree::build(super::sketch_seed(&self.community), tree);
-    }
-
-    fn restore_retired(&mut self, mut r: FixedReader<'_>) -> Restored {
-        let RetiredHeader {
-            received_at,
-            retired_at,
-            is_excluded,
-        } = RetiredHeader::decode(&mut r)?;
-        let signed = read_entry(r)?;
-        let (hash, blob) = (signed.hash(&self.community), blob_hash(&signed));
-        self.history.insert(RetiredEntry {
-            signed,
-            hash,
-            received_at,
-            retired_at,
-            is_excluded,
-        });
-        Ok(blob)
-    }
-
-    fn restore_deferred(&mut self, mut r: FixedReader<'_>) -> Restored {
-        let is_superseded = r.bool()?;
-        let signed = read_entry(r)?;
-        let (hash, blob) = (signed.hash(&self.community), blob_hash(&signed));
-        self.deferred.insert(
-            deferred_id(&signed, hash),
-            DeferredEntry {
+        key: &Bytes,
+        value: &Bytes,
+        restored: &mut RestoredItems,
+    ) -> Result<(), DecodeError> {
+        let local_id = self.local_id;
+        let body = || storage::decode_item(&local_id, key, value).map_err(|_| DecodeError);
+        if let Some(row) = self.restore_row(ENTRY_PREFIX, key)? {
+            let body = body()?;
+            let mut r = FixedReader::new(&body);
+            let (received_at, signed) = (UnixMillis::decode(&mut r)?, read_entry(r)?);
+            self.blob_refs.set(key, blob_hash(&signed));
+            self.observe(&signed.author(), signed.version());
+            let entry = self.tree_entry(&signed);
+            let stored = StoredEntry {
+                signed,
+                received_at,
+                row,
+            };
+            restored.entries.push((entry, stored));
+        } else if let Some(row) = self.restore_row(RETIRED_PREFIX, key)? {
+            let (level, retired) = <(u8, RetiredEntry)>::decode_exact(&body()?)?;
+            let author = retired.signed.author();
+            self.blob_refs.set(key, blob_hash(&retired.signed));
+            let entry = TailEntry {
+                row,
+                tree_key: self.index.hasher.tree_key_of(&retired.signed),
+                retired,
+            };
+            self.history.insert_entry(ShelfId { author, level }, entry);
+        } else if let Some(row) = self.restore_row(SUMMARY_PREFIX, key)? {
+            let (id, summary) = <(ShelfId, PageSummary)>::decode_exact(&body()?)?;
+            self.blob_refs.set(key, summary.blobs.iter().copied());
+            self.history.insert_page(id, row, summary);
+        } else if let Some(row) = self.restore_row(PAGE_PREFIX, key)? {
+            restored.pages.insert(row);
+        } else if key == CHECKED_POLICY_KEY {
+            self.recall.checked_policy = Some(Codec::decode_exact(&body()?)?);
+        } else if key.starts_with(NOTE_PREFIX.as_bytes()) {
+            self.notes.restore(key, &body()?)?;
+        } else if key.starts_with(DEFERRED_PREFIX.as_bytes()) {
+            let body = body()?;
+            let mut r = FixedReader::new(&body);
+            let (is_superseded, signed) = (r.bool()?, read_entry(r)?);
+            self.blob_refs.set(key, blob_hash(&signed));
+            let id = deferred_id(&signed, signed.hash(&self.community));
+            let deferred = DeferredEntry {
                 signed,
                 is_superseded,
-            },
-        );
-        Ok(blob)
+            };
+            self.deferred.insert(id, deferred);
+        }
+        Ok(())
+    }
+
+    /// Returns the row in `key` and marks it as taken, or returns `None` if `key` has another prefix.
+    fn restore_row(&mut self, prefix: &str, key: &[u8]) -> Result<Option<Row>, DecodeError> {
+        let Some(digits) = key.strip_prefix(prefix.as_bytes()) else {
+            return Ok(None);
+        };
+        let row = Row::from_be_bytes(storage::item_name(digits).ok_or(DecodeError)?);
+        // Rows are issued in order, so the upper half stems from damage, and could overflow.
+        if row > Row::MAX / 2 {
+            return Err(DecodeError);
+        }
+        self.next_row = self.next_row.max(row + 1);
+        Ok(Some(row))
+    }
+
+    fn index_entries(&mut self, mut entries: Vec<(TreeEntry, StoredEntry)>) {
+        entries
+            .sort_unstable_by_key(|(entry, _)| (entry.key, Reverse((entry.version, entry.hash))));
+        // Only storage that has lost a deletion has two rows for one tree key.
+        entries.dedup_by(|(older, stored), (newer, _)| {
+            let is_duplicate = older.key == newer.key;
+            if is_duplicate {
+                self.unpersist_entry(stored.row);
+            }
+            is_duplicate
+        });
+        let (tree, stored): (Vec<TreeEntry>, Vec<StoredEntry>) = entries.into_iter().unzip();
+        self.index.fill(tree.iter().map(|entry| entry.key), stored);
+        self.tree = Tree::build(super::sketch_seed(&self.community), tree);
     }
 
     /// Drops the deferred entries that are already in the tree. A crash while such an entry is
@@ -200,9 +220,19 @@ impl EntryStore {
         }
     }
 
-    /// Writes a storage item, which keeps the blob `blob` from being deleted.
-    pub(super) fn persist(&mut self, key: Bytes, body: &[u8], blob: Option<ValueHash>) {
-        self.blob_refs.set(&key, blob);
+    pub(super) const fn new_row(&mut self) -> Row {
+        self.next_row += 1;
+        self.next_row - 1
+    }
+
+    /// Writes a storage item, which keeps `blobs` from being deleted.
+    pub(super) fn persist(
+        &mut self,
+        key: Bytes,
+        body: &[u8],
+        blobs: impl IntoIterator<Item = ValueHash>,
+    ) {
+        self.blob_refs.set(&key, blobs);
         let value = storage::encode_item(&self.local_id, &key, body);
         self.outbox.push_back(StoreAction::Persist { key, value });
     }
@@ -224,30 +254,13 @@ impl EntryStore {
         );
     }
 
-    pub(super) fn persist_entry(&mut self, tree_key: &TreeKey, stored: &StoredEntry) {
-        let key = storage_key(ENTRY_PREFIX, &tree_key.0);
+    pub(super) fn persist_entry(&mut self, stored: &StoredEntry) {
+        let key = row_key(ENTRY_PREFIX, stored.row);
         self.persist_signed(key, &stored.received_at, &stored.signed);
     }
 
-    pub(super) fn unpersist_entry(&mut self, tree_key: &TreeKey) {
-        self.unpersist(storage_key(ENTRY_PREFIX, &tree_key.0));
-    }
-
-    pub(super) fn persist_retired(&mut self, retired: &RetiredEntry) {
-        let header = RetiredHeader {
-            received_at: retired.received_at,
-            retired_at: retired.retired_at,
-            is_excluded: retired.is_excluded,
-        };
-        self.persist_signed(
-            storage_key(HISTORY_PREFIX, &retired.hash.0),
-            &header,
-            &retired.signed,
-        );
-    }
-
-    pub(super) fn unpersist_retired(&mut self, hash: &EntryHash) {
-        self.unpersist(storage_key(HISTORY_PREFIX, &hash.0));
+    pub(super) fn unpersist_entry(&mut self, row: Row) {
+        self.unpersist(row_key(ENTRY_PREFIX, row));
     }
 
     pub(super) fn persist_deferred(&mut self, (_, _, hash): &DeferredId, deferred: &DeferredEntry) {

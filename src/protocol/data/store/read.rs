@@ -197,35 +197,6 @@ impl EntryStore {
         })
     }
 
-    /// Returns the writes and deletions of `key` that this bot can recover, most recent first.
-    ///
-    /// They include the current ones, and those that were overwritten in the last 30 days, within a
-    /// size limit (rule E-11 of the [specification](crate::manual::data)). If `author` is `Some`,
-    /// only that member's are returned. To undo a change, write an earlier value again.
-    ///
-    /// A bot knows only the earlier versions that it has received itself.
-    #[must_use]
-    pub fn history(
-        &self,
-        namespace: Namespace,
-        author: Option<&BotId>,
-        key: &str,
-    ) -> Vec<SignedEntry> {
-        let path = key_path(namespace, key, author);
-        let current = self.index.under(&path).map(|stored| &stored.signed);
-        let retired = self
-            .history
-            .under(&path)
-            .map(|(_, retired)| &retired.signed);
-        let valid = current
-            .chain(retired)
-            .filter(|signed| self.policy.authorise(signed).is_ok());
-        let mut entries: Vec<SignedEntry> = valid.cloned().collect();
-        entries.sort_unstable_by_key(|signed| Reverse((signed.lww_order(), signed.version())));
-        entries.dedup();
-        entries
-    }
-
     /// Returns each member's current entry for `key`, and the value that results from them.
     /// `author` is interpreted as in [`get`](Self::get).
     ///

@@ -26,10 +26,11 @@ use crate::protocol::data::entry::BlobRef;
 use crate::protocol::data::{SignedEntry, ValueHash};
 use crate::storage::{self, BLOB_PREFIX};
 use crate::time::Instant;
+use crate::wire::{Codec, struct_codec};
 
-/// Number of hash bytes in a blob's storage key. 24 bytes resist collisions and fit the key length
-/// limit.
-const KEY_HASH_LEN: usize = 24;
+/// Number of hash bytes in a blob's storage key, which has a length limit. An author that finds a
+/// collision only makes a restarted bot fetch one of the two blobs again.
+const KEY_HASH_LEN: usize = 16;
 /// How long a locally written blob counts as unsent if no neighbour requests it. A neighbour that
 /// already has the blob never will, so the wait needs a limit.
 const PENDING_BLOB_TIMEOUT: Duration = Duration::from_secs(30);
@@ -39,54 +40,53 @@ const GARBAGE_LIFETIME: Duration = Duration::from_secs(30);
 /// Total size in bytes of the unreferenced blobs that are kept however small the store is.
 const MIN_GARBAGE_BYTES: u64 = 512 * 1024;
 
-/// Returns the storage key of a blob. It includes the length, so that a restart needs only the
-/// keys.
-pub(super) fn storage_key(blob: BlobRef) -> Bytes {
-    // Blobs are shorter than 64 KiB, so two bytes hold the length.
-    let name = [
-        &blob.hash.0[..KEY_HASH_LEN],
-        &blob.length.to_be_bytes()[2..],
-    ]
-    .concat();
-    storage::item_key(BLOB_PREFIX, &name)
+/// The contents of a blob's storage key, which are all that a restart needs.
+#[derive(Clone, Copy, Debug)]
+struct BlobName {
+    /// Numbers the blobs, so that a database stores those that are written together side by side.
+    row: u64,
+    hash: [u8; KEY_HASH_LEN],
+    /// Blobs are shorter than 64 KiB.
+    length: u16,
 }
 
-/// The blobs that were found in storage at startup: their lengths, by the leading bytes of their
-/// hashes.
+struct_codec!(BlobName { row, hash, length });
+
+impl BlobName {
+    const LEN: usize = 8 + KEY_HASH_LEN + 2;
+
+    fn parse(key: &[u8]) -> Option<Self> {
+        let digits = key.strip_prefix(BLOB_PREFIX.as_bytes())?;
+        Self::decode_exact(&storage::item_name::<{ Self::LEN }>(digits)?).ok()
+    }
+
+    fn key(self) -> Bytes {
+        storage::item_key(BLOB_PREFIX, &self.encoded())
+    }
+}
+
+fn hash_prefix(hash: &ValueHash) -> [u8; KEY_HASH_LEN] {
+    core::array::from_fn(|index| hash.0[index])
+}
+
+/// The blobs that were found in storage at startup.
 #[derive(Debug, Default)]
-pub(super) struct RestoredBlobs(BTreeMap<[u8; KEY_HASH_LEN], u32>);
+pub(super) struct RestoredBlobs(Vec<BlobName>);
 
 impl RestoredBlobs {
     /// Adds the storage item `key`. Returns `false` if it is not a blob.
     pub(super) fn insert(&mut self, key: &[u8], value: &[u8]) -> bool {
-        let Some((prefix, length)) = parse_storage_key(key).filter(|_| !value.is_empty()) else {
-            return false;
-        };
-        self.0.insert(prefix, length);
-        true
+        let name = BlobName::parse(key).filter(|_| !value.is_empty());
+        self.0.extend(name);
+        name.is_some()
     }
-}
-
-/// Returns the leading hash bytes and the length in a blob's storage key, or `None` if `key` is not
-/// that of a blob.
-fn parse_storage_key(key: &[u8]) -> Option<([u8; KEY_HASH_LEN], u32)> {
-    let (digits, []) = key.strip_prefix(BLOB_PREFIX.as_bytes())?.as_chunks::<2>() else {
-        return None;
-    };
-    let digit = |digit: u8| u8::try_from(char::from(digit).to_digit(16)?).ok();
-    let name = digits
-        .iter()
-        .map(|[high, low]| Some(digit(*high)? << 4 | digit(*low)?));
-    let name: Vec<u8> = name.collect::<Option<_>>()?;
-    let (prefix, length) = name.split_first_chunk()?;
-    Some((*prefix, u16::from_be_bytes(length.try_into().ok()?).into()))
 }
 
 /// Index of the blobs in storage, and of the operations on them that are in progress.
 #[derive(Debug, Default)]
 pub(super) struct BlobIndex {
-    /// Length of each stored blob.
-    stored: BTreeMap<ValueHash, u32>,
+    stored: BTreeMap<ValueHash, BlobName>,
+    next_row: u64,
     /// Total length of the stored blobs.
     stored_bytes: u64,
     /// Blobs that have lost their last reference, each with the time at which it is deleted.
@@ -109,20 +109,22 @@ pub(super) struct BlobIndex {
 impl BlobIndex {
     /// Returns the stored blob with this hash, or `None` if there is none.
     pub(super) fn get(&self, hash: &ValueHash) -> Option<BlobRef> {
-        let length = *self.stored.get(hash)?;
+        let length = self.stored.get(hash)?.length.into();
         Some(BlobRef {
             hash: *hash,
             length,
         })
     }
 
-    /// Adds a blob to the index. Returns `false` if it was already there.
-    fn insert(&mut self, blob: BlobRef) -> bool {
-        let is_new = self.stored.insert(blob.hash, blob.length).is_none();
-        if is_new {
-            self.stored_bytes += u64::from(blob.length);
-        }
-        is_new
+    /// Returns the storage key of a stored blob.
+    pub(super) fn storage_key(&self, hash: &ValueHash) -> Option<Bytes> {
+        self.stored.get(hash).map(|name| name.key())
+    }
+
+    fn insert(&mut self, hash: ValueHash, name: BlobName) {
+        self.stored.insert(hash, name);
+        self.stored_bytes += u64::from(name.length);
+        self.next_row = self.next_row.max(name.row.saturating_add(1));
     }
 
     /// Tracks a blob that this bot has just written, until a neighbour receives it.
@@ -182,22 +184,23 @@ impl BlobIndex {
     /// referenced blobs that storage has lost.
     pub(super) fn restore<'a>(
         &mut self,
-        RestoredBlobs(mut found): RestoredBlobs,
+        RestoredBlobs(names): RestoredBlobs,
         referenced: impl Iterator<Item = &'a ValueHash>,
         out: &mut DataOutbox,
     ) -> BTreeSet<ValueHash> {
+        let (mut found, mut unused) = (BTreeMap::new(), Vec::new());
+        for name in names {
+            unused.extend(found.insert(name.hash, name));
+        }
         let mut lost = BTreeSet::new();
         for &hash in referenced {
-            match found.remove(&hash.0[..KEY_HASH_LEN]) {
-                Some(length) => self.insert(BlobRef { hash, length }),
-                None => lost.insert(hash),
-            };
+            match found.remove(&hash_prefix(&hash)) {
+                Some(name) => self.insert(hash, name),
+                None => _ = lost.insert(hash),
+            }
         }
-        for (prefix, length) in found {
-            // The rest of the hash is unknown, and is not part of the key.
-            let mut hash = ValueHash([0; 32]);
-            hash.0[..KEY_HASH_LEN].copy_from_slice(&prefix);
-            out.persist(storage_key(BlobRef { hash, length }), Bytes::new());
+        for name in unused.into_iter().chain(found.into_values()) {
+            out.persist(name.key(), Bytes::new());
         }
         lost
     }
@@ -207,15 +210,21 @@ impl BlobIndex {
     /// Call this before draining the store, so that the blob is written before its entry and a
     /// crash cannot leave the entry without it.
     pub(super) fn store(&mut self, blob: BlobRef, value: &Bytes, out: &mut DataOutbox) {
-        if self.insert(blob) {
-            out.persist(storage_key(blob), value.clone());
+        if !self.stored.contains_key(&blob.hash) {
+            let name = BlobName {
+                row: self.next_row,
+                hash: hash_prefix(&blob.hash),
+                length: blob.length as u16,
+            };
+            self.insert(blob.hash, name);
+            out.persist(name.key(), value.clone());
         }
     }
 
     fn delete(&mut self, hash: ValueHash, out: &mut DataOutbox) {
-        if let Some(length) = self.stored.remove(&hash) {
-            self.stored_bytes -= u64::from(length);
-            out.persist(storage_key(BlobRef { hash, length }), Bytes::new());
+        if let Some(name) = self.stored.remove(&hash) {
+            self.stored_bytes -= u64::from(name.length);
+            out.persist(name.key(), Bytes::new());
         }
     }
 
@@ -239,7 +248,8 @@ impl BlobIndex {
             let live_bytes = self.stored_bytes.saturating_sub(self.garbage_bytes);
             let fits = self.garbage_bytes <= MIN_GARBAGE_BYTES.max(live_bytes / 2);
             // A host may reorder a read with later writes, so a blob outlives the reads of it.
-            if (fits && expires_at > now) || self.loading.contains_key(&storage_key(blob)) {
+            let is_loading = |key| self.loading.contains_key(&key);
+            if (fits && expires_at > now) || self.storage_key(&blob.hash).is_some_and(is_loading) {
                 break;
             }
             self.garbage.pop_front();
@@ -253,9 +263,10 @@ impl BlobIndex {
 
     /// Asks the host to read a stored blob, unless a read is already in progress.
     pub(super) fn load(&mut self, blob: BlobRef, out: &mut DataOutbox) {
-        let key = storage_key(blob);
-        if self.loading.insert(key.clone(), blob.hash).is_none() {
-            out.push(DataAction::LoadBlob { key });
+        if let Some(key) = self.storage_key(&blob.hash)
+            && self.loading.insert(key.clone(), blob.hash).is_none()
+        {
+            out.push(DataAction::Load { key });
         }
     }
 

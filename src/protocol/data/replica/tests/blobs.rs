@@ -6,7 +6,6 @@ use super::network::*;
 use super::*;
 use crate::crypto::InsecureCrypto;
 use crate::protocol::data::entry::UnsignedEntry;
-use crate::protocol::data::replica::blobs::storage_key;
 use crate::protocol::data::{EntryVersion, MAX_VALUE_LEN};
 use crate::storage::BLOB_PREFIX;
 
@@ -27,13 +26,15 @@ fn value_of(value: &[u8]) -> Value {
     Value::from_bytes(value).unwrap()
 }
 
-fn key_of(value: &[u8]) -> Bytes {
-    storage_key(value_of(value).blob().unwrap())
+/// Returns the storage key under which `bot` has `value`.
+fn key_of(sim: &mut ReplicaSim, bot: usize, value: &[u8]) -> Bytes {
+    let blobs = &sim.replica(bot).blobs;
+    blobs.storage_key(&value_of(value).hash()).unwrap()
 }
 
 /// Returns `true` if `blob` is durable on the disk of `bot`.
 pub(super) fn has_blob(sim: &ReplicaSim, bot: usize, blob: &Bytes) -> bool {
-    sim.net.disk(bot).items.get(&key_of(blob)) == Some(blob)
+    sim.net.disk(bot).items.values().any(|value| value == blob)
 }
 
 /// Returns the total length of the blobs on the disk of `bot`.
@@ -255,10 +256,11 @@ fn restart_deletes_orphaned_blobs_and_discards_entries_without_blobs() {
     let (lost, orphan) = (blob(1, 5_000), blob(2, 5_000));
     sim.put(0, "key", lost.clone());
     sim.run_for(SECOND);
+    let key = key_of(&mut sim, 1, &lost);
     sim.crash(1);
     let items = &mut sim.net.disk_mut(1).items;
-    items.remove(&key_of(&lost)).unwrap();
-    items.insert(key_of(&orphan), orphan);
+    items.remove(&key).unwrap();
+    items.insert(format!("{BLOB_PREFIX}{:052}", 0).into(), orphan);
     sim.start(1);
     sim.run_for(SECOND);
     assert_eq!(
@@ -276,10 +278,11 @@ fn corrupted_blob_in_storage_is_refetched_or_its_entry_discarded() {
     let value = blob(3, 20_000);
     let hash = value_of(&value).hash();
     let corrupt = |sim: &mut ReplicaSim| {
+        let key = key_of(sim, 1, &value);
         sim.net
             .disk_mut(1)
             .items
-            .insert(key_of(&value), Bytes::from_static(b"corrupted"));
+            .insert(key, Bytes::from_static(b"corrupted"));
     };
     sim.put(0, "key", value.clone());
     sim.run_for(5 * SECOND);
@@ -294,6 +297,24 @@ fn corrupted_blob_in_storage_is_refetched_or_its_entry_discarded() {
     assert_eq!(load(&mut sim, 1, hash), [None]);
     assert_eq!(read(&mut sim, 1, 0, "key"), None);
     assert_eq!(load(&mut sim, 1, ValueHash([1; 32])), [None]);
+}
+
+#[test]
+fn blobs_are_stored_in_the_order_of_their_arrival_across_restarts() {
+    let mut sim = ReplicaSim::new(1, 1);
+    let values = Vec::from_iter((0..20).map(|seed| blob(seed, 2_000)));
+    for (key, value) in values.iter().enumerate() {
+        sim.put(0, &format!("{key}"), value.clone());
+        sim.run_for(SECOND);
+        sim.crash(0);
+        sim.start(0);
+    }
+    assert!(
+        values
+            .iter()
+            .map(|value| key_of(&mut sim, 0, value))
+            .is_sorted()
+    );
 }
 
 #[test]
@@ -470,7 +491,7 @@ fn flood_of_blob_requests_uses_bounded_memory() {
     let accepted = (0..100).filter(|_| replica.handle_message(now, link, request.clone()).is_ok());
     assert_eq!(accepted.count(), 41);
     let loads = core::iter::from_fn(|| replica.poll())
-        .filter(|action| matches!(action, DataAction::LoadBlob { .. }));
+        .filter(|action| matches!(action, DataAction::Load { .. }));
     assert_eq!(loads.count(), 5);
 }
 

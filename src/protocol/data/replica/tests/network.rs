@@ -97,9 +97,9 @@ impl Simulation for ReplicaSim {
                     assert!(key.len() <= 64 && value.len() <= 66_000);
                     self.net.persist(bot, write, key, value);
                 }
-                DataAction::LoadBlob { key } => {
+                DataAction::Load { key } => {
                     let value = self.net.disk(bot).read(&key);
-                    self.replica(bot).handle_blob_loaded(now, &key, value);
+                    self.replica(bot).handle_loaded(now, &key, value);
                 }
                 DataAction::Notify(event) => self.bots[bot].events.push(event),
             }

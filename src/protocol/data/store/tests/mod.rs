@@ -217,7 +217,7 @@ pub(super) fn events(store: &mut EntryStore) -> Vec<StoreEvent> {
     let events = drain(store).into_iter().filter_map(|action| match action {
         StoreAction::Notify(StoreEvent::Changed(_)) => None,
         StoreAction::Notify(event) => Some(event),
-        StoreAction::Persist { .. } | StoreAction::Announce(_) => None,
+        _ => None,
     });
     events.collect()
 }
@@ -226,7 +226,7 @@ pub(super) fn events(store: &mut EntryStore) -> Vec<StoreEvent> {
 pub(super) fn announced(store: &mut EntryStore) -> Vec<SignedEntry> {
     let signed_entries = drain(store).into_iter().filter_map(|action| match action {
         StoreAction::Announce(signed) => Some(signed),
-        StoreAction::Persist { .. } | StoreAction::Notify(_) => None,
+        _ => None,
     });
     signed_entries.collect()
 }

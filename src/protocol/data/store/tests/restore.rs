@@ -34,7 +34,7 @@ fn apply_actions(
                 }
             }
             StoreAction::Announce(signed) => announcements.push(signed),
-            StoreAction::Notify(_) => {}
+            StoreAction::Load { .. } | StoreAction::Notify(_) => {}
         }
     }
     announcements
@@ -48,11 +48,18 @@ fn restored(
     let (mut store, corrupted) =
         EntryStore::restore(crypto, identity(seed), community(), T0, items);
     // A crash can come between an entry and the note on it.
+    let is_note = |action: &StoreAction| matches!(action, StoreAction::Persist { key, .. } if key.starts_with(NOTE_PREFIX.as_bytes()));
     let mut actions = drain(&mut store);
-    actions.retain(|action| {
-        !matches!(action, StoreAction::Persist { key, .. } if key.starts_with(NOTE_PREFIX.as_bytes()))
+    actions.retain(|action| !is_note(action));
+    let deletions = corrupted.iter().map(|key| StoreAction::Persist {
+        key: key.clone().into(),
+        value: Bytes::new(),
     });
-    assert_eq!(actions, [], "restoring a consistent store must not write");
+    assert_eq!(
+        actions,
+        Vec::from_iter(deletions.filter(|action| !is_note(action))),
+        "restoring must write nothing but the deletions of corrupted items"
+    );
     store.set_policy(T0, policy(&[1, 2, 3, 4]));
     (store, corrupted)
 }
@@ -113,11 +120,7 @@ fn snapshot(store: &mut EntryStore) -> impl PartialEq + core::fmt::Debug + use<>
     (
         store.root(),
         deferred,
-        store
-            .history
-            .iter()
-            .map(|(_, retired)| retired.clone())
-            .collect::<Vec<_>>(),
+        store.history.shelves.clone(),
         store.newest,
         provenance,
     )
@@ -215,6 +218,42 @@ fn notes_and_running_time_survive_restarts() {
 }
 
 #[test]
+fn entries_that_are_written_together_have_adjacent_storage_keys() {
+    let mut store = store(1);
+    let mut write_all = || -> Vec<Bytes> {
+        for key in 0..100 {
+            put(&mut store, T0, NOTES, &alloc::format!("{key}"), "x");
+        }
+        let keys = drain(&mut store)
+            .into_iter()
+            .filter_map(|action| match action {
+                StoreAction::Persist { key, .. } if key.starts_with(b"data/entry/") => Some(key),
+                _ => None,
+            });
+        keys.collect()
+    };
+    let (first, second) = (write_all(), write_all());
+    assert!(first.len() == 100 && first.is_sorted());
+    assert_eq!(first, second);
+}
+
+#[test]
+fn row_whose_deletion_was_lost_does_not_hide_the_newer_entry() {
+    let (mut old, mut new) = (StoreDisk::new(), StoreDisk::new());
+    let entry = |ms, key| signed_at(2, after(ms), NOTES, key, &some_inline("x"));
+    let (mut first, mut second) = (store(1), store(1));
+    merge_at(&mut first, T0, &[entry(0, "b"), entry(0, "a")]);
+    apply_actions(&mut old, drain(&mut first));
+    merge_at(&mut second, T0, &[entry(1, "a")]);
+    apply_actions(&mut new, drain(&mut second));
+    old.extend(new.clone());
+    let crypto = Arc::new(InsecureCrypto);
+    let (mut reloaded, _) = EntryStore::restore(crypto, identity(1), community(), T0, old.clone());
+    apply_actions(&mut old, drain(&mut reloaded));
+    assert_eq!((reloaded.root(), old), (second.root(), new));
+}
+
+#[test]
 fn restoring_store_ignores_storage_items_of_other_subsystems() {
     let items = [
         ("ledger/genesis", "x"),
@@ -256,7 +295,6 @@ proptest! {
                     prop_assert!(found.version >= entry.version);
                 }
             }
-            // Sorted items are indexed in bulk, and others one by one.
             for (mut reloaded, _) in [restored(1, disk.clone()), restored(1, disk.clone().into_iter().rev())] {
                 prop_assert_eq!(reloaded.root(), store.root());
                 assert_consistent(&reloaded);

@@ -1,0 +1,311 @@
+//! The operations that read the [`history`](super::history) from storage (E-11).
+//!
+//! They run in order, one page at a time, so they need little memory, and a read or a purge never
+//! overtakes the return of the entries that a new policy admits.
+
+use alloc::collections::{BTreeMap, VecDeque};
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::cmp::Reverse;
+
+use bytes::Bytes;
+
+use super::history::{self, RetiredEntry, ShelfId, excess_version, fingerprint};
+use super::index::key_path;
+use super::persist::{CHECKED_POLICY_KEY, PAGE_PREFIX, Row, blob_hash, row_key};
+use super::{Admission, ChangeCause, EntryStore, StoreAction, StoreEvent};
+use crate::identity::BotId;
+use crate::protocol::data::{Namespace, SignedEntry, TreeKey};
+use crate::storage;
+use crate::wire::Codec;
+
+/// A hash of everything in a policy that decides which entries are admitted.
+pub(super) type PolicyDigest = [u8; 32];
+
+enum RecallTask {
+    Read(KeyRead),
+    /// Returns to the tree what the store would accept from a peer (E-11.2).
+    Reinstate {
+        cause: ChangeCause,
+        /// The newest admissible entry that has been found under each tree key.
+        newest: BTreeMap<TreeKey, SignedEntry>,
+    },
+    Purge {
+        ticket: u64,
+        author: BotId,
+    },
+}
+
+struct KeyRead {
+    ticket: u64,
+    namespace: Namespace,
+    key: String,
+    author: Option<BotId>,
+    /// The entries that were in the tree when the read started.
+    current: Vec<SignedEntry>,
+    earlier: BTreeMap<BotId, Vec<RetiredEntry>>,
+}
+
+impl KeyRead {
+    fn add(&mut self, retired: &RetiredEntry) {
+        let signed = &retired.signed;
+        if signed.key() != self.key || signed.namespace() != self.namespace {
+            return;
+        }
+        let versions = self.earlier.entry(signed.author()).or_default();
+        if versions.iter().all(|other| other.signed != *signed) {
+            versions.push(retired.clone());
+        }
+        while let Some(position) = excess_version(versions.iter().enumerate()) {
+            versions.swap_remove(position);
+        }
+    }
+}
+
+/// The task that is waiting for the last of its `pages`.
+struct RunningTask {
+    task: RecallTask,
+    pages: Vec<(ShelfId, Row)>,
+}
+
+#[derive(Default)]
+pub(super) struct Recall {
+    running: Option<RunningTask>,
+    queued: VecDeque<RecallTask>,
+    /// The stored digest of the policy under which the pages hold nothing to reinstate. It spares
+    /// a start from reading them, and is absent while a reinstatement is incomplete.
+    pub(super) checked_policy: Option<PolicyDigest>,
+}
+
+impl EntryStore {
+    /// Reads the writes and deletions of `key` that this bot can recover, and emits them as
+    /// [`StoreEvent::History`]. If `author` is `Some`, only that member's are read.
+    pub(crate) fn read_history(
+        &mut self,
+        ticket: u64,
+        namespace: Namespace,
+        author: Option<BotId>,
+        key: &str,
+    ) {
+        self.recall.queued.push_back(RecallTask::Read(KeyRead {
+            ticket,
+            namespace,
+            key: key.into(),
+            author,
+            current: Vec::new(),
+            earlier: BTreeMap::new(),
+        }));
+        self.run_recall();
+    }
+
+    /// Deletes the history of `author`, and emits [`StoreEvent::HistoryPurged`].
+    pub(crate) fn purge_history(&mut self, ticket: u64, author: BotId) {
+        self.recall
+            .queued
+            .push_back(RecallTask::Purge { ticket, author });
+        self.run_recall();
+    }
+
+    /// Arranges for [`run_recall`](Self::run_recall) to reinstate entries. Call this before the
+    /// removals that may uncover them, so that a crash cannot lose the task.
+    pub(super) fn queue_reinstatement(&mut self, cause: ChangeCause) {
+        // Without a policy nothing is admitted, and setting one finds that none was checked.
+        let is_queued = matches!(
+            self.recall.queued.back(),
+            Some(RecallTask::Reinstate { .. })
+        );
+        if !is_queued && !self.policy.members.is_empty() {
+            let newest = BTreeMap::new();
+            let task = RecallTask::Reinstate { cause, newest };
+            self.recall.queued.push_back(task);
+        }
+        self.set_checked_policy(None);
+    }
+
+    pub(super) fn policy_digest(&self) -> PolicyDigest {
+        let (limit, mut bytes) = (self.author_limit(), Vec::new());
+        (limit.max_entries, limit.max_bytes).encode(&mut bytes);
+        Vec::from_iter(self.policy.members.iter().copied()).encode(&mut bytes);
+        for (author, cutoff) in &self.policy.former_members {
+            (*author, *cutoff).encode(&mut bytes);
+        }
+        blake3::hash(&bytes).into()
+    }
+
+    /// Stores that the present policy has been checked, if it has and there are pages.
+    pub(super) fn persist_checked_policy(&mut self) {
+        let running = self.recall.running.iter().map(|running| &running.task);
+        let is_pending = running
+            .chain(&self.recall.queued)
+            .any(|task| matches!(task, RecallTask::Reinstate { .. }));
+        if self.recall.checked_policy.is_none() && !is_pending && self.history.has_pages() {
+            self.set_checked_policy(Some(self.policy_digest()));
+        }
+    }
+
+    fn set_checked_policy(&mut self, digest: Option<PolicyDigest>) {
+        if core::mem::replace(&mut self.recall.checked_policy, digest) == digest {
+            return;
+        }
+        match digest {
+            Some(digest) => self.persist(CHECKED_POLICY_KEY.into(), &digest, None),
+            None => self.unpersist(CHECKED_POLICY_KEY.into()),
+        }
+    }
+
+    /// Runs the queued tasks until one has to wait for a page.
+    pub(super) fn run_recall(&mut self) {
+        while self.recall.running.is_none()
+            && let Some(task) = self.recall.queued.pop_front()
+        {
+            let running = self.start_task(task);
+            self.continue_task(running);
+        }
+    }
+
+    /// Handles the result of [`StoreAction::Load`]. Other keys are ignored.
+    pub(crate) fn handle_loaded(&mut self, key: &Bytes, value: Option<&Bytes>) {
+        let is_awaited = |running: &mut RunningTask| {
+            let last = running.pages.last();
+            last.is_some_and(|(_, row)| row_key(PAGE_PREFIX, *row) == key)
+        };
+        let Some(mut running) = self.recall.running.take_if(is_awaited) else {
+            return;
+        };
+        if let Some((id, row)) = running.pages.pop() {
+            self.scan_page(&mut running.task, id, row, value);
+        }
+        self.continue_task(running);
+        self.run_recall();
+    }
+
+    /// Scans what is in memory, and lists the pages that `task` needs.
+    fn start_task(&self, mut task: RecallTask) -> RunningTask {
+        let (mut author, mut key) = (None, None);
+        match &mut task {
+            RecallTask::Read(read) => {
+                let path = key_path(read.namespace, &read.key, read.author.as_ref());
+                let current = self.index.under(&path).map(|stored| stored.signed.clone());
+                read.current = current.collect();
+                (author, key) = (read.author, Some(fingerprint(read.namespace, &read.key)));
+            }
+            RecallTask::Reinstate { .. } => {}
+            RecallTask::Purge { .. } => {
+                let pages = Vec::new();
+                return RunningTask { task, pages };
+            }
+        }
+        let mut pages = Vec::new();
+        for (&id, shelf) in &self.history.shelves {
+            if author.is_some_and(|author| author != id.author) {
+                continue;
+            }
+            for entry in &shelf.tail {
+                self.scan_entry(&mut task, &entry.retired);
+            }
+            for (&row, summary) in &shelf.pages {
+                if key.is_none_or(|key| summary.keys.binary_search(&key).is_ok()) {
+                    pages.push((id, row));
+                }
+            }
+        }
+        RunningTask { task, pages }
+    }
+
+    fn scan_page(&mut self, task: &mut RecallTask, id: ShelfId, row: Row, value: Option<&Bytes>) {
+        // The page may have been evicted since the task started.
+        let shelf = self.history.shelves.get(&id);
+        if !shelf.is_some_and(|shelf| shelf.pages.contains_key(&row)) {
+            return;
+        }
+        let key = row_key(PAGE_PREFIX, row);
+        let body = value.and_then(|value| storage::decode_item(&self.local_id, &key, value).ok());
+        let Some(page) = body.and_then(|body| history::decode_page(&body).ok()) else {
+            self.forget(id, row);
+            return self.notify(StoreEvent::HistoryDamaged);
+        };
+        let (retention_ms, now) = (self.policy.retention_ms(), self.index.clock());
+        for retired in page {
+            // A page stays until its newest entry expires.
+            if !history::is_past_retention(retired.retired_at, retention_ms, now) {
+                self.scan_entry(task, &retired);
+            }
+        }
+    }
+
+    fn scan_entry(&self, task: &mut RecallTask, retired: &RetiredEntry) {
+        let signed = &retired.signed;
+        if self.policy.authorise(signed).is_err() || !self.has_blob_of(signed) {
+            return;
+        }
+        match task {
+            RecallTask::Read(read) => read.add(retired),
+            RecallTask::Reinstate { newest, .. } => {
+                let entry = self.tree_entry(signed);
+                if self.admit(self.index.clock(), signed, &entry) != Ok(Admission::Insert) {
+                    return;
+                }
+                let best = newest.entry(entry.key).or_insert_with(|| signed.clone());
+                if (best.version(), best.hash(&self.community)) < (entry.version, entry.hash) {
+                    *best = signed.clone();
+                }
+            }
+            RecallTask::Purge { .. } => {}
+        }
+    }
+
+    fn has_blob_of(&self, signed: &SignedEntry) -> bool {
+        blob_hash(signed).is_none_or(|hash| self.blob_refs.contains(&hash))
+    }
+
+    /// Requests the next page of a task, or completes it.
+    fn continue_task(&mut self, running: RunningTask) {
+        if let Some((_, row)) = running.pages.last() {
+            let key = row_key(PAGE_PREFIX, *row);
+            self.outbox.push_back(StoreAction::Load { key });
+            self.recall.running = Some(running);
+            return;
+        }
+        match running.task {
+            RecallTask::Read(read) => {
+                let earlier = read.earlier.into_values().flatten();
+                let mut entries = read.current;
+                entries.extend(earlier.map(|retired| retired.signed));
+                entries
+                    .sort_unstable_by_key(|signed| Reverse((signed.lww_order(), signed.version())));
+                entries.dedup();
+                let ticket = read.ticket;
+                self.notify(StoreEvent::History { ticket, entries });
+            }
+            RecallTask::Reinstate { cause, newest } => self.reinstate(newest, cause),
+            RecallTask::Purge { ticket, author } => {
+                let usage = self.forget_author(author);
+                self.notify(StoreEvent::HistoryPurged {
+                    ticket,
+                    entries: usage.entries,
+                    bytes: usage.bytes,
+                });
+            }
+        }
+    }
+
+    /// Inserts those of `candidates` that are still admissible. They also stay in the history.
+    fn reinstate(&mut self, candidates: BTreeMap<TreeKey, SignedEntry>, cause: ChangeCause) {
+        let mut candidates: Vec<SignedEntry> = candidates.into_values().collect();
+        // Markers and newer entries first, because they can rule out the others.
+        candidates
+            .sort_by_key(|signed| Reverse((signed.namespace() == Namespace::GC, signed.version())));
+        // An insertion can evict a page, and so release the blob of a later candidate.
+        for signed in &candidates {
+            let entry = self.tree_entry(signed);
+            if self.admit(self.index.clock(), signed, &entry) == Ok(Admission::Insert)
+                && self.has_blob_of(signed)
+            {
+                let _ = self.insert(signed, entry);
+                self.log.truncate();
+            }
+        }
+        self.persist_checked_policy();
+        self.report_changes(cause);
+    }
+}
