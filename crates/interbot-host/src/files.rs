@@ -101,7 +101,8 @@ pub(crate) fn remove_if_exists(path: &Path) -> io::Result<()> {
     }
 }
 
-fn sync_parent(path: &Path) -> io::Result<()> {
+/// Makes the creation, renaming or removal of `path` durable.
+pub(crate) fn sync_parent(path: &Path) -> io::Result<()> {
     // Other systems cannot open a directory.
     if cfg!(unix) {
         File::open(parent(path))?.sync_all()?;

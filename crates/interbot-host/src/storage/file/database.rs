@@ -8,7 +8,7 @@ use std::path::Path;
 use interbot::bytes::{Bytes, BytesMut};
 use interbot::{BotId, StorageItem};
 use redb::backends::FileBackend;
-use redb::{ReadableDatabase, ReadableTable, TableDefinition};
+use redb::{CompactionMode, ReadableDatabase, ReadableTable, TableDefinition};
 
 use crate::files;
 
@@ -17,14 +17,22 @@ type Table = TableDefinition<'static, &'static [u8], (u64, &'static [u8])>;
 
 /// The essential items. They have their own table so that they can be listed without the others.
 const ESSENTIAL: Table = TableDefinition::new("essential");
+/// The entries of the shared data. New ones have ascending keys, and redb leaves its pages full only
+/// if it appends to the end of a table.
+const ENTRIES: Table = TableDefinition::new("entries");
 /// All other items. For a blob the value is a placeholder, so that listing does not read the blobs.
 const ITEMS: Table = TableDefinition::new("items");
 const BLOBS: Table = TableDefinition::new("blobs");
-/// One row: the id of the bot that owns the file, and the sequence number of the latest batch.
-const HEADER: TableDefinition<'_, (), ([u8; 32], u64)> = TableDefinition::new("header");
+/// One row: the id of the bot that owns the file, the sequence number of a batch no older than
+/// the essential items, and the two fields of its [`Occupancy`].
+const HEADER: TableDefinition<'_, (), ([u8; 32], u64, u64, u64)> = TableDefinition::new("header");
 
-const BLOB_PLACEHOLDER: &[u8] = &[0];
+pub(super) const BLOB_PLACEHOLDER: &[u8] = &[0];
 
+/// Size in bytes of the deleted data below which compaction is not worth its flushes.
+const MIN_COMPACTION_GAIN: u64 = 1 << 20;
+/// Precision in bytes of the stored [`Occupancy`], which spares most small batches another page.
+const OCCUPANCY_STEP: u64 = 16 << 10;
 /// Size in bytes of redb's page cache. The node keeps its own index, so few pages are read twice.
 const CACHE_SIZE: usize = 4 << 20;
 /// Size in bytes of the buffers that hold the entries of shared data during a start. Each is freed
@@ -80,6 +88,10 @@ fn is_blob(key: &[u8]) -> bool {
     key.starts_with(StorageItem::BLOB_PREFIX.as_bytes())
 }
 
+fn is_entry(key: &[u8]) -> bool {
+    key.starts_with(b"data/entry/")
+}
+
 fn damaged_item(key: &[u8]) -> Failure {
     Failure::Damaged(format!("item `{}` is corrupted", key.escape_ascii()))
 }
@@ -91,25 +103,58 @@ fn checksum(key: &[u8], value: &[u8]) -> u64 {
     u64::from_be_bytes(std::array::from_fn(|index| hash.as_bytes()[index]))
 }
 
+/// The size of the keys and values in a file. redb reuses the space of deleted ones but keeps it,
+/// and can measure it only by reading the whole file.
+#[derive(Clone, Copy, Default)]
+struct Occupancy {
+    bytes: u64,
+    /// The greatest value of `bytes` since the last compaction.
+    peak_bytes: u64,
+}
+
+impl Occupancy {
+    /// Updates the peak. Returns `true`, and starts a new one, if a third of it has been deleted.
+    fn take_compaction(&mut self) -> bool {
+        let gain = self.peak_bytes.saturating_sub(self.bytes);
+        let is_due = gain >= MIN_COMPACTION_GAIN.max(self.peak_bytes / 3);
+        if is_due || self.bytes > self.peak_bytes {
+            self.peak_bytes = self.bytes;
+        }
+        is_due
+    }
+}
+
 pub(super) struct Database {
     redb: redb::Database,
     /// The id of the bot that wrote the file.
     pub(super) owner: [u8; 32],
     /// The number of the latest batch in the file. It shows which of two files is outdated.
     pub(super) sequence: u64,
+    occupancy: Occupancy,
 }
 
 impl Database {
     /// Creates an empty database, replacing any file at `path`.
     pub(super) fn create(path: &Path, owner: BotId) -> Result<Self, Failure> {
         files::remove_if_exists(path)?;
-        let mut database = Self {
-            redb: Self::open_redb(files::create_private(path)?)?,
-            owner: *owner.as_bytes(),
+        let (redb, owner) = (
+            Self::open_redb(files::create_private(path)?)?,
+            *owner.as_bytes(),
+        );
+        let transaction = redb.begin_write()?;
+        for table in [ESSENTIAL, ENTRIES, ITEMS, BLOBS] {
+            transaction.open_table(table)?;
+        }
+        transaction
+            .open_table(HEADER)?
+            .insert((), (owner, 0, 0, 0))?;
+        transaction.commit()?;
+        Ok(Self {
+            redb,
+            owner,
             sequence: 0,
-        };
-        database.write(0, [])?;
-        Ok(database)
+            occupancy: Occupancy::default(),
+        })
     }
 
     /// Opens a database and verifies the checksums of all its pages. Returns `None` if the file
@@ -126,11 +171,13 @@ impl Database {
                 .open_table(HEADER)?
                 .get(())?
                 .map(|row| row.value());
-            let (owner, sequence) = header.ok_or_else(|| damaged_item(b"header"))?;
+            let (owner, sequence, bytes, peak_bytes) =
+                header.ok_or_else(|| damaged_item(b"header"))?;
             Ok(Some(Self {
                 redb,
                 owner,
                 sequence,
+                occupancy: Occupancy { bytes, peak_bytes },
             }))
         })
     }
@@ -144,7 +191,8 @@ impl Database {
 
     /// Returns all items, with a placeholder for each blob.
     pub(super) fn list(&self) -> Result<Vec<StorageItem>, Failure> {
-        let mut items = self.list_table(ITEMS)?;
+        let mut items = self.list_table(ENTRIES)?;
+        items.append(&mut self.list_table(ITEMS)?);
         items.append(&mut self.list_essential()?);
         Ok(items)
     }
@@ -189,7 +237,7 @@ impl Database {
         let tables: &[Table] = if is_blob(key) {
             &[BLOBS]
         } else {
-            &[ITEMS, ESSENTIAL]
+            &[ENTRIES, ITEMS, ESSENTIAL]
         };
         for table in tables {
             if let Some(stored) = transaction.open_table(*table)?.get(key)? {
@@ -203,41 +251,67 @@ impl Database {
     }
 
     /// Applies `batch` in one durable transaction. An item with an empty value deletes its key.
+    /// Then compacts the file if that is worthwhile.
     pub(super) fn write<'a>(
         &mut self,
         sequence: u64,
         batch: impl IntoIterator<Item = &'a StorageItem>,
     ) -> Result<(), Failure> {
-        let transaction = self.redb.begin_write()?;
-        {
-            let mut essential = transaction.open_table(ESSENTIAL)?;
-            let mut items = transaction.open_table(ITEMS)?;
-            let mut blobs = transaction.open_table(BLOBS)?;
-            for item in batch {
-                let apply = |table: &mut redb::Table<'_, &'static [u8], (u64, &'static [u8])>,
-                             value: &[u8]| {
-                    let key = &item.key[..];
-                    if item.value.is_empty() {
-                        table.remove(key).map(drop)
-                    } else {
-                        table.insert(key, (checksum(key, value), value)).map(drop)
-                    }
-                };
-                if is_blob(&item.key) {
-                    apply(&mut items, BLOB_PLACEHOLDER)?;
-                    apply(&mut blobs, &item.value)?;
-                } else if item.is_essential() {
-                    apply(&mut essential, &item.value)?;
+        let [mut essential, mut entries, mut items, mut blobs] = [const { Vec::new() }; 4];
+        for item in batch {
+            let (key, value) = (&item.key[..], &item.value[..]);
+            if is_blob(key) {
+                let placeholder = if value.is_empty() {
+                    value
                 } else {
-                    apply(&mut items, &item.value)?;
-                }
+                    BLOB_PLACEHOLDER
+                };
+                items.push((key, placeholder));
+                blobs.push((key, value));
+            } else if is_entry(key) {
+                entries.push((key, value));
+            } else if item.is_essential() {
+                essential.push((key, value));
+            } else {
+                items.push((key, value));
             }
-            transaction
-                .open_table(HEADER)?
-                .insert((), (self.owner, sequence))?;
+        }
+        let transaction = self.redb.begin_write()?;
+        let mut occupancy = self.occupancy;
+        // The sequence number matters only for the essential items.
+        let mut is_header_due = !essential.is_empty();
+        let tables = [
+            (ESSENTIAL, essential),
+            (ENTRIES, entries),
+            (ITEMS, items),
+            (BLOBS, blobs),
+        ];
+        for (table, rows) in tables.into_iter().filter(|(_, rows)| !rows.is_empty()) {
+            let mut table = transaction.open_table(table)?;
+            for (key, value) in rows {
+                let old = if value.is_empty() {
+                    table.remove(key)?
+                } else {
+                    occupancy.bytes += (key.len() + value.len()) as u64;
+                    table.insert(key, (checksum(key, value), value))?
+                };
+                let freed = old.map_or(0, |old| key.len() + old.value().1.len());
+                occupancy.bytes = occupancy.bytes.saturating_sub(freed as u64);
+            }
+        }
+        // The new peak is stored first, so that a compaction which fails does not fail every start.
+        let is_compaction_due = occupancy.take_compaction();
+        is_header_due |= is_compaction_due
+            || occupancy.bytes / OCCUPANCY_STEP != self.occupancy.bytes / OCCUPANCY_STEP;
+        if is_header_due {
+            let header = (self.owner, sequence, occupancy.bytes, occupancy.peak_bytes);
+            transaction.open_table(HEADER)?.insert((), header)?;
         }
         transaction.commit()?;
-        self.sequence = sequence;
+        (self.sequence, self.occupancy) = (sequence, occupancy);
+        if is_compaction_due {
+            self.redb.compact(CompactionMode::Maximum)?;
+        }
         Ok(())
     }
 }

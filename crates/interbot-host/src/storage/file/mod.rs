@@ -1,13 +1,14 @@
 //! Storage in two [redb](https://www.redb.org) databases, with automatic repair.
 //!
-//! `items.v2.redb` holds all items. `backup.v2.redb` holds a second copy of the few
-//! [essential](StorageItem::is_essential) ones. Each batch is committed to the first file, and then
-//! its essential items to the second.
+//! `items.v2.redb` holds all items except the pages of the history, which are files in `history/`.
+//! `backup.v2.redb` holds a second copy of the few [essential](StorageItem::is_essential) items.
+//! Each batch is committed to the first database, and then its essential items to the second.
 //!
 //! A damaged file is renamed, and a new one is built from the essential items of the other. Every
 //! step can be repeated, so a repair survives a crash or a full disk.
 
 mod database;
+mod pages;
 #[cfg(test)]
 mod tests;
 
@@ -20,6 +21,7 @@ use interbot::bytes::Bytes;
 use interbot::{BotId, Identity, StorageItem};
 
 use self::database::{Database, Failure, catch_damage};
+use self::pages::{PageDir, page_name};
 use super::Storage;
 use crate::files::{self, DirLock};
 
@@ -29,7 +31,8 @@ const FORMAT_VERSION: u8 = StorageItem::FORMAT_VERSION;
 /// [`DataDir::storage`](crate::DataDir::storage).
 ///
 /// It uses the embedded database redb with a cache of 4 MiB, and verifies all checksums when it is
-/// opened. Large values are read on demand.
+/// opened. Large values and the history are read on demand. Once a third of the data has been
+/// deleted, a write also compacts the database, which takes time in proportion to the rest.
 ///
 /// Damage is repaired at the start, and [reported](Storage::take_damage_reports). If a running bot
 /// finds its items damaged, it stops with an error. The [essential](StorageItem::is_essential) items
@@ -145,24 +148,32 @@ impl FileStorage {
 
 impl Storage for FileStorage {
     fn load(&mut self) -> io::Result<Vec<StorageItem>> {
-        self.with_repair(ItemLoss::Acceptable, |files| files.items.list())
+        let mut items = self.with_repair(ItemLoss::Acceptable, |files| files.items.list())?;
+        items.splice(..0, self.dir.pages().list()?);
+        Ok(items)
     }
 
     fn read(&mut self, key: &[u8]) -> io::Result<Option<Bytes>> {
-        self.with_repair(ItemLoss::Fatal, |files| files.items.get(key))
+        match page_name(key) {
+            Some(name) => self.dir.pages().read(name),
+            None => self.with_repair(ItemLoss::Fatal, |files| files.items.get(key)),
+        }
     }
 
     fn write(&mut self, items: &[StorageItem]) -> io::Result<()> {
-        self.with_repair(ItemLoss::Fatal, |files| {
+        let commit = |files: &mut Databases| {
             let sequence = files.items.sequence + 1;
-            files.items.write(sequence, items)?;
+            let others = items.iter().filter(|item| page_name(&item.key).is_none());
+            files.items.write(sequence, others)?;
             if items.iter().any(StorageItem::is_essential) {
                 files.last_used = BACKUP;
                 let essential = items.iter().filter(|item| item.is_essential());
                 files.backup.write(sequence, essential)?;
             }
             Ok(())
-        })
+        };
+        let pages = self.dir.pages();
+        pages.write_around(items, || self.with_repair(ItemLoss::Fatal, commit))
     }
 
     fn take_damage_reports(&mut self) -> Vec<String> {
@@ -229,6 +240,10 @@ impl StateDir {
     fn file(&self, name: &str, extension: &str) -> PathBuf {
         self.path
             .join(format!("{name}.v{FORMAT_VERSION}.{extension}"))
+    }
+
+    fn pages(&self) -> PageDir {
+        PageDir(self.path.join("history"))
     }
 
     /// Returns the format version of a database that this program cannot read, if there is one.

@@ -335,3 +335,46 @@ fn replaced_blobs_do_not_grow_the_file() {
     let len = fs::metadata(dir.path().join(ITEMS)).unwrap().len();
     assert!(len < 3 << 20, "{len} bytes after writing 12 MB");
 }
+
+#[test]
+fn file_shrinks_after_deletions_that_span_a_restart() {
+    let dir = tempfile::tempdir().unwrap();
+    let blobs = |numbers: std::ops::Range<u32>, len| -> Vec<_> {
+        let blob = |n| item(&format!("data/blob/{n:03}"), vec![7; len]);
+        numbers.map(blob).collect()
+    };
+    let file_len = || fs::metadata(dir.path().join(ITEMS)).unwrap().len();
+    open(dir.path()).write(&blobs(0..200, 33_000)).unwrap();
+    let peak = file_len();
+    // Neither deletion reaches a third on its own, and the last blob stays at the end of the file.
+    open(dir.path()).write(&blobs(0..50, 0)).unwrap();
+    let mut storage = open(dir.path());
+    storage.write(&blobs(50..95, 0)).unwrap();
+    assert!(file_len() < peak * 2 / 3, "{} of {peak}", file_len());
+    storage.write(&blobs(95..199, 0)).unwrap();
+    assert!(file_len() < 1 << 20, "{} of {peak}", file_len());
+    let last = storage.read(b"data/blob/199").unwrap();
+    assert_eq!(last, Some(vec![7; 33_000].into()));
+}
+
+#[test]
+fn pages_of_the_history_are_files_that_are_read_on_demand() {
+    let dir = tempfile::tempdir().unwrap();
+    let key = |name| format!("{}{name}", StorageItem::HISTORY_PREFIX);
+    let mut storage = open(dir.path());
+    storage.write(&[item(&key("00"), "")]).unwrap();
+    let first = ["01", "02", "03"].map(|name| item(&key(name), name));
+    storage.write(&first).unwrap();
+    let second = [("02", ""), ("03", ""), ("03", "again")];
+    let second = second.map(|(name, value)| item(&key(name), value));
+    storage.write(&second).unwrap();
+    drop(storage);
+
+    fs::write(dir.path().join("history/notes.txt"), "not a page").unwrap();
+    let mut storage = open(dir.path());
+    let listed = ["01", "03"].map(|name| item(&key(name), vec![0]));
+    assert_eq!(storage.load().unwrap(), listed);
+    let values = ["01", "02", "03"].map(|name| storage.read(key(name).as_bytes()).unwrap());
+    assert_eq!(values, [Some("01".into()), None, Some("again".into())]);
+    assert_eq!(fs::read_dir(dir.path().join("history")).unwrap().count(), 3);
+}
