@@ -51,8 +51,8 @@ table! {
     /// A message that replicates the shared key-value store, by pushing entries or by Merkle-tree
     /// sync.
     Data data {
-        STATUS = 41 ENTRY = 42 ROOT_QUERY = 43 ROOT_REPORT = 44
-        SYNC_REQUEST = 45 SYNC_RESPONSE = 46 BLOB_REQUEST = 47 BLOBS = 48 QUOTA = 49
+        BACKLOG = 40 STATUS = 41 ENTRY = 42 ROOT_QUERY = 43 ROOT_REPORT = 44
+        SYNC_REQUEST = 45 SYNC_RESPONSE = 46 BLOB_REQUEST = 47 BLOBS = 48 QUOTA = 49 MUTE = 50
     }
     /// Gossip of HEADs and bot info.
     Head head {

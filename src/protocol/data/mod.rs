@@ -14,7 +14,7 @@
 //! - `replica`: the state machine that pushes entries and schedules sync sessions.
 //!
 //! [`tree`] and [`sync`] know nothing about signatures or communities, and can be used alone. The
-//! [specification](crate::manual::data) defines the formats and the rules E-1 to R-20.
+//! [specification](crate::manual::data) defines the formats and the rules E-1 to R-21.
 
 mod clock;
 mod entry;

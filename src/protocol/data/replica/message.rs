@@ -5,10 +5,12 @@ use alloc::vec::Vec;
 use bytes::{Bytes, BytesMut};
 
 use super::root_query::{RootQuery, RootReport, RootSummary};
+use crate::identity::BotId;
 use crate::protocol::data::sync::MAX_SYNC_MESSAGE_LEN;
 use crate::protocol::data::{Quota, ValueHash};
 use crate::wire::number::data::{
-    BLOB_REQUEST, BLOBS, ENTRY, QUOTA, ROOT_QUERY, ROOT_REPORT, STATUS, SYNC_REQUEST, SYNC_RESPONSE,
+    BACKLOG, BLOB_REQUEST, BLOBS, ENTRY, MUTE, QUOTA, ROOT_QUERY, ROOT_REPORT, STATUS,
+    SYNC_REQUEST, SYNC_RESPONSE,
 };
 use crate::wire::{CborError, CborReader, CborWriter, Codec};
 
@@ -39,6 +41,16 @@ pub struct BlobFragment {
 pub enum DataMessage {
     /// Announces the sender's Merkle root, when a link opens and after the root has changed.
     Status(RootSummary),
+    /// Like [`Status`](Self::Status), and says that the sender has entries that it has not pushed.
+    /// The receiver fetches them in a sync session.
+    Backlog(RootSummary),
+    /// Asks the neighbour to stop or resume pushing the entries of one author.
+    Mute {
+        /// The author of the entries.
+        author: BotId,
+        /// `true` to stop, and `false` to resume.
+        is_muted: bool,
+    },
     /// Pushes a newly written entry to a neighbour.
     Entry {
         /// The encoded [`SignedEntry`](crate::protocol::data::SignedEntry).
@@ -79,6 +91,15 @@ impl DataMessage {
         let (items, kind) = (r.array()?, r.uint()?);
         let message = match (kind, items) {
             (STATUS, 2) => Self::Status(decode_fixed(r.bytes()?)?),
+            (BACKLOG, 2) => Self::Backlog(decode_fixed(r.bytes()?)?),
+            (MUTE, 3) => Self::Mute {
+                author: decode_fixed(r.bytes()?)?,
+                is_muted: match r.uint()? {
+                    0 => false,
+                    1 => true,
+                    _ => return Err(CborError::OutOfRange),
+                },
+            },
             (ENTRY, 3) => Self::Entry {
                 signed: bytes.slice_ref(r.bytes()?),
                 value: bytes.slice_ref(r.bytes()?),
@@ -101,6 +122,12 @@ impl DataMessage {
         let mut w = CborWriter(out);
         match self {
             Self::Status(summary) => w.array(2).uint(STATUS).bytes(&summary.encoded()),
+            Self::Backlog(summary) => w.array(2).uint(BACKLOG).bytes(&summary.encoded()),
+            Self::Mute { author, is_muted } => w
+                .array(3)
+                .uint(MUTE)
+                .bytes(author.as_bytes())
+                .uint((*is_muted).into()),
             Self::Entry { signed, value } => w.array(3).uint(ENTRY).bytes(signed).bytes(value),
             Self::RootQuery(query) => w.array(2).uint(ROOT_QUERY).bytes(&query.encoded()),
             Self::RootReport(report) => w.array(2).uint(ROOT_REPORT).bytes(&report.encoded()),

@@ -3,13 +3,13 @@
 //! It combines two mechanisms from Demers et al., "Epidemic Algorithms for Replicated Database
 //! Maintenance" (1987):
 //!
-//! - Push (hub mode): new entries are flooded to all members.
+//! - Push (hub mode): new entries are flooded to all members, on one tree for each author.
 //! - Anti-entropy (p2p mode): a bot that may have missed entries queries all members for their
 //!   Merkle roots and runs sync sessions with its neighbours. It is *synchronised* once other
 //!   members confirm its root.
 //!
 //! The entry point is [`Replica`]. Its caller provides storage, time and message transport. Rules
-//! R-1 to R-20 of the [specification](crate::manual::data) define the protocol.
+//! R-1 to R-21 of the [specification](crate::manual::data) define the protocol.
 //!
 //! Each part of the replica has its own module and private state, and knows none of the others.
 //! `Replica` passes values between them: `receive` follows an entry into the store, and `reconcile`
@@ -30,6 +30,7 @@ mod root_query;
 mod round;
 mod send_queues;
 mod session;
+mod sources;
 #[cfg(test)]
 mod tests;
 mod watermark;
@@ -57,6 +58,7 @@ pub(crate) use root_query::RootSummary;
 use round::SyncRound;
 use send_queues::DataSendQueues;
 use session::SyncSession;
+use sources::PushSources;
 use watermark::Watermark;
 
 use super::store::{EntryStore, StoreAction, WriteError};
@@ -102,6 +104,7 @@ pub struct Replica {
     peers: BTreeMap<LinkId, DataPeer>,
     queues: DataSendQueues,
     push_limits: PushLimits,
+    sources: PushSources,
     neighbours: DataNeighbours,
     watermark: Watermark,
     queries: RootQueries,
@@ -152,6 +155,7 @@ impl Replica {
             peers: BTreeMap::new(),
             queues: DataSendQueues::default(),
             push_limits: PushLimits::new(now.instant),
+            sources: PushSources::default(),
             neighbours: DataNeighbours::new(now.instant, identity.id()),
             queries: RootQueries::new(crypto, identity, community),
             round: SyncRound::new(now.instant),
@@ -204,6 +208,8 @@ impl Replica {
         self.neighbours.remove(link);
         self.fetchers.remove(link);
         self.servers.remove(&link);
+        let requests = self.sources.remove_link(link);
+        self.send_mutes(requests);
         self.session.take_if(|session| session.link() == link);
         self.drive();
     }
@@ -310,7 +316,7 @@ impl Replica {
                 Outgoing::Lagged => {
                     debug!(
                         ?link,
-                        "neighbour fell behind the push queue; sending STATUS"
+                        "neighbour fell behind the push queue; sending BACKLOG"
                     );
                     self.send_status(link);
                 }
@@ -338,6 +344,9 @@ impl Replica {
         let next = [
             self.round.wake_at(),
             self.neighbours.next_session_at().filter(|_| may_sync),
+            self.neighbours
+                .next_pull_at()
+                .filter(|_| self.session.is_none()),
             self.blobs.wake_at(now),
             self.fetchers.wake_at(now),
             store,
@@ -551,10 +560,15 @@ impl Replica {
         };
         if !peer.admit(self.now.instant, &message) {
             debug!(?link, "dropping data message: work limit exceeded");
+            if matches!(message, DataMessage::Entry { .. }) {
+                self.neighbours.on_push_dropped(self.now.instant, link);
+            }
             return Err(DataMessageError::Dropped);
         }
         match message {
-            DataMessage::Status(summary) => self.handle_status(link, sender, summary),
+            DataMessage::Status(summary) => self.handle_status(link, sender, summary, false),
+            DataMessage::Backlog(summary) => self.handle_status(link, sender, summary, true),
+            DataMessage::Mute { author, is_muted } => self.handle_mute(link, author, is_muted),
             DataMessage::Quota(quota) => self.handle_quota(link, quota),
             DataMessage::Entry { signed, value } => self.handle_entry(link, signed, &value)?,
             DataMessage::RootQuery(query) => self.handle_root_query(link, sender, &query)?,
@@ -629,6 +643,9 @@ impl Replica {
             self.out.notify(DataEvent::State(state));
         }
         self.queues.discard_sent_entries();
+        if self.queues.take_has_skipped() {
+            self.neighbours.announce_to_muted(self.now.instant);
+        }
         self.signal_links();
     }
 
@@ -639,6 +656,10 @@ impl Replica {
             match action {
                 StoreAction::Persist { key, value } => self.out.persist(key, value),
                 StoreAction::Load { key } => self.out.push(DataAction::Load { key }),
+                StoreAction::Announce(_) if !self.push_limits.try_charge_own(self.now.instant) => {
+                    self.queues.withhold_own(self.out.writes().last());
+                    self.announce_backlog();
+                }
                 StoreAction::Announce(signed) => {
                     let needed = signed.blob().map(|blob| blob.hash);
                     let blob =

@@ -11,7 +11,7 @@ use super::root_query::RootSummary;
 use crate::identity::BotId;
 use crate::ids::LinkId;
 use crate::protocol::data::sync::SyncOutcome;
-use crate::protocol::data::{Root, TreeKey};
+use crate::protocol::data::{EntryVersion, Root, TreeKey};
 use crate::time::Instant;
 
 /// Interval at which a changed Merkle root is announced to the neighbours.
@@ -19,6 +19,13 @@ const STATUS_INTERVAL: Duration = Duration::from_secs(60);
 /// Delay before announcing the Merkle root after a bulk merge, so that one STATUS message covers
 /// many entries.
 const STATUS_DEBOUNCE: Duration = Duration::from_millis(200);
+/// Delay before announcing the Merkle root after an entry was not pushed to a neighbour that has
+/// muted its author. It bounds the time for which another neighbour can withhold it.
+const MUTED_STATUS_DELAY: Duration = Duration::from_secs(10);
+/// Minimum interval between the sync sessions that fetch one neighbour's backlog.
+const PULL_INTERVAL: Duration = Duration::from_millis(500);
+/// Number of entries by which replicas can differ merely because of writes in flight.
+const MAX_ENTRIES_IN_FLIGHT: u64 = 64;
 /// How long this bot waits for a neighbour to start a sync session when it is the neighbour's turn
 /// to initiate one.
 const INITIATOR_WAIT: Duration = Duration::from_secs(5);
@@ -50,6 +57,10 @@ struct DataNeighbour {
     announced_root: Option<Root>,
     /// When to start a session because the roots differ.
     sync_at: Option<Instant>,
+    /// When to start a session because the neighbour has entries that pushes have not delivered.
+    pull_at: Option<Instant>,
+    /// `true` if this bot has dropped a pushed entry since the latest session started.
+    has_dropped: bool,
     /// When this bot last started a session with the neighbour.
     last_session_at: Option<Instant>,
     /// When the neighbour last showed that it is running, or about to run, a session with this bot.
@@ -65,7 +76,29 @@ struct DataNeighbour {
     first_rejected: Option<TreeKey>,
 }
 
+/// The size and age of the local replica.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct LocalExtent {
+    pub(super) entries: u64,
+    pub(super) newest: EntryVersion,
+}
+
+impl LocalExtent {
+    /// Returns `true` if a replica with this `summary` has evidently received less of a bulk write.
+    fn is_ahead_of(self, summary: &RootSummary) -> bool {
+        summary.entries.saturating_add(MAX_ENTRIES_IN_FLIGHT) < self.entries
+            || (summary.entries <= self.entries && summary.newest < self.newest)
+    }
+}
+
 impl DataNeighbour {
+    fn schedule_pull(&mut self, now: Instant) {
+        if self.summary.is_some() && self.unproductive_sessions == 0 {
+            let earliest = self.last_session_at.map_or(now, |at| at + PULL_INTERVAL);
+            self.pull_at.get_or_insert(earliest.max(now));
+        }
+    }
+
     fn is_being_served(&self, now: Instant) -> bool {
         self.served_at
             .is_some_and(|at| now.since(at) < SESSION_IDLE_TIME)
@@ -115,6 +148,8 @@ impl DataNeighbours {
             summary: None,
             announced_root: None,
             sync_at: None,
+            pull_at: None,
+            has_dropped: false,
             last_session_at: None,
             served_at: None,
             diverged_since: None,
@@ -162,6 +197,10 @@ impl DataNeighbours {
         self.announce_at = self.announce_at.min(now + STATUS_DEBOUNCE);
     }
 
+    pub(super) fn announce_to_muted(&mut self, now: Instant) {
+        self.announce_at = self.announce_at.min(now + MUTED_STATUS_DELAY);
+    }
+
     /// Schedules the next announcement, and returns the links on which `root` is news.
     pub(super) fn begin_announcement(&mut self, now: Instant, root: Option<Root>) -> Vec<LinkId> {
         self.announce_at = now + STATUS_INTERVAL;
@@ -197,6 +236,9 @@ impl DataNeighbours {
         if let Some(neighbour) = self.links.get_mut(&link) {
             neighbour.summary = Some(summary);
             neighbour.sync_at = None;
+            if summary.cutoff >= summary.newest && !neighbour.has_dropped {
+                neighbour.pull_at = None;
+            }
             neighbour.diverged_since = None;
             neighbour.is_divergence_reported = false;
             neighbour.unproductive_sessions = 0;
@@ -204,7 +246,7 @@ impl DataNeighbours {
     }
 
     /// Handles a STATUS whose root differs, by scheduling a session. `is_behind` says whether
-    /// the neighbour is catching up.
+    /// the neighbour is catching up, and `is_backlog` whether the message was a BACKLOG.
     ///
     /// Returns `true` if the neighbour should be sent a STATUS in return.
     pub(super) fn handle_mismatch(
@@ -213,7 +255,8 @@ impl DataNeighbours {
         link: LinkId,
         summary: RootSummary,
         is_behind: bool,
-        local_entries: u64,
+        is_backlog: bool,
+        local: LocalExtent,
     ) -> bool {
         let Some(neighbour) = self.links.get_mut(&link) else {
             return false;
@@ -224,12 +267,25 @@ impl DataNeighbours {
             // The neighbour's first request is about to arrive.
             neighbour.served_at = Some(now);
         }
-        let lacking = local_entries
+        // during a bulk write each side fetches what it lacks, because uploads from several
+        // neighbours would overlap. The ordinary session remains as a fallback.
+        let is_pulling = is_backlog
+            || (!is_first && neighbour.is_being_served(now) && local.is_ahead_of(&summary));
+        if is_pulling && neighbour.unproductive_sessions == 0 {
+            neighbour.sync_at = None;
+        }
+        if is_backlog {
+            neighbour.schedule_pull(now);
+        }
+        let lacking = local
+            .entries
             .saturating_sub(summary.entries)
             .min(MAX_CATCH_UP_ENTRIES);
         let delay = match neighbour.unproductive_sessions {
             // a neighbour that is behind initiates. Otherwise the smaller id does.
-            0 if is_behind => 2 * INITIATOR_WAIT + CATCH_UP_WAIT_PER_ENTRY * lacking as u32,
+            0 if is_behind || is_pulling => {
+                2 * INITIATOR_WAIT + CATCH_UP_WAIT_PER_ENTRY * lacking as u32
+            }
             0 if self.local_id < neighbour.id => Duration::ZERO,
             0 => INITIATOR_WAIT,
             // Ten doublings exceed the maximum, and keep the shift in range.
@@ -250,6 +306,14 @@ impl DataNeighbours {
         // the neighbour may be unaware of the difference. On a new link it has just been
         // sent STATUS.
         delay == INITIATOR_WAIT && !is_first
+    }
+
+    /// Schedules a session, because this bot has dropped an entry that the neighbour pushed.
+    pub(super) fn on_push_dropped(&mut self, now: Instant, link: LinkId) {
+        if let Some(neighbour) = self.links.get_mut(&link) {
+            neighbour.has_dropped = true;
+            neighbour.schedule_pull(now);
+        }
     }
 
     /// Returns a neighbour whose root keeps differing and that has not been reported yet.
@@ -334,6 +398,26 @@ impl DataNeighbours {
             .min()
     }
 
+    pub(super) fn next_pull_at(&self) -> Option<Instant> {
+        let links = self.links.values();
+        links.filter_map(|neighbour| neighbour.pull_at).min()
+    }
+
+    /// Returns the link whose backlog is most overdue. Forgets those that this bot has meanwhile
+    /// overtaken, with the entries of another neighbour.
+    pub(super) fn due_pull(&mut self, now: Instant, local: LocalExtent) -> Option<LinkId> {
+        for neighbour in self.links.values_mut() {
+            let is_overtaken = |summary| local.is_ahead_of(&summary);
+            if !neighbour.has_dropped && neighbour.summary.is_some_and(is_overtaken) {
+                neighbour.pull_at = None;
+            }
+        }
+        let due = self.links.iter().filter_map(|(link, neighbour)| {
+            Some((neighbour.pull_at.filter(|at| *at <= now)?, *link))
+        });
+        due.min().map(|(_, link)| link)
+    }
+
     /// Returns the link whose scheduled session is most overdue, unless it has to be postponed.
     pub(super) fn due_session(&mut self, now: Instant, local_entries: u64) -> Option<LinkId> {
         let (link, neighbour) = self
@@ -351,6 +435,8 @@ impl DataNeighbours {
     pub(super) fn on_session_started(&mut self, now: Instant, link: LinkId) {
         if let Some(neighbour) = self.links.get_mut(&link) {
             neighbour.sync_at = None;
+            neighbour.pull_at = None;
+            neighbour.has_dropped = false;
             neighbour.last_session_at = Some(now);
             neighbour.first_rejected = None;
         }

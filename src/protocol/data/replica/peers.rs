@@ -15,12 +15,18 @@ use crate::protocol::data::sync::RequestKind;
 use crate::time::Instant;
 use crate::util::token_bucket::{Rate, TokenBucket};
 
-/// Rate limit on the work that one neighbour may cause, separately for its sync sessions and for
-/// its other messages: 2,000 entries per second, with a burst of ten seconds' worth. Verifying that
-/// many signatures takes about a tenth of a core.
+/// Rate limit on the work that one neighbour may cause outside sync sessions: 2,000 entries per
+/// second, with a burst of ten seconds' worth. Verifying that many signatures takes about a tenth
+/// of a core.
 const PEER_WORK_RATE: Rate = Rate {
     per_second: 2_000,
     burst: 20_000,
+};
+/// Rate limit on the work that one neighbour's sync sessions may cause. The burst covers a bulk write
+/// of the default quota, and following one takes over 10,000 comparisons.
+const SYNC_WORK_RATE: Rate = Rate {
+    burst: 100_000,
+    ..PEER_WORK_RATE
 };
 /// Tokens deducted from a neighbour's rate limit for responding to one of its sync requests.
 const RESPONSE_COST: u32 = 4;
@@ -71,7 +77,7 @@ impl DataPeer {
             upload_bytes: 0,
             merged_uploads: 0,
             markers: BTreeMap::new(),
-            sync_bucket: TokenBucket::new(PEER_WORK_RATE, now),
+            sync_bucket: TokenBucket::new(SYNC_WORK_RATE, now),
             throttled_until: None,
             work_bucket: TokenBucket::new(PEER_WORK_RATE, now),
             violation: None,
@@ -89,8 +95,11 @@ impl DataPeer {
             | DataMessage::BlobRequest(_)
             | DataMessage::SyncRequest(_) => 0,
             DataMessage::Entry { .. } | DataMessage::RootReport(_) => 1,
-            // A STATUS makes this bot compute a root. A QUOTA is as rare.
-            DataMessage::Status(_) | DataMessage::Quota(_) => 4,
+            // A STATUS makes this bot compute a root. The others are as rare.
+            DataMessage::Status(_)
+            | DataMessage::Backlog(_)
+            | DataMessage::Mute { .. }
+            | DataMessage::Quota(_) => 4,
             // A query is also flooded, and gets a signed report.
             DataMessage::RootQuery(_) => 10,
         };

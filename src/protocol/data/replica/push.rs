@@ -2,6 +2,7 @@
 //! cursor. Also the rate limits on what enters that queue.
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
+use core::time::Duration;
 
 use bytes::Bytes;
 
@@ -23,6 +24,15 @@ const AUTHOR_RATE: Rate = Rate {
     per_second: 500,
     burst: 50_000,
 };
+/// Rate limit on pushing this bot's own entries. A bulk write travels faster in sync sessions,
+/// which batch the entries and are paced by the receiver.
+const OWN_PUSH_RATE: Rate = Rate {
+    per_second: AUTHOR_RATE.per_second,
+    burst: 2_048,
+};
+/// Time after a write beyond [`OWN_PUSH_RATE`] in which no own entry is pushed. Pushing a sample of
+/// a bulk write would make the neighbours look up to date.
+const BULK_WRITE_PAUSE: Duration = Duration::from_millis(500);
 /// Rate limit on forwarding entries that were received in sync sessions to the other neighbours.
 ///
 /// The limit suffices for what one bot wrote while it was offline. For larger amounts, the
@@ -33,11 +43,13 @@ const SYNCED_PUSH_RATE: Rate = Rate {
     burst: 64,
 };
 
-/// The rate limits on received entries that are pushed on to other neighbours.
+/// The rate limits on the entries that are pushed to neighbours.
 #[derive(Debug)]
 pub(super) struct PushLimits {
     authors: BTreeMap<BotId, TokenBucket>,
     synced: TokenBucket,
+    own: TokenBucket,
+    own_paused_until: Instant,
 }
 
 impl PushLimits {
@@ -45,6 +57,8 @@ impl PushLimits {
         Self {
             authors: BTreeMap::new(),
             synced: TokenBucket::new(SYNCED_PUSH_RATE, now),
+            own: TokenBucket::new(OWN_PUSH_RATE, now),
+            own_paused_until: now,
         }
     }
 
@@ -60,6 +74,14 @@ impl PushLimits {
     /// Counts an entry from a sync session, or returns `false` if too many have been pushed.
     pub(super) fn try_charge_synced(&mut self, now: Instant) -> bool {
         self.synced.try_consume(now)
+    }
+
+    /// Counts an entry of this bot. Returns `false` if it is part of a bulk write.
+    pub(super) fn try_charge_own(&mut self, now: Instant) -> bool {
+        if !self.own.try_consume(now) {
+            self.own_paused_until = now + BULK_WRITE_PAUSE;
+        }
+        self.own_paused_until <= now
     }
 
     pub(super) fn retain_members(&mut self, members: &BTreeSet<BotId>) {
@@ -139,26 +161,41 @@ impl PushQueue {
         self.first + self.items.len() as u64
     }
 
-    /// Returns the next entry to push to the neighbour on `link`, and advances `cursor` past it.
-    pub(super) fn next(&self, cursor: &mut u64, link: LinkId, durable: u64) -> Outgoing {
+    /// Advances `cursor` past the entries that came from `link`, or whose authors are `muted`.
+    /// Returns `true` if it has passed any of the latter.
+    pub(super) fn skip_unwanted(
+        &self,
+        cursor: &mut u64,
+        link: LinkId,
+        muted: &BTreeSet<BotId>,
+    ) -> bool {
+        let mut has_muted = false;
+        while let Some(item) = self.get(*cursor) {
+            if item.from != Some(link) {
+                if !muted.contains(&item.signed.author()) {
+                    break;
+                }
+                has_muted = true;
+            }
+            *cursor += 1;
+        }
+        has_muted
+    }
+
+    /// Returns the entry at `cursor` once it may be sent, and advances `cursor` past it.
+    pub(super) fn next(&self, cursor: &mut u64, durable: u64) -> Outgoing {
         if *cursor < self.first {
             *cursor = self.first;
             return Outgoing::Lagged;
         }
-        while let Some(item) = self.get(*cursor) {
-            if item.from != Some(link) {
-                if item.needs_write > durable {
-                    return Outgoing::Idle;
-                }
-                *cursor += 1;
-                return Outgoing::Message(DataMessage::Entry {
-                    signed: item.signed.bytes().clone(),
-                    value: item.value.clone(),
-                });
-            }
-            *cursor += 1;
-        }
-        Outgoing::Idle
+        let Some(item) = self.get(*cursor).filter(|item| item.needs_write <= durable) else {
+            return Outgoing::Idle;
+        };
+        *cursor += 1;
+        Outgoing::Message(DataMessage::Entry {
+            signed: item.signed.bytes().clone(),
+            value: item.value.clone(),
+        })
     }
 
     /// Removes all entries before the position `cursor` from the push queue.

@@ -7,7 +7,9 @@ use bytes::Bytes;
 
 use super::blobs::FragmentOutcome;
 use super::message::BlobFragment;
-use super::{DataMessageError, Replica};
+use super::sources::MuteRequest;
+use super::{DataMessage, DataMessageError, Replica};
+use crate::identity::BotId;
 use crate::ids::LinkId;
 use crate::macros::{debug, trace};
 use crate::protocol::data::store::MergeOutcome;
@@ -59,18 +61,11 @@ impl Replica {
             debug!(?link, %author, "dropping entry of a non-member");
             return Err(DataMessageError::Dropped);
         }
-        if !self
-            .push_limits
-            .is_within_author_rate(self.now.instant, author)
-        {
-            // the next sync session delivers the entry, so a flooding author changes the
-            // replicas only in batches.
-            debug!(?link, %author, "dropping entry: author rate limit exceeded");
-            return Err(DataMessageError::Dropped);
-        }
-        if self.out.is_storage_behind() {
-            // the writes of consensus must not queue behind those of a flood.
-            debug!(?link, %author, "dropping entry: storage lags");
+        let now = self.now.instant;
+        if self.out.is_storage_behind() || !self.push_limits.is_within_author_rate(now, author) {
+            // a sync session delivers the entry, at the pace of this bot's storage.
+            debug!(?link, %author, "dropping entry: storage is behind, or the author is too fast");
+            self.neighbours.on_push_dropped(now, link);
             return Err(DataMessageError::Dropped);
         }
         if self.store.is_early_marker(self.now.wall, &signed) {
@@ -133,6 +128,7 @@ impl Replica {
             self.report.count(&outcome);
         }
         let author = signed.author();
+        self.update_source(link, author, outcome, origin);
         match outcome {
             MergeOutcome::New | MergeOutcome::Replaced => {
                 self.forward_entry(link, signed, value, origin);
@@ -151,6 +147,50 @@ impl Replica {
                 self.drop_entry(link, signed, origin);
                 Err(DataMessageError::Dropped)
             }
+        }
+    }
+
+    /// Mutes the links that deliver an author's entries in vain, and undoes that if pushes have
+    /// missed one.
+    fn update_source(
+        &mut self,
+        link: LinkId,
+        author: BotId,
+        outcome: MergeOutcome,
+        origin: EntryOrigin,
+    ) {
+        let is_new = matches!(outcome, MergeOutcome::New | MergeOutcome::Replaced);
+        match (origin, self.neighbours.id(link)) {
+            (EntryOrigin::Push, Some(sender)) if is_new || outcome == MergeOutcome::Duplicate => {
+                let request = self.sources.on_push((link, sender), author, is_new);
+                self.send_mutes(request);
+            }
+            (EntryOrigin::Session | EntryOrigin::Upload, _) if is_new => {
+                let requests = self.sources.reset(author);
+                self.send_mutes(requests);
+            }
+            _ => {}
+        }
+    }
+
+    pub(super) fn send_mutes(&mut self, requests: impl IntoIterator<Item = MuteRequest>) {
+        for MuteRequest {
+            link,
+            author,
+            is_muted,
+        } in requests
+        {
+            self.queues
+                .send(link, DataMessage::Mute { author, is_muted });
+        }
+    }
+
+    pub(super) fn handle_mute(&mut self, link: LinkId, author: BotId, is_muted: bool) {
+        // The check bounds the set of muted authors.
+        if (!is_muted || self.policy().is_known(&author))
+            && self.queues.set_muted(link, author, is_muted)
+        {
+            self.send_status(link);
         }
     }
 
@@ -228,11 +268,16 @@ impl Replica {
         if self.push_limits.try_charge_synced(self.now.instant) {
             self.queues.forward(signed.clone(), None, from);
         } else {
-            // Too many to push, so announce the root instead. The entries can be of any age, which
-            // invalidates the earlier watermark samples.
-            self.watermark.reset(self.store.newest());
-            self.neighbours.announce_soon(self.now.instant);
+            self.queues.withhold(Some(from));
+            self.announce_backlog();
         }
+    }
+
+    /// Announces the root soon, because there are too many entries to push.
+    pub(super) fn announce_backlog(&mut self) {
+        // They are not in flight, so the root can cover them at once.
+        self.watermark.reset(self.store.newest());
+        self.neighbours.announce_soon(self.now.instant);
     }
 
     /// Accounts for an entry that did not enter the tree, so that the two replicas still differ.

@@ -7,6 +7,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 use super::message::DataMessage;
+use super::neighbours::LocalExtent;
 use super::queries::QueryVerdict;
 use super::query_routing::{NextHop, is_sampled};
 use super::receive::EntryOrigin;
@@ -54,6 +55,11 @@ impl Replica {
             self.out.notify(DataEvent::Diverged(Box::new(divergence)));
         }
         self.advance_round();
+        if self.session.is_none()
+            && let Some(link) = self.neighbours.due_pull(now, self.extent())
+        {
+            self.start_session(link);
+        }
         if !self.round.is_idle() {
             return;
         }
@@ -80,6 +86,13 @@ impl Replica {
 
     fn entry_count(&self) -> u64 {
         self.store.len() as u64
+    }
+
+    fn extent(&self) -> LocalExtent {
+        LocalExtent {
+            entries: self.entry_count(),
+            newest: self.store.newest(),
+        }
     }
 
     /// Returns `true` if the community may have another member, whose entries this bot could lack.
@@ -120,7 +133,7 @@ impl Replica {
 
     fn send_summary(&mut self, link: LinkId, summary: RootSummary) {
         self.neighbours.set_announced(link, summary.root);
-        self.queues.send(link, DataMessage::Status(summary));
+        self.queues.send_summary(link, summary);
     }
 
     /// Sends the periodic announcement if it is due.
@@ -131,10 +144,20 @@ impl Replica {
             for link in self.neighbours.begin_announcement(now, summary.root) {
                 self.send_summary(link, summary);
             }
+            // the root does not cover the latest entries.
+            if summary.cutoff < summary.newest && self.queues.is_any_muted() {
+                self.neighbours.announce_to_muted(now);
+            }
         }
     }
 
-    pub(super) fn handle_status(&mut self, link: LinkId, sender: BotId, summary: RootSummary) {
+    pub(super) fn handle_status(
+        &mut self,
+        link: LinkId,
+        sender: BotId,
+        summary: RootSummary,
+        is_backlog: bool,
+    ) {
         let now = self.now.instant;
         if self.neighbours.summary(link).is_none() {
             self.start_round_if_unconfirmed();
@@ -153,7 +176,7 @@ impl Replica {
             summary.cutoff < self.watermark.settled(self.now.wall) || !summary.is_synchronised;
         if self
             .neighbours
-            .handle_mismatch(now, link, summary, is_behind, self.entry_count())
+            .handle_mismatch(now, link, summary, is_behind, is_backlog, self.extent())
         {
             self.send_status(link);
         }

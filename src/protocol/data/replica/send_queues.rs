@@ -3,13 +3,15 @@
 //! None of them may reveal one of this bot's own entries before that entry is durable, so
 //! each waits for the latest such write that preceded it.
 
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
 use bytes::Bytes;
 
 use super::message::DataMessage;
 use super::push::{Outgoing, PushQueue};
+use super::root_query::RootSummary;
+use crate::identity::BotId;
 use crate::ids::LinkId;
 use crate::macros::debug;
 use crate::protocol::data::SignedEntry;
@@ -56,6 +58,10 @@ impl DataLane {
 struct LinkQueue {
     /// The position in the [`PushQueue`] of the next entry to send.
     cursor: u64,
+    /// The authors whose entries the neighbour gets elsewhere.
+    muted: BTreeSet<BotId>,
+    /// `true` if entries were not pushed, so that the next STATUS must be a BACKLOG.
+    has_backlog: bool,
     control: AfterWrite<ControlMessage>,
     responses: AfterWrite<Bytes>,
     response_bytes: usize,
@@ -71,9 +77,10 @@ impl LinkQueue {
     }
 
     /// Returns the next pushed entry or control message, in the order in which they were queued.
-    fn next_in_order(&mut self, link: LinkId, entries: &PushQueue, durable: u64) -> Outgoing {
+    fn next_in_order(&mut self, entries: &PushQueue, durable: u64) -> Outgoing {
         if !self.is_control_next() {
-            let next = entries.next(&mut self.cursor, link, durable);
+            let next = entries.next(&mut self.cursor, durable);
+            self.has_backlog |= next == Outgoing::Lagged;
             if next != Outgoing::Idle {
                 return next;
             }
@@ -92,9 +99,9 @@ impl LinkQueue {
         Some(DataMessage::SyncResponse(response))
     }
 
-    fn has_next(&self, link: LinkId, entries: &PushQueue, durable: u64) -> bool {
+    fn has_next(&self, entries: &PushQueue, durable: u64) -> bool {
         let mut cursor = self.cursor;
-        let has_entry = entries.next(&mut cursor, link, durable) != Outgoing::Idle;
+        let has_entry = entries.next(&mut cursor, durable) != Outgoing::Idle;
         let control = self.control.peek(durable);
         has_entry
             || control.is_some_and(|queued| queued.after_cursor <= cursor)
@@ -108,12 +115,16 @@ pub(super) struct DataSendQueues {
     links: BTreeMap<LinkId, LinkQueue>,
     /// The write of this bot's newest entry.
     last_own_write: u64,
+    /// `true` if an entry was not pushed on a link that has muted its author.
+    has_skipped: bool,
 }
 
 impl DataSendQueues {
     pub(super) fn insert(&mut self, link: LinkId) {
         let queue = LinkQueue {
             cursor: self.entries.end(),
+            muted: BTreeSet::new(),
+            has_backlog: false,
             control: AfterWrite::default(),
             responses: AfterWrite::default(),
             response_bytes: 0,
@@ -139,16 +150,68 @@ impl DataSendQueues {
             .push(signed, blob, Some(from), self.last_own_write);
     }
 
-    /// Queues a control message. A STATUS replaces any STATUS that is still queued.
+    /// Like [`push_own`](Self::push_own), but leaves the entry to the neighbours' sync sessions.
+    pub(super) fn withhold_own(&mut self, write: u64) {
+        self.last_own_write = write;
+        self.withhold(None);
+    }
+
+    /// Notes that an entry is not pushed, which all neighbours except `from` may lack.
+    pub(super) fn withhold(&mut self, from: Option<LinkId>) {
+        for (link, queue) in &mut self.links {
+            queue.has_backlog |= Some(*link) != from;
+        }
+    }
+
+    /// Applies a neighbour's MUTE. Returns `true` if it resumes entries, and so may have missed some.
+    pub(super) fn set_muted(&mut self, link: LinkId, author: BotId, is_muted: bool) -> bool {
+        let Some(queue) = self.links.get_mut(&link) else {
+            return false;
+        };
+        if is_muted {
+            queue.muted.insert(author);
+            return false;
+        }
+        let was_muted = queue.muted.remove(&author);
+        queue.has_backlog |= was_muted;
+        was_muted
+    }
+
+    pub(super) fn is_any_muted(&self) -> bool {
+        self.links.values().any(|queue| !queue.muted.is_empty())
+    }
+
+    /// Returns `true` if a muted entry has been skipped since the last call.
+    pub(super) fn take_has_skipped(&mut self) -> bool {
+        core::mem::take(&mut self.has_skipped)
+    }
+
+    /// Queues a STATUS or a BACKLOG, which replaces any that is still queued.
+    pub(super) fn send_summary(&mut self, link: LinkId, summary: RootSummary) {
+        let Some(queue) = self.links.get_mut(&link) else {
+            return;
+        };
+        let mut has_backlog = core::mem::take(&mut queue.has_backlog);
+        queue.control.retain(|queued| {
+            has_backlog |= matches!(queued.message, DataMessage::Backlog(_));
+            !matches!(
+                queued.message,
+                DataMessage::Status(_) | DataMessage::Backlog(_)
+            )
+        });
+        let message = if has_backlog {
+            DataMessage::Backlog
+        } else {
+            DataMessage::Status
+        };
+        self.send(link, message(summary));
+    }
+
+    /// Queues a control message.
     pub(super) fn send(&mut self, link: LinkId, message: DataMessage) {
         let Some(queue) = self.links.get_mut(&link) else {
             return;
         };
-        if matches!(message, DataMessage::Status(_)) {
-            queue
-                .control
-                .retain(|queued| !matches!(queued.message, DataMessage::Status(_)));
-        }
         if queue.control.len() >= MAX_CONTROL_MESSAGES {
             debug!(?link, "dropping outgoing data message: queue is full");
             return;
@@ -216,10 +279,13 @@ impl DataSendQueues {
         let Some(queue) = self.links.get_mut(&link) else {
             return Outgoing::Idle;
         };
+        self.has_skipped |= self
+            .entries
+            .skip_unwanted(&mut queue.cursor, link, &queue.muted);
         for _ in 0..DataLane::COUNT {
             queue.last_lane = queue.last_lane.next();
             let next = match queue.last_lane {
-                DataLane::EntriesAndControl => queue.next_in_order(link, &self.entries, durable),
+                DataLane::EntriesAndControl => queue.next_in_order(&self.entries, durable),
                 DataLane::Responses => queue
                     .next_response(durable)
                     .map_or(Outgoing::Idle, Outgoing::Message),
@@ -243,7 +309,7 @@ impl DataSendQueues {
         else {
             return false;
         };
-        queue.is_signalled = has_other || queue.has_next(link, &self.entries, durable);
+        queue.is_signalled = has_other || queue.has_next(&self.entries, durable);
         queue.is_signalled
     }
 
@@ -253,8 +319,13 @@ impl DataSendQueues {
             .is_some_and(|queue| queue.is_signalled)
     }
 
-    /// Frees the entries that have been pushed to all neighbours.
+    /// Frees the entries that have been pushed to all neighbours that want them.
     pub(super) fn discard_sent_entries(&mut self) {
+        for (link, queue) in &mut self.links {
+            self.has_skipped |= self
+                .entries
+                .skip_unwanted(&mut queue.cursor, *link, &queue.muted);
+        }
         let slowest = self.links.values().map(|queue| queue.cursor).min();
         self.entries
             .truncate_before(slowest.unwrap_or(self.entries.end()));

@@ -214,6 +214,17 @@ fn examples() -> Vec<Example> {
     let blob = Bytes::from_static(BLOB);
     vec![
         ("status", DataMessage::Status(summaries()[0].1), NO_SETUP),
+        ("backlog", DataMessage::Backlog(summaries()[0].1), |bot| {
+            bot.start_session(LinkId(2))
+        }),
+        (
+            "mute",
+            DataMessage::Mute {
+                author: id(2),
+                is_muted: true,
+            },
+            NO_SETUP,
+        ),
         ("quota", DataMessage::Quota(Quota::default()), NO_SETUP),
         ("entry", entry(&inline_entry(), Bytes::new()), NO_SETUP),
         (
@@ -309,11 +320,10 @@ fn data_message_with_flipped_bit_has_no_effect() {
             Ok(()),
             "{name}"
         );
-        // The intact message does have an effect, except for a status and a quota, which are only
-        // hints.
+        // The intact message does have an effect, except for those that are only hints.
         assert_eq!(
             drain_effects(&mut bot) == baseline,
-            matches!(name, "status" | "quota"),
+            matches!(name, "status" | "backlog" | "mute" | "quota"),
             "{name}"
         );
     }

@@ -7,6 +7,7 @@ mod convergence;
 mod messages;
 mod network;
 mod policy;
+mod pushing;
 mod randomized;
 
 use alloc::boxed::Box;
