@@ -10,7 +10,7 @@ use interbot::data::Quota;
 use interbot::prelude::*;
 use interbot_host::Builder;
 
-use crate::{Result, cpu_seconds, print_figure, process_statistic};
+use crate::{Result, cpu_seconds, print_figure, print_ratio, process_statistic};
 
 /// The argument with which the benchmark runs itself to measure one restart.
 pub(crate) const CHILD_ARGUMENT: &str = "restart-child";
@@ -28,19 +28,18 @@ struct Workload {
     versions: u8,
 }
 
-const WORKLOADS: [Workload; 4] = [
-    Workload {
-        name: "5000x100",
-        entries: 5_000,
-        value_len: 100,
-        versions: 1,
-    },
-    Workload {
-        name: "5000x100_rewritten",
-        entries: 5_000,
-        value_len: 100,
-        versions: 65,
-    },
+const WRITTEN_ONCE: Workload = Workload {
+    name: "5000x100",
+    entries: 5_000,
+    value_len: 100,
+    versions: 1,
+};
+const REWRITTEN: Workload = Workload {
+    name: "5000x100_rewritten",
+    versions: 65,
+    ..WRITTEN_ONCE
+};
+const LARGE: [Workload; 2] = [
     Workload {
         name: "100000x100",
         entries: 100_000,
@@ -102,6 +101,9 @@ async fn populate(dir: &Path, workload: &Workload) -> Result<f64> {
         }
         slowest = slowest.max(started.elapsed().as_secs_f64());
     }
+    // A restart must not be fast because the history is gone.
+    let history = values.history(&key(0)).await?;
+    assert_eq!(history.len(), usize::from(workload.versions));
     bot.stop().await?;
     Ok(slowest)
 }
@@ -140,25 +142,40 @@ fn restart(dir: &Path) -> Result<[f64; 4]> {
         .map_err(|_| String::from_utf8_lossy(&output.stderr))?)
 }
 
-/// Measures all workloads, with the stores in the temporary directory.
-pub(crate) fn measure() -> Result {
-    for workload in &WORKLOADS {
-        let dir = tempfile::tempdir()?;
-        let slowest_write = block_on(populate(dir.path(), workload))?;
-        let mut restarts = (0..RESTARTS)
-            .map(|_| restart(dir.path()))
-            .collect::<Result<Vec<_>>>()?;
-        restarts.sort_by(|a, b| a[0].total_cmp(&b[0]));
-        let [elapsed, cpu, peak, current] = restarts[RESTARTS / 2];
-        for (metric, value) in [
-            ("first_read_s", elapsed),
-            ("cpu_s", cpu),
-            ("memory_mb", current),
-            ("peak_memory_mb", peak),
-            ("slowest_write_s", slowest_write),
-        ] {
-            print_figure(&format!("{}_{metric}", workload.name), value);
-        }
+/// Measures a workload, with the store in the temporary directory. Returns the time of a restart in
+/// seconds, and its memory in megabytes.
+fn measure(workload: &Workload) -> Result<(f64, f64)> {
+    let dir = tempfile::tempdir()?;
+    let slowest_write = block_on(populate(dir.path(), workload))?;
+    let mut restarts = (0..RESTARTS)
+        .map(|_| restart(dir.path()))
+        .collect::<Result<Vec<_>>>()?;
+    restarts.sort_by(|a, b| a[0].total_cmp(&b[0]));
+    let [elapsed, cpu, peak, current] = restarts[RESTARTS / 2];
+    for (metric, value) in [
+        ("first_read_s", elapsed),
+        ("cpu_s", cpu),
+        ("memory_mb", current),
+        ("peak_memory_mb", peak),
+        ("slowest_write_s", slowest_write),
+    ] {
+        print_figure(&format!("{}_{metric}", workload.name), value);
+    }
+    Ok((elapsed, current))
+}
+
+/// Compares the restart of a store whose keys have a long history with that of one without.
+pub(crate) fn measure_history() -> Result {
+    let (time_once, memory_once) = measure(&WRITTEN_ONCE)?;
+    let (time, memory) = measure(&REWRITTEN)?;
+    print_ratio("restart_time_rewritten_vs_once", time / time_once);
+    print_ratio("restart_memory_rewritten_vs_once", memory / memory_once);
+    Ok(())
+}
+
+pub(crate) fn measure_large() -> Result {
+    for workload in &LARGE {
+        measure(workload)?;
     }
     Ok(())
 }

@@ -118,6 +118,50 @@ impl InterbotWriter {
     }
 }
 
+/// Writes `workload` to one of two linked bots, and measures from the first write until all values
+/// are durable at the other. `is_reversed` swaps their keys.
+pub(super) async fn follow_bulk_write(workload: Workload, is_reversed: bool) -> Result<Timing> {
+    let (writer, reader) = if is_reversed {
+        (READER, WRITER)
+    } else {
+        (WRITER, READER)
+    };
+    let dir = TempDir::new()?;
+    let address = std::net::TcpListener::bind("127.0.0.1:0")?.local_addr()?;
+    let writer = builder(&dir, writer)?
+        .listen(address.to_string())
+        .start()
+        .await?;
+    let reader = builder(&dir, reader)?
+        .connect(writer.id(), address.to_string())
+        .start()
+        .await?;
+    let stopwatch = Stopwatch::start();
+    while !is_synchronised(&writer, 0).await? || !is_synchronised(&reader, 0).await? {
+        stopwatch.tick().await?;
+    }
+
+    let stopwatch = Stopwatch::start();
+    let report = writer
+        .map::<String>(NAMESPACE)
+        .put_many(workload.iter())
+        .await?;
+    assert_eq!(report.rejected, []);
+    while reader.status().await?.data.entries < workload.entries as u64 {
+        stopwatch.tick().await?;
+    }
+    // A write is confirmed only after all earlier ones are durable.
+    reader.map(NAMESPACE).put("done", &()).await?;
+    let timing = stopwatch.read();
+
+    writer.stop().await?;
+    for (key, value) in workload.sample() {
+        assert_eq!(reader.map(NAMESPACE).get(&key).await?, Some(value));
+    }
+    reader.stop().await?;
+    Ok(timing)
+}
+
 async fn is_synchronised(bot: &Bot, entries: usize) -> Result<bool> {
     let data = bot.status().await?.data;
     Ok(data.entries >= entries as u64 && data.phase == SyncPhase::Synchronised)

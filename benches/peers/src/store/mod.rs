@@ -1,4 +1,4 @@
-//! Measures how long a node takes to write a key-value store, and an empty node to obtain it.
+//! Measures how long a node takes to write a key-value store, and another node to obtain it.
 
 mod interbot_pair;
 #[cfg(feature = "iroh-docs")]
@@ -114,14 +114,20 @@ fn print_timing(name: &str, timing: Timing) {
     print_figure(&format!("{name}_cpu_s"), timing.cpu);
 }
 
-/// Runs the comparison and prints its results.
+/// Runs the comparison and prints its results. `with_baseline` adds iroh-docs.
 #[tokio::main]
-pub(crate) async fn compare() -> Result {
+pub(crate) async fn compare(with_baseline: bool) -> Result {
+    if with_baseline && !cfg!(feature = "iroh-docs") {
+        return Err("this build has no iroh-docs; run `sync` instead".into());
+    }
     // Alternate the measurements, so that a change in the machine's speed affects all.
-    let mut rounds = Vec::new();
-    for _ in 0..ROUNDS {
+    let (mut rounds, mut online) = (Vec::new(), Vec::new());
+    for round in 0..ROUNDS {
         let (writer, write) = InterbotWriter::start(WORKLOAD).await?;
         let sync = writer.cold_sync().await?;
+        // The members' ids can decide which of them initiates a session.
+        let replica = interbot_pair::follow_bulk_write(WORKLOAD, round % 2 == 1).await?;
+        online.push((replica.wall / sync.timing.wall, replica));
         let signatures = verify_signatures(WORKLOAD.entries);
         rounds.push((sync.timing.wall / signatures.wall, write, sync, signatures));
     }
@@ -135,8 +141,14 @@ pub(crate) async fn compare() -> Result {
     print_ratio("cold_sync_vs_signatures", ratio);
     print_ratio("upload_vs_download", sync.upload_ratio);
 
+    online.sort_by(|(a, _), (b, _)| a.total_cmp(b));
+    let (online_ratio, replica) = online[ROUNDS / 2];
+    print_timing("online_replica", replica);
+    print_ratio("online_replica_vs_cold_sync", online_ratio);
+    print_ratio("slowest_online_replica_vs_cold_sync", online[ROUNDS - 1].0);
+
     #[cfg(feature = "iroh-docs")]
-    {
+    if with_baseline {
         let (iroh_write, iroh_sync) = iroh_pair::write_and_sync(WORKLOAD).await?;
         print_timing("bulk_write_iroh_docs", iroh_write);
         print_timing("cold_sync_iroh_docs", iroh_sync);
