@@ -125,3 +125,21 @@ fn cold_sync_pauses_while_storage_is_behind() {
     assert!((270..=355).contains(&entries), "{entries} entries");
     sim.run_until_synced(&[0, 1], 60 * SECOND);
 }
+
+#[test]
+fn pushed_entries_are_dropped_while_storage_is_behind_and_synchronised_later() {
+    let mut sim = ReplicaSim::new(3, 1);
+    sim.link(0, 1);
+    sim.run_until_synced(&[0, 1], 60 * SECOND);
+    sim.net.disk_latency = Some(10 * SECOND);
+    sim.put(0, "pushed", "value");
+    sim.run_for(5 * SECOND);
+    for key in 0..300 {
+        sim.put(1, &format!("{key}"), blob(key, 60_000));
+    }
+    // Bot 0 pushes its entry after 10 s, while the 18 MB of bot 1 wait for storage.
+    sim.run_for(7 * SECOND);
+    assert_eq!(sim.replica(1).status().entries, 300);
+    sim.run_until_synced(&[0, 1], 120 * SECOND);
+    assert_eq!(sim.replica(1).status().entries, 301);
+}
