@@ -36,6 +36,19 @@ class Lifecycle(BotTest):
         self.assertEqual((await first(changes)).key, "new")
         self.assertEqual(gaps, [interbot.types.LaggedEvent(count=0)])
 
+    async def test_bot_with_a_parent_dials_no_other_member(self) -> None:
+        ann = await self.open("ann")
+        parent = (await ann.status()).bot.id
+        bob = await self.open("bob", parent=parent, invitation=await ann.invite("learner"))
+        await self.open("cat", parent=parent, invitation=await ann.invite("learner"))
+        # Dan has no parent and starts last. By the time he has all links, Cat would have too.
+        dan = await self.open("dan", invitation=await ann.invite("learner"))
+        for _ in range(10 * DEADLINE):
+            if (await dan.status()).links == 3:
+                break
+            await asyncio.sleep(0.1)
+        self.assertEqual({peer.bot.name for peer in await bob.api.peers()}, {"ann", "dan"})
+
     async def test_proxy_outlasts_a_restart(self) -> None:
         config = self.directory / "empty.toml"  # With this file, the program saves no options.
         config.touch()
