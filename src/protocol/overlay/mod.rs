@@ -23,7 +23,9 @@ use self::backoff::Backoff;
 use self::bridge::Bridge;
 pub use self::contacts::{Contact, Contacts};
 use self::pool::Pool;
-pub(crate) use self::pool::{PoolId, TARGETS_PER_POOL};
+pub(crate) use self::pool::PoolId;
+#[cfg(any(test, feature = "sim"))]
+pub(crate) use self::pool::TARGETS_PER_POOL;
 use crate::crypto::Random;
 use crate::identity::BotId;
 use crate::time::Instant;
