@@ -116,6 +116,13 @@ export class Api {
   /**
    * Deletes a key, and responds when the deletion is durable. The result is `false` if the key
    * had no value. In a per-author namespace, only this bot's value is deleted.
+   *
+   * A deleted counter reads as 0 and is not listed, until a member adds to it again. A member
+   * that adds to it before it has received the deletion also keeps what it had added earlier in
+   * the same run.
+   *
+   * Deleting a counter or another member's value uses one entry of this bot's quota, until the
+   * authors have dropped what it hides. That takes them at least 30 days of running time.
    */
   delete(params: types.DeleteParams, options?: RequestOptions): Promise<boolean> {
     return this.#client.request("delete", params, options);
@@ -164,7 +171,7 @@ export class Api {
     return this.#client.request("increment", params, options);
   }
 
-  /** Reads the total of a counter, which is 0 if it was never incremented. */
+  /** Reads the total of a counter, which is 0 if it does not exist. */
   getCounter(params: types.GetCounterParams, options?: RequestOptions): Promise<number> {
     return this.#client.request("get_counter", params, options);
   }
@@ -353,7 +360,8 @@ export class Api {
   /**
    * Replaces the fixed member list of this bot. The list is stored, but not replicated.
    *
-   * Removing a member voids all of its entries in the shared data.
+   * The request fails, and changes nothing, if the shared data has entries of a bot that is in
+   * neither list.
    */
   setMembers(params: types.SetMembersParams, options?: RequestOptions): Promise<null> {
     return this.#client.request("set_members", params, options);

@@ -36,6 +36,38 @@ export interface SyncStatus {
   mismatches: number;
 }
 
+/** The deletions that a bot has to keep until a member has dropped the values that they hide. */
+export interface HeldDeletions {
+  /** The author of the hidden values. */
+  member: NamedBot;
+  /** The number of tombstones and expired values. */
+  entries: number;
+  /** Their size in bytes. */
+  bytes: number;
+}
+
+/**
+ * How much of its quota a bot uses. Its current values count, and so do its deletions for as
+ * long as they hide a value.
+ */
+export interface QuotaStatus {
+  /** The number of entries that count. */
+  entries: number;
+  /** The limit on `entries`. */
+  max_entries: number;
+  /** The size of those entries in bytes. */
+  bytes: number;
+  /** The limit on `bytes`. */
+  max_bytes: number;
+  /**
+   * The deletions among those entries, by the author of the value that they hide. The member
+   * that accounts for the largest part of the quota is first.
+   */
+  deletions: Array<HeldDeletions>;
+  /** If 80% of either limit is used: why, and what the owner can do about it. */
+  warning: string | null;
+}
+
 /** A stage of an application for membership. */
 export type JoinPhase =
   | "connecting"
@@ -166,6 +198,8 @@ export interface Status {
   links: number;
   /** The state of the replicated store. */
   data: SyncStatus;
+  /** How much of its share of the replicated store this bot uses. */
+  quota: QuotaStatus;
   /** The time since this bot started. */
   uptime_ms: number;
   /**
@@ -305,7 +339,9 @@ export interface CounterChange {
   key: string;
   /** The new total. */
   total: number;
-  /** A member whose contribution has changed. */
+  /** `true` if the counter no longer exists, in which case the total is 0. */
+  is_deleted: boolean;
+  /** A member whose contribution has changed, or that has deleted the counter. */
   author: NamedBot;
   /** What caused the change. */
   cause: ChangeCause;
@@ -1017,6 +1053,14 @@ export interface Member {
   last_seen: UnixMillis | null;
   /** The member's part in voting, or `null` if the member list is fixed. */
   status: MemberStatus | null;
+}
+
+/** A bot that has been taken off a fixed member list, and whose entries stay in the shared data. */
+export interface FormerBot {
+  /** The bot's public key. */
+  id: BotId;
+  /** Its writes after this time are void, and all of them if it is 0. By default none are. */
+  cutoff_at?: UnixMillis | null;
 }
 
 /** Whether the community can decide anything now, as far as this bot can tell. */
@@ -1916,6 +1960,8 @@ export interface MemberParams {
 export interface SetMembersParams {
   /** All members. */
   members: Array<NamedBot>;
+  /** The bots that were members. All members must have the same list. */
+  former_members?: Array<FormerBot>;
 }
 
 /** The parameters of `invite`. */

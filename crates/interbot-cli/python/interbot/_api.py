@@ -302,6 +302,14 @@ class Api:
         """Deletes a key, and responds when the deletion is durable. The result is `false` if the
         key had no value. In a per-author namespace, only this bot's value is deleted.
 
+        A deleted counter reads as 0 and is not listed, until a member adds to it again. A
+        member that adds to it before it has received the deletion also keeps what it had
+        added earlier in the same run.
+
+        Deleting a counter or another member's value uses one entry of this bot's quota, until
+        the authors have dropped what it hides. That takes them at least 30 days of running
+        time.
+
         Args:
             namespace: The name of the namespace: 1 to 32 lower-case ASCII letters, digits and
                 `-`.
@@ -454,7 +462,7 @@ class Api:
         namespace: str,
         key: str,
     ) -> int:
-        """Reads the total of a counter, which is 0 if it was never incremented.
+        """Reads the total of a counter, which is 0 if it does not exist.
 
         Args:
             namespace: The name of the namespace: 1 to 32 lower-case ASCII letters, digits and
@@ -961,18 +969,21 @@ class Api:
         self,
         *,
         members: list[types.NamedBot],
+        former_members: list[types.FormerBot] | None = None,
     ) -> None:
         """Replaces the fixed member list of this bot. The list is stored, but not replicated.
 
-        Removing a member voids all of its entries in the shared data.
+        The request fails, and changes nothing, if the shared data has entries of a bot that
+        is in neither list.
 
         Args:
             members: All members.
+            former_members: The bots that were members. All members must have the same list.
         """
         reply: None = await self._client.request(
             "set_members",
             {"members": members},
-            {},
+            {"former_members": former_members},
             None,
         )
         return reply

@@ -43,6 +43,40 @@ class SyncStatus:
     """The number of members that reported a different root."""
 
 
+@dataclass(frozen=True, kw_only=True)
+class HeldDeletions:
+    """The deletions that a bot has to keep until a member has dropped the values that they hide."""
+
+    member: NamedBot
+    """The author of the hidden values."""
+    entries: int
+    """The number of tombstones and expired values."""
+    bytes: int
+    """Their size in bytes."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class QuotaStatus:
+    """How much of its quota a bot uses. Its current values count, and so do its deletions for as
+    long as they hide a value.
+    """
+
+    entries: int
+    """The number of entries that count."""
+    max_entries: int
+    """The limit on `entries`."""
+    bytes: int
+    """The size of those entries in bytes."""
+    max_bytes: int
+    """The limit on `bytes`."""
+    deletions: list[HeldDeletions]
+    """The deletions among those entries, by the author of the value that they hide. The member
+    that accounts for the largest part of the quota is first.
+    """
+    warning: str | None = None
+    """If 80% of either limit is used: why, and what the owner can do about it."""
+
+
 JoinPhase: TypeAlias = Literal["connecting", "downloading", "pending", "voting", "confirmation_required", "invalid_invitation", "rejected", "ledger_mismatch", "member"]
 """A stage of an application for membership."""
 
@@ -164,6 +198,8 @@ class Status:
     """The number of open links."""
     data: SyncStatus
     """The state of the replicated store."""
+    quota: QuotaStatus
+    """How much of its share of the replicated store this bot uses."""
     uptime_ms: int
     """The time since this bot started."""
     clock_offset_s: int | None = None
@@ -304,8 +340,10 @@ class CounterChange:
     """The key of the counter."""
     total: int
     """The new total."""
+    is_deleted: bool
+    """`true` if the counter no longer exists, in which case the total is 0."""
     author: NamedBot
-    """A member whose contribution has changed."""
+    """A member whose contribution has changed, or that has deleted the counter."""
     cause: ChangeCause
     """What caused the change."""
 
@@ -1036,6 +1074,18 @@ class Member:
     """
     status: MemberStatus | None = None
     """The member's part in voting, or `None` if the member list is fixed."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class FormerBot:
+    """A bot that has been taken off a fixed member list, and whose entries stay in the shared
+    data.
+    """
+
+    id: BotId
+    """The bot's public key."""
+    cutoff_at: UnixMillis | None = None
+    """Its writes after this time are void, and all of them if it is 0. By default none are."""
 
 
 @dataclass(frozen=True, kw_only=True)
