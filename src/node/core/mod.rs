@@ -8,7 +8,6 @@ mod router;
 
 use alloc::boxed::Box;
 use alloc::string::String;
-use alloc::vec::Vec;
 use core::time::Duration;
 
 use bytes::Bytes;
@@ -323,7 +322,7 @@ impl Core {
             .links
             .iter()
             .filter(|(_, entry)| entry.is_open() && !message.is_empty());
-        for link in open.map(|(link, _)| link).collect::<Vec<_>>() {
+        for link in open.map(|(link, _)| link).collect::<alloc::vec::Vec<_>>() {
             self.links
                 .send(self.now.instant, link, message.clone(), None);
         }
