@@ -5,7 +5,7 @@
 //!
 //! - each link is reported down exactly once, and has no action after `CloseLink`;
 //! - only members with an unmodified handshake can open a link;
-//! - the node's own posts are durable before they are sent, and their ids are never reused;
+//! - the ids of the node's own posts are never reused;
 //! - posts are delivered at most once and in order;
 //! - a dial target is redialled until it is connected or removed;
 //! - send buffers are bounded, and the next deadline is in the future;

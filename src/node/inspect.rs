@@ -148,7 +148,7 @@ impl Node {
         self.core.stats()
     }
 
-    /// Returns the number of this bot's posts that are durable, but not sent on any link.
+    /// Returns the number of this bot's posts that have not been sent on any link.
     #[must_use]
     pub fn pending_posts(&self) -> usize {
         self.core.machines().broadcast.pending_posts()

@@ -24,8 +24,7 @@
 //! the host. The two orders differ, because the node polls by priority and postpones bulk writes.
 //!
 //! There are exceptions. A [`link`] is driven by `step`, and the [`overlay`] by `update`.
-//! [`broadcast`] batches its writes, so
-//! `persist_cursors` must be called after each input.
+//! [`broadcast`] batches its writes, so `release_posts` must be called after each input.
 
 pub(crate) mod broadcast;
 pub(crate) mod claims;

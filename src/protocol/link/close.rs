@@ -12,12 +12,11 @@ pub enum CloseCode {
     /// applying to join.
     #[error("link exceeded its time limit")]
     Timeout,
-    /// The link is refused or closed because the bot has reached its connection limit or a rate
-    /// limit. The peer may retry later.
+    /// The link is refused or closed because of a limit on handshakes or restricted links, or
+    /// because the peer has a penalty (L-61). The peer may retry later.
     #[error("no capacity for another link")]
     Full,
-    /// The bot has reached its connection limit, and needs the capacity for a peer with a higher
-    /// priority.
+    /// The bot needs the slot of this restricted link for a peer with a higher priority.
     #[error("link slot is needed for a peer with higher priority")]
     LowerPriority,
     /// The link is not needed: the bot that dialled it has replaced the peer with another (N-4).

@@ -15,7 +15,7 @@ use tokio::sync::{oneshot, watch};
 
 use crate::error::{Context, Result};
 
-/// The time after which a silent peer counts as dead. The defaults would take about 30 s.
+/// The time after which a silent peer counts as dead. The defaults would take 35 s.
 pub(super) const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(3);
 
 struct Member {
