@@ -476,22 +476,22 @@ impl EntryStore {
         if !self.policy.members.contains(&self.local_id) {
             return Err(WriteError::NotAMember);
         }
-        let is_deleted_in_future = namespace.kind() == MergeKind::Counter
-            && is_future(now, self.index.counter_deleted_at(namespace, key));
-        if is_future(now, self.index.floor(&self.local_id))
-            || is_deleted_in_future
-            || self.has_future_write(now, namespace, key)
-        {
+        let would_lose = if namespace.kind() == MergeKind::Counter {
+            is_future(now, self.index.counter_deleted_at(namespace, key))
+        } else {
+            self.has_future_write(now, namespace, key)
+        };
+        if would_lose || is_future(now, self.index.floor(&self.local_id)) {
             return Err(WriteError::ClockBehind);
         }
         Ok(())
     }
 
-    /// Returns `true` if another author has a future-dated write to this last-writer-wins key,
-    /// which would win against a local write made now.
+    /// Returns `true` if another author has a future-dated write to this last-writer-wins key or
+    /// counter, which a local write made now would be ordered before.
     fn has_future_write(&self, now: UnixMillis, namespace: Namespace, key: &str) -> bool {
         let mut entries = self.index.under(&key_path(namespace, key, None));
-        namespace.kind() == MergeKind::LastWriterWins
+        namespace.kind() != MergeKind::PerAuthor
             && entries.any(|stored| {
                 stored.signed.author() != self.local_id && is_future(now, stored.signed.since())
             })

@@ -375,3 +375,19 @@ fn future_dated_writes_are_repaired_even_if_one_peer_clock_was_also_fast() {
         [after(MINUTE)]
     );
 }
+
+#[test]
+fn order_of_counter_shards_and_tombstones_survives_clock_rollback() {
+    let mut store = store(1);
+    // Half of the other authors have only old entries, so E-7.4 does not detect the slow clock.
+    let old = signed_at(3, UnixMillis(T0.0 - 9 * DAY), NOTES, "key", &None);
+    let tombstone = signed_at(2, T0, KARMA, "added", &None);
+    let increment = signed_at(2, T0, KARMA, "deleted", &shard(7, 1));
+    merge_at(&mut store, T0, &[old, tombstone, increment]);
+    assert!(store.increment(after(1), KARMA, "added", 5).is_ok());
+    assert!(store.delete(after(1), KARMA, "deleted").is_ok());
+    store.handle_timeout(UnixMillis(T0.0 - DAY));
+    assert_eq!(store.counter(KARMA, "added"), 5);
+    assert_eq!(store.counter(KARMA, "deleted"), 0);
+    assert_consistent(&store);
+}
