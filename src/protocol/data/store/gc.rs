@@ -145,14 +145,15 @@ impl EntryStore {
     /// Returns the running time until the next step of a collection, if one is in progress.
     pub(crate) fn next_collection_step(&self) -> Option<Duration> {
         let delay = self.gc.next_step.saturating_sub(self.notes.running_time());
-        self.gc.collection.map(|_| delay)
+        (self.gc.collection.is_some() && !self.is_reinstating()).then_some(delay)
     }
 
     /// Continues the collection in progress, or does the daily routine, if either is due.
     pub(super) fn collect_garbage(&mut self, now: UnixMillis) {
         self.save_running_time();
         let time = self.notes.running_time();
-        if time < self.gc.next_step {
+        // A floor would void, and a base would cover, own entries that have yet to return.
+        if time < self.gc.next_step || self.is_reinstating() {
             return;
         }
         if self.gc.collection.is_none()
@@ -186,6 +187,7 @@ impl EntryStore {
         let is_making_room = self.gc.collection.is_some_and(|plan| plan.max_rank > 0);
         if self.gc.has_synchronised
             && !is_making_room
+            && !self.is_reinstating()
             && after.exceeds(self.policy.capacity().scaled(7, 4))
         {
             self.gc.collection = self.plan_room(now, write.usage());

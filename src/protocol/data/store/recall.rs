@@ -132,12 +132,17 @@ impl EntryStore {
         blake3::hash(&bytes).into()
     }
 
+    /// Returns `true` while the history may hold entries that belong in the tree.
+    pub(super) fn is_reinstating(&self) -> bool {
+        let running = self.recall.running.iter().map(|running| &running.task);
+        running
+            .chain(&self.recall.queued)
+            .any(|task| matches!(task, RecallTask::Reinstate { .. }))
+    }
+
     /// Stores that the present policy has been checked, if it has and there are pages.
     pub(super) fn persist_checked_policy(&mut self) {
-        let running = self.recall.running.iter().map(|running| &running.task);
-        let is_pending = running
-            .chain(&self.recall.queued)
-            .any(|task| matches!(task, RecallTask::Reinstate { .. }));
+        let is_pending = self.is_reinstating();
         if self.recall.checked_policy.is_none() && !is_pending && self.history.has_pages() {
             self.set_checked_policy(Some(self.policy_digest()));
         }

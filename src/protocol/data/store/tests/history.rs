@@ -429,3 +429,23 @@ fn entry_of_a_page_does_not_return_without_its_blob() {
     let store = disk.restart(T0, policy(&[1, 2, 3, 4]));
     assert!(store.blob_refs.iter().eq([&kept.hash()]));
 }
+
+#[test]
+fn collection_does_not_overtake_the_return_of_own_entries() {
+    let (mut store, mut disk) = (synchronised_store(4), Disk::default());
+    put(&mut store, T0, NOTES, "garbage", "x");
+    let tombstone = store.delete(T0, NOTES, "garbage").expect("key exists");
+    write_keys(&mut store, 400, 9, &some_inline("x"));
+    // The renewal survives the cutoff, and a floor that drops it lies above the voided values.
+    let versions = [EntryVersion::at(after(10)), tombstone.since()];
+    let renewal = renewed(4, versions, None, (NOTES, "garbage"), &None);
+    merge_at(&mut store, after(10), &[renewal]);
+    store.set_policy(after(10), policy_without_4(Some(after(1))));
+    disk.run(&mut store);
+
+    store.set_policy(after(10), policy(&[1, 2, 3, 4]));
+    run_for_days(&mut store, 31, after(10));
+    disk.run(&mut store);
+    run_for_days(&mut store, 1, after(10));
+    assert_eq!(store.scan(after(10), TOPICS, "", None).count(), 400);
+}
