@@ -138,7 +138,7 @@ request_types! {
     /// Deletes a member's overwritten and voided entries from this bot's storage, for example after
     /// it has flooded the data and was removed. Current values and other bots are not affected.
     ///
-    /// The entries would otherwise be kept for 30 days. Once they are purged at every bot, undoing
+    /// Voided entries would otherwise be kept for good. Once they are purged at every bot, undoing
     /// the removal does not bring them back.
     pub struct PurgeHistory {
         /// The current or former member: an id, a name, or a prefix of an id.

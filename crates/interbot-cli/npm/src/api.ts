@@ -147,7 +147,7 @@ export class Api {
    * after it has flooded the data and was removed. Current values and other bots are not
    * affected.
    *
-   * The entries would otherwise be kept for 30 days. Once they are purged at every bot, undoing
+   * Voided entries would otherwise be kept for good. Once they are purged at every bot, undoing
    * the removal does not bring them back.
    */
   purgeHistory(params: types.PurgeHistoryParams, options?: RequestOptions): Promise<types.PurgeReport> {

@@ -267,7 +267,7 @@ impl Replica {
     /// Applies the community's membership and quota. Call this at startup and after every change.
     ///
     /// Entries that `policy` voids leave the tree, and the values that they hid come back. A later
-    /// call can undo that within the retention period (E-11).
+    /// call can undo that, unless the history has been purged (E-11).
     pub fn set_policy(&mut self, now: Now, policy: DataPolicy) {
         self.update_time(now);
         self.queries.retain_members(&policy.members);

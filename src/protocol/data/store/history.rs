@@ -38,6 +38,7 @@ const MAX_PAGE_BYTES: usize = 32_000;
 const LIFETIME_STEPS: [u64; 3] = [60_000, 3_600_000, 86_400_000];
 /// The level of the entries that a change of the membership or the quota has removed. They are
 /// exempt from the size limits, because the earlier quota bounds them and the change may be undone.
+/// They also never expire, or else a wrong wall clock could erase the only copy.
 pub(super) const EXCLUDED: u8 = u8::MAX;
 /// Granularity in milliseconds of the timer that removes old entries from the history, so that one
 /// wake-up removes many.
@@ -111,6 +112,13 @@ pub(super) struct ShelfId {
 
 struct_codec!(ShelfId { author, level });
 
+impl ShelfId {
+    /// Returns `true` if the shelf's entries are dropped after the retention period.
+    pub(super) const fn expires(self) -> bool {
+        self.level != EXCLUDED
+    }
+}
+
 /// What the store knows of a page without reading it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct PageSummary {
@@ -178,7 +186,7 @@ pub(super) struct Shelf {
 #[derive(Debug, Default)]
 pub(super) struct History {
     pub(super) shelves: BTreeMap<ShelfId, Shelf>,
-    /// No page or entry of a tail is older than this.
+    /// No page or entry of a tail that expires is older than this.
     oldest: Option<UnixMillis>,
 }
 
@@ -195,7 +203,9 @@ impl History {
     }
 
     fn grow(&mut self, id: ShelfId, usage: QuotaUsage, retired_at: UnixMillis) -> &mut Shelf {
-        self.oldest = Some(self.oldest.map_or(retired_at, |old| old.min(retired_at)));
+        if id.expires() {
+            self.oldest = Some(self.oldest.map_or(retired_at, |old| old.min(retired_at)));
+        }
         let shelf = self.shelves.entry(id).or_default();
         shelf.usage = shelf.usage + usage;
         shelf
@@ -341,7 +351,8 @@ impl EntryStore {
         for (id, row, _) in unwanted {
             self.forget(id, row);
         }
-        self.history.oldest = self.history.items().map(|(.., at)| at).min();
+        let expiring = self.history.items().filter(|(id, ..)| id.expires());
+        self.history.oldest = expiring.map(|(.., at)| at).min();
     }
 
     /// Deletes the whole history of `author`, and returns its size.
@@ -376,15 +387,16 @@ impl EntryStore {
         }
     }
 
-    /// Removes what has been in the history for longer than the retention period.
+    /// Removes what has been in the history for longer than the retention period, except for
+    /// the [`EXCLUDED`] entries.
     pub(super) fn prune_history(&mut self, now: UnixMillis) {
         if self.next_prune().is_some_and(|at| at <= now) {
             let retention_ms = self.policy.retention_ms();
-            self.forget_where(|_, retired_at| is_past_retention(retired_at, retention_ms, now));
+            self.forget_where(|id, at| id.expires() && is_past_retention(at, retention_ms, now));
         }
     }
 
-    /// Returns when the oldest entry leaves the history. Returns `None` if the history is empty, or
+    /// Returns when the oldest entry leaves the history. Returns `None` if none expires, or
     /// if the retention period is unknown because no policy has been set.
     pub(super) fn next_prune(&self) -> Option<UnixMillis> {
         let oldest = self.history.oldest?;

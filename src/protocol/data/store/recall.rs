@@ -232,7 +232,7 @@ impl EntryStore {
         let (retention_ms, now) = (self.policy.retention_ms(), self.index.clock());
         for retired in page {
             // A page stays until its newest entry expires.
-            if !history::is_past_retention(retired.retired_at, retention_ms, now) {
+            if !id.expires() || !history::is_past_retention(retired.retired_at, retention_ms, now) {
                 self.scan_entry(task, &retired);
             }
         }

@@ -449,3 +449,22 @@ fn collection_does_not_overtake_the_return_of_own_entries() {
     run_for_days(&mut store, 1, after(10));
     assert_eq!(store.scan(after(10), TOPICS, "", None).count(), 400);
 }
+
+#[test]
+fn voided_entries_survive_a_start_in_the_wrong_year() {
+    let (mut store, mut disk) = (store(1), Disk::default());
+    write_keys(&mut store, 400, 0, &some_inline("old"));
+    write_keys(&mut store, 400, 1, &some_inline("void"));
+    let (root, removal) = (store.root(), policy_without_4(Some(UnixMillis(0))));
+    store.set_policy(T0, removal.clone());
+    disk.run(&mut store);
+
+    let next_year = after(365 * DAY);
+    let mut store = disk.restart(next_year, removal);
+    store.handle_timeout(next_year);
+    assert_eq!(history_usage(&store).entries, 400);
+    assert_eq!(store.wake_at(), None);
+    store.set_policy(next_year, policy(&[1, 2, 3, 4]));
+    disk.run(&mut store);
+    assert_eq!(store.root(), root);
+}
