@@ -243,7 +243,9 @@ impl EntryStore {
         let old = self.notes.get(tree_key).copied();
         let new = self.index.find(tree_key).and_then(|signed| {
             let old = old.filter(|old| old.since == signed.since());
-            self.classify(signed, old, is_new_write)
+            // E-10.4: every tombstone gets a note, so one that has none has lost it.
+            let is_lost = old.is_none() && signed.is_tombstone();
+            self.classify(signed, old, is_new_write || is_lost)
         });
         if new == old {
             return;

@@ -218,6 +218,17 @@ fn notes_and_running_time_survive_restarts() {
 }
 
 #[test]
+fn tombstone_that_hides_a_value_still_counts_after_its_note_is_lost() {
+    let (mut store, mut disk) = (store(1), StoreDisk::new());
+    let theirs = signed_at(2, T0, TOPICS, "theirs", &some_inline("x"));
+    merge_at(&mut store, T0, &[theirs]);
+    store.delete(T0, TOPICS, "theirs").expect("key exists");
+    apply_actions(&mut disk, drain(&mut store));
+    disk.retain(|key, _| !key.starts_with(NOTE_PREFIX.as_bytes()));
+    assert_eq!(restored(1, disk).0.counted_usage().entries, 1);
+}
+
+#[test]
 fn entries_that_are_written_together_have_adjacent_storage_keys() {
     let mut store = store(1);
     let mut write_all = || -> Vec<Bytes> {
