@@ -47,10 +47,20 @@ impl PageDir {
         Ok(items)
     }
 
+    /// An unreadable page is an error, because the node deletes a page that is reported as missing.
     pub(super) fn read(&self, name: &str) -> io::Result<Option<Bytes>> {
-        match fs::read(self.0.join(name)) {
+        let path = self.0.join(name);
+        match fs::read(&path) {
+            Ok(bytes) => Ok(Some(bytes.into())),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            bytes => Ok(Some(bytes?.into())),
+            Err(error) => {
+                let message = format!(
+                    "cannot read {}: {error}; check its permissions and the disk, or move it away, \
+                     which loses only some overwritten or voided values",
+                    path.display()
+                );
+                Err(io::Error::new(error.kind(), message))
+            }
         }
     }
 

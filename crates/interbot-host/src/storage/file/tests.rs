@@ -378,3 +378,14 @@ fn pages_of_the_history_are_files_that_are_read_on_demand() {
     assert_eq!(values, [Some("01".into()), None, Some("again".into())]);
     assert_eq!(fs::read_dir(dir.path().join("history")).unwrap().count(), 3);
 }
+
+#[test]
+fn error_names_the_unreadable_page_of_the_history() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut storage = open(dir.path());
+    let path = dir.path().join("history").join("01");
+    fs::create_dir_all(&path).unwrap();
+    let key = format!("{}01", StorageItem::HISTORY_PREFIX);
+    let message = storage.read(key.as_bytes()).unwrap_err().to_string();
+    assert!(message.contains(path.to_str().unwrap()), "{message}");
+}
