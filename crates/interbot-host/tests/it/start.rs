@@ -139,8 +139,8 @@ async fn new_files_are_private_and_belong_to_the_owner_of_the_directory() {
         "key",
         "lock",
         "state",
-        "state/items.v2.redb",
-        "state/backup.v2.redb",
+        "state/items.v3.redb",
+        "state/backup.v3.redb",
     ] {
         let metadata = dirs.path("ann").join(name).metadata().unwrap();
         assert_eq!(

@@ -13,7 +13,7 @@ use crate::support::*;
 
 /// Flips a bit in every occurrence of `text` in the database of the bot in `dir`.
 fn flip_bits(dir: &Path, text: &[u8]) {
-    let path = dir.join("state/items.v2.redb");
+    let path = dir.join("state/items.v3.redb");
     let bytes = fs::read(&path).unwrap();
     let offsets: Vec<_> = memchr::memmem::find_iter(&bytes, text).collect();
     assert!(!offsets.is_empty());
@@ -44,7 +44,7 @@ async fn lone_bot_with_damaged_database_keeps_its_membership() {
             damage_warning(&ann)
                 .await
                 .message
-                .contains("items.v2.damaged")
+                .contains("items.v3.damaged")
         );
         assert_eq!(ann.status().await.unwrap().community, community);
         assert_eq!(get(&ann, "tea").await, None);
@@ -69,7 +69,7 @@ async fn damaged_values_or_a_destroyed_database_are_fetched_again() {
     let damages: [fn(&Path); 3] = [
         |dir| flip_bits(dir, b"a short value"),
         |dir| flip_bits(dir, b"00000007 00000007"),
-        |dir| fs::write(dir.join("state/items.v2.redb"), "garbage").unwrap(),
+        |dir| fs::write(dir.join("state/items.v3.redb"), "garbage").unwrap(),
     ];
     for damage in damages {
         bob.stop().await.unwrap();
@@ -140,7 +140,7 @@ async fn full_disk_stops_the_bot_with_a_typed_error_and_keeps_confirmed_writes()
             Some(long_value(number))
         );
     }
-    assert!(!dirs.path("ann/state/items.v2.damaged").exists());
+    assert!(!dirs.path("ann/state/items.v3.damaged").exists());
 }
 
 #[cfg(unix)]
@@ -179,7 +179,7 @@ async fn killed_process_keeps_every_confirmed_write() {
         );
         ann.stop().await.unwrap();
     }
-    assert!(!dirs.path("ann/state/items.v2.damaged").exists());
+    assert!(!dirs.path("ann/state/items.v3.damaged").exists());
 }
 
 #[tokio::test]
@@ -217,7 +217,7 @@ async fn overwriting_one_value_does_not_fill_the_disk() {
     for number in 0..300 {
         put(&ann, "hot", &long_value(number)).await;
     }
-    let len = fs::metadata(dirs.path("ann/state/items.v2.redb"))
+    let len = fs::metadata(dirs.path("ann/state/items.v3.redb"))
         .unwrap()
         .len();
     assert!(len < 7_000_000, "{len} bytes after writing 13 MB");

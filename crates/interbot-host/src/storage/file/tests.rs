@@ -10,8 +10,8 @@ use super::FileStorage;
 use crate::Storage;
 use crate::files::DirLock;
 
-const ITEMS: &str = "items.v2.redb";
-const BACKUP: &str = "backup.v2.redb";
+const ITEMS: &str = "items.v3.redb";
+const BACKUP: &str = "backup.v3.redb";
 const ENTRIES: usize = 100;
 
 fn try_open(dir: &Path, seed: u8) -> Result<FileStorage, interbot::api::Error> {
@@ -286,8 +286,8 @@ fn outdated_file_gets_the_essential_items_of_the_other() {
 #[test]
 fn interrupted_repair_is_completed_at_the_next_start() {
     let dir = populated();
-    fs::rename(dir.path().join(ITEMS), dir.path().join("items.v2.damaged")).unwrap();
-    fs::write(dir.path().join("items.v2.new"), "half a database").unwrap();
+    fs::rename(dir.path().join(ITEMS), dir.path().join("items.v3.damaged")).unwrap();
+    fs::write(dir.path().join("items.v3.new"), "half a database").unwrap();
     assert_eq!(open(dir.path()).load().unwrap(), essential_items());
 }
 
@@ -299,7 +299,7 @@ fn newer_format_or_other_key_is_refused_and_loses_nothing() {
         ErrorKind::WrongCommunity
     );
     let (newer, before) = (
-        dir.path().join("items.v3.redb"),
+        dir.path().join("items.v4.redb"),
         fs::read(dir.path().join(ITEMS)).unwrap(),
     );
     fs::write(&newer, "a future format").unwrap();
@@ -315,7 +315,7 @@ fn newer_format_or_other_key_is_refused_and_loses_nothing() {
 #[test]
 fn older_format_is_refused_and_not_taken_for_damage() {
     let dir = tempfile::tempdir().unwrap();
-    let older = dir.path().join("items.v1.redb");
+    let older = dir.path().join("items.v2.redb");
     fs::write(&older, "an earlier format").unwrap();
     let error = try_open(dir.path(), 1).unwrap_err();
     assert_eq!(error.kind, ErrorKind::UnsupportedVersion);
