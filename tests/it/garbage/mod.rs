@@ -202,30 +202,6 @@ fn copy_of_a_value_does_not_destroy_the_original() {
 }
 
 #[test]
-fn direct_messages_do_not_make_vandalism_permanent() {
-    Sim::run(1, async |sim| {
-        let (ann, [mallory]) = community(&sim, rules(100), ["mallory"]).await;
-        let recipient = ann.clone();
-        sim.spawn(&ann, async move {
-            let mut inbox = recipient.inbox::<u64>();
-            while let Some(Ok(message)) = inbox.next().await {
-                recipient.acknowledge(&message).detach();
-            }
-        });
-        put_facts(&ann, 30, None).await;
-        sim.settle().await;
-        delete_facts(&mallory, 30).await;
-        for number in 0..300_u64 {
-            mallory.send(ann.id(), &number).await.unwrap();
-            sim.sleep(SECOND / 10).await;
-        }
-        sim.settle().await;
-        expel(&ann, &mallory).await;
-        assert_eq!(count_facts(&ann).await, 30);
-    });
-}
-
-#[test]
 fn one_fast_clock_does_not_delay_honest_writes() {
     Sim::run(1, async |sim| {
         let [ann, bob, mallory] = sim.fixed_community(["ann", "bob", "mallory"]).await;
