@@ -7,7 +7,7 @@
 //! socket buffers, and each vote takes several round trips. A ledger message therefore *holds* the
 //! authors that have a backlog, so that those buffers drain.
 
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, VecDeque};
 use core::time::Duration;
 
 use super::limits::BROADCAST_QUEUE_MAX_BYTES;
@@ -19,24 +19,40 @@ use crate::wire::{CborReader, MessageKind};
 /// The longest hold after a ledger message. It covers a round trip through full socket buffers on
 /// the slowest supported path (P-14).
 const MAX_HOLD: Duration = Duration::from_secs(60);
-/// How much each flow can still send after a hold has begun.
+/// How much a flow can still send after a hold has begun, and how much it can have waiting behind
+/// its next message without being held.
 const BYTES_BEFORE_HOLD: u64 = 32 * 1024;
 
 /// The author of a post or envelope, or `None` for the Plumtree messages of this bot.
 type Flow = Option<BotId>;
 
+#[derive(Default)]
+struct FlowQueue {
+    messages: VecDeque<QueuedMessage>,
+    bytes: usize,
+    /// The start tag of the next message, which is a virtual time in bytes.
+    tag: u64,
+}
+
+impl FlowQueue {
+    /// A flood advances the virtual time of all flows, so the tag alone would also hold the others.
+    fn can_send(&self, hold: Option<&Hold>) -> bool {
+        self.messages.front().is_some_and(|next| {
+            let backlog = (self.bytes - next.bytes.len()) as u64;
+            backlog <= BYTES_BEFORE_HOLD || hold.is_none_or(|hold| self.tag < hold.tag)
+        })
+    }
+}
+
 struct Hold {
-    /// Messages from this start tag on are not sent.
+    /// Flows with a backlog send no message from this start tag on.
     tag: u64,
     until: Instant,
 }
 
 #[derive(Default)]
 pub(super) struct BroadcastLane {
-    /// The messages by their start tag, which is a virtual time in bytes.
-    messages: BTreeMap<(u64, Flow), QueuedMessage>,
-    /// The start tag of each flow's next message.
-    next_tags: BTreeMap<Flow, u64>,
+    flows: BTreeMap<Flow, FlowQueue>,
     /// The start tag of the message that was sent last.
     current_tag: u64,
     bytes: usize,
@@ -52,42 +68,45 @@ impl BroadcastLane {
 
     /// If the lane overflows, this drops the newest messages of the flow that has most waiting.
     pub(super) fn push(&mut self, now: Instant, message: QueuedMessage) {
-        let (flow, len) = (author(&message.bytes), message.bytes.len());
-        let next_tag = self.next_tags.entry(flow).or_default();
-        let tag = self.current_tag.max(*next_tag);
-        *next_tag = tag + len as u64;
-        self.bytes += len;
+        let flow = self.flows.entry(author(&message.bytes)).or_default();
+        flow.tag = flow.tag.max(self.current_tag);
+        flow.bytes += message.bytes.len();
+        self.bytes += message.bytes.len();
+        flow.messages.push_back(message);
         self.backlog_since.get_or_insert(now);
-        self.messages.insert((tag, flow), message);
         while self.bytes > BROADCAST_QUEUE_MAX_BYTES
-            && let Some(((tag, flow), dropped)) = self.messages.pop_last()
+            && let Some(flow) = self.flows.values_mut().max_by_key(|flow| flow.bytes)
+            && let Some(dropped) = flow.messages.pop_back()
         {
+            flow.bytes -= dropped.bytes.len();
             self.bytes -= dropped.bytes.len();
-            self.next_tags.insert(flow, tag);
         }
     }
 
     /// Returns `true` if a message waits and is not held.
     pub(super) fn has_next(&self) -> bool {
-        let first = self.messages.first_key_value();
-        first.is_some_and(|((tag, _), _)| self.hold.as_ref().is_none_or(|hold| *tag < hold.tag))
+        let hold = self.hold.as_ref();
+        self.flows.values().any(|flow| flow.can_send(hold))
     }
 
     pub(super) fn pop(&mut self) -> Option<QueuedMessage> {
-        if !self.has_next() {
-            return None;
-        }
-        let ((tag, _), message) = self.messages.pop_first()?;
-        self.current_tag = tag;
+        let hold = self.hold.as_ref();
+        let ready = self.flows.values_mut().filter(|flow| flow.can_send(hold));
+        let flow = ready.min_by_key(|flow| flow.tag)?;
+        let message = flow.messages.pop_front()?;
+        // A flow earns no credit while it is held.
+        self.current_tag = self.current_tag.max(flow.tag);
+        flow.tag = self.current_tag + message.bytes.len() as u64;
+        flow.bytes -= message.bytes.len();
         self.bytes -= message.bytes.len();
-        if self.messages.is_empty() {
+        if self.bytes == 0 {
             *self = Self::default();
         }
         Some(message)
     }
 
-    /// Lets each flow send only a little more, for as long again as the backlog has lasted. A short
-    /// burst thus causes only a short hold.
+    /// Lets each flow with a backlog send only a little more, for as long again as the lane has
+    /// been busy. A short burst thus causes only a short hold.
     pub(super) fn hold(&mut self, now: Instant) {
         if let Some(since) = self.backlog_since {
             let first_held = self.current_tag + BYTES_BEFORE_HOLD;

@@ -213,3 +213,25 @@ fn ledger_message_holds_a_flood_for_as_long_as_it_has_lasted() {
     send_queue.fill_window(at(14), &mut link);
     assert_eq!(send_queue.broadcasts.bytes(), 80_000);
 }
+
+#[test]
+fn hold_of_a_flood_of_small_posts_spares_the_other_authors() {
+    let post = |author: u8| {
+        let mut bytes = bytes::BytesMut::new();
+        crate::wire::CborWriter(&mut bytes)
+            .array(3)
+            .uint(1)
+            .bytes(&[author; 200]);
+        let (bytes, receipt) = (bytes.freeze(), Some(u64::from(author)));
+        QueuedMessage { bytes, receipt }
+    };
+    let mut lane = BroadcastLane::default();
+    (0..1_000).for_each(|_| lane.push(at(0), post(1)));
+    lane.hold(at(60));
+    assert_eq!(core::iter::from_fn(|| lane.pop()).count(), 161);
+    for _ in 0..500 {
+        lane.push(at(61), post(2));
+        assert_eq!(lane.pop().and_then(|sent| sent.receipt), Some(2));
+        assert!(!lane.has_next(), "the flood is still held");
+    }
+}
