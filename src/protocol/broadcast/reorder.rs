@@ -35,6 +35,10 @@ const MAX_READY: Usage = Usage {
     bytes: 4 << 20,
 };
 
+/// The longest time for which a post waits for its predecessors, even if they keep arriving (P-7).
+/// Otherwise a neighbour could stall an author for hours by supplying old posts slowly.
+const MAX_REORDER_WAIT: Duration = Duration::from_secs(120);
+
 /// How long after a HEAD was signed the posts that it reports may still arrive (P-19). This exceeds
 /// the time for which neighbours announce or queue a post.
 const REPORTED_POSTS_TIMEOUT: Duration = Duration::from_secs(ANNOUNCE_PERIOD.as_secs() + 30);
@@ -116,6 +120,9 @@ struct AuthorGap {
     /// When the wait for an author's missing posts last made progress: either when the wait began,
     /// or when one of the missing posts arrived.
     progress_at: Instant,
+    /// The buffered posts that were their author's latest on arrival, with their arrival times.
+    /// The first has waited longest of all buffered posts.
+    arrivals: VecDeque<(PostId, Instant)>,
     buffered: Usage,
 }
 
@@ -218,10 +225,13 @@ impl ReorderBuffer {
             .is_some_and(|last| id < *last);
         let gap = self.gaps.entry(author).or_insert(AuthorGap {
             progress_at: now,
+            arrivals: VecDeque::new(),
             buffered: Usage::default(),
         });
         if fills_gap {
             gap.progress_at = now;
+        } else {
+            gap.arrivals.push_back((id, now));
         }
         gap.buffered.add(received.post.body().len());
         self.out_of_order_usage.add(received.post.body().len());
@@ -352,7 +362,9 @@ impl ReorderBuffer {
     /// in the reorder buffer.
     fn deadline(&self, first: &PostId, gap: &AuthorGap) -> Option<Instant> {
         let received_at = self.out_of_order.get(first)?.received_at;
-        Some(received_at.max(gap.progress_at) + Self::REORDER_TIMEOUT)
+        let (_, oldest_at) = *gap.arrivals.front()?;
+        let stalled_at = received_at.max(gap.progress_at) + Self::REORDER_TIMEOUT;
+        Some(stalled_at.min(oldest_at + MAX_REORDER_WAIT))
     }
 
     /// Moves the out-of-order posts of `author` to the delivery queue until it reaches one that
@@ -381,6 +393,9 @@ impl ReorderBuffer {
             self.out_of_order_usage.remove(received.post.body().len());
             if let Some(gap) = self.gaps.get_mut(&author) {
                 gap.buffered.remove(received.post.body().len());
+                if gap.arrivals.front().is_some_and(|(id, _)| *id == first) {
+                    gap.arrivals.pop_front();
+                }
             }
             self.mark_ready(received);
         }

@@ -371,6 +371,21 @@ fn out_of_order_post_is_buffered_until_reorder_timeout() {
 }
 
 #[test]
+fn slowly_supplied_predecessors_delay_a_post_by_two_minutes_at_most() {
+    let (mut ann, mut bob) = (sequencer(1, &[1, 2]), sequencer(2, &[1, 2]));
+    let posts = publish_many(&mut ann, 70);
+    receive(&mut bob, 0, &posts[69]);
+    for (second, post) in (2..120).step_by(2).zip(&posts) {
+        bob.reorder.handle_timeout(at(second));
+        receive(&mut bob, second, post);
+    }
+    assert_eq!(delivered(&mut bob).len(), 59);
+    assert_eq!(bob.reorder.wake_at(), Some(at(120)));
+    bob.reorder.handle_timeout(at(120));
+    assert_eq!(posts_and_gaps(&mut bob), [-10, 70]);
+}
+
+#[test]
 fn missing_and_skipped_posts_are_reported_as_gaps_in_order() {
     let (mut ann, mut bob) = (sequencer(1, &[1, 2]), sequencer(2, &[1, 2]));
     let posts = publish_many(&mut ann, 9);
