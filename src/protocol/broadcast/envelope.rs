@@ -4,7 +4,7 @@ use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::sync::Arc;
 
-use super::message::{Envelope, EnvelopeSeq};
+use super::message::{Envelope, EnvelopeSeq, RETRANSMISSION_FLAG};
 use crate::crypto::{CryptoProvider, Signer, sha256};
 use crate::identity::{BotId, CommunityId, Identity};
 use crate::time::Instant;
@@ -36,9 +36,8 @@ pub(super) struct EnvelopeState {
     /// Rate limit for the envelopes that one author addresses to all members (S-7.6).
     broadcast_rate: Rate,
     authors: BTreeMap<BotId, AuthorState>,
-    /// A truncated hash of the recipient and body of each recent envelope, with its number of
-    /// retransmissions, newest first.
-    recent_sends: VecDeque<([u8; 8], usize)>,
+    /// A truncated hash of the recipient and body of each recent envelope, newest first.
+    recent_sends: VecDeque<[u8; 8]>,
 }
 
 impl EnvelopeState {
@@ -63,50 +62,49 @@ impl EnvelopeState {
 
     /// Signs an envelope for `to`, or for all members if `to` is `None`.
     ///
-    /// Also returns how many times the same body was recently sent to the same recipient.
+    /// It is marked as a retransmission if the same body was recently sent to the same recipient.
     pub(super) fn sign(
         &mut self,
-        (incarnation, head_seq): (u64, u32),
+        (incarnation, mut head_seq): (u64, u32),
         to: Option<BotId>,
         body: &[u8],
-    ) -> (Envelope, usize) {
+    ) -> Envelope {
+        // An agreement is never retransmitted, and must not displace the calls that are.
+        if let Some(to) = to
+            && MessageKind::of(body) != Some(MessageKind::Claim)
+            && self.record_send(&to, body)
+        {
+            head_seq |= RETRANSMISSION_FLAG;
+        }
         self.sent_count = self.sent_count.wrapping_add(1);
         let envelope_seq = EnvelopeSeq {
             incarnation,
             head_seq,
             count: self.sent_count,
         };
-        let envelope = Envelope::new(
+        Envelope::new(
             self.local_id,
             envelope_seq,
             to,
             body,
             &self.community,
             &*self.signer,
-        );
-        // An agreement is never retransmitted, and must not displace the calls that are.
-        let to = to.filter(|_| MessageKind::of(body) != Some(MessageKind::Claim));
-        (envelope, to.map_or(0, |to| self.count_retries(&to, body)))
+        )
     }
 
-    /// Registers that an envelope with `body` is being sent to `to`, and returns the number of
-    /// identical earlier sends.
-    fn count_retries(&mut self, to: &BotId, body: &[u8]) -> usize {
+    /// Registers that an envelope with `body` is being sent to `to`. Returns `true` if there was an
+    /// identical earlier send.
+    fn record_send(&mut self, to: &BotId, body: &[u8]) -> bool {
         let hash = sha256(&[to.as_bytes(), body])
             .first_chunk()
             .copied()
             .unwrap_or_default();
-        if let Some((_, retries)) = self
-            .recent_sends
-            .iter_mut()
-            .find(|(known, _)| *known == hash)
-        {
-            *retries += 1;
-            return *retries;
+        if self.recent_sends.contains(&hash) {
+            return true;
         }
         self.recent_sends.truncate(MAX_TRACKED_SENDS - 1);
-        self.recent_sends.push_front((hash, 0));
-        0
+        self.recent_sends.push_front(hash);
+        false
     }
 
     /// Returns `true` if the envelope carries a valid signature of its author.

@@ -222,6 +222,9 @@ pub struct EnvelopeSeq {
     pub count: u32,
 }
 
+/// The bit of the encoded `head_seq` that marks a retransmission (S-8.3).
+pub(super) const RETRANSMISSION_FLAG: u32 = 1 << 31;
+
 struct EnvelopeHeader {
     author: BotId,
     seq: EnvelopeSeq,
@@ -280,7 +283,14 @@ impl Envelope {
     /// Returns the sequence number of the envelope.
     #[must_use]
     pub fn seq(&self) -> EnvelopeSeq {
-        self.0.header::<EnvelopeHeader>().seq
+        let mut seq = self.0.header::<EnvelopeHeader>().seq;
+        seq.head_seq &= !RETRANSMISSION_FLAG;
+        seq
+    }
+
+    /// Returns `true` if the author has sent the same body to the same recipient before (S-8.3).
+    pub(super) fn is_retransmission(&self) -> bool {
+        self.0.header::<EnvelopeHeader>().seq.head_seq & RETRANSMISSION_FLAG != 0
     }
 
     /// Returns the member to which the envelope is addressed, or `None` if it is for all members.

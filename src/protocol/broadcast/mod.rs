@@ -441,7 +441,7 @@ impl Broadcast {
             });
         }
         if to != Some(self.local_id) {
-            self.route_envelope(now, Some(link), envelope, 0, via);
+            self.route_envelope(now, Some(link), envelope, via);
         }
         Ok(())
     }
@@ -624,9 +624,9 @@ impl Broadcast {
         head_version: (u64, u32),
         via: Option<BotId>,
     ) {
-        let (envelope, retries) = self.envelopes.sign(head_version, to, body);
+        let envelope = self.envelopes.sign(head_version, to, body);
         self.author_rates.charge(now, self.local_id, body.len());
-        self.route_envelope(now, None, &envelope, retries, via);
+        self.route_envelope(now, None, &envelope, via);
     }
 
     /// Returns `true` if `link` is open and is an eager Plumtree link, which carries full broadcast
@@ -737,14 +737,12 @@ impl Broadcast {
 
     /// Routes an envelope towards its recipient (S-8).
     ///
-    /// `from` is the link on which the envelope arrived, or `None` for a local one. `retries` is
-    /// the number of earlier transmissions of the same body.
+    /// `from` is the link on which the envelope arrived, or `None` for a local one.
     fn route_envelope(
         &mut self,
         now: Instant,
         from: Option<LinkId>,
         envelope: &Envelope,
-        retries: usize,
         via: Option<BotId>,
     ) {
         let bytes = envelope.message();
@@ -753,7 +751,7 @@ impl Broadcast {
             return self.disseminate(now, from, envelope.message_id(), bytes);
         }
         let targets = match envelope.recipient() {
-            Some(to) => self.links_towards(to, from, retries, via),
+            Some(to) => self.links_towards(to, from, envelope.is_retransmission(), via),
             // C-2.2: flooding takes the fastest path, and does not wait for the repair of the tree.
             None => {
                 let is_target = |(link, other): (&LinkId, &MemberLink)| {
@@ -772,13 +770,13 @@ impl Broadcast {
         }
     }
 
-    /// Returns the links on which to send an envelope for the member `to`. `from` and `retries` are
-    /// as in [`Self::route_envelope`].
+    /// Returns the links on which to send an envelope for the member `to`. `from` is as in
+    /// [`Self::route_envelope`].
     fn links_towards(
         &self,
         to: BotId,
         from: Option<LinkId>,
-        retries: usize,
+        is_retransmission: bool,
         via: Option<BotId>,
     ) -> Vec<LinkId> {
         let links = || self.links.iter().filter(|(link, _)| Some(**link) != from);
@@ -788,26 +786,16 @@ impl Broadcast {
                 .map(|(link, _)| *link)
         };
         // S-8.2: prefer the direct link, then the reverse path of the recipient's HEAD, then all
-        // eager links.
-        let direct = link_to(to);
-        let mut targets: Vec<LinkId> = match direct.or_else(|| link_to(via?)) {
+        // eager links. S-8.3: one member can put itself on all of those paths and withhold, so a
+        // retransmission trusts only the direct link.
+        let via = via.filter(|_| !is_retransmission);
+        match link_to(to).or_else(|| link_to(via?)) {
             Some(link) => [link].into(),
             None => links()
                 .map(|(link, _)| *link)
-                .filter(|link| self.plumtree.is_eager(*link))
+                .filter(|link| is_retransmission || self.plumtree.is_eager(*link))
                 .collect(),
-        };
-        // S-8.3: a member on the usual route may be withholding, so try one more link.
-        if retries > 0 && direct.is_none() {
-            let others: Vec<LinkId> = self
-                .links
-                .keys()
-                .filter(|link| !targets.contains(link))
-                .copied()
-                .collect();
-            targets.extend(others.get(retries % others.len().max(1)));
         }
-        targets
     }
 }
 

@@ -221,6 +221,35 @@ fn author_waits_for_lazy_peer_to_request_its_posts_but_not_forever() {
 }
 
 #[test]
+fn retransmitted_envelope_leaves_the_route_at_its_author_and_at_a_relay() {
+    let identities = [1, 2, 3, 4, 5].map(|seed| Identity::from_seed([seed; 32]));
+    let ids = identities.each_ref().map(Identity::id);
+    let [mut author, mut relay] = [0, 1].map(|own| {
+        let (crypto, community) = (Arc::new(RustCrypto), CommunityId::from_name("test"));
+        let mut bot = Broadcast::new(clocks(0), crypto, &identities[own], community, 1, LIMITS);
+        bot.set_members(Arc::new(ids.into()));
+        for (link, peer) in [(1, 1 - own), (2, 2), (3, 3)] {
+            bot.handle_link_up(at(0), LinkId(link), ids[peer], Duration::from_millis(10));
+        }
+        bot
+    });
+    let (to, via) = (Some(ids[4]), Some(ids[2]));
+    let copies = [(); 2].map(|()| {
+        author.send_envelope(at(1), to, b"call", (1, 7), via);
+        let [sent, _] = drain(&mut author, at(1));
+        let envelope = Envelope::decode(&sent[0]).expect("valid envelope");
+        assert_eq!(envelope.seq().head_seq, 7);
+        for link in [1, 3] {
+            let result = relay.handle_envelope(at(1), LinkId(link), &envelope, None, via);
+            assert!(result.is_ok());
+        }
+        let [relayed, _] = drain(&mut relay, at(1));
+        (sent.len(), relayed.len())
+    });
+    assert_eq!(copies, [(1, 1), (3, 2)]);
+}
+
+#[test]
 fn post_is_accepted_only_once() {
     let (mut ann, mut bob) = (sequencer(1, &[1, 2]), sequencer(2, &[1, 2]));
     let post = ann.sign(TIME, "", b"hello");
