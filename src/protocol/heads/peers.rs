@@ -1,6 +1,6 @@
 //! Per-link state of HEAD gossip: what is waiting to be sent.
 
-use alloc::collections::{BTreeSet, VecDeque};
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 
 use super::info::BotInfoHash;
@@ -55,6 +55,9 @@ pub(super) struct HeadPeer {
     pub(super) announcements: MemberQueue,
     /// The members whose HEADs are to be requested.
     pub(super) requests: MemberQueue,
+    /// The state of each recent author's rate limit on this link: the theoretical arrival time of
+    /// its next HEAD, ignoring the burst allowance (H-6.4).
+    pub(super) next_accept_at: BTreeMap<BotId, Instant>,
     messages: VecDeque<HeadMessage>,
     info_queue: VecDeque<BotInfoHash>,
 }
@@ -66,6 +69,7 @@ impl HeadPeer {
             heads: MemberQueue::default(),
             announcements: MemberQueue::default(),
             requests: MemberQueue::default(),
+            next_accept_at: BTreeMap::new(),
             messages: VecDeque::new(),
             info_queue: VecDeque::new(),
         }

@@ -13,7 +13,7 @@ use crate::time::Instant;
 /// Index of a member in the sorted member list of a [`HeadTable`].
 pub(super) type MemberIndex = u32;
 
-/// A member's newest HEAD, with the local state for routing, rate limiting and presence.
+/// A member's newest HEAD, with the local state for routing and presence.
 pub(super) struct TableEntry {
     pub(super) head: Head,
     /// When the HEAD was received or, for this bot's own HEAD, signed.
@@ -24,9 +24,8 @@ pub(super) struct TableEntry {
     pub(super) hops: u8,
     /// The neighbour that delivered the HEAD first, or `None` if this bot signed it.
     pub(super) via: Option<BotId>,
-    /// The state of the author's rate limit: the theoretical arrival time of its next HEAD,
-    /// ignoring the burst allowance (H-6.4).
-    pub(super) next_accept_at: Instant,
+    /// Until when the author's HEADs are ignored because it has equivocated (H-9.2).
+    pub(super) suspended_until: Instant,
     /// `true` if the author is proven to have equivocated in this HEAD's incarnation.
     pub(super) has_equivocated: bool,
     /// `true` if this bot has lost its link with the author since the HEAD arrived.
@@ -50,7 +49,7 @@ impl TableEntry {
             age,
             hops,
             via,
-            next_accept_at: received_at,
+            suspended_until: received_at,
             has_equivocated: false,
             is_link_lost: false,
             id: HeadId::of(&head),
@@ -150,13 +149,13 @@ impl HeadTable {
         self.entries.get_mut(index as usize)?.as_deref_mut()
     }
 
-    /// Stores a newer HEAD for the member at `index`, carrying over the rate limiter state.
+    /// Stores a newer HEAD for the member at `index`, carrying over a suspension.
     pub(super) fn set(&mut self, index: MemberIndex, mut entry: TableEntry) {
         let Some(slot) = self.entries.get_mut(index as usize) else {
             return;
         };
         if let Some(old) = slot {
-            entry.next_accept_at = old.next_accept_at;
+            entry.suspended_until = old.suspended_until;
             **old = entry;
         } else {
             *slot = Some(Box::new(entry));

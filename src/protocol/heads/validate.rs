@@ -12,15 +12,16 @@ use super::message::{HeadMessage, RelayedHead};
 use super::relay::is_refresh;
 use super::state::{Head, HeadVersion, RawHead};
 use super::table::{MemberIndex, TableEntry};
+use crate::identity::BotId;
 use crate::ids::LinkId;
 use crate::macros::{debug, trace};
 use crate::util::head_order::{HeadOrder, compare_heads};
 
 /// Maximum number of stored equivocation proofs, with at most one per author (H-9.4).
 const MAX_PROOFS: usize = 64;
-/// The average interval at which new HEADs of one author are accepted (H-6.4).
+/// The average interval at which new HEADs of one author are accepted on a link (H-6.4).
 const ACCEPT_INTERVAL: Duration = Duration::from_secs(1);
-/// How many new HEADs of one author are accepted in quick succession (H-6.4).
+/// How many new HEADs of one author a link can deliver in quick succession (H-6.4).
 const ACCEPT_BURST: u32 = 5;
 /// How long after an author has equivocated this bot ignores the author's HEADs and any further
 /// equivocation proofs against that author (H-9).
@@ -69,6 +70,10 @@ impl Heads {
         relayed: &[RelayedHead],
     ) -> Result<ReceiveStats, ForgedHead> {
         let mut stats = ReceiveStats::default();
+        if let Some(peer) = self.peers.get_mut(&from) {
+            let now = self.now.instant;
+            peer.next_accept_at.retain(|_, at| *at > now);
+        }
         for relayed in relayed {
             // H-6.1: an unknown author is not an error, because member lists can differ briefly.
             let Some(index) = self.table.index_of(&relayed.head.author()) else {
@@ -121,7 +126,7 @@ impl Heads {
                         entry.hops = relayed.hops;
                     }
                 }
-                _ if self.is_within_rate_limit(index) => {
+                _ if self.is_within_rate_limit(from, index, &relayed.head.author()) => {
                     self.accept_head(from, index, relayed)?;
                     stats.new += 1;
                 }
@@ -135,14 +140,18 @@ impl Heads {
         Ok(stats)
     }
 
-    /// Returns `true` if the rate limit allows accepting another HEAD from the member at `index`
-    /// now (H-6.4).
+    /// Returns `true` if the rate limit allows accepting another HEAD of `author`, the member at
+    /// `index`, on the link `from` now (H-6.4).
     ///
-    /// Only verified HEADs count towards the limit, so forgeries cannot silence a member.
-    fn is_within_rate_limit(&self, index: MemberIndex) -> bool {
-        self.table.get(index).is_none_or(|entry| {
-            entry.next_accept_at <= self.now.instant + ACCEPT_INTERVAL * (ACCEPT_BURST - 1)
-        })
+    /// Only verified HEADs count towards the limit, and only on their own link, so neither
+    /// forgeries nor replays of old HEADs can silence a member.
+    fn is_within_rate_limit(&self, from: LinkId, index: MemberIndex, author: &BotId) -> bool {
+        let now = self.now.instant;
+        let peer = self.peers.get(&from);
+        let next_accept_at = peer.and_then(|peer| peer.next_accept_at.get(author));
+        let entry = self.table.get(index);
+        entry.is_none_or(|entry| entry.suspended_until <= now)
+            && next_accept_at.is_none_or(|at| *at <= now + ACCEPT_INTERVAL * (ACCEPT_BURST - 1))
     }
 
     /// Returns `true` if this bot holds proof that the member at `index` equivocated in the given
@@ -198,8 +207,9 @@ impl Heads {
             index,
             TableEntry::new(head, now, (hops, relayed.age), Some(via)),
         );
-        if let Some(entry) = self.table.get_mut(index) {
-            entry.next_accept_at = entry.next_accept_at.max(now) + ACCEPT_INTERVAL;
+        if let Some(peer) = self.peers.get_mut(&from) {
+            let at = peer.next_accept_at.entry(member).or_insert(now);
+            *at = *at + ACCEPT_INTERVAL;
         }
         if member == self.local_id {
             self.handle_newer_own_head(head, relayed.age);
@@ -303,8 +313,7 @@ impl Heads {
         // H-9.2: suspend the author for a minute, even if it starts a new incarnation.
         if let Some(entry) = index.and_then(|index| self.table.get_mut(index)) {
             entry.has_equivocated |= entry.head.version().incarnation <= one.version().incarnation;
-            entry.next_accept_at =
-                entry.next_accept_at.max(self.now.instant) + EQUIVOCATION_PENALTY;
+            entry.suspended_until = now + EQUIVOCATION_PENALTY;
         }
         let others: Vec<LinkId> = self
             .peers

@@ -275,6 +275,16 @@ fn flooding_author_is_limited_to_one_status_report_per_second() {
 }
 
 #[test]
+fn replay_of_old_heads_on_one_link_does_not_keep_out_the_current_head() {
+    let (mut heads, _) = bot();
+    let signed = |seq| head(3, (INCARNATION, seq), &default_state(), START);
+    let old: Vec<Head> = (1..=8).map(signed).collect();
+    let replayed = receive(&mut heads, 0, 1, &old).expect("valid signatures");
+    let current = receive(&mut heads, 0, 2, &[signed(99)]).expect("valid signature");
+    assert_eq!((replayed.new, current.new), (5, 1));
+}
+
+#[test]
 fn equivocation_proof_is_independent_of_arrival_order_of_conflicting_reports() {
     let one = head(3, (INCARNATION, 4), &default_state(), START);
     let other = head(
