@@ -96,9 +96,12 @@ async fn check_running(client: &Client) -> Result<Vec<(&'static str, Finding)>> 
     let reachability: Reachability = client.call(reachability::METHOD, json!({})).await?;
     let mut findings = vec![("membership", membership(&status))];
     if let Some(age_ms) = status.duplicate_seen_ms.filter(|age| *age < DUPLICATE_MS) {
+        // The status does not tell proof from a member's claim, but the warning does.
         let message = format!(
-            "another process was running with this bot's key {} ago; stop one of the two, and run \
-             this again in a quarter of an hour",
+            "another process may be running with this bot's key: the latest sign was {} ago. If \
+             the warning in the log names a member, this is only that member's report. If the \
+             data directory was copied, stop one of the two bots, and run this again in a quarter \
+             of an hour",
             duration(age_ms)
         );
         findings.push(("identity", (Outcome::Failed, message)));
