@@ -152,20 +152,6 @@ impl Plumtree {
         }
     }
 
-    /// Switches a Plumtree link to eager (by GRAFT) or lazy (by PRUNE). Does nothing if the peer
-    /// does not support lazy push.
-    pub fn set_eager(&mut self, now: Instant, link_id: LinkId, is_eager: bool) {
-        self.advance_time(now);
-        let Some(slot) = self.peers.slot_of(link_id) else {
-            return;
-        };
-        if is_eager {
-            self.graft(slot, Vec::new());
-        } else {
-            self.prune(slot);
-        }
-    }
-
     /// Sends the GRAFTs and IHAVEs that are due and evicts expired messages. Early or repeated
     /// calls are harmless.
     pub fn handle_timeout(&mut self, now: Instant) {

@@ -224,9 +224,7 @@ fn peer_without_plumtree_support_keeps_receiving_full_messages() {
 
 #[test]
 fn plumtree_link_switches_between_eager_and_lazy() {
-    let mut plumtree = linked(&[ANN, BOB]);
-    plumtree.set_eager(ms(1), BOB, false);
-    plumtree.set_eager(ms(1), BOB, false);
+    let mut plumtree = lazy(&[ANN, BOB], &[BOB]);
     assert!(!plumtree.is_eager(BOB));
     plumtree.handle_message(
         ms(2),
@@ -244,14 +242,6 @@ fn plumtree_link_switches_between_eager_and_lazy() {
         plumtree.handle_duplicate(ms(at), BOB, message_id(at));
     }
     assert!(!plumtree.is_eager(BOB));
-}
-
-#[test]
-fn making_plumtree_link_eager_sends_graft_only_if_it_was_lazy() {
-    let mut plumtree = lazy(&[ANN, BOB], &[BOB]);
-    plumtree.set_eager(ms(1), BOB, true);
-    plumtree.set_eager(ms(1), ANN, true);
-    assert_eq!(actions(&mut plumtree), [send(BOB, graft(2, &[]))]);
 }
 
 #[test]
