@@ -42,7 +42,7 @@ use crate::keys::{
 use crate::monitor::{Admission, MonitoredLink};
 use crate::tracker::StreamTracker;
 
-/// The input of one run of the node fuzz target: a configuration flag and a list of operations.
+/// The input of one run of the node fuzz target: a list of operations.
 #[derive(Arbitrary, Debug)]
 pub struct Input {
     ops: Vec<Op>,
@@ -184,11 +184,7 @@ fn clocks(instant: Instant) -> Now {
 }
 
 /// Opens the node under test, with limits that are low enough for a short run to reach.
-fn open(
-    seed: u8,
-    now: Instant,
-    disk: &BTreeMap<Bytes, StorageItem>,
-) -> (Node, Arc<EventLog>) {
+fn open(seed: u8, now: Instant, disk: &BTreeMap<Bytes, StorageItem>) -> (Node, Arc<EventLog>) {
     let events = Arc::new(EventLog::default());
     let mut options = Options::default();
     options.start = Start::Fixed {
