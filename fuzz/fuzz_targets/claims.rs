@@ -15,7 +15,7 @@ use bytes::BytesMut;
 use interbot::internal::protocol::claims::{
     Agreement, ClaimAction, ClaimMessage, ClaimUpdate, Claims, TaskId, TaskState, Ticket,
 };
-use interbot::{Instant, Now, UnixMillis};
+use interbot::{Instant, LinkId, Now, UnixMillis};
 use interbot_fuzz::keys::id;
 use libfuzzer_sys::fuzz_target;
 
@@ -27,6 +27,8 @@ struct Harness {
     claims: BTreeMap<Ticket, (TaskId, bool)>,
     /// Each other member's state for a task, and when that state expires.
     leases: BTreeMap<(TaskId, u8), (TaskState, Instant)>,
+    /// The time of this bot's latest bid for each task.
+    bids: BTreeMap<TaskId, UnixMillis>,
 }
 
 impl Harness {
@@ -58,6 +60,8 @@ impl Harness {
         while let Some(action) = self.bot.poll() {
             match action {
                 ClaimAction::Broadcast(message) => {
+                    let bids = message.0.iter().filter(|one| one.state == TaskState::Bid);
+                    self.bids.extend(bids.map(|bid| (bid.task, bid.bid_at)));
                     assert_eq!(ClaimMessage::decode(&encode(&message)), Ok(message));
                 }
                 ClaimAction::Agree(_, agreement) => {
@@ -125,8 +129,11 @@ fuzz_target!(|input: &[u8]| {
         now,
         claims: BTreeMap::new(),
         leases: BTreeMap::new(),
+        bids: BTreeMap::new(),
     };
     harness.bot.set_members(now, members);
+    harness.bot.set_online(|_| true);
+    harness.bot.add_link(now, LinkId(1));
     let (mut rest, mut tickets) = (input, 0);
     while let Some((&[op, argument], tail)) = rest.split_first_chunk() {
         rest = tail;
@@ -153,6 +160,12 @@ fuzz_target!(|input: &[u8]| {
                 let _ = harness.bot.finish(now, task(argument), duration);
             }
             6 if argument == 0 => harness.bot.shut_down(now),
+            6 if argument <= 8 => {
+                let (task, from) = (task(argument), members[1 + usize::from(argument > 4)]);
+                let bid_at = harness.bids.get(&task).copied().unwrap_or(now.wall);
+                let agreement = Agreement(vec![(task, bid_at)]);
+                harness.bot.handle_agreement(now, from, &agreement);
+            }
             _ => {
                 let ms = u64::from(argument).pow(2);
                 harness.now.instant = now.instant + Duration::from_millis(ms);

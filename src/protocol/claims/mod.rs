@@ -252,6 +252,18 @@ impl Claims {
         self.send_if_due();
     }
 
+    /// Registers a newly opened link with a member.
+    pub fn add_link(&mut self, now: Now, link: LinkId) {
+        self.update_clock(now);
+        if self.links.is_empty() {
+            self.linked_since = Some(self.now.instant);
+            // C-4.5: no other member has received the bids so far.
+            self.restart_bids();
+            self.send_if_due();
+        }
+        self.links.insert(link);
+    }
+
     /// Returns the next action, or `None` if the output queue is empty.
     pub fn poll(&mut self) -> Option<ClaimAction> {
         self.outbox.pop_front()
@@ -343,14 +355,7 @@ impl Claims {
 
 impl StateMachine for Claims {
     fn handle_link_up(&mut self, now: Now, link: &OpenLink) {
-        self.update_clock(now);
-        if self.links.is_empty() {
-            self.linked_since = Some(self.now.instant);
-            // C-4.5: no other member has received the bids so far.
-            self.restart_bids();
-            self.send_if_due();
-        }
-        self.links.insert(link.id);
+        self.add_link(now, link.id);
     }
 
     fn handle_link_down(&mut self, _: Now, link: LinkId) {
