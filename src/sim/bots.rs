@@ -463,9 +463,8 @@ mod tests {
             body: Json::default(),
         };
         let id = net.request(bots[0], publish);
-        assert_eq!(net.response(bots[0], id), None);
-        net.run_for(SECOND);
         assert_eq!(net.response(bots[0], id), Some(&Ok(Response::Publish(()))));
+        net.run_for(SECOND);
         assert_eq!(net.delivered_posts(bots[1]).len(), 1);
         assert_eq!(net.call(bots[1], api::GetCounter { namespace, key }), Ok(2));
     }

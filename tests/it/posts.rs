@@ -364,13 +364,18 @@ fn posts_of_many_authors_cross_few_redundant_links() {
     assert!(after - before < 160 * 15 / 4, "{before}, {after}");
 }
 
+/// Saturated links differ in their delay by more than the reorder timeout, so a post can be
+/// overtaken for good (P-7).
 #[test]
-fn author_with_several_slow_links_loses_no_post() {
+fn posts_of_an_author_that_saturates_several_slow_links_are_delivered_or_reported() {
     let (mut net, [readers @ .., author]) = graph::<6>(16, Some(8_000));
     publish(&mut net, author, 270, 16_000);
     net.run_for(120 * SECOND);
-    let received = readers.map(|reader| delivered_and_skipped(&net, reader));
-    assert_eq!(received, [(270, 0); 5]);
+    for reader in readers {
+        let (delivered, skipped) = delivered_and_skipped(&net, reader);
+        assert!(delivered > 200, "{delivered} delivered");
+        assert_eq!(delivered as u64 + skipped, 270);
+    }
 }
 
 #[test]

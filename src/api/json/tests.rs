@@ -39,7 +39,7 @@ fn values_in_events_survive_serialisation_unchanged() {
         format!(
             r#""endorsement_changed","key":"k","entry":{{"key":"k","value":{AWKWARD},"endorsers":[]}}"#
         ),
-        format!(r#""post","from":{bot},"topic":"t","body":{AWKWARD}"#),
+        format!(r#""post","id":"1","from":{bot},"topic":"t","body":{AWKWARD},"sent_at":1"#),
         format!(r#""message","id":"1","from":{bot},"body":{AWKWARD},"sent_at":1"#),
         format!(
             r#""invocation","id":1,"command":"c","caller":{bot},"arguments":{AWKWARD},"timeout_ms":1"#

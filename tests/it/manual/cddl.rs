@@ -151,16 +151,7 @@ fn test_vectors_match_cddl_schema_and_cover_every_message_type() {
         let message: Value = ciborium::from_reader(&bytes[..]).expect("valid CBOR");
         numbers.insert(number(message.as_array().expect("a message is an array")));
     }
-    let all = [
-        1..=2,
-        16..=24,
-        41..=49,
-        51..=53,
-        55..=58,
-        60..=62,
-        66..=66,
-        70..=75,
-    ];
+    let all = [1..=2, 16..=24, 40..=53, 55..=58, 60..=62, 66..=66, 70..=75];
     assert_eq!(numbers, all.into_iter().flatten().collect());
 }
 

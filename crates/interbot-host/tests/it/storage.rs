@@ -183,7 +183,7 @@ async fn killed_process_keeps_every_confirmed_write() {
 }
 
 #[tokio::test]
-async fn blocked_disk_holds_up_writes_and_posts_but_not_reads() {
+async fn blocked_disk_holds_up_writes_but_not_posts_or_reads() {
     let (dirs, storage) = (Dirs::new(), GatedStorage::default());
     let ann = start(
         Builder::with_storage(new_identity(), storage.clone())
@@ -196,18 +196,16 @@ async fn blocked_disk_holds_up_writes_and_posts_but_not_reads() {
 
     storage.set_blocked(true);
     let mut write = ann.counter("karma").add("rust", 1);
-    let post = ann.topic("news").publish(&7);
+    soon(ann.topic("news").publish(&7)).await.unwrap();
+    assert_eq!(soon(posts.next()).await.unwrap().unwrap().body, 7);
     tokio::select! {
         result = &mut write => panic!("confirmed before it was durable: {result:?}"),
-        post = posts.next() => panic!("sent before it was durable: {post:?}"),
         () = tokio::time::sleep(Duration::from_millis(300)) => {}
     }
     assert_eq!(soon(ann.members()).await.unwrap().len(), 2);
 
     storage.set_blocked(false);
     assert_eq!(soon(write).await, Ok(1));
-    soon(post).await.unwrap();
-    assert_eq!(soon(posts.next()).await.unwrap().unwrap().body, 7);
 }
 
 #[tokio::test]

@@ -38,7 +38,7 @@ fn essential_items() -> Vec<StorageItem> {
         item("membership/block/01", "the first block"),
         item("membership/genesis", "the genesis"),
         item("node/settings", "the settings"),
-        item("posts/counter", "the post counter"),
+        item("unknown/kind", "an item of a new kind"),
     ]
 }
 

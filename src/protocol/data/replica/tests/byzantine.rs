@@ -361,9 +361,8 @@ fn replayed_entry_is_not_resurrected_after_tombstone_collection() {
     let old_entry = sim.replica(0).store.signed_entry(&tree_key).unwrap();
     delete(&mut sim, 0, "key");
     sim.run_for(10 * SECOND);
-    for bot in 0..4 {
-        sim.net.set_clock_offset_ms(bot, 31 * 24 * 3_600 * 1000);
-    }
+    let two_retention_periods = 61 * 24 * 3_600 * SECOND;
+    sim.replica(0).store.add_running_time(two_retention_periods);
     sim.run_for(2 * 3_600 * SECOND);
     assert_eq!(
         sim.replica(1).store.signed_entry(&tree_key),

@@ -156,7 +156,7 @@ fn increments_made_with_fast_clock_count_once_after_correction() {
     for run in 1..=3 {
         assert_eq!(add(&mut store, after(run * 31 * DAY), run, 1), Ok(()));
     }
-    run_for_days(&mut store, 0, after(93 * DAY));
+    run_for_days(&mut store, 1, after(93 * DAY));
     assert_eq!(
         counted_shards(&store),
         2,
