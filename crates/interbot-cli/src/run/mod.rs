@@ -13,6 +13,7 @@ use std::path::PathBuf;
 
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
+use interbot::BotId;
 use interbot::api::{ErrorKind, Rules};
 use interbot_host::Builder;
 
@@ -206,7 +207,21 @@ impl StartVerb {
                 warn_of_unsaved_options(&stored, &service.config.settings, output);
             }
         }
+        if let Some(parent) = service.config.settings.parent {
+            warn_of_unknown_parent(&instance.bot, parent, output).await;
+        }
         Ok((service, instance))
+    }
+}
+
+async fn warn_of_unknown_parent(bot: &interbot::client::Bot, parent: BotId, output: Output) {
+    let members = bot.members().await.unwrap_or_default();
+    let is_member = |id| members.iter().any(|member| member.id == id);
+    // An applicant does not know the members yet.
+    if is_member(bot.id()) && !is_member(parent) {
+        output.warning(&format!(
+            "the parent {parent} is not a member, so this bot links with other members instead"
+        ));
     }
 }
 

@@ -54,7 +54,8 @@ pub(crate) enum DataVerb {
     },
     /// List the recent writes and deletions of a key
     History(ReadArgs),
-    /// Delete a member's overwritten and voided values from this bot's disk, for good
+    /// Delete from this bot's disk, for good, a member's voided values and those that it has itself
+    /// replaced
     PurgeHistory {
         /// The current or former member: its name, id, or the start of its id
         member: String,
@@ -271,6 +272,9 @@ impl DataVerb {
             },
             Self::History(args) => {
                 let (kind, author) = args.resolve(session).await?;
+                if kind == MergeKind::Counter {
+                    return Err(invalid("counters have no history"));
+                }
                 let request = api::History {
                     namespace: args.namespace,
                     kind,

@@ -107,7 +107,14 @@ impl MessagingVerb {
                         body,
                         ttl_ms,
                     })
-                    .await
+                    .await?;
+                if session.request(api::GetStatus {}).await?.links == 0 {
+                    session.output.warning(
+                        "no other member is connected. The message is stored, and is sent when one \
+                         is, unless it expires first",
+                    );
+                }
+                Ok(())
             }
             Self::Inbox { acknowledge, count } => {
                 let after = async |event: &Event| match event {

@@ -216,3 +216,16 @@ fn proof_of_amendment_verifies_unless_modified() {
     );
     ann.fails(verify, 2, "not a valid proof");
 }
+
+#[test]
+fn message_without_a_link_and_parent_that_is_no_member_cause_warnings() {
+    let mut ann = TestBot::create("ann");
+    ann.admit("bob", "learner").stop();
+    ann.stop();
+    let stranger = TestBot::new().run("keygen");
+    let process = ann.spawn(&format!("run --parent {}", stranger.trim()));
+    wait_until(|| process.stderr().contains("is not a member"));
+    wait_until(|| ann.try_run("status").is_some());
+    ann.fails("send bob hello", 0, "no other member is connected");
+    ann.fails("history karma rust --kind counter", 2, "no history");
+}
