@@ -80,6 +80,7 @@ macro_rules! methods {
             /// `result`, in this order.
             #[cfg_attr(feature = "serde", serde(tag = "method", content = "result"))]
             #[non_exhaustive]
+            #[allow(clippy::large_enum_variant, reason = "each variant is its method's plain output")]
             pub enum Response {$(
                 #[doc = concat!("The result of [`", stringify!($method), "`].")]
                 #[cfg_attr(feature = "serde", serde(rename = $name))]

@@ -98,6 +98,10 @@ impl Bot {
 /// The result of [`Bot::claim`].
 #[derive(Debug)]
 #[must_use = "dropping a won claim passes the task to the next claimant"]
+#[expect(
+    clippy::large_enum_variant,
+    reason = "the caller takes it apart at once"
+)]
 pub enum ClaimOutcome {
     /// This bot holds the task.
     Won(ClaimGuard),

@@ -83,7 +83,7 @@ impl Recoveries {
             .fetch_checkpoint(now, checkpoint, source.clone())?;
         if let Some((peer, address)) = source {
             cx.core
-                .update_settings(|settings| _ = settings.add_peer(peer, address));
+                .update_settings(|settings| settings.add_peer(peer, address));
         }
         let is_replaced =
             |awaited: &Awaited| matches!(awaited, Awaited::Download(other) if *other != checkpoint);

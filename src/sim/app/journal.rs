@@ -206,8 +206,9 @@ fn compact(value: &impl Serialize, member: Option<&str>) -> String {
                 out = format!("{tag} ");
             }
             for (key, value) in fields {
-                let is_shown = !matches!(key.as_str(), "type" | "kind" | "written_at" | "sent_at")
-                    && !(is_post && key == "id");
+                let is_time = matches!(key.as_str(), "written_at" | "sent_at");
+                let is_tag = matches!(key.as_str(), "type" | "kind") || (is_post && key == "id");
+                let is_shown = !is_time && !is_tag;
                 if is_shown && !value.is_null() {
                     // A bot is shown by its name alone.
                     let name = value.get("id").and(value.get("name"));
