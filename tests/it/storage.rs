@@ -1,4 +1,5 @@
 //! Tests of the history in storage, and of replicas that follow a bulk write.
+#![allow(clippy::unwrap_used, reason = "the helpers of tests may panic too")]
 
 use std::time::Duration;
 

@@ -160,9 +160,9 @@ fn members_with_different_transports_stay_connected_without_retries_or_events() 
 
     hosts.ok(CAT, put("tea", json("hot")));
     hosts.run(5 * SECOND);
-    for bot in CAT..SCHEMES.len() {
+    for (bot, schemes) in SCHEMES.into_iter().enumerate().skip(CAT) {
         assert_eq!(hosts.value(bot, "tea"), Some(json("hot")));
-        assert_eq!(dials_without(&hosts, bot, SCHEMES[bot][0]), 2);
+        assert_eq!(dials_without(&hosts, bot, schemes[0]), 2);
     }
     let is_about_other_transport = |event: &Event| matches!(event, Event::LinkDown { peer, .. } if ![id(ANN), id(BOB)].contains(&peer.id));
     assert!(

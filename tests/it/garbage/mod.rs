@@ -1,5 +1,6 @@
 //! Garbage collection, quotas and counters under long absences, wrong clocks and vandalism (E-4 to
 //! E-13).
+#![allow(clippy::unwrap_used, reason = "the helpers of tests may panic too")]
 
 mod model;
 
