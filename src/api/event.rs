@@ -287,6 +287,8 @@ api_types! {
         DataDiverged,
         /// The host has a problem with its listener or addresses.
         Network,
+        /// A name in the allow list of a command does not grant what it seems to.
+        AllowList,
     }
 }
 

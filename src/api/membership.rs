@@ -54,7 +54,9 @@ request_types! {
 
     /// Creates an invitation with which one bot can apply, and responds when it is durable.
     ///
-    /// This bot proposes the first bot that presents the invitation, so it must be online then.
+    /// This bot proposes the first bot that presents the invitation, so it must be online then. It
+    /// also votes yes, unless a member has been removed or demoted in the meantime, or that bot is
+    /// a former member. A name that another bot has or had is not proposed.
     #[derive(Default)]
     pub struct Invite {
         /// The role for which the invited bot applies. Defaults to a voter.
@@ -62,6 +64,18 @@ request_types! {
         pub role: InvitedRole,
         /// How long the invitation can be used. Defaults to 7 days.
         pub lifetime_ms: Option<u64>,
+    }
+
+    /// Lists this bot's invitations that are unused, or whose holders wait for a decision, in the
+    /// order of their expiry. Invitations to rejoin admit nobody, and are not listed.
+    #[derive(Default)]
+    pub struct ListInvitations {}
+
+    /// Revokes an unused invitation of this bot, and responds when that is durable. A bot that
+    /// presents it is told so.
+    pub struct RevokeInvitation {
+        /// The invitation: its id, or its whole text.
+        pub invitation: String,
     }
 
     /// Lists the applicants that learners have invited, and that wait for a voter to propose them.
@@ -82,7 +96,17 @@ request_types! {
         pub proposal: String,
     }
 
+    /// Returns what the owner should know before proposing a change, as the `warnings` of a
+    /// proposal do. Nothing is proposed.
+    pub struct CheckProposal {
+        /// The change.
+        pub change: ProposedChange,
+    }
+
     /// Puts a change to the vote, and votes yes on it.
+    ///
+    /// If the same change is already open, this is a yes vote on that proposal. Reasons and default
+    /// cutoffs are not compared, nor are the names in two admissions unless the open one is taken.
     pub struct Propose {
         /// The change that takes effect if the proposal passes.
         pub change: ProposedChange,
@@ -159,7 +183,8 @@ request_types! {
             bot: BotId,
             /// The role that the bot is to have.
             role: MemberRole,
-            /// The bot's name, at most 32 bytes. Defaults to the name in its join request.
+            /// The bot's name, at most 32 bytes. Defaults to the name in its join request, unless
+            /// another bot has or had that.
             #[cfg_attr(feature = "serde", serde(default))]
             name: String,
         },
@@ -174,8 +199,10 @@ request_types! {
         Remove {
             /// The member.
             member: String,
-            /// The member's entries that are dated after this time become void, and 0 voids all. By
-            /// default none does.
+            /// The member's entries that are dated after this time become void, and 0 voids all.
+            /// Defaults to the time of this request, so that what the member writes during the vote
+            /// is void, with all that it has added since its start to the counters that it touches.
+            /// Any time from 2^53 − 1 on keeps everything.
             cutoff_at: Option<UnixMillis>,
         },
         /// Replaces the community's rules.
@@ -199,6 +226,21 @@ api_types! {
         /// The invited bot is already a member that has lost its stored state, or its key has been
         /// proposed. Such an invitation needs no quorum.
         Rejoin,
+    }
+
+    /// An invitation of this bot that can still lead to an admission.
+    #[non_exhaustive]
+    pub struct OpenInvitation {
+        /// The id with which the invitation is revoked. It is not secret.
+        pub id: String,
+        /// The role for which the invited bot applies.
+        pub role: MemberRole,
+        /// When the invitation expires, unless it has been used.
+        pub expires_at: UnixMillis,
+        /// The bot that has used the invitation, with the name that it chose, or `None`.
+        pub applicant: Option<NamedBot>,
+        /// `true` if this bot votes yes on the admission without asking its owner.
+        pub includes_vote: bool,
     }
 
     /// A member of the community.
@@ -308,6 +350,9 @@ api_types! {
         pub height: u64,
         /// A phrase that describes the change, with the name and short id of its subject.
         pub summary: String,
+        /// Sentences that the owner should read before voting, for example that a name belongs to
+        /// another bot. Empty if the proposal is closed.
+        pub warnings: Vec<String>,
     }
 
     /// The change that a [`Proposal`] is about.
@@ -395,6 +440,8 @@ api_types! {
         ConfirmationRequired,
         /// The application has failed, because the invitation has expired or was already used.
         InvalidInvitation,
+        /// The application has failed, because the inviter has revoked the invitation.
+        Revoked,
         /// The application has failed, because the members did not admit this bot.
         Rejected,
         /// The application has failed, because the inviter's ledger does not match its invitation.
@@ -448,6 +495,8 @@ api_types! {
 pub struct NewInvitation {
     /// The text to give to the invited bot's owner. Keep it secret until it is used.
     pub invitation: String,
+    /// The id under which the invitation is listed and revoked. It is not secret.
+    pub id: String,
     /// The addresses at which the invited bot will try to reach this one.
     pub addresses: Vec<String>,
     /// A text to show to the owner if all addresses are private, so that only bots in the same
@@ -466,6 +515,7 @@ impl fmt::Display for NewInvitation {
 impl fmt::Debug for NewInvitation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("NewInvitation")
+            .field("id", &self.id)
             .field("addresses", &self.addresses)
             .field("warning", &self.warning)
             .field("expires_at", &self.expires_at)

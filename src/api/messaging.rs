@@ -184,7 +184,7 @@ impl CompleteClaim {
 }
 
 api_types! {
-    /// The members that may call a command. The list is evaluated at each call, and this bot may
+    /// The members that may call a command. Roles are evaluated at each call, and this bot may
     /// always call its own commands.
     #[derive(Default)]
     #[non_exhaustive]
@@ -194,7 +194,12 @@ api_types! {
         Members,
         /// The current voters. With a fixed member list, every member counts as a voter.
         Voters,
-        /// The members with these ids or names. A name that several members have matches none.
+        /// The members with these ids or names.
+        ///
+        /// In a community that votes, the first registration that finds a member with a name
+        /// stores that member's key. The name then stands for that key in all allow lists of this
+        /// bot, also after a restart. A name that no member or several have when this bot registers
+        /// the command, or is admitted, grants nothing and causes a warning.
         Only(Vec<String>),
     }
 

@@ -197,9 +197,12 @@ methods! {
     "health": GetHealth -> Health;
     "rules": GetRules -> Rules;
     "invite": Invite -> NewInvitation;
+    "invitations": ListInvitations -> Vec<OpenInvitation>;
+    "revoke_invitation": RevokeInvitation -> ();
     "join_requests": ListJoinRequests -> Vec<JoinRequest>;
     "proposals": ListProposals -> Vec<Proposal>;
     "proposal": GetProposal -> Proposal;
+    "check_proposal": CheckProposal -> Vec<String>;
     "propose": Propose -> Receipt;
     "vote": Vote -> Receipt;
     "withdraw": Withdraw -> Receipt;

@@ -24,7 +24,7 @@
 //!   request fails with [`ErrorKind::Ambiguous`] if several members match.
 //! - With the features `serde` and `schemars`, all types have a JSON form and a JSON Schema.
 //!   Enumerations are `snake_case` tokens. English text for people is only in fields named
-//!   `message`, `hint`, `summary` and `warning`.
+//!   `message`, `hint`, `summary`, `warning` and `warnings`.
 
 /// Applies the derives and the JSON conventions that all API types share.
 macro_rules! api_types {

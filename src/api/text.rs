@@ -49,13 +49,6 @@ fn rule_changes(old: &Rules, new: &Rules) -> String {
     changes.collect::<Vec<_>>().join(", ")
 }
 
-const fn role_name(role: MemberRole) -> &'static str {
-    match role {
-        MemberRole::Learner => "learner",
-        MemberRole::Voter => "voter",
-    }
-}
-
 /// Returns the name under which `key` is a member, or was one last.
 pub(crate) fn name_in_ledger<'a>(ledger: &'a Ledger, key: &BotId) -> Option<&'a str> {
     if let Some(member) = ledger.state().member(key) {
@@ -101,7 +94,7 @@ fn subject(ledger: &Ledger, change: &Change) -> ProposalSubject {
 impl fmt::Display for ProposalSubject {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::SetRole { bot, role } => write!(f, "make {} a {}", label(bot), role_name(*role)),
+            Self::SetRole { bot, role } => write!(f, "make {} a {}", label(bot), role.name()),
             Self::Remove { bot, cutoff_at } => match cutoff_at.0 {
                 0 => write!(f, "remove {} and void all its data", label(bot)),
                 u64::MAX => write!(f, "remove {} and keep all its data", label(bot)),
@@ -126,11 +119,11 @@ impl fmt::Display for ProposalSubject {
 pub(crate) fn describe_change(ledger: &Ledger, change: &Change) -> String {
     match subject(ledger, change) {
         ProposalSubject::SetRole { bot, role } if ledger.state().member(&bot.id).is_none() => {
-            format!("admit {} as a {}", label(&bot), role_name(role))
+            format!("admit {} as a {}", label(&bot), role.name())
         }
         ProposalSubject::SetRole { bot, role } if bot != named(ledger, bot.id) => {
             let current = label(&named(ledger, bot.id));
-            format!("make {current} a {} named {:?}", role_name(role), bot.name)
+            format!("make {current} a {} named {:?}", role.name(), bot.name)
         }
         ProposalSubject::Amend { rules } => {
             let changes = rule_changes(ledger.state().rules(), &rules);
@@ -138,6 +131,58 @@ pub(crate) fn describe_change(ledger: &Ledger, change: &Change) -> String {
         }
         subject => subject.to_string(),
     }
+}
+
+/// Returns the sentences that an owner should read before agreeing to `change`.
+pub(crate) fn warnings(ledger: &Ledger, change: &Change) -> Vec<String> {
+    let mut warnings = Vec::new();
+    if let Some((key, name)) = change.naming() {
+        warnings.extend(ledger.other_holder(name, &key).map(|holder| {
+            format!(
+                "The name {name:?} is or was that of another bot, {}. Anyone can choose any name, \
+                 so check the id with its owner.",
+                label(&named(ledger, holder))
+            )
+        }));
+        warnings.extend(key_history(ledger, key));
+        let cutoff = ledger
+            .state()
+            .former_member(&key)
+            .map(|former| former.cutoff);
+        if cutoff.is_some_and(|cutoff| cutoff.0 != u64::MAX) {
+            warnings.push("Its void entries in the shared data would become valid.".into());
+        }
+    }
+    warnings
+}
+
+/// Describes how the membership of `key` ended, or returns `None` unless it is a former member's.
+fn key_history(ledger: &Ledger, key: BotId) -> Option<String> {
+    let former = ledger.state().former_member(&key)?;
+    let removal = ledger.decisions().rev().find(|decision| {
+        decision.outcome == ProposalOutcome::Passed
+            && decision.height >= former.height
+            && matches!(decision.proposal.change, Change::Remove { key: other, .. } if other == key)
+    });
+    let end = removal.map_or("is no longer one".into(), |decision| {
+        describe_removal(ledger, decision)
+    });
+    let bot = label(&named(ledger, key));
+    Some(format!("{bot} has been a member before, and {end}."))
+}
+
+fn describe_removal(ledger: &Ledger, decision: &Decision) -> String {
+    let Decision {
+        proposal, tally, ..
+    } = decision;
+    format!(
+        "was removed by proposal {} of {}: {:?} ({} yes, {} no)",
+        proposal.id.number,
+        label(&named(ledger, proposal.author)),
+        proposal.reason,
+        tally.yes,
+        tally.no
+    )
 }
 
 /// Describes a proposal without what is specific to one bot. `decision` is `None` if it is open.
@@ -163,6 +208,10 @@ pub(crate) fn describe_proposal(
         summary: match decision {
             None => describe_change(ledger, &proposal.change),
             Some(_) => change.to_string(),
+        },
+        warnings: match decision {
+            None => warnings(ledger, &proposal.change),
+            Some(_) => Vec::new(),
         },
         change,
         reason: proposal.reason.clone(),
@@ -295,17 +344,10 @@ impl fmt::Display for StatusChange<'_> {
 
 impl StatusChange<'_> {
     fn removal(&self, number: u64) -> String {
-        let Some(Decision {
-            proposal, tally, ..
-        }) = self.ledger.decision(number)
-        else {
-            return format!("was removed by proposal {number}");
-        };
-        let author = label(&named(self.ledger, proposal.author));
-        format!(
-            "was removed by proposal {number} of {author}: {:?} ({} yes, {} no)",
-            proposal.reason, tally.yes, tally.no
-        )
+        match self.ledger.decision(number) {
+            Some(decision) => describe_removal(self.ledger, decision),
+            None => format!("was removed by proposal {number}"),
+        }
     }
 }
 
@@ -329,6 +371,10 @@ pub(crate) enum Notice {
     /// Holds the member that reports it, unless this bot has proof.
     DuplicateIdentity(Option<NamedBot>),
     Rollback,
+    /// This name in an allow list denotes no member.
+    UnknownGrantee(String),
+    /// This name in an allow list stands for the bot, which no longer has it.
+    FormerGrantee(String, NamedBot),
 }
 
 impl Notice {
@@ -346,6 +392,8 @@ impl Notice {
             }
             Self::DuplicateIdentity(_) => (WarningKind::DuplicateIdentity, None),
             Self::Rollback => (WarningKind::Rollback, None),
+            Self::UnknownGrantee(_) => (WarningKind::AllowList, None),
+            Self::FormerGrantee(_, bot) => (WarningKind::AllowList, Some(bot)),
         }
     }
 }
@@ -414,6 +462,17 @@ impl fmt::Display for Notice {
                 }
                 f.write_str(". If the data directory was copied, stop one of the two bots.")
             }
+            Self::UnknownGrantee(name) => write!(
+                f,
+                "No single member is called {name:?}, so that name in a command's allow list \
+                 grants nothing. Use the bot's id."
+            ),
+            Self::FormerGrantee(name, bot) => write!(
+                f,
+                "In the allow lists of this bot's commands, {name:?} still stands for {}. To allow \
+                 the member that has this name now, use its id.",
+                label(bot)
+            ),
             Self::Rollback => f.write_str(
                 "This bot's stored state is older than its last run, probably because it was \
                  restored from a backup. It catches up from the other members.",

@@ -79,7 +79,7 @@ impl<A, R> Command<A, R> {
 
     /// Permits only the members with these ids or names to call the command.
     ///
-    /// Prefer ids for dangerous commands: a name can pass to a bot that the members admit later.
+    /// A name keeps standing for the first key that it has denoted; see [`Allow::Only`].
     #[must_use]
     pub fn allow(self, members: impl IntoIterator<Item = impl Into<MemberRef>>) -> Self {
         let members = members.into_iter().map(|member| member.into().0).collect();

@@ -36,7 +36,8 @@ impl Bot {
     /// Creates an invitation with which one bot can apply to be a voter within seven days. For
     /// other roles and lifetimes, send an [`api::Invite`].
     ///
-    /// When the invited bot connects, this bot proposes its admission and votes yes.
+    /// When the invited bot connects, this bot proposes its admission and votes yes, unless a
+    /// member has been removed or demoted in the meantime, or that bot is a former member.
     ///
     /// If this bot has only private addresses, the invitation works only within its network, and
     /// [`NewInvitation::warning`] has a text to show to the owner.
@@ -47,6 +48,23 @@ impl Bot {
     /// member, no quorum is reachable, or the community is full.
     pub fn invite(&self) -> Pending<NewInvitation> {
         self.request(api::Invite::default())
+    }
+
+    /// Returns this bot's invitations that are unused, or whose holders wait for a decision.
+    pub fn invitations(&self) -> Pending<Vec<api::OpenInvitation>> {
+        self.request(api::ListInvitations {})
+    }
+
+    /// Revokes the invitation of this bot that has this id or text.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`NotFound`](api::ErrorKind::NotFound) if no such invitation is open, and
+    /// [`InvalidState`](api::ErrorKind::InvalidState) if it has been used.
+    pub fn revoke_invitation(&self, invitation: impl Display) -> Pending<()> {
+        self.request(api::RevokeInvitation {
+            invitation: invitation.to_string(),
+        })
     }
 
     /// Returns the open proposals, ordered by number.
@@ -62,6 +80,7 @@ impl Bot {
     }
 
     /// Puts a change to the vote, and votes yes on it. `reason` is one line of at most 256 bytes.
+    /// If the same change is already open, this is a yes vote on that proposal.
     ///
     /// # Errors
     ///

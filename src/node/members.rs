@@ -7,9 +7,10 @@ use alloc::vec::Vec;
 use super::machines::Machines;
 use super::settings::Settings;
 use crate::api::text::name_in_ledger;
-use crate::api::{Allow, Error, ErrorKind, NamedBot, Presence};
+use crate::api::{Error, ErrorKind, NamedBot, Presence};
 use crate::identity::BotId;
 use crate::protocol::heads::Freshness;
+use crate::protocol::membership::fold_case;
 
 /// The start of every id's text form.
 const ID_PREFIX: &str = "bot1";
@@ -17,7 +18,7 @@ const ID_PREFIX: &str = "bot1";
 const MIN_ID_PREFIX_LEN: usize = ID_PREFIX.len() + 4;
 
 /// Returns `true` if `text` can only be meant as the start of an id.
-fn is_id_prefix(text: &str) -> bool {
+pub(super) fn is_id_prefix(text: &str) -> bool {
     text.len() >= MIN_ID_PREFIX_LEN && text.to_lowercase().starts_with(ID_PREFIX)
 }
 
@@ -81,7 +82,7 @@ impl<'a> Members<'a> {
     }
 
     fn find_among(self, bots: &[BotId], text: &str) -> Result<BotId, Error> {
-        let wanted = text.trim_end_matches('…').to_lowercase();
+        let wanted = fold_case(text.trim_end_matches('…'));
         let bots = bots.iter().copied();
         let matches: Vec<BotId> = if wanted.len() >= BotId::TEXT_LEN {
             let id: BotId = text.parse()?;
@@ -91,7 +92,7 @@ impl<'a> Members<'a> {
             bots.filter(|bot| bot.to_string().starts_with(&wanted))
                 .collect()
         } else {
-            bots.filter(|bot| !wanted.is_empty() && self.name_of(bot).to_lowercase() == wanted)
+            bots.filter(|bot| !wanted.is_empty() && fold_case(self.name_of(bot)) == wanted)
                 .collect()
         };
         match matches[..] {
@@ -104,23 +105,6 @@ impl<'a> Members<'a> {
                 let message = format!("{text:?} matches {} members", matches.len());
                 Err(Error::new(ErrorKind::Ambiguous, message).with_hint("use the member's id"))
             }
-        }
-    }
-
-    /// Returns `true` if `allow` covers the member `caller`.
-    pub(super) fn allows(self, allow: &Allow, caller: &BotId) -> bool {
-        // A key with a given prefix can be found by trial, so a prefix denotes no bot here.
-        let resolve = |text: &str| {
-            if is_id_prefix(text) {
-                text.parse().ok()
-            } else {
-                self.find(text).ok()
-            }
-        };
-        match (allow, self.machines.ledger()) {
-            (Allow::Voters, Some(ledger)) => ledger.state().is_voter(caller),
-            (Allow::Members | Allow::Voters, _) => true,
-            (Allow::Only(names), _) => names.iter().any(|name| resolve(name) == Some(*caller)),
         }
     }
 

@@ -25,6 +25,7 @@ mod open;
 
 mod core;
 mod event;
+mod grantees;
 mod inspect;
 mod io;
 mod links;

@@ -1,12 +1,17 @@
 //! What this bot offers to the other members: its addresses and its commands.
 
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::Core;
-use crate::api::Allow;
+use crate::api::text::Notice;
+use crate::api::{Allow, MemberStatus};
+use crate::identity::BotId;
 use crate::node::Options;
+use crate::node::grantees::Grantees;
+use crate::node::members::is_id_prefix;
+use crate::node::open::StartContext;
 use crate::protocol::commands::{CommandName, ShortText};
 use crate::protocol::heads::{BotInfo, BotInfoError, CommandInfo};
 
@@ -14,24 +19,71 @@ pub(super) struct Advertisement {
     /// The bot info without the commands.
     info: BotInfo,
     allow_lists: BTreeMap<CommandName, Allow>,
+    grantees: Grantees,
+    /// The names in allow lists that wait to be looked up until this bot is a member.
+    new_names: BTreeSet<String>,
 }
 
 impl Advertisement {
-    pub(super) fn new(options: &Options) -> Result<Self, BotInfoError> {
+    pub(super) fn restore(
+        options: &Options,
+        start: &mut StartContext<'_>,
+    ) -> Result<Self, BotInfoError> {
         let info = BotInfo::new(options.software.clone(), options.addresses.clone());
         info.to_bytes()?;
         Ok(Self {
             info,
             allow_lists: BTreeMap::new(),
+            grantees: Grantees::restore(start),
+            new_names: BTreeSet::new(),
         })
-    }
-
-    pub(super) fn allow_list(&self, command: &CommandName) -> Option<&Allow> {
-        self.allow_lists.get(command)
     }
 }
 
 impl Core {
+    /// Returns `true` if the member `caller` may call this bot's `command` (K-5).
+    pub(super) fn allows(&self, command: &CommandName, caller: &BotId) -> bool {
+        let resolve = |text: &str| {
+            if is_id_prefix(text) {
+                // A key with a given prefix can be found by trial, so a prefix denotes no bot here.
+                text.parse().ok()
+            } else if self.machines.is_voted() {
+                self.advertisement.grantees.get(text)
+            } else {
+                // The owner has written the names in a fixed list.
+                self.members().find(text).ok()
+            }
+        };
+        let status = self.machines.status(caller);
+        match self.advertisement.allow_lists.get(command) {
+            None => false,
+            Some(Allow::Members) => true,
+            Some(Allow::Voters) => status.is_none_or(MemberStatus::is_voter),
+            Some(Allow::Only(names)) => names.iter().any(|name| resolve(name) == Some(*caller)),
+        }
+    }
+
+    /// Stores the keys of the new names in allow lists, once this bot is a member (M-62). Returns
+    /// a notice for each name that does not stand for a member which has it.
+    pub(in crate::node) fn resolve_grantees(&mut self) -> Vec<Notice> {
+        let mut notices = Vec::new();
+        while self.machines.is_member()
+            && let Some(name) = self.advertisement.new_names.pop_first()
+        {
+            let (local, holder) = (self.id(), self.members().find(&name).ok());
+            let grantees = &mut self.advertisement.grantees;
+            match (grantees.get(&name), holder) {
+                (None, Some(holder)) => grantees.insert(&name, holder, &local, &mut self.outbox),
+                (None, None) => notices.push(Notice::UnknownGrantee(name)),
+                (Some(stored), Some(holder)) if stored != holder => {
+                    notices.push(Notice::FormerGrantee(name, self.members().named(stored)));
+                }
+                (Some(_), _) => {}
+            }
+        }
+        notices
+    }
+
     pub(in crate::node) fn addresses(&self) -> &[String] {
         &self.advertisement.info.endpoints
     }
@@ -86,6 +138,12 @@ impl Core {
             help: ShortText::new(help).as_str().into(),
         });
         info.to_bytes()?;
+        if let Allow::Only(members) = &allow
+            && self.machines.is_voted()
+        {
+            let names = members.iter().filter(|text| !is_id_prefix(text));
+            self.advertisement.new_names.extend(names.cloned());
+        }
         self.advertisement.allow_lists.insert(name.clone(), allow);
         self.machines.commands.register_command(name, help);
         self.publish_info();

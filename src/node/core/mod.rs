@@ -81,7 +81,7 @@ impl Core {
                 sampled_at: now.instant,
                 sample: now.wall,
             },
-            advertisement: Advertisement::new(options)?,
+            advertisement: Advertisement::restore(options, &mut start)?,
             machines: Machines::restore(options, bootstrap, &mut start)?,
             links: Links::restore(options, &mut start),
             settings,

@@ -356,13 +356,8 @@ impl Core {
                 .handle_message(self.now, from, &message);
             return Some(());
         }
-        // K-5: the allow list is evaluated against the members of this moment.
-        let is_allowed = |command: &CommandName| {
-            let allow = self.advertisement.allow_list(command);
-            allow.is_some_and(|allow| self.members().allows(allow, &from))
-        };
         match CommandMessage::decode(&body).ok()? {
-            CommandMessage::Call(call) if !is_allowed(&call.name) => {
+            CommandMessage::Call(call) if !self.allows(&call.name, &from) => {
                 self.machines
                     .commands
                     .handle_forbidden_call(self.now, from, call);

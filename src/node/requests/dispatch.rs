@@ -3,7 +3,8 @@
 use core::time::Duration;
 
 use super::{
-    Reply, RequestContext, Requests, claims, members, peers, posts, proposals, read, status, write,
+    Reply, RequestContext, Requests, claims, invitations, members, peers, posts, proposals, read,
+    status, voting, write,
 };
 use crate::api::{Error, ErrorKind, Request, RequestId, Response};
 use crate::node::core::Core;
@@ -106,10 +107,13 @@ impl Requests {
             Request::SetMembers(params) => members::set(cx, params),
             Request::GetHealth(_) => answer(Response::GetHealth(members::health(cx)?)),
             Request::GetRules(_) => answer(Response::GetRules(*cx.ledger()?.state().rules())),
-            Request::Invite(params) => members::invite(cx, &params),
-            Request::ListJoinRequests(_) => members::list_join_requests(cx),
+            Request::Invite(params) => invitations::invite(cx, &params),
+            Request::ListInvitations(_) => invitations::list(cx),
+            Request::RevokeInvitation(params) => invitations::revoke(cx, &params),
+            Request::ListJoinRequests(_) => invitations::list_join_requests(cx),
             Request::ListProposals(params) => proposals::list(cx, &params),
             Request::GetProposal(params) => proposals::get(cx, &params),
+            Request::CheckProposal(params) => voting::check(cx, params),
             Request::Propose(params) => self.voting.propose(cx, &self.readiness, id, params),
             Request::Vote(params) => self.voting.vote(cx, &self.readiness, id, &params),
             Request::Withdraw(params) => self.voting.withdraw(cx, &self.readiness, id, &params),

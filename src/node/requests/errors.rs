@@ -108,7 +108,7 @@ classify! {
         InviteError::ClientOnly =>
             InvalidState: "let this bot listen and advertise an address, or ask another member",
         InviteError::InvalidAddress | InviteError::ZeroLifetime => InvalidArgument,
-        InviteError::TooManyInvitations => Busy: "wait until one is used or expires",
+        InviteError::TooManyInvitations => Busy: "revoke one, or wait until one is used or expires",
         InviteError::CommunityFull => InvalidState,
         InviteError::NoQuorum { .. } => NoQuorum:
             "wait until more are online; an invitation to rejoin works without a quorum",

@@ -6,7 +6,7 @@ use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::string::{String, ToString};
 use core::time::Duration;
 
-use super::members::describe_join_request;
+use super::invitations::describe_join_request;
 use super::peers::reason_token;
 use super::{Reply, RequestContext, proposals, status};
 use crate::api::text::{Notice, StatusChange};

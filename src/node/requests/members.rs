@@ -1,19 +1,14 @@
-//! The member list, the community's health, and invitations.
+//! The member list and the community's health.
 
 use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
-use core::time::Duration;
 
 use super::{Reply, RequestContext, millis};
-use crate::api::{self, Error, ErrorKind, InvitedRole, MemberRole, NamedBot, Response};
+use crate::api::{self, Error, ErrorKind, Response};
 use crate::identity::BotId;
 use crate::node::core::Core;
-use crate::protocol::membership::{
-    InvalidTransaction, InvitationOptions, InviteError, JoinRequest, Ledger,
-};
-use crate::util::address::is_private_address;
-use crate::util::address_list::AddressList;
+use crate::protocol::membership::{InvalidTransaction, Ledger};
 
 impl RequestContext<'_> {
     /// Returns an error that explains the situation if this bot is not a member.
@@ -122,60 +117,4 @@ pub(super) fn health(cx: &RequestContext<'_>) -> Result<api::Health, Error> {
         checkpoint,
         summary,
     })
-}
-
-pub(super) fn invite(cx: &mut RequestContext<'_>, params: &api::Invite) -> Result<Reply, Error> {
-    cx.ledger()?;
-    cx.require_membership()?;
-    let list: AddressList = cx.core.addresses().iter().collect();
-    let first = list.iter().next().ok_or(InviteError::ClientOnly)?;
-    let mut options = InvitationOptions::new(first);
-    options.addresses = list.iter().map(Into::into).collect();
-    options.role = match params.role {
-        InvitedRole::Voter => Some(MemberRole::Voter),
-        InvitedRole::Learner => Some(MemberRole::Learner),
-        InvitedRole::Rejoin => None,
-    };
-    if let Some(lifetime) = params.lifetime_ms {
-        options.lifetime = Duration::from_millis(lifetime);
-    }
-    let invitation = cx.core.invite(&options)?;
-    let warning = list.iter().all(is_private_address).then(|| {
-        format!(
-            "{} is not reachable from the internet; for that, advertise a public address, or let a \
-             member that has one run a relay",
-            options.addresses.join(", ")
-        )
-    });
-    Ok(Reply::Durable(Response::Invite(api::NewInvitation {
-        invitation: invitation.to_string(),
-        addresses: options.addresses,
-        warning,
-        expires_at: invitation.expires_at(),
-    })))
-}
-
-/// Returns the join requests that learners have forwarded, and that no voter has proposed yet.
-pub(super) fn join_requests(core: &Core) -> impl Iterator<Item = &JoinRequest> {
-    let membership = core.machines().membership.iter();
-    membership.flat_map(|membership| membership.join_requests(core.now().wall))
-}
-
-pub(super) fn describe_join_request(core: &Core, request: &JoinRequest) -> api::JoinRequest {
-    api::JoinRequest {
-        applicant: NamedBot {
-            id: request.applicant,
-            name: request.name.clone(),
-        },
-        sponsor: core.members().named(request.sponsor),
-        role: request.role,
-        reason: request.reason.clone(),
-        expires_at: request.expires_at,
-    }
-}
-
-pub(super) fn list_join_requests(cx: &RequestContext<'_>) -> Result<Reply, Error> {
-    cx.ledger()?;
-    let requests = join_requests(cx.core).map(|request| describe_join_request(cx.core, request));
-    Ok(Reply::Now(Response::ListJoinRequests(requests.collect())))
 }

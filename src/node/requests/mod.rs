@@ -12,7 +12,8 @@
 //! | `read.rs`, `write.rs`, `watch.rs`, `blobs.rs` | Shared data |
 //! | `posts.rs`, `inbox.rs`, `claims.rs` | Posts, direct messages and claims |
 //! | `calls.rs`, `handlers.rs` | Outgoing and incoming command calls |
-//! | `members.rs`, `proposals.rs`, `voting.rs`, `recovery.rs` | Membership |
+//! | `members.rs`, `invitations.rs`, `recovery.rs` | Membership |
+//! | `proposals.rs`, `voting.rs` | Voting |
 //! | `readiness.rs`, `status.rs`, `peers.rs`, `stop.rs` | The bot itself |
 //! | `errors.rs` | The kinds and hints of errors |
 
@@ -26,6 +27,7 @@ mod feed;
 mod handlers;
 mod held;
 mod inbox;
+mod invitations;
 mod members;
 mod peers;
 mod posts;
@@ -189,6 +191,9 @@ impl Requests {
     pub(super) fn advance(&mut self, core: &mut Core) -> bool {
         let cx = &mut RequestContext::new(core, &mut self.replies, &mut self.feed);
         cx.release_durable();
+        for notice in cx.core.resolve_grantees() {
+            cx.announce_warning(notice.into());
+        }
         self.readiness.advance(cx);
         self.topics.advance(cx, &self.readiness);
         let has_written = self.inboxes.correct_expiries(core);

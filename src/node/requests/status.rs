@@ -21,6 +21,7 @@ pub(super) fn join_progress(
         JoinState::Voting { number } => (JoinPhase::Voting, Some(number)),
         JoinState::ConfirmationRequired => (JoinPhase::ConfirmationRequired, None),
         JoinState::InvalidInvitation => (JoinPhase::InvalidInvitation, None),
+        JoinState::Revoked => (JoinPhase::Revoked, None),
         JoinState::Rejected => (JoinPhase::Rejected, None),
         JoinState::LedgerMismatch => (JoinPhase::LedgerMismatch, None),
         JoinState::Member => (JoinPhase::Member, None),

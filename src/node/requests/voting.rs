@@ -4,11 +4,10 @@ use alloc::format;
 use alloc::string::String;
 use core::time::Duration;
 
-use super::members::join_requests;
 use super::{Readiness, Reply, RequestContext, Waiting, proposals};
-use crate::api::text::describe_change;
+use crate::api::text::{describe_change, warnings};
 use crate::api::{self, Choice, Error, ErrorKind, ProposalId, ProposedChange, RequestId, Response};
-use crate::protocol::membership::{Change, Departure, InvalidTransaction, SubmissionId};
+use crate::protocol::membership::{Change, Departure, InvalidTransaction, Ledger, SubmissionId};
 use crate::time::{Instant, UnixMillis};
 
 /// How long a receipt waits for its submission to be committed. It covers a failed leader.
@@ -16,6 +15,8 @@ const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
 /// How far the cutoff of a member that leaves lies in the future, in milliseconds. Its latest
 /// entries can be dated slightly ahead of its wall clock.
 const EXIT_CUTOFF_MARGIN_MS: u64 = 60_000;
+/// The earliest cutoff that means "none". JavaScript has no larger exact integer.
+const NO_CUTOFF_FROM: u64 = (1 << 53) - 1;
 
 /// The requests that wait for the commit of their submissions.
 #[derive(Default)]
@@ -38,14 +39,28 @@ impl Voting {
         id: RequestId,
         params: api::Propose,
     ) -> Result<Reply, Error> {
-        let (change, reason) = resolve_change(cx, params)?;
-        let summary = describe_change(cx.ledger()?, &change);
+        let (change, default_reason) = resolve_change(cx, params.change)?;
+        let reason = Some(params.reason).filter(|reason| !reason.is_empty());
         let now = cx.core.now();
-        let receipt = PendingReceipt {
-            submission: cx.core.membership()?.propose(now, change, &reason)?,
-            proposal: None,
-            message: format!("This bot proposes to {summary}, and votes yes."),
-            response: Response::Propose,
+        let receipt = if let Some(open) = cx.core.membership()?.find_same(now, &change) {
+            let receipt = cast_vote(cx, open, Choice::Yes)?;
+            PendingReceipt {
+                message: format!("That has already been proposed. {}", receipt.message),
+                response: Response::Propose,
+                ..receipt
+            }
+        } else {
+            let ledger = cx.ledger()?;
+            let summary = describe_change(ledger, &change);
+            let message = format!("This bot proposes to {summary}, and votes yes.");
+            let message = with_warnings(message, ledger, &change);
+            let reason = reason.unwrap_or(default_reason);
+            PendingReceipt {
+                submission: cx.core.membership()?.propose(now, change, &reason)?,
+                proposal: None,
+                message,
+                response: Response::Propose,
+            }
         };
         Ok(self.await_commit(cx, readiness, id, receipt))
     }
@@ -57,18 +72,8 @@ impl Voting {
         id: RequestId,
         params: &api::Vote,
     ) -> Result<Reply, Error> {
-        let (proposal, summary) = find_open(cx, &params.proposal)?;
-        let (now, number) = (cx.core.now(), proposal.number);
-        let choice = match params.choice {
-            Choice::Yes => "yes",
-            Choice::No => "no",
-        };
-        let receipt = PendingReceipt {
-            submission: cx.core.membership()?.vote(now, proposal, params.choice)?,
-            proposal: Some(number),
-            message: format!("This bot votes {choice} on proposal {number}: {summary}."),
-            response: Response::Vote,
-        };
+        let (proposal, _) = find_open(cx, &params.proposal)?;
+        let receipt = cast_vote(cx, proposal, params.choice)?;
         Ok(self.await_commit(cx, readiness, id, receipt))
     }
 
@@ -249,47 +254,91 @@ fn find_open(cx: &RequestContext<'_>, text: &str) -> Result<(ProposalId, String)
     Ok((id, describe_change(found.ledger, &found.proposal.change)))
 }
 
-/// Replaces names by keys and fills in defaults. Returns the change and its reason.
+/// Submits a vote on an open proposal.
+fn cast_vote(
+    cx: &mut RequestContext<'_>,
+    proposal: ProposalId,
+    choice: Choice,
+) -> Result<PendingReceipt, Error> {
+    let (now, number, ledger) = (cx.core.now(), proposal.number, cx.ledger()?);
+    let open = ledger.state().proposal(number);
+    let change = &open
+        .ok_or(InvalidTransaction::ProposalNotOpen(number))?
+        .change;
+    let summary = describe_change(ledger, change);
+    let message = match choice {
+        Choice::Yes => {
+            let message = format!("This bot votes yes on proposal {number}: {summary}.");
+            with_warnings(message, ledger, change)
+        }
+        Choice::No => format!("This bot votes no on proposal {number}: {summary}."),
+    };
+    Ok(PendingReceipt {
+        submission: cx.core.membership()?.vote(now, proposal, choice)?,
+        proposal: Some(number),
+        message,
+        response: Response::Vote,
+    })
+}
+
+fn with_warnings(message: String, ledger: &Ledger, change: &Change) -> String {
+    let warnings = warnings(ledger, change).into_iter();
+    warnings.fold(message, |message, warning| message + " " + &warning)
+}
+
+pub(super) fn check(cx: &RequestContext<'_>, params: api::CheckProposal) -> Result<Reply, Error> {
+    let (change, _) = resolve_change(cx, params.change)?;
+    let warnings = warnings(cx.ledger()?, &change);
+    Ok(Reply::Now(Response::CheckProposal(warnings)))
+}
+
+/// Replaces names by keys and fills in defaults. Returns the change and its default reason.
 fn resolve_change(
     cx: &RequestContext<'_>,
-    params: api::Propose,
+    change: ProposedChange,
 ) -> Result<(Change, String), Error> {
     let (state, members) = (cx.ledger()?.state(), cx.core.members());
-    let mut reason = params.reason;
-    let change = match params.change {
+    let change = match change {
         ProposedChange::Admit { bot, .. } if state.member(&bot).is_some() => {
             let message = format!("{} is already a member", members.named(bot));
             return Err(Error::new(ErrorKind::InvalidState, message));
         }
         ProposedChange::Admit {
-            bot,
+            bot: key,
             role,
-            mut name,
+            name,
         } => {
-            if let Some(request) = join_requests(cx.core).find(|request| request.applicant == bot) {
-                for (text, default) in [(&mut name, &request.name), (&mut reason, &request.reason)]
-                {
-                    if text.is_empty() {
-                        text.clone_from(default);
-                    }
-                }
-            }
-            Change::SetRole {
-                key: bot,
-                role,
-                name,
-            }
+            let membership = cx.core.machines().membership.as_ref();
+            let (requested, reason) = membership
+                .and_then(|membership| membership.requested(cx.core.now().wall, key))
+                .unwrap_or_default();
+            let name = if name.is_empty() { requested } else { name };
+            return Ok((Change::SetRole { key, role, name }, reason));
         }
         ProposedChange::SetRole { member, role } => Change::SetRole {
             key: members.find(&member)?,
             role,
             name: String::new(),
         },
-        ProposedChange::Remove { member, cutoff_at } => Change::Remove {
-            key: members.find_current_or_former(&member)?,
-            cutoff: cutoff_at.unwrap_or(state.rules().default_cutoff(cx.core.now().wall)),
-        },
+        ProposedChange::Remove { member, cutoff_at } => {
+            let key = members.find_current_or_former(&member)?;
+            if cutoff_at.is_none() && state.member(&key).is_none() {
+                let message = format!("{} is no longer a member", members.named(key));
+                return Err(Error::new(ErrorKind::InvalidState, message)
+                    .with_hint("to change which of its entries are void, give a cutoff"));
+            }
+            let cutoff = resolve_cutoff(cutoff_at, cx.core.now().wall);
+            Change::Remove { key, cutoff }
+        }
         ProposedChange::Amend { rules } => Change::Amend(rules),
     };
-    Ok((change, reason))
+    Ok((change, String::new()))
+}
+
+const fn resolve_cutoff(given: Option<UnixMillis>, default: UnixMillis) -> UnixMillis {
+    match given {
+        None => default,
+        Some(UnixMillis(NO_CUTOFF_FROM..)) => UnixMillis(u64::MAX),
+        Some(cutoff) => cutoff,
+    }
 }

@@ -1,17 +1,20 @@
 //! The members' side of joining: issued invitations, and the join requests that learners forward to
-//! the voters (rules M-52 and M-53).
+//! the voters (rules M-52, M-53, M-61 and M-62).
 
 use alloc::collections::BTreeMap;
+use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::block::BlockId;
+use super::block::{BlockId, Checkpoint};
 use super::codec::{
-    MAX_NAME_LEN, MAX_REASON_LEN, Signature, is_valid_key, is_valid_text, with_domain,
+    MAX_NAME_LEN, MAX_REASON_LEN, Signature, is_valid_key, is_valid_text, sanitise_text,
+    with_domain,
 };
 use super::governance::InvalidTransaction;
 use super::invitation::{InviteError, MAX_OPEN_INVITATIONS, TokenHash};
+use super::ledger::{self, Ledger};
 use super::message::{JoinStatus, MembershipViolation};
 use super::state::MembershipState;
 use super::submissions::Submissions;
@@ -56,14 +59,26 @@ struct_codec!(JoinRequest {
 });
 
 impl JoinRequest {
-    /// Returns the change that admits the applicant as requested.
-    #[must_use]
-    pub fn change(&self) -> Change {
-        Change::SetRole {
-            key: self.applicant,
-            role: self.role,
-            name: self.name.clone(),
+    /// Returns the change that admits the applicant, and its reason. The applicant gets no name if
+    /// the one that it chose is taken (M-62).
+    pub(super) fn admission(&self, ledger: &Ledger, submissions: &Submissions) -> (Change, String) {
+        let (key, role, name) = (self.applicant, self.role, self.name.clone());
+        let pending = submissions.proposed_changes().filter_map(Change::naming);
+        let holder = ledger
+            .other_holder(&name, &key)
+            .or_else(|| ledger::other_holder(pending, &name, &key));
+        if holder.is_none() {
+            return (Change::SetRole { key, role, name }, self.reason.clone());
         }
+        let reason = format!(
+            "It asked for the name {name:?}, which another bot has or had. {}",
+            self.reason
+        );
+        let name = String::new();
+        (
+            Change::SetRole { key, role, name },
+            sanitise_text(reason.trim_end(), MAX_REASON_LEN),
+        )
     }
 
     /// Returns `true` if the request is still waiting for a voter to propose it.
@@ -136,6 +151,10 @@ fn signed_bytes(branch: BlockId, request: &JoinRequest) -> Vec<u8> {
 struct IssuedInvitation {
     role: MemberRole,
     expires_at: UnixMillis,
+    /// The ledger's tip when the invitation was made.
+    made_at: Checkpoint,
+    /// A revoked invitation is kept until it expires, so that its holder can be told.
+    is_revoked: bool,
     /// The request of the first key that presented the token. No other key can use it afterwards.
     request: Option<JoinRequest>,
     /// `true` once the request has been put to the vote. An invitation causes only one proposal.
@@ -145,6 +164,8 @@ struct IssuedInvitation {
 struct_codec!(IssuedInvitation {
     role,
     expires_at,
+    made_at,
+    is_revoked,
     request,
     is_proposed
 });
@@ -153,6 +174,31 @@ impl IssuedInvitation {
     fn holder(&self) -> Option<BotId> {
         self.request.as_ref().map(|request| request.applicant)
     }
+
+    fn is_redeemable(&self, wall: UnixMillis) -> bool {
+        self.request.is_none() && !self.is_revoked && wall < self.expires_at
+    }
+
+    /// Returns `true` if the invitation counts as the owner's yes (M-61). After a sanction, its
+    /// holder may be the very member that was removed, under a new key.
+    fn includes_vote(&self, ledger: &Ledger) -> bool {
+        let state = ledger.state();
+        ledger.contains(self.made_at)
+            && state.last_sanction <= self.made_at.height
+            && self
+                .holder()
+                .is_none_or(|holder| state.former_member(&holder).is_none())
+    }
+}
+
+/// An invitation of this bot that is unused, or whose holder's application is open.
+pub(crate) struct OpenInvitation<'a> {
+    pub(crate) token: TokenHash,
+    pub(crate) role: MemberRole,
+    pub(crate) expires_at: UnixMillis,
+    pub(crate) request: Option<&'a JoinRequest>,
+    /// `true` if this bot votes yes on the holder's admission without asking its owner.
+    pub(crate) includes_vote: bool,
 }
 
 /// The invitations that this bot has issued, by the hash of their tokens. They are persisted.
@@ -178,6 +224,9 @@ impl Invitations {
             None => wall < issued.expires_at,
         });
         if self.0.len() >= MAX_OPEN_INVITATIONS {
+            self.0.retain(|_, issued| !issued.is_revoked);
+        }
+        if self.0.len() >= MAX_OPEN_INVITATIONS {
             return Err(InviteError::TooManyInvitations);
         }
         self.0.insert(
@@ -185,6 +234,8 @@ impl Invitations {
             IssuedInvitation {
                 role,
                 expires_at,
+                made_at: state.tip(),
+                is_revoked: false,
                 request: None,
                 is_proposed: false,
             },
@@ -192,14 +243,60 @@ impl Invitations {
         Ok(())
     }
 
-    /// Returns `true` if the invitation with this token has neither been used nor expired.
+    /// Makes an unused invitation worthless (M-61). Returns `false` if `token` cannot be redeemed.
+    pub(super) fn revoke(&mut self, wall: UnixMillis, token: &TokenHash) -> bool {
+        let issued = self.0.get_mut(token);
+        let Some(issued) = issued.filter(|issued| issued.is_redeemable(wall)) else {
+            return false;
+        };
+        issued.is_revoked = true;
+        true
+    }
+
+    pub(super) fn is_revoked(&self, token: &TokenHash) -> bool {
+        self.0.get(token).is_some_and(|issued| issued.is_revoked)
+    }
+
+    /// Returns the invitations that can still lead to an admission.
+    pub(super) fn open<'a>(
+        &'a self,
+        wall: UnixMillis,
+        ledger: &'a Ledger,
+        submissions: &'a Submissions,
+        local: BotId,
+    ) -> impl Iterator<Item = OpenInvitation<'a>> {
+        let state = ledger.state();
+        let is_open = move |issued: &IssuedInvitation| match issued.holder() {
+            None => issued.is_redeemable(wall),
+            Some(holder) => matches!(
+                self.status(wall, state, submissions, holder),
+                JoinStatus::Pending | JoinStatus::Voting(_)
+            ),
+        };
+        let open = self.0.iter().filter(move |(_, issued)| is_open(issued));
+        open.map(move |(token, issued)| OpenInvitation {
+            token: *token,
+            role: issued.role,
+            expires_at: issued.expires_at,
+            request: issued.request.as_ref(),
+            includes_vote: state.is_voter(&local) && issued.includes_vote(ledger),
+        })
+    }
+
+    /// Returns `true` if the invitation that `applicant` has redeemed counts as the owner's yes.
+    pub(super) fn includes_vote_for(&self, ledger: &Ledger, applicant: BotId) -> bool {
+        let mut issued = self.0.values();
+        issued.any(|issued| issued.holder() == Some(applicant) && issued.includes_vote(ledger))
+    }
+
+    /// Returns `true` if the invitation with this token is unused, unexpired and not revoked.
     pub(super) fn is_redeemable(&self, wall: UnixMillis, token: &TokenHash) -> bool {
         self.0
             .get(token)
-            .is_some_and(|issued| issued.request.is_none() && wall < issued.expires_at)
+            .is_some_and(|issued| issued.is_redeemable(wall))
     }
 
-    /// Returns the hashes of the tokens that have neither been used nor expired.
+    /// Returns the hashes of the tokens that can be redeemed.
     pub(super) fn redeemable(&self, wall: UnixMillis) -> impl Iterator<Item = TokenHash> {
         let tokens = self.0.keys().copied();
         tokens.filter(move |token| self.is_redeemable(wall, token))

@@ -38,6 +38,8 @@ pub enum JoinState {
     /// The application has ended because the invitation has expired, was used by another bot, or
     /// is unknown to the inviter.
     InvalidInvitation,
+    /// The application has ended because the inviter's owner has revoked the invitation.
+    Revoked,
     /// The application has ended because the members did not admit this bot.
     Rejected,
     /// The application has ended because the inviter's ledger does not contain the invitation's
@@ -53,7 +55,7 @@ impl JoinState {
     pub(crate) const fn is_failure(self) -> bool {
         matches!(
             self,
-            Self::InvalidInvitation | Self::Rejected | Self::LedgerMismatch
+            Self::InvalidInvitation | Self::Revoked | Self::Rejected | Self::LedgerMismatch
         )
     }
 }
@@ -77,6 +79,7 @@ impl fmt::Display for JoinState {
             Self::InvalidInvitation => {
                 "The invitation has expired or was already used. Ask a member for a new one."
             }
+            Self::Revoked => "The inviter has revoked the invitation. Ask a member for a new one.",
             Self::Rejected => {
                 "The members did not admit this bot. To apply again, ask for a new invitation."
             }
@@ -172,6 +175,7 @@ impl Applicant {
             // An outdated ledger may still list a bot that has been removed since.
             (LedgerProgress::Member, Some(JoinStatus::Member)) => JoinState::Member,
             (_, Some(JoinStatus::InvalidInvitation)) => JoinState::InvalidInvitation,
+            (_, Some(JoinStatus::Revoked)) => JoinState::Revoked,
             (_, Some(JoinStatus::Rejected)) => JoinState::Rejected,
             (LedgerProgress::Mismatch, _) => JoinState::LedgerMismatch,
             (_, None) => JoinState::Connecting,

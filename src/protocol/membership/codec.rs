@@ -37,6 +37,12 @@ pub(super) fn is_valid_text(text: &str, max_len: usize) -> bool {
     text.len() <= max_len && !text.contains(is_forbidden)
 }
 
+/// Returns the form in which names are compared. Going through upper case also folds letters such
+/// as `ß` and `ſ`.
+pub(crate) fn fold_case(name: &str) -> String {
+    name.to_uppercase().to_lowercase()
+}
+
 /// Makes `text` valid, by replacing forbidden characters with spaces and truncating it to `max_len`
 /// bytes.
 pub(super) fn sanitise_text(text: &str, max_len: usize) -> String {

@@ -27,9 +27,9 @@ use super::message::{GossipItem, MembershipViolation};
 use super::observer::{Observer, Timers};
 use super::state::{MemberStatus, MembershipState};
 use super::store::{self, ActionQueue, StoredMembership};
-use super::submissions::{SubmissionId, Submissions};
+use super::submissions::{Consent, SubmissionId, Submissions};
 use super::transaction::{
-    Attestation, Change, Choice, Observation, Operation, ProposalHash, SignedOperation,
+    Attestation, Change, Observation, Operation, ProposalHash, SignedOperation,
 };
 use crate::crypto::{CryptoProvider, Signer};
 use crate::identity::BotId;
@@ -330,9 +330,12 @@ impl Engine {
             return;
         };
         let state = self.ledger.state();
-        let results =
-            self.submissions
-                .handle_block(&entry.committed.block, &events, state, &self.key.id);
+        let results = self.submissions.handle_block(
+            &entry.committed.block,
+            &events,
+            &self.ledger,
+            &self.key.id,
+        );
         for event in &events {
             self.observer.handle_event(event);
             match event {
@@ -475,21 +478,10 @@ impl Engine {
         };
         self.is_dirty = true;
         // A second proposal for the same admission would only split the vote.
-        let is_same_role = |change: &Change| matches!(change, Change::SetRole { role, .. } if *role == request.role);
-        let open = state
-            .admissions_of(applicant)
-            .find(|proposal| is_same_role(&proposal.change));
-        if let Some(proposal) = open {
-            // The holder chooses when to present the token, and must not overturn the owner's vote.
-            if self
-                .submissions
-                .latest_vote(state, &local, proposal.id)
-                .is_none()
-                && let Err(error) = self
-                    .submissions
-                    .vote(state, &local, proposal.id, Choice::Yes)
-            {
-                debug!(%applicant, %error, "not voting on the open admission");
+        let (change, _) = request.admission(&self.ledger, &self.submissions);
+        if let Some(proposal) = Consent::Exact.find_open(&self.ledger, &change) {
+            if self.invitations.includes_vote_for(&self.ledger, applicant) {
+                self.submissions.support(state, &local, proposal);
             }
             self.invitations.set_proposed(applicant);
         }
@@ -573,10 +565,19 @@ impl Engine {
         let waiting: Vec<JoinRequest> = self.invitations.waiting(now.wall).cloned().collect();
         for request in waiting {
             if state.is_voter(&local) {
+                let (change, reason) = request.admission(&self.ledger, &self.submissions);
+                let consent = if self
+                    .invitations
+                    .includes_vote_for(&self.ledger, request.applicant)
+                {
+                    Consent::Exact
+                } else {
+                    Consent::None
+                };
                 // If all proposal slots are taken, the request waits for the next free one.
                 if self
                     .submissions
-                    .propose(state, &local, request.change(), &request.reason, true)
+                    .propose(state, &local, change, &reason, consent)
                     .is_ok()
                 {
                     self.invitations.set_proposed(request.applicant);
@@ -640,12 +641,12 @@ impl Engine {
         for key in self.observer.due_removals(state, &local) {
             let change = Change::Remove {
                 key,
-                cutoff: state.rules().default_cutoff(now.wall),
+                cutoff: now.wall,
             };
             if self.submissions.used_slots(state, &local) < MAX_AUTOMATIC_PROPOSALS
                 && self
                     .submissions
-                    .propose(state, &local, change, ABSENCE_REASON, false)
+                    .propose(state, &local, change, ABSENCE_REASON, Consent::None)
                     .is_ok()
             {
                 self.observer.set_removal_proposed(&key);

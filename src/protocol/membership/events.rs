@@ -121,8 +121,6 @@ pub enum MembershipEvent {
         error: InvalidTransaction,
     },
     /// A learner has invited a bot, and asks the voters to propose its admission.
-    ///
-    /// To agree, pass [`JoinRequest::change`] to `Membership::propose`.
     JoinRequested(Box<JoinRequest>),
     /// This bot's own application for membership has reached a new state.
     JoinProgress(JoinState),

@@ -349,6 +349,17 @@ impl MembershipState {
         rest.validators > rest.max_faulty
     }
 
+    /// Returns `true` if `change` removes or demotes its subject.
+    fn is_sanction(&self, change: &Change) -> bool {
+        match change {
+            Change::Amend(_) => false,
+            Change::Remove { .. } => true,
+            Change::SetRole { key, role, .. } => {
+                self.status(key).is_some_and(|status| *role < status.role())
+            }
+        }
+    }
+
     /// Returns `true` if `change` would take effect if it passed in this state (M-7).
     pub(super) fn is_applicable(&self, change: &Change) -> bool {
         match change {
@@ -502,6 +513,7 @@ impl Execution {
         non_voters.retain(|key| self.state.members.contains_key(key));
         if self.state.is_viable_without(&non_voters, &self.state.rules) {
             for key in non_voters {
+                self.state.last_sanction = self.height;
                 // A block has no date, so these members keep all their entries.
                 self.remove(key, UnixMillis(u64::MAX), StatusCause::FailureToVote);
             }
@@ -526,6 +538,9 @@ impl Execution {
             return;
         }
         let cause = StatusCause::Decision(proposal.id.number);
+        if self.state.is_sanction(&proposal.change) {
+            self.state.last_sanction = self.height;
+        }
         match &proposal.change {
             Change::Amend(rules) => self.state.set_rules(*rules),
             Change::Remove { key, cutoff } => self.remove(*key, *cutoff, cause),
@@ -558,6 +573,7 @@ impl Execution {
         }
         self.void_where(ProposalOutcome::Cancelled, |_| true);
         self.state.proposals.clear();
+        self.state.last_sanction = self.height;
         let members: Vec<(BotId, MemberStatus)> = self
             .state
             .members()

@@ -280,7 +280,7 @@ pub enum InviteError {
     /// The invitation would expire immediately.
     #[error("the lifetime of an invitation must be at least 1 ms")]
     ZeroLifetime,
-    /// Too many invitations are open. Wait until one expires or its holder is admitted.
+    /// Too many invitations are open. Revoke one, or wait until one expires.
     #[error("limit of {MAX_OPEN_INVITATIONS} open invitations reached")]
     TooManyInvitations,
     /// The community has no room for another member with the requested role.

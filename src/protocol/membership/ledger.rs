@@ -5,11 +5,12 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use super::block::{BlockId, Checkpoint, CommittedBlock};
+use super::codec::fold_case;
 use super::consensus::Statement;
 use super::events::MembershipEvent;
 use super::genesis::Genesis;
 use super::governance::{self, InvalidBlock};
-use super::state::{Decision, MembershipState};
+use super::state::{Decision, MembershipState, ProposalOutcome};
 use crate::crypto::CryptoProvider;
 use crate::identity::BotId;
 use crate::macros::redacted_debug;
@@ -107,6 +108,20 @@ impl Ledger {
     /// Returns all closed proposals in order of their numbers.
     pub fn decisions(&self) -> impl DoubleEndedIterator<Item = &Decision> {
         self.decisions.values()
+    }
+
+    /// Returns a key other than `key` that has or had `name`, or is proposed to get it, regardless
+    /// of case (M-62). The empty name belongs to nobody.
+    pub(crate) fn other_holder(&self, name: &str, key: &BotId) -> Option<BotId> {
+        let passed = self
+            .decisions()
+            .filter(|decision| decision.outcome == ProposalOutcome::Passed)
+            .map(|decision| &decision.proposal);
+        let named = passed
+            .chain(self.state.proposals())
+            .filter_map(|proposal| proposal.change.naming());
+        let founders = self.genesis.draft().founders();
+        other_holder(founders.chain(named), name, key)
     }
 
     /// Returns the blocks above `height` in ascending order.
@@ -245,4 +260,15 @@ pub(super) fn is_certified(
             .signatures
             .verify(validators, quorum, &message, crypto)
     })
+}
+
+/// Returns the first of `holders` that is not `key` and has `name`, unless that is empty.
+pub(super) fn other_holder<'a>(
+    mut holders: impl Iterator<Item = (BotId, &'a str)>,
+    name: &str,
+    key: &BotId,
+) -> Option<BotId> {
+    let wanted = Some(fold_case(name)).filter(|name| !name.is_empty())?;
+    let (holder, _) = holders.find(|(holder, name)| holder != key && fold_case(name) == wanted)?;
+    Some(holder)
 }

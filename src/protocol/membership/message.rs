@@ -133,6 +133,8 @@ pub enum JoinStatus {
     Rejected,
     /// The applicant is a member.
     Member,
+    /// The inviter's owner has revoked the invitation.
+    Revoked,
 }
 
 /// A message of the membership protocol.
@@ -244,6 +246,7 @@ impl MembershipMessage {
                 (2, number @ 1..) => JoinStatus::Voting(number),
                 (3, 0) => JoinStatus::Rejected,
                 (4, 0) => JoinStatus::Member,
+                (5, 0) => JoinStatus::Revoked,
                 _ => return Err(CborError::OutOfRange),
             }),
             _ => return Err(CborError::OutOfRange),
@@ -309,6 +312,7 @@ impl MembershipMessage {
                     JoinStatus::Voting(number) => (2, number),
                     JoinStatus::Rejected => (3, 0),
                     JoinStatus::Member => (4, 0),
+                    JoinStatus::Revoked => (5, 0),
                 };
                 w.array(3).uint(JOIN_STATUS).uint(code).uint(number);
             }

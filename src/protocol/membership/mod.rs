@@ -55,11 +55,13 @@ use core::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 
+pub(crate) use admission::OpenInvitation;
 pub use admission::{JoinRequest, SignedJoinRequest};
 pub use applicant::JoinState;
 use applicant::{Applicant, Application, LedgerProgress};
 pub use block::{Block, BlockBody, BlockId, Certificate, Checkpoint, CommittedBlock};
 pub use bootstrap::Bootstrap;
+pub(crate) use codec::fold_case;
 pub use codec::{MAX_NAME_LEN, MAX_REASON_LEN, Signature};
 use engine::{Engine, LocalKey, Reconciliation};
 pub use events::{MembershipAction, MembershipError, MembershipEvent, StatusCause};
@@ -401,11 +403,11 @@ impl Membership {
                 reason,
                 token,
             } => {
-                if peer.gossip.is_some() || core::mem::replace(&mut peer.has_applied, true) {
+                let token = token.hash();
+                if peer.gossip.is_some() || peer.token.replace(token).is_some() {
                     return Err(MembershipViolation::Unexpected);
                 }
                 let applicant = peer.id;
-                let token = token.hash();
                 let engine = self
                     .engine
                     .as_mut()
@@ -596,7 +598,7 @@ impl Membership {
         Some(as_applicant.max(as_member.unwrap_or(SlotPriority::Unknown)))
     }
 
-    /// Returns the token hashes of this bot's invitations that are neither used nor expired.
+    /// Returns the token hashes of this bot's invitations that can be redeemed.
     pub(crate) fn unused_invitations(&self, wall: UnixMillis) -> impl Iterator<Item = TokenHash> {
         let engine = self.engine.iter();
         engine.flat_map(move |engine| engine.invitations.redeemable(wall))
@@ -744,10 +746,14 @@ impl Membership {
     fn update_peers(&mut self, wall: UnixMillis) {
         for (&link, peer) in &mut self.peers {
             if let Some(engine) = &self.engine {
-                let join_status = peer.has_applied.then(|| {
-                    engine
-                        .invitations
-                        .status(wall, engine.state(), &engine.submissions, peer.id)
+                let join_status = peer.token.map(|token| {
+                    let invitations = &engine.invitations;
+                    match invitations.status(wall, engine.state(), &engine.submissions, peer.id) {
+                        JoinStatus::InvalidInvitation if invitations.is_revoked(&token) => {
+                            JoinStatus::Revoked
+                        }
+                        status => status,
+                    }
                 });
                 if join_status != peer.join_status.map(|(status, _)| status) {
                     peer.join_status = join_status.map(|status| (status, true));

@@ -8,7 +8,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::Membership;
-use super::admission::{self, JoinRequest};
+use super::admission::{self, JoinRequest, OpenInvitation};
 use super::applicant::{Applicant, JoinState};
 use super::block::Checkpoint;
 use super::consensus::timeout_factor;
@@ -17,12 +17,12 @@ use super::events::{MembershipError, MembershipEvent};
 use super::evidence::Evidence;
 use super::governance::InvalidTransaction;
 use super::health::{Health, NextStep};
-use super::invitation::{Invitation, InvitationOptions, InviteError, Token};
+use super::invitation::{Invitation, InvitationOptions, InviteError, Token, TokenHash};
 use super::ledger::Ledger;
 use super::recovery::{self, CheckpointPreview, StagedLedger};
 use super::rules::{MAX_MEMBERS, MAX_VOTERS};
 use super::state::{MemberStatus, MembershipState};
-use super::submissions::{SubmissionId, Submissions};
+use super::submissions::{Consent, SubmissionId, Submissions};
 use super::sync::{FETCH_TIMEOUT, Fetch};
 use super::transaction::{Change, Choice, Departure, MemberRole, Operation, ProposalId};
 use crate::identity::BotId;
@@ -49,8 +49,25 @@ impl Membership {
             if state.is_voter(local) && is_redundant(state, &change) {
                 return Err(MembershipError::NoChange);
             }
-            submissions.propose(state, local, change, reason, true)
+            let consent = consent_to(now, &change);
+            submissions.propose(state, local, change, reason, consent)
         })
+    }
+
+    /// Returns the open proposal on which the command to propose `change` is a yes vote (M-63).
+    pub(crate) fn find_same(&self, now: Now, change: &Change) -> Option<ProposalId> {
+        consent_to(now, change).find_open(self.ledger()?, change)
+    }
+
+    /// Returns the name and the reason with which a voter proposes the bot `applicant` by default,
+    /// or `None` if no learner has forwarded a request of it (M-53, M-62).
+    pub(crate) fn requested(&self, wall: UnixMillis, applicant: BotId) -> Option<(String, String)> {
+        let engine = self.engine.as_ref()?;
+        let mut requests = self.join_requests(wall);
+        let request = requests.find(|request| request.applicant == applicant)?;
+        let (change, reason) = request.admission(&engine.ledger, &engine.submissions);
+        let (_, name) = change.naming()?;
+        Some((name.into(), reason))
     }
 
     /// Submits a vote (M-49).
@@ -180,6 +197,22 @@ impl Membership {
         engine.is_dirty = true;
         self.run(now);
         Ok(invitation)
+    }
+
+    /// Returns this bot's invitations that can still lead to an admission.
+    pub(crate) fn invitations(&self, wall: UnixMillis) -> impl Iterator<Item = OpenInvitation<'_>> {
+        self.engine.iter().flat_map(move |engine| {
+            let invitations = &engine.invitations;
+            invitations.open(wall, &engine.ledger, &engine.submissions, self.key.id)
+        })
+    }
+
+    /// Revokes an invitation (M-61). Does nothing unless it could be redeemed.
+    pub(crate) fn revoke(&mut self, now: Now, token: &TokenHash) {
+        if let Some(engine) = &mut self.engine {
+            engine.is_dirty |= engine.invitations.revoke(now.wall, token);
+            self.run(now);
+        }
     }
 
     /// Prepares a recovery that makes `voters` the only voters, after the block at `height` or
@@ -387,6 +420,15 @@ impl Membership {
     }
 }
 
+/// Returns what an owner agrees to who proposes `change` at `now`.
+fn consent_to(now: Now, change: &Change) -> Consent {
+    if change.cutoff() == Some(now.wall) {
+        Consent::AnyDefaultCutoff
+    } else {
+        Consent::Exact
+    }
+}
+
 /// Returns `true` if `change` would leave `state` as it is, which suggests that the owner mistyped.
 fn is_redundant(state: &MembershipState, change: &Change) -> bool {
     match change {
@@ -399,9 +441,7 @@ fn is_redundant(state: &MembershipState, change: &Change) -> bool {
                     .is_none_or(|former| former.cutoff == *cutoff)
         }
         Change::SetRole { key, role, name } => state.member(key).is_some_and(|member| {
-            let has_role =
-                (member.status == MemberStatus::Learner) == (*role == MemberRole::Learner);
-            has_role && (name.is_empty() || *name == member.name)
+            member.status.role() == *role && (name.is_empty() || *name == member.name)
         }),
     }
 }

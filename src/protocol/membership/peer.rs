@@ -4,6 +4,7 @@ use alloc::collections::VecDeque;
 
 use super::block::Checkpoint;
 use super::gossip::GossipLink;
+use super::invitation::TokenHash;
 use super::message::{JoinStatus, MembershipMessage};
 use super::sync::SyncLink;
 use crate::identity::BotId;
@@ -39,8 +40,8 @@ pub(super) struct Peer {
     pub(super) visible_status: Option<PeerStatus>,
     /// `true` if the peer must be asked to repeat its offers.
     pub(super) needs_resend: bool,
-    /// `true` if the peer has sent a JOIN message on this link.
-    pub(super) has_applied: bool,
+    /// The token in the peer's JOIN message, if it has sent one on this link.
+    pub(super) token: Option<TokenHash>,
     /// The state of the peer's application, and whether it has yet to be sent.
     pub(super) join_status: Option<(JoinStatus, bool)>,
     /// This bot's JOIN message and block request that wait for room on the link.
@@ -61,7 +62,7 @@ impl Peer {
             sent_status: None,
             visible_status: None,
             needs_resend: false,
-            has_applied: false,
+            token: None,
             join_status: None,
             requests: VecDeque::new(),
             is_notified: false,
@@ -89,7 +90,7 @@ impl Peer {
         let is_in_sync = self
             .visible_status
             .is_some_and(|visible| self.round_at(visible.tip).is_some());
-        self.gossip.is_none() && !self.has_applied && is_in_sync
+        self.gossip.is_none() && self.token.is_none() && is_in_sync
     }
 
     pub(super) fn has_message(&self) -> bool {

@@ -3,7 +3,6 @@
 use core::ops::RangeInclusive;
 use core::time::Duration;
 
-use crate::time::UnixMillis;
 use crate::wire::{enum_codec, struct_codec};
 
 /// Maximum number of voters in a community, including those who have yet to take up their vote.
@@ -116,14 +115,6 @@ impl Default for Rules {
 }
 
 impl Rules {
-    /// Returns the cutoff for a removal that is proposed at `now` and should void nothing: the end
-    /// of its voting period. The member may keep writing until the proposal passes.
-    #[must_use]
-    pub fn default_cutoff(&self, now: UnixMillis) -> UnixMillis {
-        let period_ms = u64::try_from(self.voting_period.as_millis()).unwrap_or(u64::MAX);
-        UnixMillis(now.0.saturating_add(period_ms))
-    }
-
     /// Returns the rules of variant a of the source document: after seven days, a majority of the
     /// votes cast decides, and the voters that did not vote are removed.
     ///

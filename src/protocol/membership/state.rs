@@ -9,7 +9,7 @@ use alloc::sync::Arc;
 use super::block::{BlockId, Checkpoint};
 use super::genesis::Genesis;
 use super::rules::{Rules, Thresholds};
-use super::transaction::{Change, Choice, ProposalId, ValidatorIndex};
+use super::transaction::{Change, Choice, MemberRole, ProposalId, ValidatorIndex};
 use crate::identity::BotId;
 use crate::time::UnixMillis;
 
@@ -36,6 +36,15 @@ impl MemberStatus {
     #[must_use]
     pub const fn is_voter(self) -> bool {
         matches!(self, Self::Validator | Self::Suspended)
+    }
+
+    /// Returns the role that a member with this status was given.
+    #[must_use]
+    pub const fn role(self) -> MemberRole {
+        match self {
+            Self::Learner => MemberRole::Learner,
+            Self::Candidate | Self::Validator | Self::Suspended => MemberRole::Voter,
+        }
     }
 
     /// Returns the name of the status in lower case, such as `validator`.
@@ -190,6 +199,9 @@ pub struct MembershipState {
     pub(super) proposals: BTreeMap<u64, Proposal>,
     pub(super) last_proposal_number: u64,
     pub(super) last_stamp: u64,
+    /// The height of the latest block that removed or demoted a member against its will, or 0. It
+    /// has no bearing on the validity of blocks (M-61).
+    pub(super) last_sanction: u64,
     /// The validators in key order, derived from `members`.
     pub(super) validators: Arc<[BotId]>,
     /// The number of voters, derived from `members`.
@@ -220,6 +232,7 @@ impl MembershipState {
             proposals: BTreeMap::new(),
             last_proposal_number: 0,
             last_stamp: 0,
+            last_sanction: 0,
             validators: draft.founders().map(|(key, _)| key).collect(),
             voter_count: draft.founders().len(),
         }
@@ -280,6 +293,12 @@ impl MembershipState {
         self.former_members
             .iter()
             .map(|(key, former)| (*key, *former))
+    }
+
+    /// Returns the record of the bot with this key if it was a member and no longer is.
+    #[must_use]
+    pub fn former_member(&self, key: &BotId) -> Option<FormerMember> {
+        self.former_members.get(key).copied()
     }
 
     /// Returns `true` if the bot with this key may propose and vote.

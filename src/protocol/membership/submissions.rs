@@ -4,14 +4,68 @@
 //! until the ledger contains it or it has become invalid.
 
 use alloc::vec::Vec;
+use core::time::Duration;
 
+use super::admission::after;
 use super::block::Block;
 use super::events::{MembershipError, MembershipEvent};
 use super::governance::{InvalidTransaction, MAX_PROPOSALS_PER_AUTHOR};
+use super::ledger::Ledger;
 use super::state::MembershipState;
 use super::transaction::{Change, Choice, Operation, ProposalId, Transaction};
 use crate::identity::BotId;
-use crate::wire::struct_codec;
+use crate::macros::debug;
+use crate::wire::{enum_codec, struct_codec};
+
+/// How far the clocks of two owners' bots may differ when their default cutoffs are compared.
+const MAX_CLOCK_DIFFERENCE: Duration = Duration::from_secs(10 * 60);
+
+/// What the owner has agreed to by the command that causes a proposal (M-49).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Consent {
+    /// Nothing, so this bot does not vote.
+    None,
+    /// The change.
+    Exact,
+    /// The change, whose cutoff is the time of the command, or the same with another owner's
+    /// default cutoff.
+    AnyDefaultCutoff,
+}
+
+enum_codec!(Consent { 0 => None, 1 => Exact, 2 => AnyDefaultCutoff });
+
+impl Consent {
+    /// Returns the oldest open proposal that asks for the same as `wanted` (M-63).
+    pub(super) fn find_open(self, ledger: &Ledger, wanted: &Change) -> Option<ProposalId> {
+        let mut open = ledger.state().proposals();
+        let found = open.find(|proposal| self.covers(ledger, wanted, &proposal.change))?;
+        Some(found.id)
+    }
+
+    fn covers(self, ledger: &Ledger, wanted: &Change, open: &Change) -> bool {
+        let state = ledger.state();
+        if self == Self::None || wanted.subject() != open.subject() {
+            return false;
+        }
+        match (wanted, open) {
+            _ if wanted == open => true,
+            // An admission is about a key. Only a name that is taken needs the owner's attention.
+            (Change::SetRole { role: wanted, .. }, Change::SetRole { key, role, name }) => {
+                wanted == role
+                    && state.member(key).is_none()
+                    && ledger.other_holder(name, key).is_none()
+            }
+            // The default cutoff of an open proposal is about one voting period old at most.
+            (Change::Remove { cutoff: own, .. }, Change::Remove { cutoff, .. }) => {
+                let max_age = state.rules().voting_period + MAX_CLOCK_DIFFERENCE;
+                self == Self::AnyDefaultCutoff
+                    && *own <= after(*cutoff, max_age)
+                    && *cutoff <= after(*own, MAX_CLOCK_DIFFERENCE)
+            }
+            _ => false,
+        }
+    }
+}
 
 /// Identifies a proposal, vote, withdrawal or departure that this bot has submitted.
 ///
@@ -29,14 +83,14 @@ struct Submission {
     id: SubmissionId,
     /// The operation, with a stamp of 0. The current stamp is filled in whenever it is signed.
     operation: Operation,
-    /// `true` for a proposal that the owner made, and on which this bot therefore votes yes.
-    is_endorsed: bool,
+    /// For a proposal, what this bot votes yes on once it has been committed.
+    consent: Consent,
 }
 
 struct_codec!(Submission {
     id,
     operation,
-    is_endorsed
+    consent
 });
 
 /// The pending submissions of this bot, oldest first.
@@ -58,14 +112,14 @@ impl Submissions {
         self.pending.len()
     }
 
-    /// Submits a proposal. If `is_endorsed`, a yes vote follows once it has been committed.
+    /// Submits a proposal. With `consent`, a yes vote follows once it has been committed.
     pub(super) fn propose(
         &mut self,
         state: &MembershipState,
         local: &BotId,
         change: Change,
         reason: &str,
-        is_endorsed: bool,
+        consent: Consent,
     ) -> Result<SubmissionId, MembershipError> {
         let operation = Operation::Propose {
             stamp: 0,
@@ -82,7 +136,7 @@ impl Submissions {
         if !state.is_applicable(&change) {
             return Err(MembershipError::Inapplicable);
         }
-        Ok(self.push(operation, is_endorsed))
+        Ok(self.push(operation, consent))
     }
 
     /// Submits a vote, with a revision above those of the recorded and the pending ones.
@@ -107,6 +161,15 @@ impl Submissions {
                 revision,
             },
         )
+    }
+
+    /// Submits a yes that follows from an earlier command, unless the owner has voted on `proposal`.
+    pub(super) fn support(&mut self, state: &MembershipState, local: &BotId, proposal: ProposalId) {
+        if self.latest_vote(state, local, proposal).is_none()
+            && let Err(error) = self.vote(state, local, proposal, Choice::Yes)
+        {
+            debug!(number = proposal.number, %error, "not voting on the proposal");
+        }
     }
 
     /// Returns the revision and choice of this bot's latest vote on `proposal`, pending or
@@ -158,16 +221,16 @@ impl Submissions {
         if is_duplicate {
             return Err(MembershipError::AlreadySubmitted);
         }
-        Ok(self.push(operation, false))
+        Ok(self.push(operation, Consent::None))
     }
 
-    fn push(&mut self, operation: Operation, is_endorsed: bool) -> SubmissionId {
+    fn push(&mut self, operation: Operation, consent: Consent) -> SubmissionId {
         self.last_id += 1;
         let id = self.last_id();
         self.pending.push(Submission {
             id,
             operation,
-            is_endorsed,
+            consent,
         });
         id
     }
@@ -216,14 +279,15 @@ impl Submissions {
     }
 
     /// Completes the submissions that `block` committed or invalidated, and returns their results.
-    /// `events` and `state` are the result of executing the block.
+    /// `events` and `ledger` are the result of executing the block.
     pub(super) fn handle_block(
         &mut self,
         block: &Block,
         events: &[MembershipEvent],
-        state: &MembershipState,
+        ledger: &Ledger,
         local: &BotId,
     ) -> Vec<MembershipEvent> {
+        let state = ledger.state();
         let mut opened = events.iter().filter_map(|event| match event {
             MembershipEvent::Proposed(proposal) if proposal.author == *local => Some(proposal.id),
             _ => None,
@@ -255,15 +319,14 @@ impl Submissions {
                 submission: submission.id,
                 proposal,
             });
-            if let (true, Some(proposal)) = (submission.is_endorsed, proposal) {
-                self.push(
-                    Operation::Vote {
-                        proposal,
-                        choice: Choice::Yes,
-                        revision: 1,
-                    },
-                    false,
-                );
+            if let (Operation::Propose { change, .. }, Some(own)) = (&operation, proposal)
+                && submission.consent != Consent::None
+            {
+                self.support(state, local, own);
+                // M-63: other owners may have proposed the same at the same time.
+                if let Some(oldest) = submission.consent.find_open(ledger, change) {
+                    self.support(state, local, oldest);
+                }
             }
         }
         self.pending.retain(|submission| {

@@ -92,8 +92,8 @@ impl TryFrom<String> for ProposalId {
 #[error("a proposal id must be a number, a colon and 64 hexadecimal digits")]
 pub struct ParseProposalIdError;
 
-/// The role that a decision gives to a member.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+/// The role that a decision gives to a member. Each role includes the rights of the lesser ones.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[cfg_attr(feature = "serde", serde(rename_all = "snake_case"))]
 #[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
@@ -105,6 +105,17 @@ pub enum MemberRole {
 }
 
 enum_codec!(MemberRole { 0 => Learner, 1 => Voter });
+
+impl MemberRole {
+    /// Returns the name of the role in lower case, such as `learner`.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Learner => "learner",
+            Self::Voter => "voter",
+        }
+    }
+}
 
 /// A change to a community that a proposal puts to the vote.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -126,8 +137,8 @@ pub enum Change {
         key: BotId,
         /// The member's entries in the shared data that are dated after this time become void.
         ///
-        /// Pass the current time for an ordinary removal. Authors date their own entries, so only
-        /// `UnixMillis(0)` reliably undoes everything that a stolen key wrote.
+        /// An ordinary removal has the time of its proposal. Authors date their own entries, so
+        /// only `UnixMillis(0)` reliably undoes everything that a stolen key wrote.
         cutoff: UnixMillis,
     },
     /// Replaces the community's rules.
@@ -141,6 +152,23 @@ enum_codec!(Change {
 });
 
 impl Change {
+    /// Returns the time after which the subject's entries become void, if this change sets one.
+    #[must_use]
+    pub const fn cutoff(&self) -> Option<UnixMillis> {
+        match self {
+            Self::Remove { cutoff, .. } => Some(*cutoff),
+            Self::SetRole { .. } | Self::Amend(_) => None,
+        }
+    }
+
+    /// Returns the subject and the name that this change gives it, which may be empty.
+    pub(crate) fn naming(&self) -> Option<(BotId, &str)> {
+        match self {
+            Self::SetRole { key, name, .. } => Some((*key, name)),
+            _ => None,
+        }
+    }
+
     /// Returns the key of the bot that this change is about, or `None` for an amendment.
     #[must_use]
     pub const fn subject(&self) -> Option<BotId> {

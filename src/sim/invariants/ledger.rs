@@ -8,7 +8,9 @@ use alloc::vec::Vec;
 
 use super::posts::PostModel;
 use super::{Invariant, Subjects, Verdict};
-use crate::api::{self, Checkpoint, Choice, ProposalOutcome, Request};
+use crate::api::{
+    self, Checkpoint, Choice, ProposalOutcome, ProposalSubject, ProposedChange, Request,
+};
 use crate::identity::{BotId, CommunityId};
 use crate::node::Event;
 use crate::protocol::link::LinkKind;
@@ -30,6 +32,8 @@ pub(super) struct LedgerModel {
     excused: BTreeSet<(usize, u64)>,
     /// The bot and the proposal number of each request to vote yes.
     yes_votes: BTreeSet<(usize, u64)>,
+    /// The bot and the change of each request to propose, which can be a yes vote too (M-63).
+    proposed: Vec<(usize, ProposedChange)>,
     /// When each bot executed the removal of each key. A crash can lose that block, so this covers
     /// only the bot's current run.
     removals: BTreeMap<(usize, BotId), Instant>,
@@ -59,6 +63,9 @@ impl LedgerModel {
                 let number = vote.proposal.trim_start_matches('#').split(':').next();
                 let number = number.and_then(|number| number.parse().ok());
                 self.yes_votes.extend(number.map(|number| (bot, number)));
+            }
+            SimObservation::Request(_, Request::Propose(propose)) => {
+                self.proposed.push((bot, propose.change.clone()));
             }
             SimObservation::Request(_, Request::ConfirmCheckpoint(_)) => {
                 self.recovered.insert(subjects.bots[bot].community);
@@ -175,7 +182,12 @@ impl LedgerModel {
             .iter()
             .filter(|voter| voter.id != proposal.author.id);
         let mut voters = voters.filter_map(|voter| subjects.honest(net, &voter.id));
-        match voters.find(|voter| !self.yes_votes.contains(&(*voter, number))) {
+        let has_agreed = |voter: usize| {
+            let mut proposed = self.proposed.iter().filter(|(bot, _)| *bot == voter);
+            self.yes_votes.contains(&(voter, number))
+                || proposed.any(|(_, change)| asks_for(change, &proposal.change))
+        };
+        match voters.find(|voter| !has_agreed(*voter)) {
             None => Ok(()),
             Some(voter) => {
                 let voter = subjects.name(voter);
@@ -183,6 +195,38 @@ impl LedgerModel {
                 Invariant::MembershipIsVoted.violated(bot, message)
             }
         }
+    }
+}
+
+/// Returns `true` if an owner who proposes `change` asks for `subject`, apart from the cutoff.
+fn asks_for(change: &ProposedChange, subject: &ProposalSubject) -> bool {
+    let denotes = |text: &str, bot: &api::NamedBot| {
+        text.eq_ignore_ascii_case(&bot.name) || bot.id.to_string().starts_with(text)
+    };
+    match (change, subject) {
+        (
+            ProposedChange::Admit {
+                bot: key,
+                role: wanted,
+                ..
+            },
+            ProposalSubject::SetRole { bot, role, .. },
+        ) => *key == bot.id && wanted == role,
+        (
+            ProposedChange::SetRole {
+                member,
+                role: wanted,
+                ..
+            },
+            ProposalSubject::SetRole { bot, role, .. },
+        ) => denotes(member, bot) && wanted == role,
+        (ProposedChange::Remove { member, .. }, ProposalSubject::Remove { bot, .. }) => {
+            denotes(member, bot)
+        }
+        (ProposedChange::Amend { rules: wanted }, ProposalSubject::Amend { rules }) => {
+            wanted == rules
+        }
+        _ => false,
     }
 }
 

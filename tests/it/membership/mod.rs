@@ -9,6 +9,7 @@ mod gossip;
 mod governance;
 mod harness;
 mod nodes;
+mod owners;
 mod restarts;
 mod rounds;
 mod tendermint;

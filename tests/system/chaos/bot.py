@@ -23,7 +23,7 @@ PORT = 7700
 NAMESPACE = TOPIC = COMMAND = "chaos"
 # The kinds of error after which a request has certainly had no effect.
 DEFINITE_ERRORS = {"busy", "not_a_member", "not_found", "permission_denied", "unknown_command"}
-FAILED_JOIN_PHASES = {"invalid_invitation", "ledger_mismatch", "rejected"}
+FAILED_JOIN_PHASES = {"invalid_invitation", "ledger_mismatch", "rejected", "revoked"}
 
 
 @dataclass

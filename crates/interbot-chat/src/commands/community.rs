@@ -27,6 +27,8 @@ pub(crate) enum CommunityCommand {
     Proposals,
     Rules,
     Invite(InvitedRole),
+    Invitations,
+    Revoke(String),
     Vote(String, Choice),
     /// The words after `propose`. Their meaning depends on the state of the ledger.
     Propose(String),
@@ -92,6 +94,11 @@ impl CommunityCommand {
                     "Send this invitation privately to the other bot's owner. It works once.{parts}{warning}\n{invitation}"
                 );
                 return Ok(Reply::styled(ReplyStyle::Secret, text));
+            }
+            Self::Invitations => invitations(bot).await?,
+            Self::Revoke(id) => {
+                bot.revoke_invitation(id).await?;
+                "The invitation is revoked.".into()
             }
             // The receipt repeats what was voted on (M-50).
             Self::Vote(proposal, choice) => bot.vote(proposal, choice).await?.message,
@@ -190,6 +197,21 @@ fn member(member: api::Member, now: UnixMillis) -> String {
             name: member.name
         })
     )
+}
+
+async fn invitations(bot: &Bot) -> Result<String, Error> {
+    let invitations = bot.invitations().await?;
+    if invitations.is_empty() {
+        return Ok("This bot has no open invitations.".into());
+    }
+    let described = invitations.iter().map(|invitation| {
+        let state = match &invitation.applicant {
+            Some(applicant) => format!("used by {}", describe::bot(applicant)),
+            None => "unused".into(),
+        };
+        format!("{}: {}, {state}", invitation.id, invitation.role.name())
+    });
+    Ok(text::list(described, MAX_LISTED_MEMBERS, "; "))
 }
 
 async fn proposals(bot: &Bot) -> Result<String, Error> {
@@ -292,9 +314,9 @@ async fn propose(bot: &Bot, words: &str) -> Result<String, Error> {
 fn cutoff(text: &str, now: UnixMillis) -> Result<UnixMillis, Error> {
     let seconds = match text {
         "all" => u64::MAX,
-        "now" => 0,
+        "none" => return Ok(UnixMillis(u64::MAX)),
         _ => parse_duration(text)
-            .ok_or_else(|| invalid("cutoff must be now, all or a duration such as 3d"))?
+            .ok_or_else(|| invalid("cutoff must be all, none or a duration such as 3d"))?
             .as_secs(),
     };
     Ok(UnixMillis(

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use interbot::UnixMillis;
 use interbot::api::{
-    Choice, Error, JoinProgress, JoinRequest, MemberRole, MemberStatus, NamedBot, Proposal,
-    ProposalOutcome, RecoveryPreview,
+    Choice, Error, JoinProgress, JoinRequest, MemberStatus, NamedBot, Proposal, ProposalOutcome,
+    RecoveryPreview,
 };
 
 use crate::bans::Ban;
@@ -126,8 +126,13 @@ pub(crate) fn proposal(proposal: &Proposal, status: Option<MemberStatus>) -> Str
     } else {
         format!("So far {tally}, {remaining} left")
     };
+    let warnings: String = proposal
+        .warnings
+        .iter()
+        .flat_map(|warning| [" ", warning])
+        .collect();
     format!(
-        "Proposal {number}: {summary}. {} {progress}.{advice}",
+        "Proposal {number}: {summary}. {}{warnings} {progress}.{advice}",
         origin(proposal)
     )
 }
@@ -171,11 +176,7 @@ pub(crate) fn votes(proposal: &Proposal) -> String {
 }
 
 pub(crate) fn join_request(request: &JoinRequest) -> String {
-    let role = if request.role == MemberRole::Voter {
-        "voter"
-    } else {
-        "learner"
-    };
+    let role = request.role.name();
     format!(
         "{} has invited {} as a {role}{}. To put that to the vote, send `propose admit {}`.",
         bot(&request.sponsor),

@@ -165,6 +165,8 @@ pub(super) fn arguments(spec: &Spec, text: &str) -> Result<Command, Error> {
         ("invite", [] | ["voter"]) => community(CommunityCommand::Invite(InvitedRole::Voter)),
         ("invite", ["learner"]) => community(CommunityCommand::Invite(InvitedRole::Learner)),
         ("invite", ["rejoin"]) => community(CommunityCommand::Invite(InvitedRole::Rejoin)),
+        ("invitations", []) => community(CommunityCommand::Invitations),
+        ("revoke", [id]) => community(CommunityCommand::Revoke((*id).into())),
         ("vote", [number, choice]) => match choice.to_ascii_lowercase().as_str() {
             "yes" => community(CommunityCommand::Vote((*number).into(), Choice::Yes)),
             "no" => community(CommunityCommand::Vote((*number).into(), Choice::No)),

@@ -201,6 +201,16 @@ export class Bot {
     return (await this.api.invite({ role })).invitation;
   }
 
+  /** Resolves to this bot's invitations that are unused, or whose holders wait for a decision. */
+  invitations(): Promise<types.OpenInvitation[]> {
+    return this.api.invitations();
+  }
+
+  /** Revokes the unused invitation that has this id or text. */
+  async revokeInvitation(invitation: string): Promise<void> {
+    await this.api.revokeInvitation({ invitation });
+  }
+
   /** Resolves to the open proposals. */
   proposals(): Promise<types.Proposal[]> {
     return this.api.proposals();

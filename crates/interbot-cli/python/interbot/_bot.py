@@ -300,6 +300,14 @@ class Bot:
         """Returns an invitation with which one bot can apply within 7 days. Keep it secret."""
         return (await self.api.invite(role=role)).invitation
 
+    async def invitations(self) -> list[types.OpenInvitation]:
+        """Returns this bot's invitations that are unused, or whose holders wait for a decision."""
+        return await self.api.invitations()
+
+    async def revoke_invitation(self, invitation: str) -> None:
+        """Revokes the unused invitation that has this id or text."""
+        await self.api.revoke_invitation(invitation=invitation)
+
     async def proposals(self) -> list[types.Proposal]:
         """Returns the open proposals."""
         return await self.api.proposals()

@@ -137,6 +137,8 @@ class Bot(Wrapper):
     status = blocking(_bot.Bot.status)
     members = blocking(_bot.Bot.members)
     invite = blocking(_bot.Bot.invite)
+    invitations = blocking(_bot.Bot.invitations)
+    revoke_invitation = blocking(_bot.Bot.revoke_invitation)
     proposals = blocking(_bot.Bot.proposals)
     propose = blocking(_bot.Bot.propose)
     vote = blocking(_bot.Bot.vote)

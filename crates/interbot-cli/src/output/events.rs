@@ -158,8 +158,13 @@ fn describe_open(proposal: &Proposal) -> String {
     } else {
         format!(" ({reason:?})")
     };
+    let warnings: String = proposal
+        .warnings
+        .iter()
+        .flat_map(|warning| [" ", warning])
+        .collect();
     format!(
-        "Proposal {number} by {}: {summary}{reason}.",
+        "Proposal {number} by {}: {summary}{reason}.{warnings}",
         label(&proposal.author)
     )
 }

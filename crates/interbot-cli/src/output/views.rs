@@ -3,8 +3,8 @@
 use indicatif::DecimalBytes;
 use interbot::api::{
     CounterEntry, Entry, Health, JoinRequest, LinkState, Member, MemberStatus, MergeKind,
-    NamespaceInfo, Peer, Presence, Proposal, ProposalOutcome, ProposalSubject, Revision, Status,
-    SyncPhase,
+    NamespaceInfo, OpenInvitation, Peer, Presence, Proposal, ProposalOutcome, ProposalSubject,
+    Revision, Status, SyncPhase,
 };
 use interbot::{BotId, UnixMillis};
 
@@ -220,6 +220,8 @@ pub(crate) fn proposal(proposal: &Proposal) -> Table {
     {
         rows.push(("Subject", bot.id.to_string().into()));
     }
+    let warnings = proposal.warnings.iter();
+    rows.extend(warnings.map(|warning| ("Warning", Tone::Warning.cell(warning))));
     rows.extend([
         ("Author", label(&proposal.author).into()),
         ("Reason", or_dash(&proposal.reason)),
@@ -237,6 +239,29 @@ pub(crate) fn proposal(proposal: &Proposal) -> Table {
         ("Height", proposal.height.to_string().into()),
     ]);
     Table::properties(rows)
+}
+
+pub(crate) fn invitations(invitations: &[OpenInvitation]) -> Table {
+    let row = |invitation: &OpenInvitation| {
+        vec![
+            invitation.id.as_str().into(),
+            token(&invitation.role).into(),
+            time(invitation.expires_at).into(),
+            if invitation.includes_vote {
+                "yes"
+            } else {
+                "not included"
+            }
+            .into(),
+            or_dash(&invitation.applicant.as_ref().map(label).unwrap_or_default()),
+        ]
+    };
+    let header = &["Id", "Role", "Expires", "Your vote", "Used by"];
+    Table::new(
+        header,
+        "This bot has no open invitations.",
+        invitations.iter().map(row),
+    )
 }
 
 pub(crate) fn join_requests(requests: &[JoinRequest]) -> Table {

@@ -219,7 +219,10 @@ async fn application_failure(bot: &Bot) -> Option<Error> {
     let has_failed = |progress: &JoinProgress| {
         matches!(
             progress.phase,
-            JoinPhase::InvalidInvitation | JoinPhase::Rejected | JoinPhase::LedgerMismatch
+            JoinPhase::InvalidInvitation
+                | JoinPhase::Revoked
+                | JoinPhase::Rejected
+                | JoinPhase::LedgerMismatch
         )
     };
     let mut events = bot.events();

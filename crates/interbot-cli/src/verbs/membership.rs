@@ -1,5 +1,6 @@
 //! Subcommands for members, invitations and voting.
 
+use std::io::{self, IsTerminal};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -46,6 +47,13 @@ pub(crate) enum MembershipVerb {
         #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
         lifetime: Option<Duration>,
     },
+    /// List this bot's open invitations
+    Invitations,
+    /// Revoke an unused invitation
+    Revoke {
+        /// The invitation's id, or its whole text
+        invitation: String,
+    },
     /// List the applicants that learners have invited
     Requests,
     /// List the open proposals
@@ -55,6 +63,8 @@ pub(crate) enum MembershipVerb {
         all: bool,
     },
     /// Put a change to the vote, and vote yes on it
+    ///
+    /// If the same change is already open, this is a yes vote on that proposal.
     Propose {
         #[command(subcommand)]
         change: Change,
@@ -68,6 +78,9 @@ pub(crate) enum MembershipVerb {
             value_name = "TEXT"
         )]
         reason: String,
+        /// Do not ask for confirmation after a warning
+        #[arg(short, long, global = true)]
+        yes: bool,
     },
     /// Vote on a proposal
     Vote {
@@ -76,6 +89,9 @@ pub(crate) enum MembershipVerb {
         /// The vote, which can be changed twice
         #[arg(value_enum, ignore_case = true)]
         choice: YesNo,
+        /// Do not ask for confirmation after a warning
+        #[arg(short, long)]
+        yes: bool,
     },
     /// Withdraw one of this bot's proposals
     Withdraw {
@@ -143,8 +159,8 @@ pub(crate) enum Change {
     Remove {
         /// The member's name, id, or the start of its id
         member: String,
-        /// Void the data that it has written: `all`, since `now`, or in the last DURATION, such as
-        /// 3d [default: its data is kept]
+        /// Void the data that it has written: `all`, `none`, or that of the last DURATION, such as
+        /// 3d [default: what it writes from now on]
         #[arg(long, value_parser = parse_cutoff)]
         cutoff: Option<UnixMillis>,
     },
@@ -196,6 +212,20 @@ impl MembershipVerb {
                     .await
             }
             Self::Invite { role, lifetime } => invite(session, role, lifetime).await,
+            Self::Invitations => {
+                session
+                    .show(api::ListInvitations {}, |list| {
+                        views::invitations(list).to_string()
+                    })
+                    .await
+            }
+            Self::Revoke { invitation } => {
+                session
+                    .show(api::RevokeInvitation { invitation }, |()| {
+                        "The invitation is revoked.".into()
+                    })
+                    .await
+            }
             Self::Requests => {
                 session
                     .show(api::ListJoinRequests {}, |list| {
@@ -207,25 +237,53 @@ impl MembershipVerb {
                 let request = api::ListProposals {
                     include_closed: all,
                 };
+                let list = session.request(request).await?;
                 session
-                    .show(request, |list| views::proposals(list).to_string())
-                    .await
+                    .output
+                    .print(&list, || views::proposals(&list).to_string())?;
+                for proposal in &list {
+                    for warning in &proposal.warnings {
+                        let number = proposal.number;
+                        session
+                            .output
+                            .warning(&format!("proposal {number}: {warning}"));
+                    }
+                }
+                Ok(())
             }
-            Self::Propose { change, reason } => {
-                submit(
-                    session,
-                    api::Propose {
-                        change: change.resolve(session).await?,
-                        reason,
-                    },
-                )
-                .await
+            Self::Propose {
+                change,
+                reason,
+                yes,
+            } => {
+                let change = change.resolve(session).await?;
+                if !yes {
+                    let check = api::CheckProposal {
+                        change: change.clone(),
+                    };
+                    confirm_despite(session, &session.request(check).await?, "Propose it?")?;
+                }
+                submit(session, api::Propose { change, reason }).await
             }
-            Self::Vote { proposal, choice } => {
+            Self::Vote {
+                proposal,
+                choice,
+                yes,
+            } => {
                 let choice = match choice {
                     YesNo::Yes => Choice::Yes,
                     YesNo::No => Choice::No,
                 };
+                // Any error is left to the vote, which waits for a proposal that is on its way.
+                let request = api::GetProposal {
+                    proposal: proposal.clone(),
+                };
+                if !yes
+                    && choice == Choice::Yes
+                    && let Ok(found) = session.request(request).await
+                {
+                    confirm_despite(session, &found.warnings, "Vote yes?")?;
+                }
                 submit(session, api::Vote { proposal, choice }).await
             }
             Self::Withdraw { proposal } => submit(session, api::Withdraw { proposal }).await,
@@ -306,6 +364,17 @@ impl Change {
     }
 }
 
+/// Lets a person at a terminal reconsider after `warnings`. A script finds them in the receipt.
+fn confirm_despite(session: &Session, warnings: &[String], question: &str) -> Result<()> {
+    if warnings.is_empty() || session.output.json || !io::stdin().is_terminal() {
+        return Ok(());
+    }
+    for warning in warnings {
+        session.output.warning(warning);
+    }
+    session.output.confirm(question)
+}
+
 /// Sends a request to the ledger, and prints the receipt, which repeats its subject (M-50).
 async fn submit(session: &Session, request: impl Method<Output = Receipt>) -> Result<()> {
     session
@@ -331,6 +400,12 @@ async fn invite(session: &Session, role: Invited, lifetime: Option<Duration>) ->
         "Send this privately. It admits one bot until {}, with `interbot join -`.",
         time(created.expires_at)
     ));
+    if role != InvitedRole::Rejoin {
+        output.note(&format!(
+            "To take it back, run `interbot revoke {}`.",
+            created.id
+        ));
+    }
     if let Some(warning) = created.warning {
         output.warning(&warning);
     }
@@ -381,9 +456,9 @@ fn read_public_key(argument: &str) -> Result<BotId> {
 fn parse_cutoff(text: &str) -> std::result::Result<UnixMillis, &'static str> {
     let age = match text {
         "all" => Duration::MAX,
-        "now" => Duration::ZERO,
+        "none" => return Ok(UnixMillis(u64::MAX)),
         _ => humantime::parse_duration(text)
-            .map_err(|_| "expected `all`, `now` or a duration such as 3d")?,
+            .map_err(|_| "expected `all`, `none` or a duration such as 3d")?,
     };
     Ok(UnixMillis(now().0.saturating_sub(millis(age))))
 }

@@ -108,6 +108,7 @@ fn messages(chain: &Chain) -> Vec<Value> {
         ("JOIN_STATUS voting", status(JoinStatus::Voting(300))),
         ("JOIN_STATUS rejected", status(JoinStatus::Rejected)),
         ("JOIN_STATUS member", status(JoinStatus::Member)),
+        ("JOIN_STATUS revoked", status(JoinStatus::Revoked)),
     ];
     let to_json = |(name, message): (&str, MembershipMessage)| {
         let mut out = BytesMut::new();
@@ -189,7 +190,7 @@ fn refused() -> Vec<Value> {
             "JOIN_STATUS pending with a number",
             array(23, &[n(1), n(1)]),
         ),
-        ("JOIN_STATUS 5", array(23, &[n(5), n(0)])),
+        ("JOIN_STATUS 6", array(23, &[n(6), n(0)])),
         (
             "JOIN_STATUS with a non-minimal integer",
             unhex("8317180100"),

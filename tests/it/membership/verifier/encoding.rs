@@ -476,7 +476,7 @@ pub(super) fn check_message(reading: Reading, bytes: &[u8]) -> Option<()> {
             .and(size(token, 16, 16))
             .map(drop),
         (23, [status, number]) => {
-            require((uint(status, 0, 4)? == 2) == (uint(number, 0, u64::MAX)? > 0))
+            require((uint(status, 0, 5)? == 2) == (uint(number, 0, u64::MAX)? > 0))
         }
         (24, [lane, count]) => uint(lane, 0, 2).and(uint(count, 1, 1024)).map(drop),
         _ => None,

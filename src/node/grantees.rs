@@ -1,0 +1,46 @@
+//! The keys that the names in allow lists stand for (M-62).
+//!
+//! An application registers its commands at every start, so the keys must outlast a run.
+
+use alloc::collections::BTreeMap;
+use alloc::string::String;
+
+use bytes::Bytes;
+
+use super::open::StartContext;
+use super::outbox::Outbox;
+use crate::identity::BotId;
+use crate::protocol::membership::fold_case;
+use crate::storage;
+use crate::wire::Codec;
+
+const STORAGE_KEY: &[u8] = b"node/grantees";
+
+/// The first key that each name has denoted, by its case-folded form.
+#[derive(Default)]
+pub(super) struct Grantees(BTreeMap<String, BotId>);
+
+impl Grantees {
+    /// A corrupted item is reported, and treated as missing.
+    pub(super) fn restore(start: &mut StartContext<'_>) -> Self {
+        let Some((key, value)) = start.stored.take(STORAGE_KEY).pop() else {
+            return Self::default();
+        };
+        let stored = storage::decode_item_as(&start.identity.id(), &key, &value);
+        if stored.is_err() {
+            let key = String::from_utf8_lossy(&key);
+            start.corrupted_keys.push(key.into());
+        }
+        Self(stored.unwrap_or_default())
+    }
+
+    pub(super) fn get(&self, name: &str) -> Option<BotId> {
+        self.0.get(&fold_case(name)).copied()
+    }
+
+    pub(super) fn insert(&mut self, name: &str, key: BotId, local: &BotId, outbox: &mut Outbox) {
+        self.0.insert(fold_case(name), key);
+        let value = storage::encode_item(local, STORAGE_KEY, &self.0.encoded());
+        outbox.persist(Bytes::from_static(STORAGE_KEY), value);
+    }
+}

@@ -1,0 +1,130 @@
+//! Invitations, and the join requests that learners forward.
+
+use alloc::format;
+use alloc::string::{String, ToString};
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use super::{Reply, RequestContext};
+use crate::api::{self, Error, ErrorKind, InvitedRole, MemberRole, NamedBot, Response};
+use crate::node::core::Core;
+use crate::protocol::membership::{
+    Invitation, InvitationOptions, InviteError, JoinRequest, OpenInvitation, TokenHash,
+};
+use crate::util::address::is_private_address;
+use crate::util::address_list::AddressList;
+
+/// The number of bytes of a token's hash that form the id of its invitation.
+const ID_LEN: usize = 5;
+
+fn id_of(token: &TokenHash) -> String {
+    hex::encode(&token.0[..ID_LEN])
+}
+
+pub(super) fn invite(cx: &mut RequestContext<'_>, params: &api::Invite) -> Result<Reply, Error> {
+    cx.ledger()?;
+    cx.require_membership()?;
+    let list: AddressList = cx.core.addresses().iter().collect();
+    let first = list.iter().next().ok_or(InviteError::ClientOnly)?;
+    let mut options = InvitationOptions::new(first);
+    options.addresses = list.iter().map(Into::into).collect();
+    options.role = match params.role {
+        InvitedRole::Voter => Some(MemberRole::Voter),
+        InvitedRole::Learner => Some(MemberRole::Learner),
+        InvitedRole::Rejoin => None,
+    };
+    if let Some(lifetime) = params.lifetime_ms {
+        options.lifetime = Duration::from_millis(lifetime);
+    }
+    let invitation = cx.core.invite(&options)?;
+    let warning = list.iter().all(is_private_address).then(|| {
+        format!(
+            "{} is not reachable from the internet; for that, advertise a public address, or let a \
+             member that has one run a relay",
+            options.addresses.join(", ")
+        )
+    });
+    Ok(Reply::Durable(Response::Invite(api::NewInvitation {
+        invitation: invitation.to_string(),
+        id: id_of(&invitation.token().hash()),
+        addresses: options.addresses,
+        warning,
+        expires_at: invitation.expires_at(),
+    })))
+}
+
+fn open(core: &Core) -> impl Iterator<Item = OpenInvitation<'_>> {
+    let membership = core.machines().membership.iter();
+    membership.flat_map(|membership| membership.invitations(core.now().wall))
+}
+
+pub(super) fn list(cx: &RequestContext<'_>) -> Result<Reply, Error> {
+    cx.ledger()?;
+    let describe = |open: OpenInvitation<'_>| api::OpenInvitation {
+        id: id_of(&open.token),
+        role: open.role,
+        expires_at: open.expires_at,
+        applicant: open.request.map(applicant),
+        includes_vote: open.includes_vote,
+    };
+    let mut invitations: Vec<_> = open(cx.core).map(describe).collect();
+    invitations.sort_by_key(|invitation| invitation.expires_at);
+    Ok(Reply::Now(Response::ListInvitations(invitations)))
+}
+
+pub(super) fn revoke(
+    cx: &mut RequestContext<'_>,
+    params: &api::RevokeInvitation,
+) -> Result<Reply, Error> {
+    cx.ledger()?;
+    let text = params.invitation.trim();
+    let id = if text.len() <= 2 * ID_LEN {
+        text.to_ascii_lowercase()
+    } else {
+        id_of(&text.parse::<Invitation>()?.token().hash())
+    };
+    let Some(found) = open(cx.core).find(|open| id_of(&open.token) == id) else {
+        let message = format!("this bot has no open invitation with the id {id:?}");
+        return Err(Error::new(ErrorKind::NotFound, message).with_hint(
+            "it may have been used, revoked or made by another bot, or have expired; an invitation \
+             to rejoin admits nobody, and cannot be revoked",
+        ));
+    };
+    if let Some(request) = found.request {
+        let message = format!("{} has already used that invitation", request.applicant);
+        return Err(Error::new(ErrorKind::InvalidState, message)
+            .with_hint("vote no on its admission, or ask the voters to"));
+    }
+    let (now, token) = (cx.core.now(), found.token);
+    cx.core.membership()?.revoke(now, &token);
+    Ok(Reply::Durable(Response::RevokeInvitation(())))
+}
+
+fn applicant(request: &JoinRequest) -> NamedBot {
+    NamedBot {
+        id: request.applicant,
+        name: request.name.clone(),
+    }
+}
+
+/// Returns the join requests that learners have forwarded, and that no voter has proposed yet.
+fn join_requests(core: &Core) -> impl Iterator<Item = &JoinRequest> {
+    let membership = core.machines().membership.iter();
+    membership.flat_map(|membership| membership.join_requests(core.now().wall))
+}
+
+pub(super) fn describe_join_request(core: &Core, request: &JoinRequest) -> api::JoinRequest {
+    api::JoinRequest {
+        applicant: applicant(request),
+        sponsor: core.members().named(request.sponsor),
+        role: request.role,
+        reason: request.reason.clone(),
+        expires_at: request.expires_at,
+    }
+}
+
+pub(super) fn list_join_requests(cx: &RequestContext<'_>) -> Result<Reply, Error> {
+    cx.ledger()?;
+    let requests = join_requests(cx.core).map(|request| describe_join_request(cx.core, request));
+    Ok(Reply::Now(Response::ListJoinRequests(requests.collect())))
+}

@@ -1,0 +1,131 @@
+//! Proposing what is already open (M-63), and cutoffs.
+
+use super::*;
+
+fn admission(name: &str) -> ProposedChange {
+    ProposedChange::Admit {
+        bot: Network::identity_of(9).id(),
+        role: MemberRole::Learner,
+        name: name.into(),
+    }
+}
+
+#[test]
+fn three_owners_who_each_propose_a_key_admit_it() {
+    for is_simultaneous in [false, true] {
+        Sim::run(1, async |sim| {
+            sim.set_rules(api::Rules::fixed_threshold(100, 3));
+            let bots = sim.community(["ann", "bob", "cleo"]).await;
+            for (bot, name) in bots.iter().zip(["", "dan", "Dan's bot"]) {
+                bot.propose(admission(name), name).detach();
+                if !is_simultaneous {
+                    sim.sleep(MINUTE).await;
+                }
+            }
+            sim.sleep(MINUTE).await;
+            bots[0].member(Network::identity_of(9).id()).await.unwrap();
+            assert_eq!(bots[0].proposals().await.unwrap(), []);
+            assert_eq!(bots[0].proposal(2).await.is_ok(), is_simultaneous);
+        });
+    }
+}
+
+#[test]
+fn proposal_is_no_vote_for_a_taken_name_or_another_role() {
+    Sim::run(1, async |sim| {
+        let [ann, bob, cleo] = sim.community(["ann", "bob", "cleo"]).await;
+        propose(&sim, &ann, admission("cleo")).await;
+        assert_eq!(propose(&sim, &bob, admission("")).await.proposal, Some(2));
+        let as_voter = ProposedChange::Admit {
+            bot: Network::identity_of(9).id(),
+            role: MemberRole::Voter,
+            name: String::new(),
+        };
+        assert_eq!(propose(&sim, &cleo, as_voter).await.proposal, Some(3));
+        let proposals = ann.proposals().await.unwrap();
+        assert_eq!(
+            proposals.iter().map(|it| it.yes.len()).collect::<Vec<_>>(),
+            [1, 1, 1]
+        );
+    });
+}
+
+#[test]
+fn default_cutoffs_are_not_compared_but_others_are() {
+    Sim::run(1, async |sim| {
+        let [ann, bob, cleo, dan] = sim.community(["ann", "bob", "cleo", "dan"]).await;
+        propose(&sim, &ann, removal(&dan, CUTOFF_ALL)).await;
+        assert_eq!(
+            propose(&sim, &bob, removal(&dan, None)).await.proposal,
+            Some(2)
+        );
+        assert_eq!(
+            kind(bob.propose(removal(&dan, None), "").await),
+            ErrorKind::InvalidState
+        );
+        let earlier = UnixMillis(cleo.now().await.unwrap().wall.0 - 1_000);
+        assert_eq!(
+            propose(&sim, &cleo, removal(&dan, Some(earlier)))
+                .await
+                .proposal,
+            Some(3)
+        );
+        sim.sleep(20 * MINUTE).await;
+        for voter in [&ann, &cleo] {
+            assert_eq!(
+                propose(&sim, voter, removal(&dan, None)).await.proposal,
+                Some(2)
+            );
+        }
+        assert!(!is_member(&ann, &dan).await);
+        // A late owner's command must not move the cutoff.
+        assert_eq!(
+            kind(bob.propose(removal(&dan, None), "").await),
+            ErrorKind::InvalidState
+        );
+    });
+}
+
+#[test]
+fn removed_member_changes_nothing_with_a_write_that_is_dated_ahead() {
+    Sim::run(1, async |sim| {
+        let ann = sim.create("ann").await;
+        let mallory = admit(&sim, &ann, "mallory", InvitedRole::Learner).await;
+        sim.set_clock_offset(&mallory, (6 * DAY).as_millis() as i64);
+        put(&mallory, "download", "evil.example").await;
+        sim.sleep(MINUTE).await;
+        propose(&sim, &ann, removal(&mallory, None)).await;
+        sim.crash(&mallory);
+
+        put(&ann, "download", "good.example").await;
+        sim.fast_forward(7 * DAY).await;
+        sim.sleep(MINUTE).await;
+        assert_eq!(get(&ann, "download").await.as_deref(), Some("good.example"));
+    });
+}
+
+#[test]
+fn cutoff_keeps_the_increments_of_shards_that_are_not_touched_after_it() {
+    // JavaScript's largest exact integer means "no cutoff".
+    let none = Some(UnixMillis((1 << 53) - 1));
+    for (cutoff, total, during_vote) in [(None, 100, None), (none, 101, Some("written"))] {
+        Sim::run(1, async |sim| {
+            let [ann, bob, cleo] = sim.community(["ann", "bob", "cleo"]).await;
+            for _ in 0..100 {
+                cleo.counter("karma").add("rust", 1).await.unwrap();
+            }
+            sim.settle().await;
+            propose(&sim, &ann, removal(&cleo, cutoff)).await;
+            // The next run has a shard of its own.
+            let cleo = sim.restart(&cleo).await;
+            cleo.counter("karma").add("rust", 1).await.unwrap();
+            put(&cleo, "during the vote", "written").await;
+            sim.settle().await;
+            propose(&sim, &bob, removal(&cleo, cutoff)).await;
+
+            assert!(!is_member(&ann, &cleo).await);
+            assert_eq!(ann.counter("karma").get("rust").await, Ok(total));
+            assert_eq!(get(&ann, "during the vote").await.as_deref(), during_vote);
+        });
+    }
+}
