@@ -38,7 +38,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
 
 pub(crate) async fn reply(bot: &Bot, line: &str) -> Result<String, Error> {
     Ok(match line.split_once(' ').unwrap_or((line, "")) {
-        ("invite", _) => bot.invite().await?.to_string(),
+        ("invite", _) => bot.invite_as(api::InvitedRole::Voter).await?.to_string(),
         ("proposals", _) => {
             let describe = |open: api::Proposal| format!("{}: {}\n", open.number, open.summary);
             bot.proposals().await?.into_iter().map(describe).collect()

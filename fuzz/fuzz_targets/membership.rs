@@ -454,8 +454,8 @@ impl World {
             }
             12 => {
                 let mut options = InvitationOptions::new("address");
-                options.role =
-                    [Some(MemberRole::Voter), Some(MemberRole::Learner), None][usize::from(b % 3)];
+                let roles = [MemberRole::Voter, MemberRole::Learner, MemberRole::Reader];
+                options.role = roles.get(usize::from(b % 4)).copied();
                 let invitation = self
                     .call(bot, |machine, now| {
                         machine.invite(now, Token::from_bytes([b; 16]), &options)

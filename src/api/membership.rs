@@ -59,7 +59,7 @@ request_types! {
     /// a former member. A name that another bot has or had is not proposed.
     #[derive(Default)]
     pub struct Invite {
-        /// The role for which the invited bot applies. Defaults to a voter.
+        /// The role for which the invited bot applies. Defaults to a learner.
         #[cfg_attr(feature = "serde", serde(default))]
         pub role: InvitedRole,
         /// How long the invitation can be used. Defaults to 7 days.
@@ -192,8 +192,12 @@ request_types! {
         SetRole {
             /// The member.
             member: String,
-            /// The role that it is to have.
+            /// The role that it is to have. The void entries of a reader become valid if it gets
+            /// another role.
             role: MemberRole,
+            /// Only for the role reader: the member's entries that are dated after this time become
+            /// void, as after a removal.
+            cutoff_at: Option<UnixMillis>,
         },
         /// Removes a member, or changes the cutoff of a former member.
         Remove {
@@ -202,7 +206,7 @@ request_types! {
             /// The member's entries that are dated after this time become void, and 0 voids all.
             /// Defaults to the time of this request, so that what the member writes during the vote
             /// is void, with all that it has added since its start to the counters that it touches.
-            /// Any time from 2^53 − 1 on keeps everything.
+            /// A reader keeps its cutoff by default. Any time from 2^53 − 1 on keeps everything.
             cutoff_at: Option<UnixMillis>,
         },
         /// Replaces the community's rules.
@@ -219,10 +223,12 @@ api_types! {
     #[non_exhaustive]
     pub enum InvitedRole {
         /// The invited bot applies to be a member with a vote.
-        #[default]
         Voter,
-        /// The invited bot applies to be a member without a vote.
+        /// The invited bot applies to be a member without a vote, which can change all shared data.
+        #[default]
         Learner,
+        /// The invited bot applies to be a member that can read, but not write.
+        Reader,
         /// The invited bot is already a member that has lost its stored state, or its key has been
         /// proposed. Such an invitation needs no quorum.
         Rejoin,
@@ -365,6 +371,8 @@ api_types! {
             bot: NamedBot,
             /// The role that it is to have.
             role: MemberRole,
+            /// If a member is demoted to a reader, the time after which its entries become void.
+            cutoff_at: Option<UnixMillis>,
         },
         /// A member is removed.
         Remove {
@@ -500,7 +508,7 @@ pub struct NewInvitation {
     /// The addresses at which the invited bot will try to reach this one.
     pub addresses: Vec<String>,
     /// A text to show to the owner if all addresses are private, so that only bots in the same
-    /// network can use the invitation. Otherwise `None`.
+    /// network can use the invitation, or if it would make the second voter. Otherwise `None`.
     pub warning: Option<String>,
     /// When the invitation expires.
     pub expires_at: UnixMillis,

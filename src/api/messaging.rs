@@ -75,7 +75,7 @@ request_types! {
         /// One line that describes the command to other members.
         #[cfg_attr(feature = "serde", serde(default))]
         pub help: String,
-        /// The members that may call the command. Defaults to all.
+        /// The members that may call the command. Defaults to all except the readers.
         #[cfg_attr(feature = "serde", serde(default))]
         pub allow: Allow,
     }
@@ -189,7 +189,9 @@ api_types! {
     #[derive(Default)]
     #[non_exhaustive]
     pub enum Allow {
-        /// Every current member.
+        /// Every current member, including the readers.
+        Readers,
+        /// The current learners and voters.
         #[default]
         Members,
         /// The current voters. With a fixed member list, every member counts as a voter.

@@ -22,6 +22,11 @@ use crate::time::UnixMillis;
 /// prefix cannot be found by trial.
 const SHOWN_ID_LEN: usize = "bot1".len() + 16;
 
+/// The predicate of the warning about a community of two voters.
+pub(crate) const TWO_VOTERS: &str = "gives the community exactly two voters, so that every \
+    decision needs both and neither can be removed against its will; one voter, or at least three, \
+    is safer";
+
 /// Returns the start of a bot's id, followed by its name if it has one.
 fn label(bot: &NamedBot) -> String {
     let id = &bot.id.to_string()[..SHOWN_ID_LEN];
@@ -80,8 +85,17 @@ fn subject(ledger: &Ledger, change: &Change) -> ProposalSubject {
             if !name.is_empty() {
                 bot.name.clone_from(name);
             }
-            ProposalSubject::SetRole { bot, role: *role }
+            ProposalSubject::SetRole {
+                bot,
+                role: *role,
+                cutoff_at: None,
+            }
         }
+        Change::Restrict { key, cutoff } => ProposalSubject::SetRole {
+            bot: named(ledger, *key),
+            role: MemberRole::Reader,
+            cutoff_at: Some(*cutoff),
+        },
         Change::Remove { key, cutoff } => ProposalSubject::Remove {
             bot: named(ledger, *key),
             cutoff_at: *cutoff,
@@ -90,21 +104,33 @@ fn subject(ledger: &Ledger, change: &Change) -> ProposalSubject {
     }
 }
 
+/// Returns the end of a phrase about a removal or demotion with this `cutoff`.
+fn describe_cutoff(cutoff: UnixMillis) -> String {
+    match cutoff.0 {
+        0 => " and void all its data".into(),
+        u64::MAX => " and keep all its data".into(),
+        _ => format!(
+            ", keeping the data that it writes until {}",
+            format_time(cutoff)
+        ),
+    }
+}
+
 /// Writes a phrase that stays true after the change, such as `make bot1… a voter`.
 impl fmt::Display for ProposalSubject {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::SetRole { bot, role } => write!(f, "make {} a {}", label(bot), role.name()),
-            Self::Remove { bot, cutoff_at } => match cutoff_at.0 {
-                0 => write!(f, "remove {} and void all its data", label(bot)),
-                u64::MAX => write!(f, "remove {} and keep all its data", label(bot)),
-                _ => write!(
-                    f,
-                    "remove {}, keeping the data that it writes until {}",
-                    label(bot),
-                    format_time(*cutoff_at)
-                ),
-            },
+            Self::SetRole {
+                bot,
+                role,
+                cutoff_at,
+            } => {
+                let effect = cutoff_at.map(describe_cutoff).unwrap_or_default();
+                write!(f, "make {} a {}{effect}", label(bot), role.name())
+            }
+            Self::Remove { bot, cutoff_at } => {
+                write!(f, "remove {}{}", label(bot), describe_cutoff(*cutoff_at))
+            }
             Self::Amend { rules } => {
                 let values = rules
                     .values()
@@ -118,10 +144,18 @@ impl fmt::Display for ProposalSubject {
 /// Describes what `change` would do now, as a phrase such as `admit bot1… as a voter`.
 pub(crate) fn describe_change(ledger: &Ledger, change: &Change) -> String {
     match subject(ledger, change) {
-        ProposalSubject::SetRole { bot, role } if ledger.state().member(&bot.id).is_none() => {
+        ProposalSubject::SetRole {
+            bot,
+            role,
+            cutoff_at: None,
+        } if ledger.state().member(&bot.id).is_none() => {
             format!("admit {} as a {}", label(&bot), role.name())
         }
-        ProposalSubject::SetRole { bot, role } if bot != named(ledger, bot.id) => {
+        ProposalSubject::SetRole {
+            bot,
+            role,
+            cutoff_at: None,
+        } if bot != named(ledger, bot.id) => {
             let current = label(&named(ledger, bot.id));
             format!("make {current} a {} named {:?}", role.name(), bot.name)
         }
@@ -145,13 +179,28 @@ pub(crate) fn warnings(ledger: &Ledger, change: &Change) -> Vec<String> {
             )
         }));
         warnings.extend(key_history(ledger, key));
-        let cutoff = ledger
-            .state()
-            .former_member(&key)
-            .map(|former| former.cutoff);
-        if cutoff.is_some_and(|cutoff| cutoff.0 != u64::MAX) {
-            warnings.push("Its void entries in the shared data would become valid.".into());
-        }
+    }
+    let state = ledger.state();
+    let (key, new_role) = match change {
+        Change::SetRole { key, role, .. } => (key, Some(*role)),
+        Change::Restrict { key, .. } => (key, Some(MemberRole::Reader)),
+        Change::Remove { key, .. } => (key, None),
+        Change::Amend(_) => return warnings,
+    };
+    let (old_role, old_cutoff) = (state.role(key), state.cutoff(key));
+    let new_cutoff = match new_role {
+        Some(MemberRole::Learner | MemberRole::Voter) => Some(UnixMillis(u64::MAX)),
+        _ => change.cutoff().or(old_cutoff),
+    };
+    if old_cutoff.is_some() && new_cutoff > old_cutoff {
+        warnings.push("Entries of this bot that are void now would become valid.".into());
+    } else if new_cutoff.is_none() && old_role.is_some() {
+        warnings.push("All entries of this bot would become void.".into());
+    }
+    let seats = |role| usize::from(role == Some(MemberRole::Voter));
+    let voters = state.voter_seats();
+    if voters != 2 && voters + seats(new_role) - seats(old_role) == 2 {
+        warnings.push(format!("This {TWO_VOTERS}."));
     }
     warnings
 }
@@ -252,6 +301,9 @@ pub(crate) fn describe_preview(
     let mut summary = vec![format!(
         "These voters would control the community: {voters}."
     )];
+    if preview.voters.len() == 2 {
+        summary.push(format!("This {TWO_VOTERS}."));
+    }
     for (effect, bots) in [
         ("lose their vote", &preview.demoted),
         ("no longer be members", &preview.removed),
@@ -320,6 +372,7 @@ pub(crate) struct StatusChange<'a> {
 impl fmt::Display for StatusChange<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let predicate = match (self.status, self.cause) {
+            (Some(MemberStatus::Reader), _) => "is a reader, and cannot write",
             (Some(MemberStatus::Learner), _) => "is a member without a vote",
             (Some(MemberStatus::Candidate), _) => "is a member, and can vote once it is online",
             (Some(MemberStatus::Validator), _) => "is a voter",

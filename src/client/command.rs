@@ -89,6 +89,15 @@ impl<A, R> Command<A, R> {
         }
     }
 
+    /// Permits every member to call the command. By default, readers may not.
+    #[must_use]
+    pub fn allow_readers(self) -> Self {
+        Self {
+            allow: Allow::Readers,
+            ..self
+        }
+    }
+
     /// Permits only the current voters to call the command.
     #[must_use]
     pub fn allow_voters(self) -> Self {

@@ -33,8 +33,9 @@ impl Bot {
         self.request(api::GetRules {})
     }
 
-    /// Creates an invitation with which one bot can apply to be a voter within seven days. For
-    /// other roles and lifetimes, send an [`api::Invite`].
+    /// Creates an invitation with which one bot can apply to be a learner within seven days. A
+    /// learner has no vote, but can change all shared data. For other roles, use
+    /// [`invite_as`](Self::invite_as), and for other lifetimes, send an [`api::Invite`].
     ///
     /// When the invited bot connects, this bot proposes its admission and votes yes, unless a
     /// member has been removed or demoted in the meantime, or that bot is a former member.
@@ -44,10 +45,19 @@ impl Bot {
     ///
     /// # Errors
     ///
-    /// Returns an error if the invitation would not work: this bot has no address or is not a
-    /// member, no quorum is reachable, or the community is full.
+    /// Returns an error if the invitation would not work: this bot has no address, is a reader or
+    /// is not a member, no quorum is reachable, or the community is full.
     pub fn invite(&self) -> Pending<NewInvitation> {
         self.request(api::Invite::default())
+    }
+
+    /// Works like [`invite`](Self::invite), for any role. The invitation has a warning if it would
+    /// give the community exactly two voters.
+    pub fn invite_as(&self, role: api::InvitedRole) -> Pending<NewInvitation> {
+        self.request(api::Invite {
+            role,
+            ..api::Invite::default()
+        })
     }
 
     /// Returns this bot's invitations that are unused, or whose holders wait for a decision.

@@ -6,6 +6,7 @@
 use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
+use alloc::vec::Vec;
 
 use super::Options;
 use super::open::StartContext;
@@ -19,8 +20,8 @@ use crate::protocol::data::{DataPolicy, Quota, Replica};
 use crate::protocol::heads::{Epoch, HeadEntry, Heads};
 use crate::protocol::link::{CloseCode, CloseReason, PeerError};
 use crate::protocol::membership::{
-    Bootstrap, Checkpoint, Health, JoinState, Ledger, LinkAccess, MemberStatus, Membership,
-    MembershipState,
+    Bootstrap, Checkpoint, Health, JoinState, Ledger, LinkAccess, MemberRole, MemberStatus,
+    Membership, MembershipState,
 };
 use crate::protocol::{OpenLink, StateMachine};
 use crate::storage::RestoreError;
@@ -133,6 +134,11 @@ impl Machines {
         Some(self.ledger()?.state().member(member)?.status)
     }
 
+    /// Returns `true` for a member whose writes, posts, claims and commands do not count (M-64).
+    pub(super) fn is_reader(&self, member: &BotId) -> bool {
+        self.status(member) == Some(MemberStatus::Reader)
+    }
+
     pub(super) fn own_status(&self) -> Option<MemberStatus> {
         self.status(&self.local_id)
     }
@@ -140,7 +146,7 @@ impl Machines {
     /// Returns `true` for a voter or candidate.
     pub(super) fn may_vote(&self, peer: &BotId) -> bool {
         self.status(peer)
-            .is_some_and(|status| status != MemberStatus::Learner)
+            .is_some_and(|status| status.role() == MemberRole::Voter)
     }
 
     /// Returns `None` if this bot is not applying, or has been admitted.
@@ -188,7 +194,8 @@ impl Machines {
         }
         self.broadcast.set_members(self.members.clone());
         self.commands.set_members(now, members());
-        self.claims.set_members(now, members());
+        let claimants: Vec<BotId> = members().filter(|member| !self.is_reader(member)).collect();
+        self.claims.set_members(now, claimants);
         self.heads.set_members(now, epoch, members().collect());
     }
 
@@ -302,6 +309,10 @@ fn data_policy(state: &MembershipState) -> DataPolicy {
         quota: Quota::new(rules.max_entries, rules.max_bytes),
         highest_quota: Some(Quota::new(max_entries, max_bytes)),
         members: state.members().map(|(member, _)| member).collect(),
+        readers: state
+            .members()
+            .filter_map(|(key, member)| Some((key, member.cutoff?)))
+            .collect(),
         voters: state.voters().collect(),
         former_members: state
             .former_members()

@@ -335,7 +335,11 @@ impl Soak {
         let Some((sponsor, _)) = self.best_informed().await else {
             return false;
         };
-        let Some(Ok(invitation)) = self.sim.timeout(MINUTE, sponsor.invite()).await else {
+        let Some(Ok(invitation)) = self
+            .sim
+            .timeout(MINUTE, sponsor.invite_as(interbot::api::InvitedRole::Voter))
+            .await
+        else {
             return false;
         };
         self.sim.join(&format!("bot{index}"), invitation).await;

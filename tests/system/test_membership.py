@@ -139,7 +139,7 @@ def test_learner_invites_and_key_is_admitted(testbed):
             sponsor={"id": learner.id},
         )
     assert guest.id in bob.run("requests")
-    vote([ann], bob.propose("admit " + guest.id))
+    vote([ann], bob.propose(f"admit {guest.id} --role voter"))
     guest.run("ready")
     ann.expect_status(guest, "validator")
 
@@ -241,7 +241,7 @@ def test_restored_backup_causes_no_evidence(testbed):
     owner.kill()
     restore(owner)
     owner = owner.restart()
-    owner.run("propose remove b2 --reason second")
+    owner.run("propose remove b2 --cutoff none --reason second")
     second = others[0].expect("proposed", proposal={"reason": "second"})["proposal"]["number"]
     vote([others[0], others[2]], second)
     others[0].expect_outcome(second)

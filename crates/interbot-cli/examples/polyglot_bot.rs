@@ -31,7 +31,12 @@ async fn main() -> Result<(), Error> {
             }
         }
     });
-    println!("{}\n{}", bot.invite().await?, bot.invite().await?);
+    for _ in 0..2 {
+        println!(
+            "{}",
+            bot.invite_as(interbot::api::InvitedRole::Voter).await?
+        );
+    }
 
     // Each bot counts itself once it has registered its command.
     let counter = bot.counter("polyglot");

@@ -57,7 +57,9 @@ impl Core {
         let status = self.machines.status(caller);
         match self.advertisement.allow_lists.get(command) {
             None => false,
-            Some(Allow::Members) => true,
+            Some(_) if self.machines.is_reader(&self.id()) => false,
+            Some(Allow::Readers) => true,
+            Some(Allow::Members) => status != Some(MemberStatus::Reader),
             Some(Allow::Voters) => status.is_none_or(MemberStatus::is_voter),
             Some(Allow::Only(names)) => names.iter().any(|name| resolve(name) == Some(*caller)),
         }

@@ -80,6 +80,10 @@ impl Core {
     }
 
     fn on_post(&mut self, link: LinkId, post: Post) -> Result<usize, PeerError> {
+        // M-64: the neighbour is not at fault, because it may not know of the demotion yet.
+        if self.machines.is_reader(&post.id().author) {
+            return Ok(0);
+        }
         match self.machines.broadcast.handle_post(self.now, link, post) {
             // P-6: only an invalid signature closes the link.
             PostVerdict::Forged => Err(PeerError::BadSignature),
@@ -253,9 +257,14 @@ impl Core {
 
     /// Applies the current member list to the links and to every state machine.
     pub(super) fn propagate_members(&mut self) {
+        let were_readers = self.machines.data.policy().readers.clone();
         self.machines.adopt_members(self.settings.fixed_ids());
         self.with_links(Links::handle_members_changed);
         self.machines.propagate_members(self.now, &self.settings);
+        let readers = self.machines.data.policy().readers.clone();
+        for member in were_readers.keys().chain(readers.keys()) {
+            self.propagate_commands(member);
+        }
     }
 
     fn on_broadcast_action(&mut self, action: BroadcastAction) {
@@ -298,6 +307,7 @@ impl Core {
         let (machines, now) = (&mut self.machines, self.now.instant);
         match action {
             HeadAction::HasMessages(link) => self.links.request_fill(link),
+            HeadAction::PostsReported { author } if machines.is_reader(&author) => {}
             HeadAction::PostsReported { author } => {
                 if let Some(status) = author_status(&machines.heads, &author) {
                     machines
@@ -322,8 +332,14 @@ impl Core {
     /// Passes on the addresses and commands in a member's new bot info.
     fn propagate_info(&mut self, member: &BotId) {
         self.with_links(|links, cx| links.adopt_signed_addresses(cx, *member));
+        self.propagate_commands(member);
+    }
+
+    /// Passes on the commands that a member offers. A reader offers none (M-64).
+    fn propagate_commands(&mut self, member: &BotId) {
         let info = self.machines.heads.info(member).unwrap_or_default();
-        let commands = info.commands.iter();
+        let is_reader = self.machines.is_reader(member);
+        let commands = info.commands.iter().filter(|_| !is_reader);
         let names = commands.filter_map(|command| CommandName::new(&command.name).ok());
         self.machines.commands.set_remote_commands(*member, names);
     }

@@ -49,6 +49,10 @@ impl Calls {
         cx.require_membership()?;
         let callee = member.map(|member| cx.core.members().find(&member));
         match callee.transpose()? {
+            Some(callee) if cx.core.machines().is_reader(&callee) => {
+                let message = format!("{} is a reader, and offers no commands", cx.named(callee));
+                return Err(Error::new(ErrorKind::UnknownCommand, message));
+            }
             Some(callee) if callee != cx.core.id() => request.target = CallTarget::One(callee),
             None if is_offered_remotely(cx.core, &command) => {}
             None if !is_offered(cx.core, &command) => {
@@ -121,7 +125,7 @@ impl Calls {
         if !pending.is_to_all {
             // K-4: if this callee has declined, another one may still run the command.
             pending.last = Some((from, status));
-        } else if status != CallStatus::UnknownCommand {
+        } else if status != CallStatus::UnknownCommand && !cx.core.machines().is_reader(&from) {
             pending.deliver_result(cx, from, Some(status));
         }
     }
@@ -143,7 +147,7 @@ impl Calls {
                     || machines
                         .commands
                         .has_remote_command(&callee, &pending.command);
-                if status.is_some() || may_offer {
+                if (status.is_some() || may_offer) && !machines.is_reader(&callee) {
                     pending.deliver_result(cx, callee, status);
                 }
             }

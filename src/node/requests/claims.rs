@@ -13,19 +13,23 @@ pub(super) fn claim(
     id: RequestId,
     params: &api::Claim,
 ) -> Result<Reply, Error> {
-    cx.require_membership()?;
+    cx.require_writer()?;
     let (now, task) = (cx.core.now(), TaskId::new(&params.group, &params.key));
     let lease = Duration::from_millis(params.lease_ms);
     cx.core.claims().claim(now, task, Ticket(id.0), lease)?;
     Ok(Reply::Later)
 }
 
-pub(super) fn complete(core: &mut Core, params: &api::CompleteClaim) -> Result<Reply, Error> {
-    let (now, task) = (core.now(), TaskId::new(&params.group, &params.key));
+pub(super) fn complete(
+    cx: &mut RequestContext<'_>,
+    params: &api::CompleteClaim,
+) -> Result<Reply, Error> {
+    cx.refuse_reader()?;
+    let (now, task) = (cx.core.now(), TaskId::new(&params.group, &params.key));
     let retention = params
         .retention_ms
         .map_or(api::CompleteClaim::DEFAULT_RETENTION, Duration::from_millis);
-    core.claims().finish(now, task, retention)?;
+    cx.core.claims().finish(now, task, retention)?;
     Ok(Reply::Now(Response::CompleteClaim(())))
 }
 
@@ -54,7 +58,7 @@ pub(super) fn handle_update(cx: &mut RequestContext<'_>, ticket: Ticket, update:
         }
         ClaimUpdate::AlreadyDone(winner) => _ = cx.open_subscription(id, result(cx, false, winner)),
         ClaimUpdate::Aborted => {
-            let error = cx.require_membership().err().unwrap_or_else(Error::stopped);
+            let error = cx.require_writer().err().unwrap_or_else(Error::stopped);
             cx.finish(id, Err(error));
         }
         ClaimUpdate::Lost(winner) => {

@@ -96,7 +96,7 @@ impl Requests {
             Request::Inbox(_) => Ok(self.inboxes.subscribe(cx, id)),
             Request::Acknowledge(params) => self.inboxes.acknowledge(cx, &params),
             Request::Claim(params) => claims::claim(cx, id, &params),
-            Request::CompleteClaim(params) => claims::complete(cx.core, &params),
+            Request::CompleteClaim(params) => claims::complete(cx, &params),
             Request::GetClaimWinner(params) => Ok(Reply::Now(claims::winner(cx.core, &params))),
 
             Request::ListMembers(_) => answer(Response::ListMembers(members::list(cx.core))),

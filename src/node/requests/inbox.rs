@@ -87,7 +87,7 @@ impl Inboxes {
             );
             return Err(Error::new(ErrorKind::TooLarge, message));
         }
-        cx.require_membership()?;
+        cx.require_writer()?;
         let (now, recipient) = (cx.core.now(), cx.core.members().find(&params.to)?);
         let id = self.mailbox.next_id(now, recipient, cx.core.random().u64());
         let key = id.key();

@@ -6,6 +6,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::{Reply, RequestContext};
+use crate::api::text::TWO_VOTERS;
 use crate::api::{self, Error, ErrorKind, InvitedRole, MemberRole, NamedBot, Response};
 use crate::node::core::Core;
 use crate::protocol::membership::{
@@ -23,7 +24,7 @@ fn id_of(token: &TokenHash) -> String {
 
 pub(super) fn invite(cx: &mut RequestContext<'_>, params: &api::Invite) -> Result<Reply, Error> {
     cx.ledger()?;
-    cx.require_membership()?;
+    cx.require_writer()?;
     let list: AddressList = cx.core.addresses().iter().collect();
     let first = list.iter().next().ok_or(InviteError::ClientOnly)?;
     let mut options = InvitationOptions::new(first);
@@ -31,19 +32,26 @@ pub(super) fn invite(cx: &mut RequestContext<'_>, params: &api::Invite) -> Resul
     options.role = match params.role {
         InvitedRole::Voter => Some(MemberRole::Voter),
         InvitedRole::Learner => Some(MemberRole::Learner),
+        InvitedRole::Reader => Some(MemberRole::Reader),
         InvitedRole::Rejoin => None,
     };
     if let Some(lifetime) = params.lifetime_ms {
         options.lifetime = Duration::from_millis(lifetime);
     }
     let invitation = cx.core.invite(&options)?;
-    let warning = list.iter().all(is_private_address).then(|| {
+    let unreachable = list.iter().all(is_private_address).then(|| {
         format!(
             "{} is not reachable from the internet; for that, advertise a public address, or let a \
              member that has one run a relay",
             options.addresses.join(", ")
         )
     });
+    let makes_two = params.role == InvitedRole::Voter && cx.ledger()?.state().voter_seats() == 1;
+    let warnings = [unreachable, makes_two.then(|| format!("this {TWO_VOTERS}"))];
+    let warning = warnings
+        .into_iter()
+        .flatten()
+        .reduce(|first, second| first + "; " + &second);
     Ok(Reply::Durable(Response::Invite(api::NewInvitation {
         invitation: invitation.to_string(),
         id: id_of(&invitation.token().hash()),

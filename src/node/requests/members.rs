@@ -28,6 +28,22 @@ impl RequestContext<'_> {
         })
     }
 
+    /// Works like [`Self::require_membership`], but also fails if this bot is a reader.
+    pub(super) fn require_writer(&self) -> Result<(), Error> {
+        self.require_membership()?;
+        self.refuse_reader()
+    }
+
+    pub(super) fn refuse_reader(&self) -> Result<(), Error> {
+        if !self.core.machines().is_reader(&self.core.id()) {
+            return Ok(());
+        }
+        let message =
+            "this bot is a reader, and cannot write, post, claim, invite or offer commands";
+        Err(Error::new(ErrorKind::PermissionDenied, message)
+            .with_hint("ask a voter to propose that it becomes a learner"))
+    }
+
     /// Returns the ledger, or an error that says why there is none.
     pub(super) fn ledger(&self) -> Result<&Ledger, Error> {
         if let Some(ledger) = self.core.machines().ledger() {
@@ -52,7 +68,10 @@ pub(super) fn describe(core: &Core, id: BotId) -> api::Member {
     } else {
         machines.heads.info(&id).unwrap_or_default()
     };
-    let commands = info.commands.into_iter();
+    let commands = info
+        .commands
+        .into_iter()
+        .filter(|_| !machines.is_reader(&id));
     api::Member {
         id,
         name: members.named(id).name,

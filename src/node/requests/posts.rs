@@ -26,7 +26,7 @@ const MIN_EARLY_SIZE: usize = 256;
 
 /// The request has been held for as long as there was backpressure.
 pub(super) fn publish(cx: &mut RequestContext<'_>, params: &api::Publish) -> Result<Reply, Error> {
-    cx.require_membership()?;
+    cx.require_writer()?;
     check_topic(&params.topic)?;
     let body = params.body.as_bytes();
     if body.len() > MAX_POST_BODY {

@@ -4,9 +4,12 @@ use alloc::format;
 use alloc::string::String;
 use core::time::Duration;
 
-use super::{Readiness, Reply, RequestContext, Waiting, proposals};
+use super::{Readiness, Reply, RequestContext, Waiting, invalid_argument, proposals};
 use crate::api::text::{describe_change, warnings};
-use crate::api::{self, Choice, Error, ErrorKind, ProposalId, ProposedChange, RequestId, Response};
+use crate::api::{
+    self, Choice, Error, ErrorKind, MemberRole, ProposalId, ProposedChange, RequestId, Response,
+};
+use crate::identity::BotId;
 use crate::protocol::membership::{Change, Departure, InvalidTransaction, Ledger, SubmissionId};
 use crate::time::{Instant, UnixMillis};
 
@@ -298,6 +301,8 @@ fn resolve_change(
     change: ProposedChange,
 ) -> Result<(Change, String), Error> {
     let (state, members) = (cx.ledger()?.state(), cx.core.members());
+    // By default, nothing that a reader has signed becomes valid.
+    let default_cutoff = |key: &BotId| state.cutoff(key).unwrap_or(cx.core.now().wall);
     let change = match change {
         ProposedChange::Admit { bot, .. } if state.member(&bot).is_some() => {
             let message = format!("{} is already a member", members.named(bot));
@@ -315,7 +320,21 @@ fn resolve_change(
             let name = if name.is_empty() { requested } else { name };
             return Ok((Change::SetRole { key, role, name }, reason));
         }
-        ProposedChange::SetRole { member, role } => Change::SetRole {
+        ProposedChange::SetRole {
+            member,
+            role: MemberRole::Reader,
+            cutoff_at,
+        } => {
+            let key = members.find(&member)?;
+            let cutoff = resolve_cutoff(cutoff_at, default_cutoff(&key));
+            Change::Restrict { key, cutoff }
+        }
+        ProposedChange::SetRole {
+            cutoff_at: Some(_), ..
+        } => {
+            return Err(invalid_argument("only the role reader has a cutoff"));
+        }
+        ProposedChange::SetRole { member, role, .. } => Change::SetRole {
             key: members.find(&member)?,
             role,
             name: String::new(),
@@ -327,7 +346,7 @@ fn resolve_change(
                 return Err(Error::new(ErrorKind::InvalidState, message)
                     .with_hint("to change which of its entries are void, give a cutoff"));
             }
-            let cutoff = resolve_cutoff(cutoff_at, cx.core.now().wall);
+            let cutoff = resolve_cutoff(cutoff_at, default_cutoff(&key));
             Change::Remove { key, cutoff }
         }
         ProposedChange::Amend { rules } => Change::Amend(rules),

@@ -67,7 +67,7 @@ pub(super) fn put(cx: &mut RequestContext<'_>, params: api::Put) -> Result<Reply
         (Some(ttl), None) => Some(UnixMillis(now.wall.0.saturating_add(ttl))),
         (None, expiry) => expiry,
     };
-    cx.require_membership()?;
+    cx.require_writer()?;
     let value = stored_bytes(namespace, params.value);
     cx.core
         .replica()
@@ -84,7 +84,7 @@ pub(super) fn put_batch(
         let message = format!("a batch has at most {MAX_BATCH_ENTRIES} entries");
         return Err(Error::new(ErrorKind::TooLarge, message));
     }
-    cx.require_membership()?;
+    cx.require_writer()?;
     let now = cx.core.now();
     let author = value_author(cx.core, namespace, None);
     let mut report = api::BatchReport::default();
@@ -142,7 +142,7 @@ pub(super) fn put_batch(
 
 pub(super) fn delete(cx: &mut RequestContext<'_>, params: &api::Delete) -> Result<Reply, Error> {
     let namespace = Namespace::new(params.kind, &params.namespace)?;
-    cx.require_membership()?;
+    cx.require_writer()?;
     let now = cx.core.now();
     let has_deleted = match cx.core.replica().delete(now, namespace, &params.key) {
         Ok(()) => true,
@@ -157,7 +157,7 @@ pub(super) fn increment(
     params: &api::Increment,
 ) -> Result<Reply, Error> {
     let namespace = Namespace::new(MergeKind::Counter, &params.namespace)?;
-    cx.require_membership()?;
+    cx.require_writer()?;
     let now = cx.core.now();
     cx.core
         .replica()

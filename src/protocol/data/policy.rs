@@ -71,8 +71,10 @@ pub struct DataPolicy {
     /// The highest limits that the community has ever had, or `None` if it has no ledger. Replicas
     /// keep room for them, so that lowering the quota evicts nothing (E-4.2).
     pub highest_quota: Option<Quota>,
-    /// The current members, which may write.
+    /// The current members. They may write, unless they are readers.
     pub members: BTreeSet<BotId>,
+    /// The members that may not write, each with a cutoff like that of a former member (E-3).
+    pub readers: BTreeMap<BotId, UnixMillis>,
     /// The members whose endorsements count.
     pub voters: BTreeSet<BotId>,
     /// The former members, each with the cutoff of its removal (E-3). Ignored for a bot that is
@@ -115,16 +117,22 @@ impl DataPolicy {
         self.members.contains(bot) || self.former_members.contains_key(bot)
     }
 
+    /// Returns `true` if `bot` is a member other than a reader.
+    pub(super) fn may_write(&self, bot: &BotId) -> bool {
+        self.members.contains(bot) && !self.readers.contains_key(bot)
+    }
+
     /// Checks that the author of `signed` was allowed to write it (E-3).
     pub(super) fn authorise(&self, signed: &SignedEntry) -> Result<(), RejectReason> {
         let author = signed.author();
-        if self.members.contains(&author) {
+        if self.may_write(&author) {
             return Ok(());
         }
-        match self.former_members.get(&author) {
+        let as_reader = self.readers.get(&author).copied().map(Some);
+        match as_reader.or(self.former_members.get(&author).copied()) {
             None => Err(RejectReason::UnknownAuthor),
             // Compare `since`, so that a cutoff spares old values that were merely renewed (E-8).
-            Some(Some(cutoff)) if cutoff.0 == 0 || signed.since().time() > *cutoff => {
+            Some(Some(cutoff)) if cutoff.0 == 0 || signed.since().time() > cutoff => {
                 Err(RejectReason::AfterCutoff)
             }
             Some(_) => Ok(()),

@@ -84,7 +84,7 @@ impl JoinRequest {
     /// Returns `true` if the request is still waiting for a voter to propose it.
     fn is_open(&self, wall: UnixMillis, state: &MembershipState) -> bool {
         wall < self.expires_at
-            && state.member(&self.sponsor).is_some()
+            && state.role(&self.sponsor) >= Some(MemberRole::Learner)
             && state.member(&self.applicant).is_none()
             && state.admissions_of(self.applicant).next().is_none()
     }
@@ -123,7 +123,8 @@ impl SignedJoinRequest {
             ..
         } = &self.request;
         state
-            .member(sponsor)
+            .role(sponsor)
+            .filter(|role| *role != MemberRole::Reader)
             .ok_or(InvalidTransaction::NotAMember)?;
         if !is_valid_text(name, MAX_NAME_LEN) || !is_valid_text(reason, MAX_REASON_LEN) {
             return Err(InvalidTransaction::InvalidText.into());

@@ -259,7 +259,7 @@ impl MembershipState {
             Operation::Leave { stamp, departure } => {
                 require(*stamp == member.stamp, InvalidTransaction::Outdated)?;
                 let is_noop =
-                    *departure == Departure::Resign && member.status == MemberStatus::Learner;
+                    *departure == Departure::Resign && member.status.role() != MemberRole::Voter;
                 require(!is_noop, InvalidTransaction::WrongStatus)?;
                 let is_viable = self.is_viable_without(&[*author], &self.rules);
                 require(is_viable, InvalidTransaction::TooFewValidators)
@@ -317,7 +317,9 @@ impl MembershipState {
             Change::SetRole { name, .. } if !is_valid_text(name, MAX_NAME_LEN) => {
                 Err(InvalidTransaction::InvalidText)
             }
-            Change::SetRole { key, .. } | Change::Remove { key, .. } => {
+            Change::SetRole { key, .. }
+            | Change::Remove { key, .. }
+            | Change::Restrict { key, .. } => {
                 if self.members.contains_key(key) || is_valid_key(key) {
                     Ok(())
                 } else {
@@ -353,10 +355,8 @@ impl MembershipState {
     fn is_sanction(&self, change: &Change) -> bool {
         match change {
             Change::Amend(_) => false,
-            Change::Remove { .. } => true,
-            Change::SetRole { key, role, .. } => {
-                self.status(key).is_some_and(|status| *role < status.role())
-            }
+            Change::Remove { .. } | Change::Restrict { .. } => true,
+            Change::SetRole { key, role, .. } => self.role(key) > Some(*role),
         }
     }
 
@@ -364,13 +364,17 @@ impl MembershipState {
     pub(super) fn is_applicable(&self, change: &Change) -> bool {
         match change {
             Change::Amend(rules) => self.is_viable_without(&[], rules),
-            Change::Remove { key, .. } => self.is_viable_without(&[*key], &self.rules),
+            Change::Remove { key, .. } | Change::Restrict { key, .. } => {
+                self.is_viable_without(&[*key], &self.rules)
+            }
             Change::SetRole { key, role, .. } => {
                 let status = self.status(key);
-                let has_seat = status.is_some_and(|status| status != MemberStatus::Learner);
+                let has_seat = self.role(key) == Some(MemberRole::Voter);
                 (status.is_some() || self.members.len() < MAX_MEMBERS)
                     && match role {
-                        MemberRole::Learner => self.is_viable_without(&[*key], &self.rules),
+                        MemberRole::Reader | MemberRole::Learner => {
+                            self.is_viable_without(&[*key], &self.rules)
+                        }
                         MemberRole::Voter => has_seat || self.voter_seats() < MAX_VOTERS,
                     }
             }
@@ -465,7 +469,9 @@ impl Execution {
                 departure: Departure::Exit { cutoff },
                 ..
             } => {
-                self.remove(author, *cutoff, StatusCause::OwnRequest);
+                // M-13: a reader cannot make its void entries valid by leaving.
+                let limit = self.state.cutoff(&author).unwrap_or(*cutoff);
+                self.remove(author, limit.min(*cutoff), StatusCause::OwnRequest);
             }
             Operation::Activate { .. } => {
                 self.set_status(author, MemberStatus::Validator, StatusCause::OwnRequest);
@@ -544,8 +550,17 @@ impl Execution {
         match &proposal.change {
             Change::Amend(rules) => self.state.set_rules(*rules),
             Change::Remove { key, cutoff } => self.remove(*key, *cutoff, cause),
+            Change::Restrict { key, cutoff } => {
+                if self.state.members.contains_key(key) {
+                    self.make_reader(*key, *cutoff, cause);
+                }
+            }
             Change::SetRole { key, role, name } => {
                 match role {
+                    MemberRole::Reader => {
+                        let cutoff = self.state.cutoff(key).unwrap_or(UnixMillis(0));
+                        self.make_reader(*key, cutoff, cause);
+                    }
                     MemberRole::Learner => self.set_status(*key, MemberStatus::Learner, cause),
                     MemberRole::Voter if self.state.is_voter(key) => {}
                     // The quorum grows only once the new voter's bot has shown that it runs.
@@ -560,8 +575,8 @@ impl Execution {
         }
     }
 
-    /// Makes `voters` the validators and all other members learners, and deletes all proposals
-    /// (M-23).
+    /// Makes `voters` the validators and the other members learners unless they are readers, and
+    /// deletes all proposals (M-23).
     fn recover(&mut self, voters: &[BotId]) -> Result<(), InvalidBlock> {
         let is_valid = (1..=MAX_VOTERS).contains(&voters.len())
             && voters.is_sorted_by(|a, b| a < b)
@@ -582,6 +597,8 @@ impl Execution {
         for (key, old_status) in members {
             let status = if voters.contains(&key) {
                 MemberStatus::Validator
+            } else if old_status == MemberStatus::Reader {
+                MemberStatus::Reader
             } else {
                 MemberStatus::Learner
             };
@@ -629,17 +646,25 @@ impl Execution {
             status: MemberStatus::Learner,
             stamp: 0,
             voter_since: 0,
+            cutoff: None,
         });
         let was_voter = member.status.is_voter();
         if !was_voter {
             member.voter_since = self.state.last_proposal_number + 1;
         }
-        member.status = status;
+        (member.status, member.cutoff) = (status, None);
         self.renew_stamp(key);
         if was_voter || status.is_voter() {
             self.recount_voters();
         }
         self.report_status(key, cause);
+    }
+
+    fn make_reader(&mut self, key: BotId, cutoff: UnixMillis, cause: StatusCause) {
+        self.set_status(key, MemberStatus::Reader, cause);
+        if let Some(member) = self.state.members.get_mut(&key) {
+            member.cutoff = Some(cutoff);
+        }
     }
 
     /// Ends the membership of `key`. If it has ended before, only the cutoff is replaced.

@@ -87,7 +87,7 @@ pub struct InvitationOptions {
     /// How long the invitation can be redeemed. Defaults to 7 days.
     pub lifetime: Duration,
     /// The role that is proposed for the first bot that presents the invitation. Defaults to
-    /// [`MemberRole::Voter`].
+    /// [`MemberRole::Learner`].
     ///
     /// If `None`, the invitation admits no new bot. It serves a member that has lost its stored
     /// state, or a bot whose key was proposed directly, and can be created without a quorum.
@@ -101,7 +101,7 @@ impl InvitationOptions {
         Self {
             addresses: alloc::vec![address.into()],
             lifetime: Duration::from_secs(7 * 24 * 60 * 60),
-            role: Some(MemberRole::Voter),
+            role: Some(MemberRole::Learner),
         }
     }
 }

@@ -118,7 +118,7 @@ pub enum SlotPriority {
     Unknown,
     /// The peer is a former member.
     FormerMember,
-    /// The peer is a learner.
+    /// The peer is a learner or a reader.
     Learner,
     /// The peer holds an unused invitation, for which one slot is reserved.
     Invited,
@@ -576,7 +576,7 @@ impl Membership {
         let engine = self.engine.as_ref()?;
         let state = engine.state();
         let as_member = state.status(&peer).map(|status| match status {
-            MemberStatus::Learner => SlotPriority::Learner,
+            MemberStatus::Reader | MemberStatus::Learner => SlotPriority::Learner,
             _ => SlotPriority::Expected,
         });
         if !engine.is_member() {

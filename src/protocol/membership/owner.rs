@@ -440,6 +440,9 @@ fn is_redundant(state: &MembershipState, change: &Change) -> bool {
                     .get(key)
                     .is_none_or(|former| former.cutoff == *cutoff)
         }
+        Change::Restrict { key, cutoff } => state
+            .member(key)
+            .is_none_or(|member| member.cutoff == Some(*cutoff)),
         Change::SetRole { key, role, name } => state.member(key).is_some_and(|member| {
             member.status.role() == *role && (name.is_empty() || *name == member.name)
         }),

@@ -11,7 +11,8 @@ use super::block::{Block, BlockBody, Checkpoint, CommittedBlock};
 use super::events::MembershipError;
 use super::ledger::Ledger;
 use super::rules::Rules;
-use super::state::{MemberStatus, MembershipState};
+use super::state::MembershipState;
+use super::transaction::MemberRole;
 use crate::identity::BotId;
 use crate::time::UnixMillis;
 
@@ -40,8 +41,8 @@ pub struct CheckpointPreview {
     pub reinstated: Vec<BotId>,
     /// The bots that would be members, and that have never been members in this bot's ledger.
     pub admitted: Vec<BotId>,
-    /// The former members at the checkpoint whose data would be void from a different time than
-    /// now, each with that cutoff.
+    /// The bots whose data would be void from a different time than now, each with that cutoff. It
+    /// is `u64::MAX` for a reader that could write again.
     pub cutoffs: Vec<(BotId, UnixMillis)>,
     /// The rules at the checkpoint, or `None` if they equal the current rules.
     pub rules: Option<Rules>,
@@ -60,25 +61,17 @@ impl CheckpointPreview {
             added_blocks: candidate.tip().height - common_height,
             voters: new
                 .members()
-                .filter(|(_, member)| member.status != MemberStatus::Learner)
+                .filter(|(_, member)| member.status.role() == MemberRole::Voter)
                 .map(|(key, _)| key)
                 .collect(),
             demoted: old
                 .voters()
-                .filter(|key| new.status(key) == Some(MemberStatus::Learner))
+                .filter(|key| new.role(key).is_some_and(|role| role != MemberRole::Voter))
                 .collect(),
             removed: members_missing_from(new, old).collect(),
             reinstated,
             admitted,
-            cutoffs: new
-                .former_members()
-                .filter(|(key, former)| {
-                    old.former_members
-                        .get(key)
-                        .is_none_or(|known| known.cutoff != former.cutoff)
-                })
-                .map(|(key, former)| (key, former.cutoff))
-                .collect(),
+            cutoffs: changed_cutoffs(old, new).collect(),
             rules: (old.rules() != new.rules()).then_some(*new.rules()),
         }
     }
@@ -90,6 +83,17 @@ impl CheckpointPreview {
             .copied()
             .chain(self.cutoffs.iter().map(|(key, _)| *key))
     }
+}
+
+fn changed_cutoffs(
+    old: &MembershipState,
+    new: &MembershipState,
+) -> impl Iterator<Item = (BotId, UnixMillis)> {
+    let keys = new.members.keys().chain(new.former_members.keys());
+    keys.filter_map(|key| match new.cutoff(key) {
+        Some(cutoff) => (old.cutoff(key) != Some(cutoff)).then_some((*key, cutoff)),
+        None => (old.role(key) == Some(MemberRole::Reader)).then_some((*key, UnixMillis(u64::MAX))),
+    })
 }
 
 /// Returns the members of `other` that are not members in `state`.

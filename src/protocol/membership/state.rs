@@ -19,6 +19,8 @@ use crate::time::UnixMillis;
 #[cfg_attr(feature = "serde", serde(rename_all = "snake_case"))]
 #[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 pub enum MemberStatus {
+    /// The member has no vote, and cannot write, post, claim, invite or offer commands.
+    Reader,
     /// The member has no vote.
     Learner,
     /// The member was granted the vote. Its bot takes it up as soon as it is online and has caught
@@ -42,6 +44,7 @@ impl MemberStatus {
     #[must_use]
     pub const fn role(self) -> MemberRole {
         match self {
+            Self::Reader => MemberRole::Reader,
             Self::Learner => MemberRole::Learner,
             Self::Candidate | Self::Validator | Self::Suspended => MemberRole::Voter,
         }
@@ -51,6 +54,7 @@ impl MemberStatus {
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
+            Self::Reader => "reader",
             Self::Learner => "learner",
             Self::Candidate => "candidate",
             Self::Validator => "validator",
@@ -74,6 +78,9 @@ pub struct Member {
     /// The number of the first proposal that could be opened after the member last became a voter
     /// (M-20).
     pub voter_since: u64,
+    /// For a reader, the time after which its entries in the shared data are void. Otherwise
+    /// `None`.
+    pub cutoff: Option<UnixMillis>,
 }
 
 /// The ledger's record of a bot that has left the community or was removed.
@@ -217,6 +224,7 @@ impl MembershipState {
             status: MemberStatus::Validator,
             stamp: 0,
             voter_since: 1,
+            cutoff: None,
         };
         let (draft, tip) = (genesis.draft(), genesis.checkpoint());
         Self {
@@ -301,6 +309,22 @@ impl MembershipState {
         self.former_members.get(key).copied()
     }
 
+    /// Returns the time after which the entries of a reader or former member are void, or `None`
+    /// for any other key.
+    #[must_use]
+    pub fn cutoff(&self, key: &BotId) -> Option<UnixMillis> {
+        match self.member(key) {
+            Some(member) => member.cutoff,
+            None => Some(self.former_member(key)?.cutoff),
+        }
+    }
+
+    /// Returns the role of the member with this key, or `None` if the key is not a member's.
+    #[must_use]
+    pub fn role(&self, key: &BotId) -> Option<MemberRole> {
+        self.status(key).map(MemberStatus::role)
+    }
+
     /// Returns `true` if the bot with this key may propose and vote.
     #[must_use]
     pub fn is_voter(&self, key: &BotId) -> bool {
@@ -374,10 +398,10 @@ impl MembershipState {
     }
 
     /// Returns the number of voters and candidates, which `MAX_VOTERS` limits (M-7).
-    pub(super) fn voter_seats(&self) -> usize {
+    pub(crate) fn voter_seats(&self) -> usize {
         self.members
             .values()
-            .filter(|member| member.status != MemberStatus::Learner)
+            .filter(|member| member.status.role() == MemberRole::Voter)
             .count()
     }
 

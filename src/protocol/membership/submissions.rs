@@ -56,7 +56,8 @@ impl Consent {
                     && ledger.other_holder(name, key).is_none()
             }
             // The default cutoff of an open proposal is about one voting period old at most.
-            (Change::Remove { cutoff: own, .. }, Change::Remove { cutoff, .. }) => {
+            (Change::Remove { cutoff: own, .. }, Change::Remove { cutoff, .. })
+            | (Change::Restrict { cutoff: own, .. }, Change::Restrict { cutoff, .. }) => {
                 let max_age = state.rules().voting_period + MAX_CLOCK_DIFFERENCE;
                 self == Self::AnyDefaultCutoff
                     && *own <= after(*cutoff, max_age)
@@ -163,7 +164,7 @@ impl Submissions {
         )
     }
 
-    /// Submits a yes that follows from an earlier command, unless the owner has voted on `proposal`.
+    /// Submits a yes that follows from an earlier command, unless the owner has voted already.
     pub(super) fn support(&mut self, state: &MembershipState, local: &BotId, proposal: ProposalId) {
         if self.latest_vote(state, local, proposal).is_none()
             && let Err(error) = self.vote(state, local, proposal, Choice::Yes)

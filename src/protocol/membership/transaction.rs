@@ -98,19 +98,24 @@ pub struct ParseProposalIdError;
 #[cfg_attr(feature = "serde", serde(rename_all = "snake_case"))]
 #[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 pub enum MemberRole {
-    /// The member shares data, posts and commands, but neither proposes nor votes.
+    /// The member replicates, relays and reads the shared data, receives posts and direct messages,
+    /// and calls the commands that allow readers.
+    Reader,
+    /// The member also writes, posts, claims, invites and offers commands. It is trusted with the
+    /// shared data, because it can overwrite or delete every value.
     Learner,
     /// The member also proposes, votes and takes part in consensus.
     Voter,
 }
 
-enum_codec!(MemberRole { 0 => Learner, 1 => Voter });
+enum_codec!(MemberRole { 0 => Learner, 1 => Voter, 2 => Reader });
 
 impl MemberRole {
     /// Returns the name of the role in lower case, such as `learner`.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
+            Self::Reader => "reader",
             Self::Learner => "learner",
             Self::Voter => "voter",
         }
@@ -123,6 +128,9 @@ impl MemberRole {
 #[non_exhaustive]
 pub enum Change {
     /// Admits a bot to the community, or promotes or demotes a member.
+    ///
+    /// With the role reader, the bot keeps the cutoff that it has as a reader or former member. If
+    /// it has none, all its entries are void. With any other role, all are valid.
     SetRole {
         /// The bot's public key. It need not have contacted the community.
         key: BotId,
@@ -143,12 +151,20 @@ pub enum Change {
     },
     /// Replaces the community's rules.
     Amend(Rules),
+    /// Demotes a member to a reader, or changes the cutoff of a reader.
+    Restrict {
+        /// The member's public key.
+        key: BotId,
+        /// The member's entries that are dated after this time become void, as after a removal.
+        cutoff: UnixMillis,
+    },
 }
 
 enum_codec!(Change {
     0 => SetRole { key, role, name },
     1 => Remove { key, cutoff },
     2 => Amend(rules),
+    3 => Restrict { key, cutoff },
 });
 
 impl Change {
@@ -156,7 +172,7 @@ impl Change {
     #[must_use]
     pub const fn cutoff(&self) -> Option<UnixMillis> {
         match self {
-            Self::Remove { cutoff, .. } => Some(*cutoff),
+            Self::Remove { cutoff, .. } | Self::Restrict { cutoff, .. } => Some(*cutoff),
             Self::SetRole { .. } | Self::Amend(_) => None,
         }
     }
@@ -173,7 +189,9 @@ impl Change {
     #[must_use]
     pub const fn subject(&self) -> Option<BotId> {
         match self {
-            Self::SetRole { key, .. } | Self::Remove { key, .. } => Some(*key),
+            Self::SetRole { key, .. } | Self::Remove { key, .. } | Self::Restrict { key, .. } => {
+                Some(*key)
+            }
             Self::Amend(_) => None,
         }
     }

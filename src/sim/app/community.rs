@@ -9,7 +9,7 @@ use core::time::Duration;
 
 use super::world::Launch;
 use super::{Backup, Sim};
-use crate::api::{Choice, Error, ErrorKind, NamedBot, Rules};
+use crate::api::{Choice, Error, ErrorKind, InvitedRole, NamedBot, Rules};
 use crate::client::Bot;
 use crate::identity::{CommunityId, Identity};
 use crate::node::Start;
@@ -121,7 +121,9 @@ impl Sim {
     /// quorum.
     pub async fn admit(&self, name: &str, sponsor: &Bot) -> Bot {
         let admission = async {
-            let bot = self.join(name, sponsor.invite().await?).await;
+            let bot = self
+                .join(name, sponsor.invite_as(InvitedRole::Voter).await?)
+                .await;
             let mut has_voted = false;
             while !bot.status().await?.is_member {
                 if let Some(number) = bot.status().await?.joining.and_then(|state| state.proposal)

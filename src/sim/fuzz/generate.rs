@@ -49,16 +49,17 @@ generators! {
     ChannelBinding => |u| u.arbitrary::<Option<_>>()?.map_or(Self::None, Self::TlsExporter);
     Checkpoint => |u| Self { height: number(u)?, id: BlockId(u.arbitrary()?) };
     Choice => |u| *u.choose(&[Self::Yes, Self::No])?;
-    MemberRole => |u| *u.choose(&[Self::Voter, Self::Learner])?;
-    InvitedRole => |u| *u.choose(&[Self::Voter, Self::Learner, Self::Rejoin])?;
+    MemberRole => |u| *u.choose(&[Self::Voter, Self::Learner, Self::Reader])?;
+    InvitedRole => |u| *u.choose(&[Self::Voter, Self::Learner, Self::Reader, Self::Rejoin])?;
     FaultModel => |u| *u.choose(&[Self::Byzantine, Self::Crash])?;
     MergeKind => |u| *u.choose(&[Self::LastWriterWins, Self::PerAuthor, Self::Counter])?;
     WriteMode => |u| {
         *u.choose(&[Self::Overwrite, Self::SkipExisting, Self::SkipExistingAndDeleted])?
     };
-    Allow => |u| match u.int_in_range(0..=2)? {
+    Allow => |u| match u.int_in_range(0..=3)? {
         0 => Self::Members,
         1 => Self::Voters,
+        2 => Self::Readers,
         _ => Self::Only(u.arbitrary()?),
     };
     Json => |u| match u.int_in_range(0..=7)? {

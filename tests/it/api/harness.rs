@@ -130,7 +130,7 @@ impl Hosts {
     /// Starts a community with voting, in which Ann and Bob are ready.
     pub(super) fn pair() -> Self {
         let mut hosts = Self::founder();
-        let invitation = hosts.ok(ANN, api::Invite::default());
+        let invitation = hosts.ok(ANN, super::invite_voter());
         hosts.start(BOB, join(&invitation));
         hosts.ok(BOB, api::Ready::default());
         hosts

@@ -48,7 +48,7 @@ fn unhex(text: &str) -> Vec<u8> {
 fn third_bot_is_invited_by_second_and_voted_in() {
     let mut hosts = Hosts::pair();
     let events = hosts.subscribe(ANN, api::Events {});
-    let invitation = hosts.ok(BOB, api::Invite::default());
+    let invitation = hosts.ok(BOB, super::invite_voter());
     hosts.start(CAT, join(&invitation));
     let ready = hosts.send(CAT, api::Ready::default());
     hosts.run(20 * SECOND);
@@ -153,7 +153,7 @@ fn receipt_without_quorum_is_pending_and_its_result_follows_a_restart() {
     let receipt = hosts.ok(ANN, amendment());
     assert_eq!((receipt.proposal, hosts.net.now()), (None, started));
     assert_eq!(
-        hosts.error(ANN, api::Invite::default()).kind,
+        hosts.error(ANN, super::invite_voter()).kind,
         ErrorKind::NoQuorum
     );
     assert!(
@@ -184,7 +184,7 @@ fn receipt_without_quorum_is_pending_and_its_result_follows_a_restart() {
 fn invite_right_after_restart_waits_for_the_quorum() {
     let mut hosts = Hosts::pair();
     hosts.start(BOB, Start::Resume);
-    hosts.ok(BOB, api::Invite::default());
+    hosts.ok(BOB, super::invite_voter());
 }
 
 #[test]

@@ -10,3 +10,10 @@ mod posts;
 mod start;
 mod stop;
 mod watch;
+
+fn invite_voter() -> interbot::api::Invite {
+    interbot::api::Invite {
+        role: interbot::api::InvitedRole::Voter,
+        lifetime_ms: None,
+    }
+}

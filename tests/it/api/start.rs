@@ -38,7 +38,7 @@ fn create_with_stored_community_resumes_it() {
 #[test]
 fn start_in_another_community_is_refused() {
     let mut hosts = Hosts::founder();
-    let invitation = hosts.ok(ANN, api::Invite::default());
+    let invitation = hosts.ok(ANN, super::invite_voter());
     hosts.start(BOB, create());
     hosts.start(CAT, fixed(3));
     hosts.run(SECOND);
@@ -72,7 +72,7 @@ fn start_in_another_community_is_refused() {
 fn application_without_ledger_is_replaced_by_invitation_to_another_community() {
     let mut hosts = Hosts::founder();
     hosts.start(CAT, create());
-    let [first, second] = [CAT, ANN].map(|bot| hosts.ok(bot, api::Invite::default()));
+    let [first, second] = [CAT, ANN].map(|bot| hosts.ok(bot, super::invite_voter()));
     hosts.crash(CAT);
     hosts.start(BOB, join(&first));
     hosts.run(SECOND);
@@ -175,10 +175,10 @@ fn address_from_gossip_is_untrusted() {
 #[test]
 fn writes_right_after_join_wait_for_admission_and_keep_their_order() {
     let mut hosts = Hosts::founder();
-    let invitation = hosts.ok(ANN, api::Invite::default());
+    let invitation = hosts.ok(ANN, super::invite_voter());
     hosts.start(BOB, join(&invitation));
     let writes = ["cold", "warm", "hot"].map(|value| hosts.send(BOB, put("tea", json(value))));
-    let invite = hosts.send(BOB, api::Invite::default());
+    let invite = hosts.send(BOB, super::invite_voter());
     for request in writes.into_iter().chain([invite]) {
         assert_eq!(hosts.failure(BOB, request), None);
     }
@@ -189,7 +189,7 @@ fn writes_right_after_join_wait_for_admission_and_keep_their_order() {
 #[test]
 fn unreachable_inviter_is_named_in_events_and_errors() {
     let mut hosts = Hosts::founder();
-    let invitation = hosts.ok(ANN, api::Invite::default());
+    let invitation = hosts.ok(ANN, super::invite_voter());
     hosts.crash(ANN);
     hosts.start(BOB, join(&invitation));
     let events = hosts.send(BOB, api::Events {});
@@ -245,7 +245,7 @@ fn ready_fails_if_invitation_has_expired() {
 fn ready_implies_that_existing_data_has_arrived() {
     let mut hosts = Hosts::founder();
     hosts.ok(ANN, put("tea", blob('t')));
-    let invitation = hosts.ok(ANN, api::Invite::default());
+    let invitation = hosts.ok(ANN, super::invite_voter());
     hosts.start(BOB, join(&invitation));
     hosts.ok(BOB, api::Ready::default());
     assert_eq!(hosts.value(BOB, "tea"), Some(blob('t')));
@@ -301,7 +301,7 @@ fn new_addresses_reach_invitations_and_other_members() {
             addresses: addresses.clone(),
         },
     );
-    assert_eq!(hosts.ok(ANN, api::Invite::default()).addresses, addresses);
+    assert_eq!(hosts.ok(ANN, super::invite_voter()).addresses, addresses);
     hosts.run(3 * SECOND);
     assert_eq!(
         hosts
@@ -317,7 +317,7 @@ fn new_addresses_reach_invitations_and_other_members() {
 
     hosts.ok(ANN, api::SetAddresses::default());
     assert_eq!(
-        hosts.error(ANN, api::Invite::default()).kind,
+        hosts.error(ANN, super::invite_voter()).kind,
         ErrorKind::InvalidState
     );
 }

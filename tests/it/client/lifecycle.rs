@@ -10,7 +10,14 @@ fn third_bot_invited_by_second_is_voted_in_and_shares_data() {
     Sim::run(1, async |sim| {
         let ann = sim.create("ann").await;
         ann.counter("karma").add("rust", 1).await.expect("added");
-        let bob = sim.join("bob", &ann.invite().await.expect("invited")).await;
+        let bob = sim
+            .join(
+                "bob",
+                &ann.invite_as(interbot::api::InvitedRole::Voter)
+                    .await
+                    .expect("invited"),
+            )
+            .await;
         bob.ready().await.expect("the only voter has proposed it");
 
         let mut events = ann.events();

@@ -164,7 +164,8 @@ fn redeemed_invitation_does_not_overturn_the_owners_no() {
     let mut community = Community::new(4, 1);
     let applicant = community.add_bot();
     let invitation = community.call(0, |machine, now| {
-        let options = InvitationOptions::new("inviter");
+        let mut options = InvitationOptions::new("inviter");
+        options.role = Some(MemberRole::Voter);
         machine.invite(now, Token::from_bytes([1; 16]), &options)
     });
     let change = Change::SetRole {

@@ -48,7 +48,7 @@ class Community:
 
         founder = await self._start_bot("create", *(f"--rule={rule}" for rule in rules))
         for _ in range(size - 1):
-            await self._start_bot("join", (await founder.request("invite"))["invitation"])
+            await self._start_bot("join", (await founder.request("invite", role="voter"))["invitation"])
             if not await wait_until(all_are_validators, SETUP_TIMEOUT):
                 raise SetupError(f"member {len(self.bots)} did not become a validator")
 
@@ -115,7 +115,7 @@ class Community:
 
     async def _admit(self, sponsor: Bot) -> None:
         if len(self.bots) < MAX_BOTS:
-            invitation, invited_at = await sponsor.request("invite"), self.history.now()
+            invitation, invited_at = await sponsor.request("invite", role="voter"), self.history.now()
             bot = await self._start_bot("join", invitation["invitation"])
             self.history.add("join", time=invited_at, bot=bot.name, sponsor=sponsor.name)
             await wait_until(lambda: bot in self.views, DECISION_TIMEOUT)

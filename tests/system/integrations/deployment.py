@@ -82,7 +82,7 @@ class Deployment(Testbed):
         """Returns running bots that are the voters of one community."""
         bots = [self.open(names[0])]
         for name in names[1:]:
-            applicant = self.open(name, bots[0].invite())
+            applicant = self.open(name, bots[0].invite("voter"))
             for voter in bots[1:]:
                 voter.vote(until(voter.proposals)[0], "yes")
             applicant.ready(TIMEOUT)

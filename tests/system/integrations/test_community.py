@@ -24,12 +24,12 @@ def test_new_bots_of_all_kinds_form_one_community(testbed, server):
     for bot in bots:
         ann.ask(bot, f'!learn {bot} = süß 🍵 [x] $y \\ "', "Learned")
 
-    invitation = ann.ask("lim", "!interbot invite", "ibot1")
+    invitation = ann.ask("lim", "!interbot invite voter", "ibot1")
     since = ann.say("egg", f"!join \x02{invitation}\x02")
     ann.expect(since, "has moved", nick="egg", command="NOTICE")
     until(lambda: count_voters(testbed.connect("lim")) == 2)
 
-    since = ann.say("tea", "!join " + ann.ask("egg", "!invite", "ibot1"))
+    since = ann.say("tea", "!join " + ann.ask("egg", "!invite voter", "ibot1"))
     ann.expect(since, "vote 2 yes", nick="lim", command="NOTICE")
     assert "tea" in ann.ask("lim", "!vote 2 yes", "yes")
     ann.expect(since, "has moved", nick="tea", command="NOTICE")

@@ -98,7 +98,7 @@ def create(name, host, *options):
 def join(members, name, host, *options):
     """Admits a bot that the last of `members` invites and all vote for, and appends it."""
     inviter = members[-1]
-    bot = Bot(name, host, "join", inviter.json("invite")["invitation"], *options)
+    bot = Bot(name, host, "join", inviter.json("invite --role voter")["invitation"], *options)
     if len(members) > 1:
         proposed = inviter.expect("proposed", proposal={"change": {"bot": {"id": bot.id}}})
         bots.vote(members[:-1], proposed["proposal"]["number"])

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use interbot::api::{
-    self, Checkpoint, Choice, Error, InvitedRole, MemberRole, Presence, ProposedChange,
+    self, Checkpoint, Choice, Error, InvitedRole, MemberRole, MemberStatus, Presence,
+    ProposedChange,
 };
 use interbot::client::Bot;
 use interbot::membership::ParseCodeError;
@@ -185,10 +186,10 @@ fn member(member: api::Member, now: UnixMillis) -> String {
             format!("offline, last seen {} ago", text::duration(age))
         }
     };
-    let role = if member.status.is_some_and(|status| !status.is_voter()) {
-        ", no vote"
-    } else {
-        ""
+    let role = match member.status {
+        Some(MemberStatus::Reader) => ", reader",
+        Some(status) if !status.is_voter() => ", no vote",
+        _ => "",
     };
     format!(
         "{}: {presence}{role}",
@@ -249,7 +250,7 @@ async fn propose(bot: &Bot, words: &str) -> Result<String, Error> {
                 .find(|request| request.applicant.id == id);
             let role = request
                 .as_ref()
-                .map_or(MemberRole::Voter, |request| request.role);
+                .map_or(MemberRole::Learner, |request| request.role);
             default_reason.extend(request.map(|request| request.reason));
             ProposedChange::Admit {
                 bot: id,
@@ -258,12 +259,17 @@ async fn propose(bot: &Bot, words: &str) -> Result<String, Error> {
             }
         }
         "promote" => ProposedChange::SetRole {
+            role: match bot.member(&member).await?.status {
+                Some(MemberStatus::Reader) => MemberRole::Learner,
+                _ => MemberRole::Voter,
+            },
             member,
-            role: MemberRole::Voter,
+            cutoff_at: None,
         },
         "demote" => ProposedChange::SetRole {
             member,
             role: MemberRole::Learner,
+            cutoff_at: None,
         },
         "remove" => ProposedChange::Remove {
             member,
@@ -282,12 +288,20 @@ async fn propose(bot: &Bot, words: &str) -> Result<String, Error> {
     };
     while let Some((option, value)) = text::split_word(rest).0.split_once('=') {
         match (&mut change, option, value) {
-            (ProposedChange::Admit { role, .. }, "role", "voter") => *role = MemberRole::Voter,
-            (ProposedChange::Admit { role, .. }, "role", "learner") => *role = MemberRole::Learner,
-            (ProposedChange::Admit { name, .. }, "name", _) => *name = value.into(),
-            (ProposedChange::Remove { cutoff_at, .. }, "cutoff", _) => {
-                *cutoff_at = Some(cutoff(value, bot.now().await?.wall)?)
+            (
+                ProposedChange::Admit { role, .. } | ProposedChange::SetRole { role, .. },
+                "role",
+                _,
+            ) => {
+                *role = parse_role(value)?;
             }
+            (ProposedChange::Admit { name, .. }, "name", _) => *name = value.into(),
+            (
+                ProposedChange::Remove { cutoff_at, .. }
+                | ProposedChange::SetRole { cutoff_at, .. },
+                "cutoff",
+                _,
+            ) => *cutoff_at = Some(cutoff(value, bot.now().await?.wall)?),
             (ProposedChange::Amend { rules }, ..) => rules.set(option, value)?,
             _ => {
                 return Err(invalid(format!(
@@ -308,6 +322,13 @@ async fn propose(bot: &Bot, words: &str) -> Result<String, Error> {
         )
         .await?
         .message)
+}
+
+fn parse_role(text: &str) -> Result<MemberRole, Error> {
+    [MemberRole::Reader, MemberRole::Learner, MemberRole::Voter]
+        .into_iter()
+        .find(|role| role.name() == text)
+        .ok_or_else(|| invalid("role must be reader, learner or voter"))
 }
 
 /// Returns the time after which a removed member's entries are void.

@@ -111,7 +111,14 @@ impl Chat {
 impl Task {
     /// Waits until this bot holds the task, or returns `None` when another bot has done it.
     pub(super) async fn claim(self) -> Result<Option<Claim>, Error> {
-        match self.bot().claim(&self.group, &self.key, LEASE).await? {
+        let outcome = match self.bot().claim(&self.group, &self.key, LEASE).await {
+            // A reader leaves the task to the other bots.
+            Err(error) if error.kind == interbot::api::ErrorKind::PermissionDenied => {
+                return Ok(None);
+            }
+            result => result?,
+        };
+        match outcome {
             ClaimOutcome::Won(guard) => Ok(Some(Claim { guard, task: self })),
             ClaimOutcome::DoneBy(winner) => {
                 self.chat.state().last_winner = Some(winner);

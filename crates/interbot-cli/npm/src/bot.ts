@@ -197,7 +197,7 @@ export class Bot {
   }
 
   /** Resolves to an invitation with which one bot can apply within 7 days. Keep it secret. */
-  async invite(role: types.InvitedRole = "voter"): Promise<string> {
+  async invite(role: types.InvitedRole = "learner"): Promise<string> {
     return (await this.api.invite({ role })).invitation;
   }
 

@@ -19,7 +19,7 @@ export interface CommandOptions {
   /** One line that describes the command to other members. */
   help?: string;
   /** All members, which is the default, the voters, or the members with these ids or names. */
-  allow?: "members" | "voters" | string[];
+  allow?: "readers" | "members" | "voters" | string[];
 }
 
 /** A registered command. */

@@ -216,7 +216,8 @@ class Bot:
     ) -> Command:
         """Serves a command with `handler(caller, arguments)`, which may be a coroutine function.
 
-        `allow` is `"members"`, `"voters"`, or a list of the ids or names of the permitted callers.
+        `allow` is `"members"` (all but the readers), `"readers"` (all), `"voters"`, or a list of
+        the ids or names of the permitted callers.
         If the handler raises an exception, the caller gets a `CommandFailedError` with its text.
 
         A coroutine is cancelled when the call's timeout has passed, or when this bot is closed. A
@@ -296,7 +297,7 @@ class Bot:
         """Returns all members, including this bot."""
         return await self.api.members()
 
-    async def invite(self, role: types.InvitedRole = "voter") -> str:
+    async def invite(self, role: types.InvitedRole = "learner") -> str:
         """Returns an invitation with which one bot can apply within 7 days. Keep it secret."""
         return (await self.api.invite(role=role)).invitation
 

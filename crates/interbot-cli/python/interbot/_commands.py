@@ -16,7 +16,7 @@ from .errors import CommandFailedError, Error, InvalidArgumentError, StoppedErro
 logger = logging.getLogger("interbot")
 
 Handler: TypeAlias = Callable[[types.NamedBot, Any], Any]
-Allow: TypeAlias = Literal["members", "voters"] | list[str] | tuple[str, ...] | set[str]
+Allow: TypeAlias = Literal["readers", "members", "voters"] | list[str] | tuple[str, ...] | set[str]
 
 
 class Command:

@@ -72,7 +72,14 @@ async fn step(
 async fn handshake(cluster: &mut Cluster) -> Result<[String; 2]> {
     let ann = cluster.start("ann", None).await?;
     let bob = cluster
-        .start("bob", Some(ann.invite().await?.invitation))
+        .start(
+            "bob",
+            Some(
+                ann.invite_as(interbot::api::InvitedRole::Voter)
+                    .await?
+                    .invitation,
+            ),
+        )
         .await?;
     bob.ready().await?;
     let open_links = async |bot: &Bot| -> Result<Vec<Peer>> {
@@ -111,7 +118,14 @@ async fn join_vote(cluster: &mut Cluster) -> Result<[String; 2]> {
     until_all_vote(cluster).await?;
     for name in ["cleo", "dave"] {
         let applicant = cluster
-            .start(name, Some(ann.invite().await?.invitation))
+            .start(
+                name,
+                Some(
+                    ann.invite_as(interbot::api::InvitedRole::Voter)
+                        .await?
+                        .invitation,
+                ),
+            )
             .await?;
         approve(&bob).await?;
         applicant.ready().await?;

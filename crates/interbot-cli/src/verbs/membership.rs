@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
 use interbot::api::{
-    self, Choice, InvitedRole, MemberRole, Method, ProposedChange, Receipt, Rules,
+    self, Choice, InvitedRole, MemberRole, MemberStatus, Method, ProposedChange, Receipt, Rules,
 };
 use interbot::{BotId, UnixMillis};
 
@@ -41,7 +41,7 @@ pub(crate) enum MembershipVerb {
     /// Create an invitation for one bot
     Invite {
         /// The role for which the bot applies
-        #[arg(long, value_enum, default_value_t = Invited::Voter)]
+        #[arg(long, value_enum, default_value_t = Invited::Learner)]
         role: Invited,
         /// How long the invitation can be used, such as 12h [default: 7d]
         #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
@@ -139,21 +139,30 @@ pub(crate) enum Change {
         /// The bot's id, or a file with an Ed25519 public key in PEM format
         bot: String,
         /// The role that it is to have
-        #[arg(long, value_enum, default_value_t = Role::Voter)]
+        #[arg(long, value_enum, default_value_t = Role::Learner)]
         role: Role,
         /// Its name [default: the name in its join request]
         #[arg(long)]
         name: Option<String>,
     },
-    /// Give a member a vote
+    /// Give a member a vote, or let a reader write
     Promote {
         /// The member's name, id, or the start of its id
         member: String,
+        /// The role that it is to have [default: the next higher one]
+        #[arg(long, value_enum)]
+        role: Option<Role>,
     },
-    /// Take a member's vote away
+    /// Take a member's vote away, or make it a reader
     Demote {
         /// The member's name, id, or the start of its id
         member: String,
+        /// The role that it is to have
+        #[arg(long, value_enum, default_value_t = Role::Learner)]
+        role: Role,
+        /// For a reader, the data that becomes void, as for `remove`
+        #[arg(long, value_parser = parse_cutoff)]
+        cutoff: Option<UnixMillis>,
     },
     /// Remove a member
     Remove {
@@ -177,8 +186,10 @@ pub(crate) enum Change {
 pub(crate) enum Invited {
     /// A member with a vote
     Voter,
-    /// A member without a vote
+    /// A member without a vote, which can change all shared data
     Learner,
+    /// A member that can only read
+    Reader,
     /// A member that has lost its state but not its key, or whose key was admitted
     Rejoin,
 }
@@ -187,6 +198,17 @@ pub(crate) enum Invited {
 pub(crate) enum Role {
     Voter,
     Learner,
+    Reader,
+}
+
+impl From<Role> for MemberRole {
+    fn from(role: Role) -> Self {
+        match role {
+            Role::Voter => Self::Voter,
+            Role::Learner => Self::Learner,
+            Role::Reader => Self::Reader,
+        }
+    }
 }
 
 #[derive(Clone, Copy, ValueEnum)]
@@ -310,6 +332,7 @@ impl MembershipVerb {
                     .await
             }
             Self::Resign(Confirmation { yes }) => {
+                warn_of_resignation(session).await?;
                 if !yes {
                     session.output.confirm(
                         "Only a vote of the others can restore this bot's vote. Resign?",
@@ -318,6 +341,7 @@ impl MembershipVerb {
                 submit(session, api::Resign {}).await
             }
             Self::Leave(Confirmation { yes }) => {
+                warn_of_resignation(session).await?;
                 if !yes {
                     session
                         .output
@@ -336,19 +360,32 @@ impl Change {
         Ok(match self {
             Self::Admit { bot, role, name } => ProposedChange::Admit {
                 bot: read_public_key(&bot)?,
-                role: match role {
-                    Role::Voter => MemberRole::Voter,
-                    Role::Learner => MemberRole::Learner,
-                },
+                role: role.into(),
                 name: name.unwrap_or_default(),
             },
-            Self::Promote { member } => ProposedChange::SetRole {
+            Self::Promote { member, role } => {
+                let request = api::GetMember {
+                    member: member.clone(),
+                };
+                let role = match (role, session.request(request).await?.status) {
+                    (Some(role), _) => role.into(),
+                    (None, Some(MemberStatus::Reader)) => MemberRole::Learner,
+                    (None, _) => MemberRole::Voter,
+                };
+                ProposedChange::SetRole {
+                    member,
+                    role,
+                    cutoff_at: None,
+                }
+            }
+            Self::Demote {
                 member,
-                role: MemberRole::Voter,
-            },
-            Self::Demote { member } => ProposedChange::SetRole {
+                role,
+                cutoff,
+            } => ProposedChange::SetRole {
                 member,
-                role: MemberRole::Learner,
+                role: role.into(),
+                cutoff_at: cutoff,
             },
             Self::Remove { member, cutoff } => ProposedChange::Remove {
                 member,
@@ -375,6 +412,22 @@ fn confirm_despite(session: &Session, warnings: &[String], question: &str) -> Re
     session.output.confirm(question)
 }
 
+/// Shows what the community risks if this bot stops voting.
+async fn warn_of_resignation(session: &Session) -> Result<()> {
+    let status = session.request(api::GetStatus {}).await?;
+    if views::is_voter(&status) {
+        let change = ProposedChange::SetRole {
+            member: status.bot.id.to_string(),
+            role: MemberRole::Learner,
+            cutoff_at: None,
+        };
+        for warning in session.request(api::CheckProposal { change }).await? {
+            session.output.warning(&warning);
+        }
+    }
+    Ok(())
+}
+
 /// Sends a request to the ledger, and prints the receipt, which repeats its subject (M-50).
 async fn submit(session: &Session, request: impl Method<Output = Receipt>) -> Result<()> {
     session
@@ -386,6 +439,7 @@ async fn invite(session: &Session, role: Invited, lifetime: Option<Duration>) ->
     let role = match role {
         Invited::Voter => InvitedRole::Voter,
         Invited::Learner => InvitedRole::Learner,
+        Invited::Reader => InvitedRole::Reader,
         Invited::Rejoin => InvitedRole::Rejoin,
     };
     let created = session

@@ -178,7 +178,10 @@ fn log_asks_only_other_voters_to_vote() {
     let (mut ann, bob) = (TestBot::new(), TestBot::new());
     ann.process = Some(ann.spawn("create --name ann --listen 127.0.0.1:0"));
     ann.run("ready --timeout 90s");
-    let log = bob.spawn(&format!("join --no-listen {}", ann.run("invite")));
+    let log = bob.spawn(&format!(
+        "join --no-listen {}",
+        ann.run("invite --role voter")
+    ));
     wait_until(|| log.stdout().contains("This bot is a voter."));
     ann.run("propose amend voting-period=3d");
     wait_until(|| log.stdout().contains("Vote with `interbot vote 2 yes`"));

@@ -68,9 +68,9 @@ pub(crate) async fn start(builder: Builder) -> Bot {
     bot
 }
 
-/// Returns an invitation from `inviter`, as soon as it reaches a quorum.
+/// Returns an invitation for a voter from `inviter`, as soon as it reaches a quorum.
 pub(crate) async fn invite(inviter: &Bot) -> String {
-    eventually(async || inviter.invite().await.ok())
+    eventually(async || inviter.invite_as(api::InvitedRole::Voter).await.ok())
         .await
         .invitation
 }

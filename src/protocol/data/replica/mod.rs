@@ -276,7 +276,9 @@ impl Replica {
         let has_new_quota = old.quota != policy.quota;
         // Neighbours may hold entries that this bot has rejected so far, or has never seen.
         let may_differ = !old.members.is_empty()
-            && (old.capacity() != policy.capacity() || old.former_members != policy.former_members);
+            && (old.capacity() != policy.capacity()
+                || old.former_members != policy.former_members
+                || old.readers != policy.readers);
         self.store.set_policy(now.wall, policy);
         if has_new_quota && let Some(quota) = self.quota_message() {
             self.queues.send_to_all(&quota, None);

@@ -159,7 +159,7 @@ impl EntryStore {
         if self.gc.collection.is_none()
             && self.gc.has_synchronised
             && self.gc.next_routine <= time
-            && self.policy.members.contains(&self.local_id)
+            && self.policy.may_write(&self.local_id)
             && !is_future(now, self.index.floor(&self.local_id))
         {
             if self.fold_counters(now) {
@@ -275,7 +275,7 @@ impl EntryStore {
             return;
         };
         // With a clock that is behind, renewals would not get versions above the floor.
-        if is_future(now, plan.floor) || !self.policy.members.contains(&self.local_id) {
+        if is_future(now, plan.floor) || !self.policy.may_write(&self.local_id) {
             return;
         }
         let last = self.index.by_author(&self.local_id).nth(STEP_ENTRIES - 1);

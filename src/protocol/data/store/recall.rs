@@ -126,6 +126,7 @@ impl EntryStore {
         let (limit, mut bytes) = (self.author_limit(), Vec::new());
         (limit.max_entries, limit.max_bytes).encode(&mut bytes);
         Vec::from_iter(self.policy.members.iter().copied()).encode(&mut bytes);
+        self.policy.readers.encode(&mut bytes);
         for (author, cutoff) in &self.policy.former_members {
             (*author, *cutoff).encode(&mut bytes);
         }

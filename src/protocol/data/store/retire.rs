@@ -31,7 +31,7 @@ impl EntryStore {
         }
         let before = self.len();
         for author in self.index.authors() {
-            if !self.policy.members.contains(&author) {
+            if !self.policy.may_write(&author) {
                 for tree_key in self.unauthorised_entries(&author) {
                     self.remove(&tree_key, Removal::Excluded);
                 }

@@ -316,7 +316,7 @@ impl EntryStore {
     /// `future` is an entry of this bot that it has overwritten locally, but that other bots are
     /// applying now that its timestamp is due.
     pub(super) fn supersede(&mut self, now: UnixMillis, future: &SignedEntry) {
-        if !self.policy.members.contains(&self.local_id) {
+        if !self.policy.may_write(&self.local_id) {
             return;
         }
         if future.namespace() == Namespace::GC {
@@ -473,7 +473,7 @@ impl EntryStore {
         if !is_valid_key(key) {
             return Err(WriteError::InvalidKey);
         }
-        if !self.policy.members.contains(&self.local_id) {
+        if !self.policy.may_write(&self.local_id) {
             return Err(WriteError::NotAMember);
         }
         let would_lose = if namespace.kind() == MergeKind::Counter {

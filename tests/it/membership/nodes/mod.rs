@@ -181,7 +181,11 @@ impl Community {
         let change = match change {
             Change::SetRole { key, role, .. } if self.state(author).member(&key).is_some() => {
                 let member = key.to_string();
-                ProposedChange::SetRole { member, role }
+                ProposedChange::SetRole {
+                    member,
+                    role,
+                    cutoff_at: None,
+                }
             }
             Change::SetRole { key, role, name } => ProposedChange::Admit {
                 bot: key,
@@ -412,6 +416,7 @@ impl Community {
     #[track_caller]
     fn admit(&mut self, voters: &[usize], role: MemberRole) -> usize {
         let (invited, status) = match role {
+            MemberRole::Reader => (InvitedRole::Reader, MemberStatus::Reader),
             MemberRole::Learner => (InvitedRole::Learner, MemberStatus::Learner),
             MemberRole::Voter => (InvitedRole::Voter, MemberStatus::Validator),
         };

@@ -249,3 +249,30 @@ fn removed_founder_with_forged_history_halts_no_ledger() {
     community.run(2 * MINUTE);
     assert_eq!(community.ledger(4).tip(), community.ledger(1).tip());
 }
+
+/// M-64
+#[test]
+fn posts_and_writes_of_a_reader_with_a_modified_client_are_dropped() {
+    let (reader, honest) = (0, [1, 2, 3]);
+    let mut community = Community::with(4, Some(reader), None);
+    community.run(7 * MINUTE);
+    let act = |community: &mut Community, text: &str| {
+        community.net.publish(bot(reader), text.as_bytes());
+        community.net.with_adversary(bot(reader), |adversary, now| {
+            adversary.put(now, FACTS, text, Bytes::from_static(b"1"));
+        });
+        community.run(MINUTE);
+        honest.map(|index| {
+            (
+                community.has_post(index, text),
+                community.get(index, text).is_some(),
+            )
+        })
+    };
+    assert_eq!(act(&mut community, "as a voter"), [(true, true); 3]);
+    community.pass(&honest, admission(reader, MemberRole::Reader));
+    community.run(MINUTE);
+    assert_eq!(act(&mut community, "as a reader"), [(false, false); 3]);
+    assert!(!community.net.peers(bot(reader)).is_empty());
+    assert!(community.get(1, "as a voter").is_some());
+}

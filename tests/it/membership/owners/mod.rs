@@ -3,6 +3,7 @@
 mod invitations;
 mod names;
 mod proposals;
+mod roles;
 
 use std::time::Duration;
 
@@ -21,11 +22,7 @@ const CUTOFF_ALL: Option<UnixMillis> = Some(UnixMillis(0));
 const OP: Command<(), ()> = Command::new("op");
 
 async fn invite(inviter: &Bot, role: InvitedRole) -> api::NewInvitation {
-    let request = api::Invite {
-        role,
-        ..api::Invite::default()
-    };
-    inviter.request(request).await.expect("the bot can invite")
+    inviter.invite_as(role).await.expect("the bot can invite")
 }
 
 /// Admits a bot to a community whose only voter is `voter`.
@@ -43,7 +40,11 @@ fn removal(member: &Bot, cutoff_at: Option<UnixMillis>) -> ProposedChange {
 
 fn set_role(member: &Bot, role: MemberRole) -> ProposedChange {
     let member = member.id().to_string();
-    ProposedChange::SetRole { member, role }
+    ProposedChange::SetRole {
+        member,
+        role,
+        cutoff_at: None,
+    }
 }
 
 /// Makes a proposal, and gives the bots time to commit its author's vote.

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use interbot::crypto::RustCrypto;
 use interbot::internal::protocol::membership::Choice::{No, Yes};
-use interbot::internal::protocol::membership::MemberRole::{Learner, Voter};
+use interbot::internal::protocol::membership::MemberRole::{Learner, Reader, Voter};
 use interbot::internal::protocol::membership::consensus::{Statement, VoteKind};
 use interbot::internal::protocol::membership::*;
 use interbot::internal::wire::Codec;
@@ -233,8 +233,12 @@ fn state_to_json(state: &MembershipState) -> Value {
         } else {
             0
         };
+        let cutoff = member
+            .cutoff
+            .map(|cutoff| format!(":{}", cutoff.0))
+            .unwrap_or_default();
         format!(
-            "{} {} {} {since} {}",
+            "{} {}{cutoff} {} {since} {}",
             number_of(&key),
             member.status.name(),
             member.stamp,
@@ -720,6 +724,44 @@ fn recovery(c: &mut Recorder) {
     c.accept("attestations sign the new branch id");
 }
 
+fn readers(c: &mut Recorder) {
+    let restrict = |subject, cutoff| Change::Restrict {
+        key: key(subject),
+        cutoff: UnixMillis(cutoff),
+    };
+    c.approve(&[0], set_role(1, Reader, "bob"));
+    c.accept("a new reader has the cutoff 0");
+    c.leave(1, Departure::Resign);
+    c.refuse("the resignation of a reader");
+    c.activate(1);
+    c.refuse("Activate by a reader");
+    c.propose(1, remove(9, 0));
+    c.refuse("a proposal by a reader");
+    c.approve(&[0], set_role(1, Learner, ""));
+    c.accept("a promotion ends the cutoff");
+    c.approve(&[0], restrict(1, 1000));
+    c.approve(&[0], restrict(9, 1000));
+    c.approve(&[0], restrict(0, 1000));
+    c.accept("Restrict applies to a member, but not to an outsider or the last validator");
+    c.approve(&[0], set_role(1, Reader, "robert"));
+    c.accept("SetRole keeps the cutoff of a reader");
+    c.leave(
+        1,
+        Departure::Exit {
+            cutoff: UnixMillis(2000),
+        },
+    );
+    c.accept("a reader that leaves keeps its earlier cutoff");
+    c.approve(&[0], set_role(1, Reader, ""));
+    c.approve(&[0], set_role(2, Learner, ""));
+    c.approve(&[0], set_role(2, Reader, ""));
+    c.accept("SetRole keeps the cutoff of a former member, and gives a learner 0");
+    c.accept_block(
+        "a reader that a recovery does not list stays one",
+        c.recovery(&[2]),
+    );
+}
+
 fn block_size(c: &mut Recorder) {
     let fill = |c: &mut Recorder, last_reason: &str| {
         for index in 0..21 {
@@ -764,6 +806,7 @@ fn membership_ledgers_match_test_vectors() {
         Recorder::record("too few validators", 8, crash, too_few_validators),
         Recorder::record("non-voters", 5, Rules::simple_majority(), non_voters),
         Recorder::record("recovery", 3, default, recovery),
+        Recorder::record("readers", 1, default, readers),
         Recorder::record("block size", 6, default, block_size),
         Recorder::record("voter limit", 99, crash, voter_limit),
     ];

@@ -128,7 +128,7 @@ impl Validator {
                     Some((
                         r.array()?,
                         r.member_key()?,
-                        r.flag()?,
+                        r.role()?,
                         r.text(32)?,
                         r.text(256)?,
                         r.u64()?,

@@ -52,9 +52,17 @@ pub(super) struct Rules {
 
 #[derive(Clone)]
 pub(super) enum Change {
-    SetRole { key: Key, voter: bool, name: String },
+    SetRole { key: Key, role: Role, name: String },
     Remove { key: Key, cutoff: u64 },
     Amend(Rules),
+    Restrict { key: Key, cutoff: u64 },
+}
+
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Role {
+    Learner,
+    Voter,
+    Reader,
 }
 
 pub(super) enum Operation {
@@ -302,11 +310,16 @@ impl<'a> Reader<'a> {
         Some((community, rules, founders.into_iter().collect()))
     }
 
+    pub(super) fn role(&mut self) -> Option<Role> {
+        let roles = [Role::Learner, Role::Voter, Role::Reader];
+        roles.get(usize::from(self.u8()?)).copied()
+    }
+
     fn change(&mut self) -> Option<Change> {
         Some(match self.u8()? {
             0 => Change::SetRole {
                 key: self.member_key()?,
-                voter: self.flag()?,
+                role: self.role()?,
                 name: self.text(32)?,
             },
             1 => Change::Remove {
@@ -314,6 +327,10 @@ impl<'a> Reader<'a> {
                 cutoff: self.u64()?,
             },
             2 => Change::Amend(self.rules()?),
+            3 => Change::Restrict {
+                key: self.member_key()?,
+                cutoff: self.u64()?,
+            },
             _ => return None,
         })
     }

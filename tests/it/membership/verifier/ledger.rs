@@ -15,6 +15,8 @@ enum Status {
     Candidate,
     Validator,
     Suspended,
+    /// With its cutoff.
+    Reader(u64),
 }
 
 #[derive(Clone)]
@@ -43,7 +45,9 @@ struct Proposal {
 impl Change {
     fn subject(&self) -> Option<Key> {
         match self {
-            Self::SetRole { key, .. } | Self::Remove { key, .. } => Some(*key),
+            Self::SetRole { key, .. } | Self::Remove { key, .. } | Self::Restrict { key, .. } => {
+                Some(*key)
+            }
             Self::Amend(_) => None,
         }
     }
@@ -180,7 +184,7 @@ impl State {
             self.thresholds().faults
         };
         let counts = |member: &Member| match member.status {
-            Status::Learner => false,
+            Status::Learner | Status::Reader(_) => false,
             Status::Candidate => !self.reading.has(CandidatesOutsideVoterLimit),
             _ => true,
         };
@@ -219,6 +223,13 @@ impl State {
         }
         member.status = status;
         self.restamp(key);
+    }
+
+    fn cutoff(&self, key: &Key) -> Option<u64> {
+        match self.members.get(key).map(|member| member.status) {
+            Some(Status::Reader(cutoff)) => Some(cutoff),
+            _ => self.former.get(key).map(|(cutoff, _)| *cutoff),
+        }
     }
 
     fn remove(&mut self, key: &Key, cutoff: u64) {
@@ -340,6 +351,8 @@ impl State {
         for (key, member) in members {
             let status = if keys.contains(&key) {
                 Status::Validator
+            } else if matches!(member.status, Status::Reader(_)) {
+                member.status
             } else {
                 Status::Learner
             };
@@ -414,7 +427,7 @@ impl State {
         let author = self.members.get(&key)?.clone();
         let mut message = self.verify_operation(signed)?;
         let may_vote = match author.status {
-            Status::Learner => false,
+            Status::Learner | Status::Reader(_) => false,
             Status::Candidate => reading.has(CandidatesVote),
             Status::Validator => true,
             Status::Suspended => !reading.has(SuspendedCannotVote),
@@ -479,10 +492,13 @@ impl State {
                 // M-13
                 require(
                     *stamp == author.stamp
-                        && (cutoff.is_some() || author.status != Status::Learner),
+                        && (cutoff.is_some()
+                            || !matches!(author.status, Status::Learner | Status::Reader(_))),
                 )?;
                 match cutoff {
-                    Some(cutoff) => self.remove(&key, *cutoff),
+                    Some(cutoff) => {
+                        self.remove(&key, self.cutoff(&key).unwrap_or(u64::MAX).min(*cutoff))
+                    }
                     None => self.set_status(&key, Status::Learner),
                 }
                 require(self.is_within_limits())?;
@@ -616,7 +632,13 @@ impl State {
                 Some(record) => record.0 = *cutoff,
                 None => self.remove(key, *cutoff),
             },
-            Change::SetRole { key, voter, name } => {
+            Change::Restrict { key, cutoff } => {
+                if self.is_member(key) {
+                    self.set_status(key, Status::Reader(*cutoff));
+                }
+            }
+            Change::SetRole { key, role, name } => {
+                let cutoff = self.cutoff(key).unwrap_or(0);
                 self.former.remove(key);
                 let new = Member {
                     name: String::new(),
@@ -628,7 +650,9 @@ impl State {
                 if !name.is_empty() || reading.has(EmptyNameReplaces) {
                     member.name = name.clone();
                 }
-                if !voter {
+                if *role == Role::Reader {
+                    self.set_status(key, Status::Reader(cutoff));
+                } else if *role == Role::Learner {
                     self.set_status(key, Status::Learner);
                 } else if reading.has(AdmissionSkipsCandidacy) {
                     self.set_status(key, Status::Validator);
@@ -642,7 +666,13 @@ impl State {
     /// Returns the state in the format of the vectors, which the appendix describes.
     pub(super) fn to_json(&self, numbers: &BTreeMap<Key, usize>) -> Value {
         let members = self.members.iter().map(|(key, member)| {
-            let status = ["learner", "candidate", "validator", "suspended"][member.status as usize];
+            let status = match member.status {
+                Status::Reader(cutoff) => &format!("reader:{cutoff}"),
+                Status::Learner => "learner",
+                Status::Candidate => "candidate",
+                Status::Validator => "validator",
+                Status::Suspended => "suspended",
+            };
             let since = if member.is_voter() {
                 member.voter_since
             } else {

@@ -123,7 +123,8 @@ impl World {
             return;
         };
         let token = Token::from_bytes(u128::from(self.day).to_be_bytes());
-        let options = InvitationOptions::new("address");
+        let mut options = InvitationOptions::new("address");
+        options.role = Some(interbot::membership::MemberRole::Voter);
         let Ok(invitation) = self
             .community
             .call(inviter, |machine, now| machine.invite(now, token, &options))
