@@ -88,8 +88,8 @@ pub mod protocol {
             MemberRole, MemberStatus, Membership, MembershipAction, MembershipError,
             MembershipEvent, MembershipMessage, MembershipState, MembershipViolation, NextStep,
             OFFER_WINDOW, Observation, Operation, Proof, Proposal, ProposalId, ProposalOutcome,
-            QuorumSignatures, Rules, Signature, SignedJoinRequest, SignedOperation, SlotPriority,
-            StatusCause, Thresholds, Token, Transaction, ValidatorIndex,
+            QuorumSignatures, Recovery, Rules, Signature, SignedJoinRequest, SignedOperation,
+            SlotPriority, StatusCause, Thresholds, Token, Transaction, ValidatorIndex,
         };
 
         pub mod consensus {

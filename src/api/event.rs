@@ -289,6 +289,8 @@ api_types! {
         Network,
         /// A name in the allow list of a command does not grant what it seems to.
         AllowList,
+        /// A member says that it is on another branch of the ledger. `status` has the details.
+        OtherBranch,
     }
 }
 

@@ -316,7 +316,7 @@ api_types! {
         pub unreachable: Vec<NamedBot>,
         /// The voters that are suspended from consensus because of a long absence.
         pub suspended: Vec<NamedBot>,
-        /// The linked members whose ledgers conflict with this bot's.
+        /// The members that are on another branch, or are linked and have a forked ledger.
         pub diverged: Vec<NamedBot>,
         /// The number of this bot's proposals and votes that wait to be committed.
         pub pending_submissions: u64,
@@ -443,8 +443,8 @@ api_types! {
         Pending,
         /// The members are voting.
         Voting,
-        /// The invitation's ledger conflicts with this bot's, and the owner must confirm the
-        /// change.
+        /// The invitation's ledger conflicts with this bot's, or has a recovery that this member
+        /// is not known to have followed. The owner must confirm the change.
         ConfirmationRequired,
         /// The application has failed, because the invitation has expired or was already used.
         InvalidInvitation,
@@ -458,11 +458,46 @@ api_types! {
         Member,
     }
 
+    /// A branch of the membership ledger. Each recovery starts one.
+    #[non_exhaustive]
+    pub struct Branch {
+        /// The id of the recovery block, or of the genesis if there is none, in hexadecimal.
+        pub id: String,
+        /// The height of that block, which is 0 for the genesis.
+        pub height: u64,
+        /// The member that has signed the recovery. `None` for the genesis, or if this bot has not
+        /// seen the block.
+        pub signer: Option<NamedBot>,
+    }
+
+    /// A branch other than this bot's. Any member can make one, from a height of its choice.
+    #[non_exhaustive]
+    pub struct OtherBranch {
+        /// The branch.
+        pub branch: Branch,
+        /// The members that said that they are on it, when they last had a link with this bot.
+        pub members: Vec<NamedBot>,
+        /// `true` if they have not followed a recovery that this bot has, and `false` if they have
+        /// followed one that this bot has not.
+        pub is_behind: bool,
+        /// The status of the branch's signer in this bot's ledger. `None` if it is no member there,
+        /// or is not known.
+        pub signer_status: Option<MemberStatus>,
+        /// This bot's former members that may be members on that branch.
+        pub reinstated: Vec<NamedBot>,
+        /// Sentences for the owner: the cause, and its consequences.
+        pub message: String,
+    }
+
     /// What would change on this bot if it followed a checkpoint.
     #[non_exhaustive]
     pub struct RecoveryPreview {
         /// The checkpoint, to be confirmed on this bot and passed to the other owners.
         pub checkpoint: Checkpoint,
+        /// The id of the branch that this bot would be on, in hexadecimal.
+        pub branch: String,
+        /// The signers of the recoveries that this bot would follow, oldest first.
+        pub signers: Vec<NamedBot>,
         /// The number of this bot's blocks that would be discarded.
         pub dropped_blocks: u64,
         /// The number of blocks that would be added.

@@ -4,7 +4,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::fmt;
 
-use super::{JoinProgress, MemberStatus};
+use super::{Branch, JoinProgress, MemberStatus, OtherBranch};
 use crate::identity::BotId;
 
 request_types! {
@@ -92,6 +92,12 @@ api_types! {
         pub bot: NamedBot,
         /// The id of the community, in hexadecimal.
         pub community: String,
+        /// This bot's branch of the ledger, or `None` if it has no ledger. Any member can make a
+        /// branch with the same community id, so show and compare both.
+        pub branch: Option<Branch>,
+        /// The other branches that members say they are on. This bot exchanges no data with those
+        /// members, so show this before anything else.
+        pub other_branches: Vec<OtherBranch>,
         /// `true` if the community has a fixed member list, and `false` if it votes.
         pub has_fixed_members: bool,
         /// `true` if this bot is a member.

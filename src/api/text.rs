@@ -14,7 +14,8 @@ use super::{
 };
 use crate::identity::BotId;
 use crate::protocol::membership::{
-    Change, CheckpointPreview, Decision, Ledger, Proof, Proposal, StatusCause,
+    Change, Checkpoint, CheckpointPreview, Decision, Ledger, OtherBranch, Proof, Proposal,
+    StatusCause,
 };
 use crate::time::UnixMillis;
 
@@ -71,7 +72,7 @@ pub(crate) fn name_in_ledger<'a>(ledger: &'a Ledger, key: &BotId) -> Option<&'a 
     admitted.or_else(|| Some(founders.find(|(other, _)| other == key)?.1))
 }
 
-fn named(ledger: &Ledger, id: BotId) -> NamedBot {
+pub(crate) fn named(ledger: &Ledger, id: BotId) -> NamedBot {
     NamedBot {
         id,
         name: name_in_ledger(ledger, &id).unwrap_or_default().into(),
@@ -283,10 +284,10 @@ impl Proof {
     }
 }
 
-/// Describes what following a checkpoint would change for a bot with the rules `current`.
+/// Describes what following a checkpoint would change for a bot with the ledger `current`.
 pub(crate) fn describe_preview(
     preview: &CheckpointPreview,
-    current: Option<&Rules>,
+    current: Option<&Ledger>,
     named: impl Fn(BotId) -> NamedBot,
 ) -> RecoveryPreview {
     let all_named = |ids: &[BotId]| ids.iter().map(|id| named(*id)).collect::<Vec<_>>();
@@ -301,6 +302,16 @@ pub(crate) fn describe_preview(
     let mut summary = vec![format!(
         "These voters would control the community: {voters}."
     )];
+    for &(height, signer) in &preview.recoveries {
+        let standing = current.map(|ledger| format!(", {}", describe_standing(ledger, &signer)));
+        summary.push(format!(
+            "The recovery at height {height} was signed by {}{}.",
+            label(&named(signer)),
+            standing.unwrap_or_default()
+        ));
+    }
+    let branch = hex::encode(preview.branch.id.0);
+    summary.push(format!("This bot would be on the branch {branch}."));
     if preview.voters.len() == 2 {
         summary.push(format!("This {TWO_VOTERS}."));
     }
@@ -329,7 +340,7 @@ pub(crate) fn describe_preview(
         });
     }
     if let (Some(current), Some(rules)) = (current, &preview.rules) {
-        let changes = rule_changes(current, rules);
+        let changes = rule_changes(current.state().rules(), rules);
         summary.push(format!("The rules would change: {changes}."));
     }
     if preview.dropped_blocks > 0 {
@@ -340,6 +351,12 @@ pub(crate) fn describe_preview(
     }
     RecoveryPreview {
         checkpoint: preview.checkpoint,
+        branch,
+        signers: preview
+            .recoveries
+            .iter()
+            .map(|(_, signer)| named(*signer))
+            .collect(),
         dropped_blocks: preview.dropped_blocks,
         added_blocks: preview.added_blocks,
         voters: all_named(&preview.voters),
@@ -349,6 +366,84 @@ pub(crate) fn describe_preview(
         admitted: all_named(&preview.admitted),
         rules: preview.rules,
         summary,
+    }
+}
+
+/// Returns a relative clause about the place of `key` in this bot's `ledger`.
+fn describe_standing(ledger: &Ledger, key: &BotId) -> String {
+    let state = ledger.state();
+    let standing = match state.role(key) {
+        Some(role) => &format!("a {}", role.name()),
+        None if state.former_member(key).is_some() => "no longer a member",
+        None => "unknown",
+    };
+    format!("which is {standing} in this bot's membership history")
+}
+
+pub(crate) fn describe_branch(
+    ledger: &Ledger,
+    start: Checkpoint,
+    signer: Option<BotId>,
+) -> super::Branch {
+    super::Branch {
+        id: hex::encode(start.id.0),
+        height: start.height,
+        signer: signer.map(|signer| named(ledger, signer)),
+    }
+}
+
+/// Describes a branch that members say they are on. The text never advises following it (M-66).
+pub(crate) fn describe_other_branch(ledger: &Ledger, other: &OtherBranch) -> super::OtherBranch {
+    let all_named = |ids: &[BotId]| ids.iter().map(|id| named(ledger, *id)).collect::<Vec<_>>();
+    let labels = |bots: &[NamedBot]| bots.iter().map(label).collect::<Vec<_>>().join(", ");
+    let (members, reinstated) = (all_named(&other.members), all_named(&other.reinstated));
+    let branch = describe_branch(ledger, other.start, other.signer);
+    let (recovery, signer) = if other.is_behind {
+        let own = ledger.branch();
+        (own, ledger.recovery_signer(own.height))
+    } else {
+        (other.start, other.signer)
+    };
+    let signed = signer.map_or("Its signer is not known".into(), |signer| {
+        let standing = describe_standing(ledger, &signer);
+        format!(
+            "It was signed by {}, {standing}",
+            label(&named(ledger, signer))
+        )
+    });
+    let (cause, removed, advice) = if other.is_behind {
+        (
+            "have not followed this bot's recovery",
+            "They may still give what they have to these removed bots",
+            "Tell their owners about the recovery",
+        )
+    } else {
+        (
+            "follow a recovery that this bot does not",
+            "Following it could undo the removal of these bots",
+            "Any member can make a recovery, so ask the owners whom you trust what has happened",
+        )
+    };
+    let mut message = format!(
+        "These members say that they {cause}, and exchange no data with it: {}. They are on the \
+         branch {}. The recovery is at height {}. {signed}.",
+        labels(&members),
+        branch.id,
+        recovery.height
+    );
+    if !reinstated.is_empty() {
+        message += &format!(" {removed}: {}.", labels(&reinstated));
+    }
+    let signer = other
+        .signer
+        .and_then(|signer| ledger.state().member(&signer));
+    super::OtherBranch {
+        branch,
+        members,
+        is_behind: other.is_behind,
+        signer_status: signer.map(|member| member.status),
+        reinstated,
+        message: format!("{message} {advice}."),
     }
 }
 
@@ -424,6 +519,7 @@ pub(crate) enum Notice {
     /// Holds the member that reports it, unless this bot has proof.
     DuplicateIdentity(Option<NamedBot>),
     Rollback,
+    OtherBranch(NamedBot),
     /// This name in an allow list denotes no member.
     UnknownGrantee(String),
     /// This name in an allow list stands for the bot, which no longer has it.
@@ -445,6 +541,7 @@ impl Notice {
             }
             Self::DuplicateIdentity(_) => (WarningKind::DuplicateIdentity, None),
             Self::Rollback => (WarningKind::Rollback, None),
+            Self::OtherBranch(bot) => (WarningKind::OtherBranch, Some(bot)),
             Self::UnknownGrantee(_) => (WarningKind::AllowList, None),
             Self::FormerGrantee(_, bot) => (WarningKind::AllowList, Some(bot)),
         }
@@ -515,6 +612,13 @@ impl fmt::Display for Notice {
                 }
                 f.write_str(". If the data directory was copied, stop one of the two bots.")
             }
+            Self::OtherBranch(bot) => write!(
+                f,
+                "{} says that it is on another branch of the membership history, because only one \
+                 of the two bots follows a recovery. They exchange no data. This bot's status has \
+                 the details.",
+                label(bot)
+            ),
             Self::UnknownGrantee(name) => write!(
                 f,
                 "No single member is called {name:?}, so that name in a command's allow list \

@@ -149,6 +149,12 @@ impl Machines {
             .is_some_and(|status| status.role() == MemberRole::Voter)
     }
 
+    /// Returns `true` if `member` has said that it is on another branch of the ledger (M-65).
+    pub(super) fn is_on_other_branch(&self, member: &BotId) -> bool {
+        let mut membership = self.membership.iter();
+        membership.any(|membership| membership.is_on_other_branch(member))
+    }
+
     /// Returns `None` if this bot is not applying, or has been admitted.
     pub(super) fn join_state(&self) -> Option<JoinState> {
         self.membership.as_ref()?.join_state()
@@ -295,7 +301,7 @@ impl Machines {
 }
 
 /// Returns the abbreviated form in which HEADs refer to a block of the ledger.
-pub(super) fn epoch_of(block: Checkpoint) -> Epoch {
+fn epoch_of(block: Checkpoint) -> Epoch {
     Epoch {
         height: u32::try_from(block.height).unwrap_or(u32::MAX),
         id: core::array::from_fn(|index| block.id.0[index]),

@@ -8,11 +8,11 @@ use core::time::Duration;
 use bytes::Bytes;
 use zeroize::Zeroizing;
 
+use super::branches::{branch_of, crosses_branches};
 use super::{LinkContext, Links};
 use crate::identity::BotId;
 use crate::ids::LinkId;
 use crate::macros::{debug, info};
-use crate::node::machines::epoch_of;
 use crate::node::open::StartContext;
 use crate::node::{Event, Options};
 use crate::protocol::OpenLink;
@@ -75,11 +75,16 @@ impl Handshakes {
         self.completed
     }
 
-    /// Makes future handshakes announce the latest block (L-60).
-    pub(super) fn announce_tip(&mut self, tip: Checkpoint) {
+    /// Returns the branch that handshakes announce, or `None` before this bot has a ledger.
+    pub(super) fn branch(&self) -> Option<Checkpoint> {
+        branch_of(self.config.params())
+    }
+
+    /// Makes future handshakes announce `branch` (L-60).
+    pub(super) fn announce_branch(&mut self, branch: Checkpoint) {
         let params = PeerParams {
-            epoch_height: epoch_of(tip).height,
-            epoch_id: tip.id.0,
+            branch_height: u32::try_from(branch.height).unwrap_or(u32::MAX),
+            branch_id: branch.id.0,
             ..self.config.params().clone()
         };
         let config = self.config.with_params(params);
@@ -181,6 +186,7 @@ impl Links {
             let proof = entry.link().and_then(Link::peer);
             entry.authenticated = proof.map(|proof| proof.peer).filter(is_valid_id);
         }
+        self.restrict_if_across_branches(cx, id);
         match self.decide_admission(cx, id) {
             AdmissionDecision::Admit { replaces } => {
                 if let Some(old) = replaces {
@@ -217,7 +223,11 @@ impl Links {
             return AdmissionDecision::Refuse(CloseCode::UnknownMember, Duration::ZERO);
         };
         let credentials = proof.params.credentials.clone();
-        if proof.kind == LinkKind::Restricted {
+        if self
+            .table
+            .get(id)
+            .is_some_and(|entry| entry.restricted.is_some())
+        {
             return self.decide_restricted_admission(cx, id, peer, &credentials);
         }
         if !cx.is_member(&peer) {
@@ -272,6 +282,7 @@ impl Links {
 
     /// Handles a completed handshake on either side.
     pub(super) fn on_open(&mut self, cx: &mut LinkContext<'_>, id: LinkId) {
+        let is_across_branches = self.restrict_if_across_branches(cx, id);
         let Some(entry) = self.table.get_mut(id) else {
             return;
         };
@@ -283,12 +294,21 @@ impl Links {
         let event = Event::LinkUp {
             link: id,
             peer,
-            kind: proof.kind,
+            kind: if is_across_branches {
+                LinkKind::Restricted
+            } else {
+                proof.kind
+            },
             side,
             suite: proof.suite,
             channel_bound: proof.channel_bound,
             params: proof.params.clone(),
         };
+        if let (Some(membership), Some(branch)) =
+            (&mut cx.machines.membership, branch_of(&proof.params))
+        {
+            membership.handle_branch(cx.now, peer, branch);
+        }
         entry.opened_at = Some(cx.now.instant);
         entry.authenticated = Some(peer);
         let is_member_link = entry.is_member_link();
@@ -307,7 +327,25 @@ impl Links {
             cx.machines.handle_restricted_link_up(cx.now, &link);
             self.send_fallbacks(cx, id);
         }
+        if is_across_branches {
+            self.update_candidate(cx, peer);
+        }
         cx.outbox.notify(event);
+    }
+
+    /// Returns `true` if the link `id` is between two branches, and makes it restricted (M-65).
+    fn restrict_if_across_branches(&mut self, cx: &LinkContext<'_>, id: LinkId) -> bool {
+        let Some(entry) = self
+            .table
+            .get_mut(id)
+            .filter(|entry| crosses_branches(cx, entry))
+        else {
+            return false;
+        };
+        entry
+            .restricted
+            .get_or_insert_with(|| RestrictedLink::new(cx.now.instant));
+        true
     }
 
     /// Closes the other member links with `peer`, now that the link `id` has opened with this bot

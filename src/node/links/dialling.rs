@@ -18,7 +18,9 @@ impl Links {
     /// Tells the overlay whether `peer` can be drawn, and whether it is a target in any case.
     pub(super) fn update_candidate(&mut self, cx: &LinkContext<'_>, peer: BotId) {
         let is_member = cx.is_member(&peer) && peer != cx.machines.local_id();
-        let pools = is_member.then(|| self.pools_of(cx, &peer));
+        // M-65: the peer must not occupy a place while its link carries no data.
+        let is_candidate = is_member && !self.has_link_across_branches(cx, peer);
+        let pools = is_candidate.then(|| self.pools_of(cx, &peer));
         self.overlay
             .set_pools(cx.now.instant, peer, pools.unwrap_or_default());
         let is_pinned = is_member && cx.settings.is_pinned(&peer);

@@ -12,11 +12,13 @@
 //! | `access.rs` | The messages that each kind of link may carry |
 //! | `flow_control.rs` | Sending, backpressure and timers |
 //! | `restricted.rs` | Links with applicants and former members |
+//! | `branches.rs` | Links with bots that follow another recovery |
 
 mod access;
 mod address_book;
 mod addresses;
 mod admission;
+mod branches;
 mod dialling;
 mod flow_control;
 mod restricted;
@@ -153,9 +155,7 @@ impl Links {
 
     /// Ends the member links with bots that are no longer members, and forgets those bots.
     pub(super) fn handle_members_changed(&mut self, cx: &mut LinkContext<'_>) {
-        if let Some(ledger) = cx.machines.ledger() {
-            self.handshakes.announce_tip(ledger.tip());
-        }
+        self.follow_branch(cx);
         let revoked = self.table.ids_where(|entry| {
             let needs_membership = entry.restricted.is_none() && entry.link().is_some();
             needs_membership && entry.peer().is_some_and(|peer| !cx.is_member(&peer))
@@ -390,6 +390,10 @@ impl Links {
             }
             if cx.machines.is_voted() {
                 self.plan_restricted_redial(cx, peer, &entry, &reason);
+            }
+            // M-65: the peer was no candidate while it had a link across branches.
+            if entry.restricted.is_some() && cx.is_member(&peer) {
+                self.update_candidate(cx, peer);
             }
         }
         let retry_at = peer

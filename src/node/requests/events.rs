@@ -25,6 +25,8 @@ impl Requests {
                 if cx.core.links().is_linked(&peer) {
                     self.readiness.handle_link_up();
                     self.connects.handle_link_up(cx, peer);
+                } else if cx.core.machines().is_on_other_branch(&peer) {
+                    self.connects.handle_other_branch(cx, peer);
                 }
                 cx.report_link_up(peer);
             }
@@ -149,6 +151,7 @@ impl Requests {
                 }
                 cx.announce_join_progress(state, self.recoveries.preview());
             }
+            MembershipEvent::OtherBranch(member) => cx.warn(Notice::OtherBranch(cx.named(member))),
             MembershipEvent::Misbehaviour(evidence) => {
                 let (voter, height) = (cx.named(evidence.voter()), evidence.height());
                 cx.warn(if evidence.is_equivocation() {

@@ -10,8 +10,8 @@ use crate::api::{self, Error, ErrorKind, LinkState, RequestId, Response};
 use crate::identity::BotId;
 use crate::node::core::Core;
 use crate::protocol::link::{CloseCode, CloseReason, Link, PeerError};
-use crate::protocol::link_table::DialError;
 use crate::protocol::link_table::limits::DIAL_TIMEOUT;
+use crate::protocol::link_table::{DialError, LinkEntry};
 use crate::time::Instant;
 use crate::util::address_list::AddressList;
 
@@ -116,6 +116,14 @@ pub(super) fn set_addresses(core: &mut Core, params: api::SetAddresses) -> Resul
     Ok(Reply::Now(Response::SetAddresses(())))
 }
 
+fn other_branch(cx: &RequestContext<'_>, peer: BotId) -> Error {
+    let message = format!(
+        "{} is on another branch of the membership history",
+        cx.named(peer)
+    );
+    Error::new(ErrorKind::InvalidState, message).with_hint("read this bot's status")
+}
+
 /// The requests that wait for a link with a member.
 #[derive(Default)]
 pub(super) struct Connects(Waiting<BotId>);
@@ -136,6 +144,10 @@ impl Connects {
         cx.core.pin(peer, params.address);
         if cx.core.links().is_linked(&peer) {
             return Ok(Reply::Durable(Response::Connect(())));
+        }
+        let is_open = |(_, entry): (_, &LinkEntry)| entry.is_open() && entry.peer() == Some(peer);
+        if cx.core.machines().is_on_other_branch(&peer) && cx.core.links().iter().any(is_open) {
+            return Err(other_branch(cx, peer));
         }
         let deadline = cx.now() + DIAL_TIMEOUT + HANDSHAKE_ALLOWANCE;
         Ok(self.0.wait(id, peer, Some(deadline)))
@@ -158,6 +170,12 @@ impl Connects {
     pub(super) fn handle_link_up(&mut self, cx: &mut RequestContext<'_>, peer: BotId) {
         for (id, _) in self.0.take_where(|awaited| *awaited == peer) {
             cx.finish_when_durable(id, Response::Connect(()));
+        }
+    }
+
+    pub(super) fn handle_other_branch(&mut self, cx: &mut RequestContext<'_>, peer: BotId) {
+        for (id, _) in self.0.take_where(|awaited| *awaited == peer) {
+            cx.finish(id, Err(other_branch(cx, peer)));
         }
     }
 

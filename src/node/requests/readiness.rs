@@ -119,7 +119,7 @@ impl Readiness {
     }
 
     fn timeout_error(&self, cx: &RequestContext<'_>) -> Error {
-        let mut members = cx.core.machines().members().iter();
+        let members = cx.core.machines().members();
         match cx.require_membership() {
             Err(error) => Error {
                 kind: ErrorKind::Timeout,
@@ -128,8 +128,20 @@ impl Readiness {
             Ok(()) if self.has_synchronised => {
                 timed_out("this bot is a member, but has not taken up its vote yet")
             }
-            Ok(()) if members.any(|member| cx.core.links().is_linked(member)) => {
+            Ok(())
+                if members
+                    .iter()
+                    .any(|member| cx.core.links().is_linked(member)) =>
+            {
                 timed_out("this bot is a member, but is still synchronising the shared data")
+            }
+            Ok(())
+                if members
+                    .iter()
+                    .any(|member| cx.core.machines().is_on_other_branch(member)) =>
+            {
+                timed_out("the members that this bot has reached are on another branch")
+                    .with_hint("read this bot's status")
             }
             Ok(()) => timed_out("this bot is a member, but has not reached any other member")
                 .with_hint("check that another member is running, and that its address is current"),

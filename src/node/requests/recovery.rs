@@ -7,8 +7,7 @@ use core::time::Duration;
 
 use super::peers::check_address;
 use super::{Reply, RequestContext, Waiting, invalid_argument, timed_out};
-use crate::api::text::describe_preview;
-use crate::api::{self, Checkpoint, Error, ErrorKind, RequestId, Response};
+use crate::api::{self, Checkpoint, Error, ErrorKind, RequestId, Response, text};
 use crate::identity::BotId;
 use crate::node::core::Core;
 use crate::protocol::membership::{CheckpointPreview, MembershipError};
@@ -38,11 +37,15 @@ impl Recoveries {
     }
 
     fn adopt_preview(&mut self, core: &Core, preview: &CheckpointPreview) -> api::RecoveryPreview {
-        let rules = core
-            .machines()
-            .ledger()
-            .map(|ledger| ledger.state().rules());
-        let described = describe_preview(preview, rules, |id| core.members().named(id));
+        let (machines, members) = (core.machines(), core.members());
+        // A stranger's ledger could call any key by a known name, so it is only the last resort.
+        let membership = machines
+            .membership
+            .as_ref()
+            .filter(|_| machines.ledger().is_none());
+        let staged = membership.and_then(|membership| membership.staged_ledger());
+        let named = |id| staged.map_or_else(|| members.named(id), |ledger| text::named(ledger, id));
+        let described = text::describe_preview(preview, machines.ledger(), named);
         self.preview.insert(described).clone()
     }
 
@@ -103,7 +106,10 @@ impl Recoveries {
         id: RequestId,
         params: &api::ConfirmCheckpoint,
     ) -> Result<Reply, Error> {
-        cx.ledger()?;
+        // M-54: a member that has lost its ledger confirms the one that it is offered.
+        if self.preview.is_none() {
+            cx.ledger()?;
+        }
         let now = cx.core.now();
         match cx
             .core

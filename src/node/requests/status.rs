@@ -1,8 +1,10 @@
 //! The bot's status and metrics.
 
 use alloc::format;
+use alloc::vec::Vec;
 
 use super::{EventFeed, Readiness, Recoveries, RequestContext, millis};
+use crate::api::text::{describe_branch, describe_other_branch};
 use crate::api::{self, JoinPhase, Presence, SyncPhase};
 use crate::node::core::Core;
 use crate::protocol::data::replica::SyncState;
@@ -55,6 +57,19 @@ pub(super) fn sync_status(core: &mut Core, state: Option<SyncState>) -> api::Syn
     }
 }
 
+fn other_branches(core: &Core) -> Vec<api::OtherBranch> {
+    let machines = core.machines();
+    let (Some(membership), Some(ledger)) = (&machines.membership, machines.ledger()) else {
+        return Vec::new();
+    };
+    let describe = |other| describe_other_branch(ledger, &other);
+    membership
+        .other_branches()
+        .into_iter()
+        .map(describe)
+        .collect()
+}
+
 pub(super) fn status(
     cx: &mut RequestContext<'_>,
     readiness: &Readiness,
@@ -72,6 +87,11 @@ pub(super) fn status(
     api::Status {
         bot: members.named(cx.core.id()),
         community: hex::encode(cx.core.community().as_bytes()),
+        branch: machines.ledger().map(|ledger| {
+            let start = ledger.branch();
+            describe_branch(ledger, start, ledger.recovery_signer(start.height))
+        }),
+        other_branches: other_branches(cx.core),
         has_fixed_members: !machines.is_voted(),
         is_member: machines.is_member(),
         is_ready: readiness.is_ready(cx.core),

@@ -92,25 +92,24 @@ impl Capabilities {
 pub struct PeerParams {
     /// The bot's capability flags.
     pub capabilities: Capabilities,
-    /// The height of the latest membership ledger block that the bot has, or 0 if it has no
+    /// The height of the bot's latest recovery block, or 0 if there is none.
+    pub branch_height: u32,
+    /// The id of the bot's latest recovery block or else of its genesis, or all zeros if it has no
     /// membership ledger.
-    pub epoch_height: u32,
-    /// The id of the latest membership ledger block that the bot has, or all zeros if it has no
-    /// membership ledger.
-    pub epoch_id: [u8; 32],
+    pub branch_id: [u8; 32],
     /// The credentials that a bot presents in the handshake, at most 1,024 bytes: the hash of its
     /// invitation token if it is applying to join, and otherwise empty.
     pub credentials: Bytes,
 }
 
-redacted_debug!(PeerParams: capabilities, epoch_height);
+redacted_debug!(PeerParams: capabilities, branch_height);
 
 impl PeerParams {
     pub(super) fn encode(&self) -> Vec<u8> {
         let mut out = Vec::with_capacity(42 + self.credentials.len());
         out.put_u32(self.capabilities.0);
-        out.put_u32(self.epoch_height);
-        out.put_slice(&self.epoch_id);
+        out.put_u32(self.branch_height);
+        out.put_slice(&self.branch_id);
         out.put_u16(
             u16::try_from(self.credentials.len())
                 .expect("credentials were checked against their limit"),
@@ -120,7 +119,7 @@ impl PeerParams {
     }
 
     fn decode(r: &mut FixedReader<'_>) -> Result<Self, DecodeError> {
-        let (capabilities, epoch_height, epoch_id) =
+        let (capabilities, branch_height, branch_id) =
             (Capabilities(r.u32()?), r.u32()?, *r.array()?);
         let len = usize::from(r.u16()?);
         if len > MAX_CREDENTIALS_LEN {
@@ -129,8 +128,8 @@ impl PeerParams {
         let credentials = Bytes::copy_from_slice(r.bytes(len)?);
         Ok(Self {
             capabilities,
-            epoch_height,
-            epoch_id,
+            branch_height,
+            branch_id,
             credentials,
         })
     }

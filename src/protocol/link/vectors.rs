@@ -80,8 +80,8 @@ fn cases() -> Vec<HandshakeCase> {
     let bound = ChannelBinding::TlsExporter(core::array::from_fn(|index| 0xa0 + index as u8));
     let params = |bits, height, id: u8, credentials: &'static [u8]| PeerParams {
         capabilities: Capabilities::from_bits(bits),
-        epoch_height: height,
-        epoch_id: [id; 32],
+        branch_height: height,
+        branch_id: [id; 32],
         credentials: Bytes::from_static(credentials),
     };
     let plain = PeerParams::default;

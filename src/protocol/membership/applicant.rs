@@ -30,7 +30,8 @@ pub enum JoinState {
         /// The number of the proposal.
         number: u64,
     },
-    /// This bot is a member according to its own ledger, which conflicts with the invitation's.
+    /// The invitation's ledger conflicts with that of this member, or has a recovery that this
+    /// member is not known to have followed.
     ///
     /// The owner must confirm the preview in
     /// [`MembershipEvent::CheckpointFetched`](super::MembershipEvent::CheckpointFetched).
@@ -73,8 +74,8 @@ impl fmt::Display for JoinState {
                 );
             }
             Self::ConfirmationRequired => {
-                "The invitation belongs to a different membership history than this bot's. Review \
-                 the changes, and confirm them only if you trust the inviter."
+                "The inviter's membership history has a recovery or a fork, which any member can \
+                 make. Review the changes, and compare the branch with a second member."
             }
             Self::InvalidInvitation => {
                 "The invitation has expired or was already used. Ask a member for a new one."

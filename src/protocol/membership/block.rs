@@ -7,10 +7,10 @@ use core::str::FromStr;
 
 use bech32::Hrp;
 
-use super::codec::with_domain;
+use super::codec::{Signature, with_domain};
 use super::text::{self, ParseCodeError};
 use super::transaction::{QuorumSignatures, Transaction};
-use crate::crypto::sha256;
+use crate::crypto::{CryptoProvider, Signer, sha256};
 use crate::identity::BotId;
 use crate::ids::hash_id;
 use crate::wire::{Codec, enum_codec, struct_codec};
@@ -73,19 +73,59 @@ impl TryFrom<String> for Checkpoint {
     }
 }
 
+/// The contents of a recovery block.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct Recovery {
+    /// The members that become the only voters, in ascending order.
+    pub voters: Vec<BotId>,
+    /// The member whose owner has made the recovery.
+    pub signer: BotId,
+    /// That member's signature of the block's parent and the voters.
+    pub signature: Signature,
+}
+
+struct_codec!(Recovery {
+    voters,
+    signer,
+    signature
+});
+
+impl Recovery {
+    /// Signs a recovery that follows the block `parent`, as the member `maker`.
+    #[must_use]
+    pub fn sign(parent: Checkpoint, voters: Vec<BotId>, maker: BotId, signer: &dyn Signer) -> Self {
+        let mut recovery = Self {
+            voters,
+            signer: maker,
+            signature: [0; 64],
+        };
+        recovery.signature = signer.sign(&recovery.signed_bytes(parent));
+        recovery
+    }
+
+    pub(super) fn verify(&self, parent: Checkpoint, crypto: &dyn CryptoProvider) -> bool {
+        let message = self.signed_bytes(parent);
+        crypto.verify(self.signer.as_bytes(), &message, &self.signature)
+    }
+
+    fn signed_bytes(&self, parent: Checkpoint) -> Vec<u8> {
+        with_domain("interbot recovery 1", &parent.encoded(), &self.voters)
+    }
+}
+
 /// The contents of a [`Block`].
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum BlockBody {
     /// One or more transactions, each valid in the state that the previous one left (M-21).
     Transactions(Vec<Transaction>),
-    /// Makes these members, in ascending order, the only voters (M-23).
+    /// Replaces the voters, and starts a new branch (M-23).
     ///
     /// Such a block has no certificate. It counts only at or below a checkpoint that the bot's
     /// owner has supplied.
-    Recover(Vec<BotId>),
+    Recover(Recovery),
 }
 
-enum_codec!(BlockBody { 0 => Transactions(transactions), 1 => Recover(voters) });
+enum_codec!(BlockBody { 0 => Transactions(transactions), 1 => Recover(recovery) });
 
 /// A block of the membership ledger. Its validity depends only on the blocks before it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -120,10 +160,17 @@ impl Block {
         }
     }
 
+    pub(super) const fn recovery(&self) -> Option<&Recovery> {
+        match &self.body {
+            BlockBody::Transactions(_) => None,
+            BlockBody::Recover(recovery) => Some(recovery),
+        }
+    }
+
     /// Returns `true` if this is a recovery block.
     #[must_use]
     pub(crate) const fn is_recovery(&self) -> bool {
-        matches!(self.body, BlockBody::Recover(_))
+        self.recovery().is_some()
     }
 }
 

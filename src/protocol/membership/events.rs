@@ -124,6 +124,8 @@ pub enum MembershipEvent {
     JoinRequested(Box<JoinRequest>),
     /// This bot's own application for membership has reached a new state.
     JoinProgress(JoinState),
+    /// This member says that it is on another branch of the ledger.
+    OtherBranch(BotId),
     /// A voter has signed conflicting consensus messages. This is emitted once per voter.
     Misbehaviour(Box<Evidence>),
     /// The ledger that ends at a checkpoint has been downloaded and verified. Show the preview to
@@ -167,7 +169,7 @@ pub enum MembershipError {
     /// The ledger has no block at this height.
     #[error("the ledger has no block at height {0}")]
     UnknownHeight(u64),
-    /// The recovery is invalid, because its voters are not members at the chosen height.
+    /// The recovery is invalid, because this bot or a voter is no member at the chosen height.
     #[error(transparent)]
     InvalidRecovery(#[from] InvalidBlock),
     /// The ledger already contains the checkpoint, so there is nothing to follow.

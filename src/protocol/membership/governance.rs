@@ -10,7 +10,7 @@ use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use super::block::{Block, BlockBody, Checkpoint, MAX_BLOCK_LEN};
+use super::block::{Block, BlockBody, Checkpoint, MAX_BLOCK_LEN, Recovery};
 use super::codec::{MAX_NAME_LEN, MAX_REASON_LEN, is_valid_key, is_valid_text};
 use super::events::{MembershipEvent, StatusCause};
 use super::rules::{InvalidRules, MAX_MEMBERS, MAX_VOTERS, Rules};
@@ -116,6 +116,9 @@ pub enum InvalidBlock {
     /// The voters of a recovery block are not 1 to 100 distinct members in ascending order.
     #[error("a recovery must name 1 to {MAX_VOTERS} members as voters")]
     InvalidRecovery,
+    /// The signer of a recovery block is not a member at its parent, or the signature is invalid.
+    #[error("a recovery must be signed by a bot that is a member at that height")]
+    InvalidRecoverySignature,
     /// The block is a recovery block that no trusted checkpoint covers.
     #[error("recovery block is not covered by a trusted checkpoint")]
     UntrustedRecovery,
@@ -124,7 +127,7 @@ pub enum InvalidBlock {
 /// Executes `block` in `state`, and returns the next state with the events that describe the
 /// change.
 ///
-/// This verifies the signatures of the transactions. The caller is responsible for the block's
+/// This verifies the signatures in the block. The caller is responsible for the block's
 /// authority: its certificate (M-22), or a checkpoint if it is a recovery block (M-23).
 ///
 /// # Errors
@@ -135,6 +138,11 @@ pub fn execute(
     block: &Block,
     crypto: &dyn CryptoProvider,
 ) -> Result<(MembershipState, Vec<MembershipEvent>), InvalidBlock> {
+    if let Some(recovery) = block.recovery()
+        && !recovery.verify(block.parent, crypto)
+    {
+        return Err(InvalidBlock::InvalidRecoverySignature);
+    }
     execute_with(state, block, |state, transaction| {
         state.verify(transaction, crypto)
     })
@@ -174,7 +182,7 @@ fn execute_with(
                 result.map_err(|error| InvalidBlock::InvalidTransaction { index, error })?;
             }
         }
-        BlockBody::Recover(voters) => execution.recover(voters)?,
+        BlockBody::Recover(recovery) => execution.recover(recovery)?,
     }
     let Execution {
         mut state,
@@ -575,9 +583,13 @@ impl Execution {
         }
     }
 
-    /// Makes `voters` the validators and the other members learners unless they are readers, and
-    /// deletes all proposals (M-23).
-    fn recover(&mut self, voters: &[BotId]) -> Result<(), InvalidBlock> {
+    /// Makes the listed members the validators, demotes the other voters to learners, and deletes
+    /// all proposals (M-23).
+    fn recover(&mut self, recovery: &Recovery) -> Result<(), InvalidBlock> {
+        let Recovery { voters, signer, .. } = recovery;
+        if !self.state.members.contains_key(signer) {
+            return Err(InvalidBlock::InvalidRecoverySignature);
+        }
         let is_valid = (1..=MAX_VOTERS).contains(&voters.len())
             && voters.is_sorted_by(|a, b| a < b)
             && voters

@@ -43,7 +43,7 @@ pub struct Health {
     pub unreachable: Vec<BotId>,
     /// The voters that are suspended from consensus because of a long absence.
     pub suspended: Vec<BotId>,
-    /// The linked members whose ledgers conflict with this bot's, after a recovery or a fork.
+    /// The members that are on another branch, or are linked and have a forked ledger.
     pub diverged: Vec<BotId>,
     /// The number of this bot's proposals, votes and other requests that wait to be committed.
     pub pending_submissions: usize,
@@ -85,6 +85,18 @@ impl Health {
             self.reachable.len()
         )?;
         match self.next_step {
+            // These validators are running, and another recovery would only add a branch.
+            NextStep::StartValidators(missing)
+                if self
+                    .unreachable
+                    .iter()
+                    .any(|key| self.diverged.contains(key)) =>
+            {
+                write!(
+                    f,
+                    " Nothing can be decided until {missing} more can be reached."
+                )?;
+            }
             NextStep::StartValidators(missing) => write!(
                 f,
                 " Nothing can be decided until {missing} more can be reached. Ask their owners to \
@@ -97,7 +109,7 @@ impl Health {
         write_list(f, "Suspended", &self.suspended, name)?;
         write_list(f, "On a different membership history", &self.diverged, name)?;
         if !self.diverged.is_empty() {
-            f.write_str(" Agree with their owners on one checkpoint, and follow it.")?;
+            f.write_str(" Ask their owners what has happened.")?;
         }
         Ok(())
     }

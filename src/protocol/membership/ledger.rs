@@ -93,6 +93,29 @@ impl Ledger {
         self.checkpoint_at(checkpoint.height) == Some(checkpoint)
     }
 
+    /// Returns the latest recovery block, or the genesis if there is none.
+    ///
+    /// Any member can make a branch, so two ledgers of one community have the same members only if
+    /// they are on the same branch.
+    #[must_use]
+    pub const fn branch(&self) -> Checkpoint {
+        Checkpoint {
+            height: self.branch_height,
+            id: self.state.branch(),
+        }
+    }
+
+    /// Returns the height and the signer of each recovery block, oldest first.
+    pub fn recoveries(&self) -> impl Iterator<Item = (u64, BotId)> {
+        let blocks = self.entries.iter().map(|entry| &entry.committed.block);
+        blocks.filter_map(|block| Some((block.height(), block.recovery()?.signer)))
+    }
+
+    /// Returns the signer of the block at `height`, or `None` unless that is a recovery block.
+    pub(crate) fn recovery_signer(&self, height: u64) -> Option<BotId> {
+        Some(self.entry(height)?.committed.block.recovery()?.signer)
+    }
+
     /// Returns `true` if a bot at `height` has yet to follow this ledger's latest recovery. It
     /// cannot catch up without its owner (M-23).
     pub(crate) const fn is_before_recovery(&self, height: u64) -> bool {

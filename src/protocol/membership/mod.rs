@@ -10,7 +10,7 @@
 //! | Consensus | `consensus/` | Tendermint for one height | what a block means |
 //! | Mempool | `mempool.rs`, `inventory.rs`, `gossip.rs` | uncommitted transactions | consensus |
 //! | Observer | `observer.rs` | when to attest that time has passed | how attestations take effect |
-//! | Block sync | `sync.rs`, `recovery.rs` | how to fetch and verify blocks | |
+//! | Block sync | `sync.rs`, `recovery.rs`, `branches.rs` | how to fetch and verify blocks | |
 //! | Joining | `invitation.rs`, `admission.rs`, `applicant.rs` | invitations | |
 //!
 //! `engine.rs` connects the layers on one bot. This file connects the engine to the links, and
@@ -20,6 +20,7 @@ mod admission;
 mod applicant;
 mod block;
 mod bootstrap;
+mod branches;
 mod codec;
 pub(crate) mod consensus;
 mod engine;
@@ -59,8 +60,10 @@ pub(crate) use admission::OpenInvitation;
 pub use admission::{JoinRequest, SignedJoinRequest};
 pub use applicant::JoinState;
 use applicant::{Applicant, Application, LedgerProgress};
-pub use block::{Block, BlockBody, BlockId, Certificate, Checkpoint, CommittedBlock};
+pub use block::{Block, BlockBody, BlockId, Certificate, Checkpoint, CommittedBlock, Recovery};
 pub use bootstrap::Bootstrap;
+use branches::BranchClaims;
+pub(crate) use branches::OtherBranch;
 pub(crate) use codec::fold_case;
 pub use codec::{MAX_NAME_LEN, MAX_REASON_LEN, Signature};
 use engine::{Engine, LocalKey, Reconciliation};
@@ -141,6 +144,7 @@ pub struct Membership {
     last_tip: Option<Checkpoint>,
     /// The members with a recent HEAD that refers to a block of this bot's ledger.
     present: BTreeSet<BotId>,
+    branches: BranchClaims,
     /// `true` if the engine's set of reachable members has to be recomputed.
     is_reachable_stale: bool,
     applicant: Option<Applicant>,
@@ -273,6 +277,7 @@ impl Membership {
             peers: BTreeMap::new(),
             last_tip: None,
             present: BTreeSet::new(),
+            branches: BranchClaims::default(),
             is_reachable_stale: true,
             applicant: application.map(Applicant::new),
             invitation_addresses,
@@ -317,6 +322,27 @@ impl Membership {
         self.run(now);
     }
 
+    /// Handles the branch that `peer` has named in a handshake (M-65).
+    pub(crate) fn handle_branch(&mut self, now: Now, peer: BotId, branch: Checkpoint) {
+        if let Some(engine) = &self.engine {
+            if self.branches.insert(&engine.ledger, peer, branch) {
+                self.out.notify(MembershipEvent::OtherBranch(peer));
+            }
+            self.is_reachable_stale = true;
+            self.run(now);
+        }
+    }
+
+    /// Returns the other branches that members say they are on (M-66).
+    pub(crate) fn other_branches(&self) -> Vec<OtherBranch> {
+        let report = self.ledger().map(|ledger| self.branches.report(ledger));
+        report.unwrap_or_default()
+    }
+
+    pub(crate) fn is_on_other_branch(&self, member: &BotId) -> bool {
+        self.branches.contains(member)
+    }
+
     /// Limits a member link to block sync, because one of its ends is no longer a member (M-48).
     pub fn restrict_link(&mut self, now: Now, link: LinkId) {
         if let Some(peer) = self.peers.get_mut(&link) {
@@ -343,6 +369,10 @@ impl Membership {
     /// (M-39). Linked members count as reachable in any case.
     pub fn set_present(&mut self, now: Now, present: BTreeSet<BotId>) {
         if self.present != present {
+            // A new HEAD on this ledger is newer than the member's last handshake with this bot.
+            for member in present.difference(&self.present) {
+                self.branches.remove(member);
+            }
             self.present = present;
             self.is_reachable_stale = true;
             self.run(now);
@@ -651,6 +681,9 @@ impl Membership {
         if core::mem::replace(&mut self.last_tip, tip) == tip {
             return;
         }
+        if let Some(engine) = &self.engine {
+            self.branches.revalidate(&engine.ledger);
+        }
         for peer in self.peers.values_mut() {
             if let Some(gossip) = &mut peer.gossip {
                 gossip.reset();
@@ -664,16 +697,13 @@ impl Membership {
     fn reachable(&self, present: &BTreeSet<BotId>) -> BTreeSet<BotId> {
         let mut reachable = present.clone();
         for peer in self.peers.values().filter(|peer| peer.gossip.is_some()) {
-            let is_left_behind = self
-                .ledger()
-                .zip(peer.status)
-                .is_some_and(|(ledger, status)| ledger.is_before_recovery(status.tip.height));
-            if peer.sync.is_diverged() || is_left_behind {
+            if peer.sync.is_diverged() {
                 reachable.remove(&peer.id);
             } else {
                 reachable.insert(peer.id);
             }
         }
+        reachable.retain(|member| !self.branches.contains(member));
         reachable
     }
 

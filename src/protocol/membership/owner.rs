@@ -220,16 +220,20 @@ impl Membership {
     ///
     /// # Errors
     ///
-    /// Returns an error if the ledger has no such block, `voters` are not members there, or the
-    /// ledger already contains this recovery.
+    /// Returns an error if the ledger has no such block, this bot or `voters` are not members
+    /// there, or the ledger already contains this recovery.
     pub fn prepare_recovery(
         &mut self,
         voters: BTreeSet<BotId>,
         height: Option<u64>,
     ) -> Result<CheckpointPreview, MembershipError> {
         let current = self.ledger().ok_or(MembershipError::NoLedger)?;
-        let ledger =
-            recovery::recovered_ledger(current, height.unwrap_or(current.tip().height), voters)?;
+        let ledger = recovery::recovered_ledger(
+            current,
+            height.unwrap_or(current.tip().height),
+            voters,
+            &self.key,
+        )?;
         if current.contains(ledger.tip()) {
             return Err(MembershipError::CheckpointKnown);
         }
@@ -277,12 +281,8 @@ impl Membership {
         now: Now,
         checkpoint: Checkpoint,
     ) -> Result<(), MembershipError> {
-        let current = &self
-            .engine
-            .as_ref()
-            .ok_or(MembershipError::NoLedger)?
-            .ledger;
-        if current.contains(checkpoint) {
+        let current = self.engine.as_ref().map(|engine| &engine.ledger);
+        if current.is_some_and(|current| current.contains(checkpoint)) {
             return Err(MembershipError::CheckpointKnown);
         }
         let staged = self
@@ -290,7 +290,7 @@ impl Membership {
             .as_mut()
             .filter(|staged| staged.ledger.tip() == checkpoint);
         let staged = staged.ok_or(MembershipError::CheckpointNotFetched)?;
-        if let Some(preview) = staged.renewed_preview(current) {
+        if let Some(preview) = current.and_then(|current| staged.renewed_preview(current)) {
             self.out
                 .notify(MembershipEvent::CheckpointFetched(Box::new(preview)));
             return Err(MembershipError::PreviewOutdated);
@@ -306,6 +306,11 @@ impl Membership {
     #[must_use]
     pub fn ledger(&self) -> Option<&Ledger> {
         self.engine.as_ref().map(|engine| &engine.ledger)
+    }
+
+    /// Returns the ledger that waits for the owner's confirmation, if there is one.
+    pub(crate) fn staged_ledger(&self) -> Option<&Ledger> {
+        Some(&self.staged.as_ref()?.ledger)
     }
 
     /// Returns the id of the open proposal that an owner means by `number` (M-50).
@@ -411,6 +416,7 @@ impl Membership {
             suspended: suspended.map(|(key, _)| key).collect(),
             diverged: diverged
                 .map(|peer| peer.id)
+                .chain(self.branches.members())
                 .collect::<BTreeSet<_>>()
                 .into_iter()
                 .collect(),

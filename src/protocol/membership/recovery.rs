@@ -7,7 +7,8 @@
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
-use super::block::{Block, BlockBody, Checkpoint, CommittedBlock};
+use super::block::{Block, BlockBody, Checkpoint, CommittedBlock, Recovery};
+use super::engine::LocalKey;
 use super::events::MembershipError;
 use super::ledger::Ledger;
 use super::rules::Rules;
@@ -26,6 +27,10 @@ use crate::time::UnixMillis;
 pub struct CheckpointPreview {
     /// The checkpoint, to be confirmed on this bot and passed to the other owners.
     pub checkpoint: Checkpoint,
+    /// The latest recovery block at the checkpoint, or the genesis.
+    pub branch: Checkpoint,
+    /// The height and the signer of each recovery block that would be added.
+    pub recoveries: Vec<(u64, BotId)>,
     /// The number of this bot's blocks that would be discarded.
     pub dropped_blocks: u64,
     /// The number of blocks that would be added.
@@ -57,6 +62,11 @@ impl CheckpointPreview {
             members_missing_from(old, new).partition(|key| old.former_members.contains_key(key));
         Self {
             checkpoint: candidate.tip(),
+            branch: candidate.branch(),
+            recoveries: candidate
+                .recoveries()
+                .filter(|(height, _)| *height > common_height)
+                .collect(),
             dropped_blocks: current.tip().height - common_height,
             added_blocks: candidate.tip().height - common_height,
             voters: new
@@ -74,6 +84,13 @@ impl CheckpointPreview {
             cutoffs: changed_cutoffs(old, new).collect(),
             rules: (old.rules() != new.rules()).then_some(*new.rules()),
         }
+    }
+
+    /// Compares `candidate` with its own part before the first recovery, for a bot without a
+    /// ledger. Returns `None` if it has no recovery.
+    pub(super) fn of_recoveries(candidate: &Ledger) -> Option<Self> {
+        let (first, _) = candidate.recoveries().next()?;
+        Some(Self::new(&candidate.prefix(first - 1)?, candidate))
     }
 
     /// Returns the bots that would be reinstated or get a different cutoff.
@@ -142,13 +159,15 @@ pub(super) fn recovered_ledger(
     ledger: &Ledger,
     height: u64,
     voters: BTreeSet<BotId>,
+    key: &LocalKey,
 ) -> Result<Ledger, MembershipError> {
     let mut recovered = ledger
         .prefix(height)
         .ok_or(MembershipError::UnknownHeight(height))?;
+    let (parent, voters) = (recovered.tip(), voters.into_iter().collect());
     let block = Block {
-        parent: recovered.tip(),
-        body: BlockBody::Recover(voters.into_iter().collect()),
+        parent,
+        body: BlockBody::Recover(Recovery::sign(parent, voters, key.id, &*key.signer)),
     };
     recovered.append_verified(CommittedBlock {
         block,

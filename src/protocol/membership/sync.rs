@@ -40,6 +40,8 @@ enum SyncPurpose {
     Download { checkpoint: Checkpoint, from: u64 },
     /// To compare the peer's block at this height with the local one.
     Compare(u64),
+    /// To learn who has signed this recovery block, which starts the peer's branch.
+    Recovery(Checkpoint),
 }
 
 /// How a peer's ledger relates to the local one.
@@ -67,6 +69,8 @@ pub(super) struct SyncLink {
     ancestry: Ancestry,
     /// `true` if the peer has failed to supply the checkpoint that is being fetched.
     lacks_checkpoint: bool,
+    /// `true` once the peer has been asked for the recovery block of its branch.
+    has_asked_for_recovery: bool,
 }
 
 impl SyncLink {
@@ -237,6 +241,12 @@ impl Membership {
             let Some(peer_tip) = peer.idle_tip() else {
                 continue;
             };
+            if let Some(start) = self.branches.missing_block(ledger, &peer.id)
+                && !core::mem::replace(&mut peer.sync.has_asked_for_recovery, true)
+            {
+                peer.request_blocks(now, SyncPurpose::Recovery(start), start.height, start);
+                continue;
+            }
             let conflicts = peer_tip.height <= tip.height && !ledger.contains(peer_tip);
             if conflicts && peer.sync.ancestry == Ancestry::Compatible {
                 peer.sync.ancestry = Ancestry::Searching {
@@ -288,6 +298,12 @@ impl Membership {
         {
             SyncPurpose::CatchUp(anchor) => self.catch_up(now, link, anchor, blocks),
             SyncPurpose::Compare(height) => self.compare(link, height, blocks),
+            // M-47: the peer need not let this bot read that far.
+            SyncPurpose::Recovery(start) => blocks.first().map_or(Ok(()), |bytes| {
+                let block = CommittedBlock::decode_exact(bytes)?.block;
+                self.branches
+                    .handle_block(&peer.id, start, &block, &*self.key.crypto)
+            }),
             SyncPurpose::Download { checkpoint, from } => {
                 let peer = peer.id;
                 let result = self.download(now, peer, checkpoint, from, blocks);
@@ -457,14 +473,19 @@ impl Membership {
             .applicant
             .as_ref()
             .is_some_and(|applicant| applicant.application.invitation.checkpoint() == ledger.tip());
-        // M-54: a bot that is not a member has nothing to lose by following its invitation.
-        let Some(engine) = self
-            .engine
-            .as_mut()
-            .filter(|engine| engine.is_member() || !has_invitation)
-        else {
-            return self.adopt(now, ledger);
+        // M-54: a newcomer has nothing to lose by following its invitation. A member that has lost
+        // its ledger could be led onto any member's branch.
+        let is_listed = ledger.state().member(&self.key.id).is_some();
+        let Some(engine) = &mut self.engine else {
+            return match CheckpointPreview::of_recoveries(&ledger).filter(|_| is_listed) {
+                Some(preview) => self.stage(ledger, preview),
+                None => self.adopt(now, ledger),
+            };
         };
+        let changes_branch = is_listed && ledger.branch() != engine.ledger.branch();
+        if has_invitation && !engine.is_member() && !changes_branch {
+            return self.adopt(now, ledger);
+        }
         let height = engine.ledger.tip().height;
         let is_plain_extension = ledger.contains(engine.ledger.tip())
             && !ledger
@@ -483,10 +504,14 @@ impl Membership {
                 .notify(MembershipEvent::CheckpointAdopted(ledger.tip()));
         } else {
             let preview = CheckpointPreview::new(&engine.ledger, &ledger);
-            self.out.notify(MembershipEvent::CheckpointFetched(Box::new(
-                preview.clone(),
-            )));
-            self.staged = Some(StagedLedger::new(ledger, &preview));
+            self.stage(ledger, preview);
         }
+    }
+
+    /// Keeps a downloaded `ledger` until the owner confirms its `preview` (M-55).
+    fn stage(&mut self, ledger: Ledger, preview: CheckpointPreview) {
+        self.staged = Some(StagedLedger::new(ledger, &preview));
+        self.out
+            .notify(MembershipEvent::CheckpointFetched(Box::new(preview)));
     }
 }

@@ -135,7 +135,8 @@ impl LedgerModel {
             } => {
                 self.removals.insert((bot, *member), net.now());
                 if let StatusCause::Decision(number) = cause {
-                    return check_removal(net, subjects, bot, *member, *number);
+                    let is_recovered = self.recovered.contains(&subjects.bots[bot].community);
+                    return check_removal(net, subjects, bot, (*member, *number), is_recovered);
                 }
             }
             MembershipEvent::MemberChanged { member, .. } => {
@@ -230,21 +231,28 @@ fn asks_for(change: &ProposedChange, subject: &ProposalSubject) -> bool {
     }
 }
 
-/// Checks that `bot` can prove a removal to somebody who knows only the community's id (M-56).
+/// Checks that `bot` can prove a removal to somebody who knows only the community's id, and after
+/// a recovery a checkpoint (M-56).
 fn check_removal(
     net: &mut Network,
     subjects: &Subjects,
     bot: usize,
-    member: BotId,
-    number: u64,
+    (member, number): (BotId, u64),
+    is_recovered: bool,
 ) -> Verdict {
     let proposal = number.to_string();
     let file = match net.query(BotRef(bot), api::GetProof { proposal }) {
         None => return Ok(()),
-        Some(file) => file.ok().and_then(|file| decode_hex(&file.hex)),
+        Some(file) => file.ok(),
     };
+    let checkpoint = file
+        .as_ref()
+        .map(|file| file.checkpoint)
+        .filter(|_| is_recovered);
+    let file = file.and_then(|file| decode_hex(&file.hex));
     let community = subjects.bots[bot].community;
-    let proof = file.and_then(|file| Proof::verify(&file, community, None, &*net.crypto).ok());
+    let proof =
+        file.and_then(|file| Proof::verify(&file, community, checkpoint, &*net.crypto).ok());
     let is_proved = proof.as_ref().map(Proof::decision).is_some_and(|decision| {
         decision.outcome == ProposalOutcome::Passed
             && matches!(decision.proposal.change, Change::Remove { key, .. } if key == member)

@@ -106,8 +106,8 @@ const HEADER: [Field; 2] = [(4, "frame length"), (1, "frame kind")];
 const PROOF: [Field; 6] = [
     (32, "id"),
     (4, "params: capabilities"),
-    (4, "params: epoch height"),
-    (32, "params: epoch id"),
+    (4, "params: branch height"),
+    (32, "params: branch id"),
     (2, "params: credentials length"),
     (64, "signature"),
 ];

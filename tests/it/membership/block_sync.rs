@@ -4,7 +4,7 @@
 use interbot::internal::protocol::membership::consensus::VoteKind;
 use interbot::internal::protocol::membership::{
     Block, BlockBody, Certificate, CommittedBlock, Evidence, LinkAccess, MAX_PAYLOAD_LEN,
-    MembershipEvent, MembershipMessage, MembershipViolation, QuorumSignatures,
+    MembershipEvent, MembershipMessage, MembershipViolation, QuorumSignatures, Recovery,
 };
 use interbot::internal::wire::Codec;
 use interbot::membership::{BlockId, Checkpoint, Choice, InvalidBlock};
@@ -244,7 +244,12 @@ fn recovery_block_from_a_peer_is_not_followed() {
     community.run_for(SECOND);
     let block = Block {
         parent: community.ledger(0).tip(),
-        body: BlockBody::Recover(vec![community.id(3)]),
+        body: BlockBody::Recover(Recovery::sign(
+            community.ledger(0).tip(),
+            vec![community.id(3)],
+            community.id(3),
+            &*community.bots[3].signer,
+        )),
     };
     let recovery = CommittedBlock {
         block,

@@ -264,7 +264,18 @@ impl Chain {
     }
 
     pub(super) fn recovery(&self, voters: &[usize]) -> CommittedBlock {
-        let body = BlockBody::Recover(voters.iter().copied().map(key).collect());
+        self.recovery_by((0, 0), voters)
+    }
+
+    /// Returns a recovery block that names `maker`, and is signed with the key `signed_by`.
+    pub(super) fn recovery_by(
+        &self,
+        (maker, signed_by): (usize, usize),
+        voters: &[usize],
+    ) -> CommittedBlock {
+        let voters = voters.iter().copied().map(key).collect();
+        let recovery = Recovery::sign(self.ledger.tip(), voters, key(maker), &*signer(signed_by));
+        let body = BlockBody::Recover(recovery);
         CommittedBlock {
             block: Block {
                 parent: self.ledger.tip(),

@@ -165,8 +165,12 @@ async fn status(bot: &Bot) -> Result<String, Error> {
     };
     let [members, links] = [(status.members, "member"), (status.links, "link")]
         .map(|(count, noun)| text::count(count as usize, noun));
+    let others = status.other_branches.iter();
+    let problems: String = others
+        .flat_map(|other| [other.message.as_str(), "\n"])
+        .collect();
     Ok(format!(
-        "{} has {links}. The community has {members}, {} online. {advice}",
+        "{problems}{} has {links}. The community has {members}, {} online. {advice}",
         describe::bot(&status.bot),
         status.online_members
     ))

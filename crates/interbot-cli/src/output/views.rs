@@ -2,7 +2,7 @@
 
 use indicatif::DecimalBytes;
 use interbot::api::{
-    CounterEntry, Entry, Health, JoinRequest, LinkState, Member, MemberStatus, MergeKind,
+    Branch, CounterEntry, Entry, Health, JoinRequest, LinkState, Member, MemberStatus, MergeKind,
     NamespaceInfo, OpenInvitation, Peer, Presence, Proposal, ProposalOutcome, ProposalSubject,
     Revision, Status, SyncPhase,
 };
@@ -32,10 +32,17 @@ pub(crate) fn status(status: &Status, health: Option<&Health>) -> Table {
         [] => "none; this bot only dials".into(),
         addresses => addresses.join(", "),
     };
-    let mut rows = vec![
+    let others = status.other_branches.iter();
+    let mut rows: Vec<_> = others
+        .map(|other| ("Problem", Tone::Bad.cell(&other.message)))
+        .collect();
+    rows.extend([
         ("Name", or_dash(&status.bot.name)),
         ("Id", status.bot.id.to_string().into()),
         ("Community", status.community.as_str().into()),
+    ]);
+    rows.extend(status.branch.iter().map(|it| ("Branch", branch(it))));
+    rows.extend([
         ("Membership", membership(status)),
         ("Addresses", addresses.into()),
         ("Members", members.into()),
@@ -48,7 +55,7 @@ pub(crate) fn status(status: &Status, health: Option<&Health>) -> Table {
             }
             .cell(entries),
         ),
-    ];
+    ]);
     if let Some(health) = health {
         rows.push((
             "Voting",
@@ -62,6 +69,17 @@ pub(crate) fn status(status: &Status, health: Option<&Health>) -> Table {
     }
     rows.push(("Uptime", duration(status.uptime_ms).into()));
     Table::properties(rows)
+}
+
+pub(crate) fn branch(
+    Branch {
+        id, height, signer, ..
+    }: &Branch,
+) -> Cell {
+    match signer {
+        None => format!("{id}, never recovered").into(),
+        Some(signer) => format!("{id}, recovered at height {height} by {}", label(signer)).into(),
+    }
 }
 
 /// Describes this bot's place in its community.

@@ -58,7 +58,7 @@ impl RecoveryVerb {
                     .first()
                     .map(|address| format!(" {}@{address}", status.bot.id));
                 let text = format!(
-                    "This bot follows the checkpoint. Every other owner must run:\n\n    interbot follow {checkpoint}{}",
+                    "This bot follows the checkpoint. It exchanges no data with the other members until their owners run:\n\n    interbot follow {checkpoint}{}",
                     source.unwrap_or_default()
                 );
                 session

@@ -271,7 +271,7 @@ fn recovery_with_an_invalid_list_is_rejected() {
 #[test]
 fn recovery_block_from_a_peer_is_rejected_even_with_a_certificate() {
     let mut chain = Chain::new(4);
-    let certified = chain.certify(BlockBody::Recover(vec![key(0)]));
+    let certified = chain.certify(chain.recovery(&[0]));
     let bare = CommittedBlock {
         certificate: None,
         ..certified.clone()

@@ -6,7 +6,7 @@ use interbot::crypto::Signer;
 use interbot::internal::protocol::membership::consensus::Statement;
 use interbot::internal::protocol::membership::{
     Block, BlockBody, Certificate, CommittedBlock, Departure, MembershipEvent, Observation,
-    Operation, QuorumSignatures, SignedOperation, Transaction, governance,
+    Operation, QuorumSignatures, Recovery, SignedOperation, Transaction, governance,
 };
 use interbot::membership::{
     BlockId, Change, Choice, Genesis, GenesisDraft, InvalidBlock, InvalidTransaction, Ledger,
@@ -367,12 +367,24 @@ impl Chain {
         self.outcome(id).expect("the period is over")
     }
 
+    /// Returns a recovery that the first member has signed.
+    pub(super) fn recovery(&self, voters: &[usize]) -> BlockBody {
+        let (maker, _) = self.state().members().next().expect("there is a member");
+        let voters = voters.iter().copied().map(key).collect();
+        BlockBody::Recover(Recovery::sign(
+            self.ledger.tip(),
+            voters,
+            maker,
+            signer(index(&maker)),
+        ))
+    }
+
     /// Appends a recovery block that lists `voters` in the given order.
     pub(super) fn try_recover(
         &mut self,
         voters: &[usize],
     ) -> Result<Vec<MembershipEvent>, InvalidBlock> {
-        let body = BlockBody::Recover(voters.iter().copied().map(key).collect());
+        let body = self.recovery(voters);
         let block = Block {
             parent: self.ledger.tip(),
             body,

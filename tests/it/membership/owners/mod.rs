@@ -1,5 +1,6 @@
 //! What owners do about members, through the public API in the simulator.
 
+mod branches;
 mod invitations;
 mod names;
 mod proposals;

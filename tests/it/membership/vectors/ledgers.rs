@@ -710,6 +710,12 @@ fn recovery(c: &mut Recorder) {
     ] {
         c.refuse_bytes(name, &c.recovery(voters).encoded());
     }
+    for (name, keys) in [
+        ("a recovery signed by an outsider", (9, 9)),
+        ("a recovery with a forged signature", (0, 1)),
+    ] {
+        c.refuse_bytes(name, &c.recovery_by(keys, &[1, 3]).encoded());
+    }
     let (committed, old_branch) = (c.recovery(&[1, 3]), c.sign_propose(1, remove(9, 0), ""));
     c.refuse_bytes(
         "a recovery with a certificate",

@@ -104,7 +104,8 @@ pub(super) enum Transaction<'a> {
 
 pub(super) enum Body<'a> {
     Transactions(Vec<Transaction<'a>>),
-    Recovery(Vec<Key>),
+    /// The voters with their encoding, the signer and the signature.
+    Recovery((Vec<Key>, &'a [u8]), Key, [u8; 64]),
 }
 
 pub(super) struct Block<'a> {
@@ -396,7 +397,11 @@ impl<'a> Reader<'a> {
             let parent = reader.numbered_hash()?;
             let body = match reader.u8()? {
                 0 => Body::Transactions(reader.list(Self::transaction)?),
-                1 => Body::Recovery(reader.list(Self::array)?),
+                1 => Body::Recovery(
+                    reader.spanned(|reader| reader.list(Self::array))?,
+                    reader.array()?,
+                    reader.array()?,
+                ),
                 _ => return None,
             };
             Some((parent, body))

@@ -302,7 +302,7 @@ impl State {
                 )
             }
             (Body::Transactions(_), None) => None,
-            (Body::Recovery(_), certificate) => {
+            (Body::Recovery(..), certificate) => {
                 require(certificate.is_none() || self.reading.has(RecoveryMayBeCertified))
             }
         }
@@ -318,7 +318,17 @@ impl State {
         };
         require(block.bytes.len() - header <= 8192)?;
         match &block.body {
-            Body::Recovery(keys) => self.recover(keys, block.id)?,
+            Body::Recovery((keys, list), signer, signature) => {
+                let (height, id) = block.parent;
+                let parts = [&height.to_be_bytes()[..], &id, list];
+                require(self.is_member(signer))?;
+                verify(
+                    signer,
+                    &self.reading.labelled("interbot recovery 1", &parts),
+                    signature,
+                )?;
+                self.recover(keys, block.id)?;
+            }
             Body::Transactions(transactions) => {
                 require(!transactions.is_empty() || self.reading.has(EmptyBlocksAllowed))?;
                 let parent = self.clone();

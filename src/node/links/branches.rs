@@ -1,0 +1,56 @@
+//! Links between bots that are on different branches of the ledger (L-60, M-65).
+
+use super::{LinkContext, Links};
+use crate::identity::BotId;
+use crate::protocol::link::{CloseCode, Link, PeerParams};
+use crate::protocol::link_table::LinkEntry;
+use crate::protocol::membership::{BlockId, Checkpoint};
+
+/// Returns the branch in a bot's handshake, or `None` if it has no ledger.
+pub(super) fn branch_of(params: &PeerParams) -> Option<Checkpoint> {
+    (params.branch_id != [0; 32]).then_some(Checkpoint {
+        height: params.branch_height.into(),
+        id: BlockId(params.branch_id),
+    })
+}
+
+/// Returns `true` if the authenticated peer of `entry` and this bot are on different branches.
+pub(super) fn crosses_branches(cx: &LinkContext<'_>, entry: &LinkEntry) -> bool {
+    let proof = entry.link().and_then(Link::peer);
+    let theirs = proof.and_then(|proof| branch_of(&proof.params));
+    let both = theirs.zip(cx.machines.ledger());
+    both.is_some_and(|(theirs, ledger)| theirs.id != ledger.branch().id)
+}
+
+impl Links {
+    /// Returns `true` if a link with `peer` is open, and is restricted because of its branch.
+    pub(super) fn has_link_across_branches(&self, cx: &LinkContext<'_>, peer: BotId) -> bool {
+        self.iter().any(|(_, entry)| {
+            entry.peer() == Some(peer) && entry.is_open() && crosses_branches(cx, entry)
+        })
+    }
+
+    /// Announces the ledger's branch from now on, and ends the links that have announced another.
+    pub(super) fn follow_branch(&mut self, cx: &mut LinkContext<'_>) {
+        let Some(branch) = cx.machines.ledger().map(|ledger| ledger.branch()) else {
+            return;
+        };
+        let previous = self.handshakes.branch();
+        if previous.is_some_and(|previous| previous.id == branch.id) {
+            return;
+        }
+        self.handshakes.announce_branch(branch);
+        // An applicant keeps the link on which it has obtained its first ledger.
+        let is_outdated = |entry: &LinkEntry| {
+            entry.link().is_some() && (previous.is_some() || entry.restricted.is_none())
+        };
+        for id in self.table.ids_where(is_outdated) {
+            self.close(cx, id, CloseCode::GoingAway);
+        }
+        if previous.is_some() {
+            for member in cx.machines.members() {
+                self.overlay.reset_backoff(*member, cx.now.instant);
+            }
+        }
+    }
+}
