@@ -380,10 +380,28 @@ export class Api {
   /**
    * Creates an invitation with which one bot can apply, and responds when it is durable.
    *
-   * This bot proposes the first bot that presents the invitation, so it must be online then.
+   * This bot proposes the first bot that presents the invitation, so it must be online then. It
+   * also votes yes, unless a member has been removed or demoted in the meantime, or that bot is
+   * a former member. A name that another bot has or had is not proposed.
    */
   invite(params: types.InviteParams = {}, options?: RequestOptions): Promise<types.NewInvitation> {
     return this.#client.request("invite", params, options);
+  }
+
+  /**
+   * Lists this bot's invitations that are unused, or whose holders wait for a decision, in the
+   * order of their expiry. Invitations to rejoin admit nobody, and are not listed.
+   */
+  invitations(options?: RequestOptions): Promise<Array<types.OpenInvitation>> {
+    return this.#client.request("invitations", {}, options);
+  }
+
+  /**
+   * Revokes an unused invitation of this bot, and responds when that is durable. A bot that
+   * presents it is told so.
+   */
+  revokeInvitation(params: types.RevokeInvitationParams, options?: RequestOptions): Promise<null> {
+    return this.#client.request("revoke_invitation", params, options);
   }
 
   /** Lists the applicants that learners have invited, and that wait for a voter to propose them. */
@@ -401,7 +419,21 @@ export class Api {
     return this.#client.request("proposal", params, options);
   }
 
-  /** Puts a change to the vote, and votes yes on it. */
+  /**
+   * Returns what the owner should know before proposing a change, as the `warnings` of a
+   * proposal do. Nothing is proposed.
+   */
+  checkProposal(params: types.CheckProposalParams, options?: RequestOptions): Promise<Array<string>> {
+    return this.#client.request("check_proposal", params, options);
+  }
+
+  /**
+   * Puts a change to the vote, and votes yes on it.
+   *
+   * If the same change is already open, this is a yes vote on that proposal. Reasons and
+   * default cutoffs are not compared, nor are the names in two admissions unless the open one
+   * is taken.
+   */
   propose(params: types.ProposeParams, options?: RequestOptions): Promise<types.Receipt> {
     return this.#client.request("propose", params, options);
   }

@@ -37,7 +37,10 @@ export class NotAMemberError extends InterbotError {
   override readonly kind = "not_a_member";
 }
 
-/** This bot is not allowed to do that: it has no vote, or is not on a command's allow list. */
+/**
+ * This bot is not allowed to do that: it is a reader, has no vote, or is not on a command's
+ * allow list.
+ */
 export class PermissionDeniedError extends InterbotError {
   override readonly kind = "permission_denied";
 }

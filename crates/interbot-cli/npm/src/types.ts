@@ -14,6 +14,49 @@ export interface NamedBot {
   name: string;
 }
 
+/** A branch of the membership ledger. Each recovery starts one. */
+export interface Branch {
+  /** The id of the recovery block, or of the genesis if there is none, in hexadecimal. */
+  id: string;
+  /** The height of that block, which is 0 for the genesis. */
+  height: number;
+  /**
+   * The member that has signed the recovery. `null` for the genesis, or if this bot has not
+   * seen the block.
+   */
+  signer: NamedBot | null;
+}
+
+/** A member's part in voting and consensus. */
+export type MemberStatus =
+  | "reader"
+  | "learner"
+  | "candidate"
+  | "validator"
+  | "suspended";
+
+/** A branch other than this bot's. Any member can make one, from a height of its choice. */
+export interface OtherBranch {
+  /** The branch. */
+  branch: Branch;
+  /** The members that said that they are on it, when they last had a link with this bot. */
+  members: Array<NamedBot>;
+  /**
+   * `true` if they have not followed a recovery that this bot has, and `false` if they have
+   * followed one that this bot has not.
+   */
+  is_behind: boolean;
+  /** This bot's former members that may be members on that branch. */
+  reinstated: Array<NamedBot>;
+  /** Sentences for the owner: the cause, and its consequences. */
+  message: string;
+  /**
+   * The status of the branch's signer in this bot's ledger. `null` if it is no member there, or
+   * is not known.
+   */
+  signer_status: MemberStatus | null;
+}
+
 /** The progress of the local replica towards being synchronised. */
 export type SyncPhase =
   | "no_peers"
@@ -76,6 +119,7 @@ export type JoinPhase =
   | "voting"
   | "confirmation_required"
   | "invalid_invitation"
+  | "revoked"
   | "rejected"
   | "ledger_mismatch"
   | "member";
@@ -137,6 +181,10 @@ export interface Rules {
 export interface RecoveryPreview {
   /** The checkpoint, to be confirmed on this bot and passed to the other owners. */
   checkpoint: Checkpoint;
+  /** The id of the branch that this bot would be on, in hexadecimal. */
+  branch: string;
+  /** The signers of the recoveries that this bot would follow, oldest first. */
+  signers: Array<NamedBot>;
   /** The number of this bot's blocks that would be discarded. */
   dropped_blocks: number;
   /** The number of blocks that would be added. */
@@ -169,19 +217,17 @@ export interface JoinProgress {
   proposal: number | null;
 }
 
-/** A member's part in voting and consensus. */
-export type MemberStatus =
-  | "learner"
-  | "candidate"
-  | "validator"
-  | "suspended";
-
 /** The state of this bot. */
 export interface Status {
   /** This bot. */
   bot: NamedBot;
   /** The id of the community, in hexadecimal. */
   community: string;
+  /**
+   * The other branches that members say they are on. This bot exchanges no data with those
+   * members, so show this before anything else.
+   */
+  other_branches: Array<OtherBranch>;
   /** `true` if the community has a fixed member list, and `false` if it votes. */
   has_fixed_members: boolean;
   /** `true` if this bot is a member. */
@@ -202,6 +248,11 @@ export interface Status {
   quota: QuotaStatus;
   /** The time since this bot started. */
   uptime_ms: number;
+  /**
+   * This bot's branch of the ledger, or `null` if it has no ledger. Any member can make a
+   * branch with the same community id, so show and compare both.
+   */
+  branch: Branch | null;
   /**
    * The seconds by which this bot's wall clock is ahead of the other members' median, or `null`
    * if that is not known.
@@ -517,8 +568,9 @@ export interface ClaimLostEvent {
 /** A proposal's number, a colon and its hash. */
 export type ProposalId = string;
 
-/** The role that a decision gives to a member. */
+/** The role that a decision gives to a member. Each role includes the rights of the lesser ones. */
 export type MemberRole =
+  | "reader"
   | "learner"
   | "voter";
 
@@ -529,6 +581,8 @@ export interface SetRoleProposalSubject {
   bot: NamedBot;
   /** The role that it is to have. */
   role: MemberRole;
+  /** If a member is demoted to a reader, the time after which its entries become void. */
+  cutoff_at: UnixMillis | null;
 }
 
 /** A member is removed. */
@@ -611,6 +665,11 @@ export interface Proposal {
   height: number;
   /** A phrase that describes the change, with the name and short id of its subject. */
   summary: string;
+  /**
+   * Sentences that the owner should read before voting, for example that a name belongs to
+   * another bot. Empty if the proposal is closed.
+   */
+  warnings: Array<string>;
   /** How the proposal was closed, or `null` if it is open. */
   outcome: ProposalOutcome | null;
   /**
@@ -792,7 +851,9 @@ export type WarningKind =
   | "misbehaviour"
   | "configuration_mismatch"
   | "data_diverged"
-  | "network";
+  | "network"
+  | "allow_list"
+  | "other_branch";
 
 /** A problem that the bot's owner should know about. */
 export interface Warning {
@@ -983,16 +1044,24 @@ export interface NamespaceInfo {
   kind: MergeKind;
 }
 
-/** The members with these ids or names. A name that several members have matches none. */
+/**
+ * The members with these ids or names.
+ *
+ * In a community that votes, the first registration that finds a member with a name stores that
+ * member's key. The name then stands for that key in all allow lists of this bot, also after a
+ * restart. A name that no member or several have when this bot registers the command, or is
+ * admitted, grants nothing and causes a warning.
+ */
 export interface AllowOnly {
   only: Array<string>;
 }
 
 /**
- * The members that may call a command. The list is evaluated at each call, and this bot may
+ * The members that may call a command. Roles are evaluated at each call, and this bot may
  * always call its own commands.
  */
 export type Allow =
+  | "readers"
   | "members"
   | "voters"
   | AllowOnly;
@@ -1075,7 +1144,7 @@ export interface Health {
   unreachable: Array<NamedBot>;
   /** The voters that are suspended from consensus because of a long absence. */
   suspended: Array<NamedBot>;
-  /** The linked members whose ledgers conflict with this bot's. */
+  /** The members that are on another branch, or are linked and have a forked ledger. */
   diverged: Array<NamedBot>;
   /** The number of this bot's proposals and votes that wait to be committed. */
   pending_submissions: number;
@@ -1089,21 +1158,38 @@ export interface Health {
 export type InvitedRole =
   | "voter"
   | "learner"
+  | "reader"
   | "rejoin";
 
 /** A new invitation. `Display` writes its text, and `Debug` omits it. */
 export interface NewInvitation {
   /** The text to give to the invited bot's owner. Keep it secret until it is used. */
   invitation: string;
+  /** The id under which the invitation is listed and revoked. It is not secret. */
+  id: string;
   /** The addresses at which the invited bot will try to reach this one. */
   addresses: Array<string>;
   /** When the invitation expires. */
   expires_at: UnixMillis;
   /**
    * A text to show to the owner if all addresses are private, so that only bots in the same
-   * network can use the invitation. Otherwise `null`.
+   * network can use the invitation, or if it would make the second voter. Otherwise `null`.
    */
   warning: string | null;
+}
+
+/** An invitation of this bot that can still lead to an admission. */
+export interface OpenInvitation {
+  /** The id with which the invitation is revoked. It is not secret. */
+  id: string;
+  /** The role for which the invited bot applies. */
+  role: MemberRole;
+  /** When the invitation expires, unless it has been used. */
+  expires_at: UnixMillis;
+  /** `true` if this bot votes yes on the admission without asking its owner. */
+  includes_vote: boolean;
+  /** The bot that has used the invitation, with the name that it chose, or `null`. */
+  applicant: NamedBot | null;
 }
 
 /** Admits a bot by its public key, or approves a join request. */
@@ -1113,7 +1199,10 @@ export interface AdmitProposedChange {
   bot: BotId;
   /** The role that the bot is to have. */
   role: MemberRole;
-  /** The bot's name, at most 32 bytes. Defaults to the name in its join request. */
+  /**
+   * The bot's name, at most 32 bytes. Defaults to the name in its join request, unless another
+   * bot has or had that.
+   */
   name?: string;
 }
 
@@ -1122,8 +1211,16 @@ export interface SetRoleProposedChange {
   type: "set_role";
   /** The member. */
   member: string;
-  /** The role that it is to have. */
+  /**
+   * The role that it is to have. The void entries of a reader become valid if it gets another
+   * role.
+   */
   role: MemberRole;
+  /**
+   * Only for the role reader: the member's entries that are dated after this time become void,
+   * as after a removal.
+   */
+  cutoff_at?: UnixMillis | null;
 }
 
 /** Removes a member, or changes the cutoff of a former member. */
@@ -1132,8 +1229,10 @@ export interface RemoveProposedChange {
   /** The member. */
   member: string;
   /**
-   * The member's entries that are dated after this time become void, and 0 voids all. By
-   * default none does.
+   * The member's entries that are dated after this time become void, and 0 voids all. Defaults
+   * to the time of this request, so that what the member writes during the vote is void, with
+   * all that it has added since its start to the counters that it touches. A reader keeps its
+   * cutoff by default. Any time from 2^53 − 1 on keeps everything.
    */
   cutoff_at?: UnixMillis | null;
 }
@@ -1869,7 +1968,7 @@ export interface AcknowledgeParams {
 export interface RegisterCommandParams {
   /** The name of the command. */
   name: string;
-  /** The members that may call the command. Defaults to all. */
+  /** The members that may call the command. Defaults to all except the readers. */
   allow?: Allow;
   /** One line that describes the command to other members. */
   help?: string;
@@ -1968,8 +2067,14 @@ export interface SetMembersParams {
 export interface InviteParams {
   /** How long the invitation can be used. Defaults to 7 days. */
   lifetime_ms?: number | null;
-  /** The role for which the invited bot applies. Defaults to a voter. */
+  /** The role for which the invited bot applies. Defaults to a learner. */
   role?: InvitedRole;
+}
+
+/** The parameters of `revoke_invitation`. */
+export interface RevokeInvitationParams {
+  /** The invitation: its id, or its whole text. */
+  invitation: string;
 }
 
 /** The parameters of `proposals`. */
@@ -1982,6 +2087,12 @@ export interface ProposalsParams {
 export interface ProposalParams {
   /** The proposal: its number, such as `7`, or its full id. */
   proposal: string;
+}
+
+/** The parameters of `check_proposal`. */
+export interface CheckProposalParams {
+  /** The change. */
+  change: ProposedChange;
 }
 
 /** The parameters of `propose`. */

@@ -746,7 +746,7 @@ class Api:
 
         Args:
             name: The name of the command.
-            allow: The members that may call the command. Defaults to all.
+            allow: The members that may call the command. Defaults to all except the readers.
             help: One line that describes the command to other members.
         """
         reply: Subscription[types.Event] = self._client.subscribe(
@@ -1021,17 +1021,51 @@ class Api:
         """Creates an invitation with which one bot can apply, and responds when it is durable.
 
         This bot proposes the first bot that presents the invitation, so it must be online
-        then.
+        then. It also votes yes, unless a member has been removed or demoted in the meantime,
+        or that bot is a former member. A name that another bot has or had is not proposed.
 
         Args:
             lifetime_ms: How long the invitation can be used. Defaults to 7 days.
-            role: The role for which the invited bot applies. Defaults to a voter.
+            role: The role for which the invited bot applies. Defaults to a learner.
         """
         reply: types.NewInvitation = await self._client.request(
             "invite",
             {},
             {"lifetime_ms": lifetime_ms, "role": role},
             types.NewInvitation,
+        )
+        return reply
+
+    async def invitations(
+        self,
+    ) -> list[types.OpenInvitation]:
+        """Lists this bot's invitations that are unused, or whose holders wait for a decision, in
+        the order of their expiry. Invitations to rejoin admit nobody, and are not listed.
+        """
+        reply: list[types.OpenInvitation] = await self._client.request(
+            "invitations",
+            {},
+            {},
+            list[types.OpenInvitation],
+        )
+        return reply
+
+    async def revoke_invitation(
+        self,
+        *,
+        invitation: str,
+    ) -> None:
+        """Revokes an unused invitation of this bot, and responds when that is durable. A bot
+        that presents it is told so.
+
+        Args:
+            invitation: The invitation: its id, or its whole text.
+        """
+        reply: None = await self._client.request(
+            "revoke_invitation",
+            {"invitation": invitation},
+            {},
+            None,
         )
         return reply
 
@@ -1086,6 +1120,25 @@ class Api:
         )
         return reply
 
+    async def check_proposal(
+        self,
+        *,
+        change: types.ProposedChange,
+    ) -> list[str]:
+        """Returns what the owner should know before proposing a change, as the `warnings` of a
+        proposal do. Nothing is proposed.
+
+        Args:
+            change: The change.
+        """
+        reply: list[str] = await self._client.request(
+            "check_proposal",
+            {"change": change},
+            {},
+            list[str],
+        )
+        return reply
+
     async def propose(
         self,
         *,
@@ -1093,6 +1146,10 @@ class Api:
         reason: str | None = None,
     ) -> types.Receipt:
         """Puts a change to the vote, and votes yes on it.
+
+        If the same change is already open, this is a yes vote on that proposal. Reasons and
+        default cutoffs are not compared, nor are the names in two admissions unless the open
+        one is taken.
 
         Args:
             change: The change that takes effect if the proposal passes.
@@ -1797,9 +1854,12 @@ class BlockingApi(Wrapper):
     health = blocking(Api.health)
     rules = blocking(Api.rules)
     invite = blocking(Api.invite)
+    invitations = blocking(Api.invitations)
+    revoke_invitation = blocking(Api.revoke_invitation)
     join_requests = blocking(Api.join_requests)
     proposals = blocking(Api.proposals)
     proposal = blocking(Api.proposal)
+    check_proposal = blocking(Api.check_proposal)
     propose = blocking(Api.propose)
     vote = blocking(Api.vote)
     withdraw = blocking(Api.withdraw)

@@ -23,6 +23,46 @@ class NamedBot:
     """
 
 
+@dataclass(frozen=True, kw_only=True)
+class Branch:
+    """A branch of the membership ledger. Each recovery starts one."""
+
+    id: str
+    """The id of the recovery block, or of the genesis if there is none, in hexadecimal."""
+    height: int
+    """The height of that block, which is 0 for the genesis."""
+    signer: NamedBot | None = None
+    """The member that has signed the recovery. `None` for the genesis, or if this bot has not
+    seen the block.
+    """
+
+
+MemberStatus: TypeAlias = Literal["reader", "learner", "candidate", "validator", "suspended"]
+"""A member's part in voting and consensus."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class OtherBranch:
+    """A branch other than this bot's. Any member can make one, from a height of its choice."""
+
+    branch: Branch
+    """The branch."""
+    members: list[NamedBot]
+    """The members that said that they are on it, when they last had a link with this bot."""
+    is_behind: bool
+    """`true` if they have not followed a recovery that this bot has, and `false` if they have
+    followed one that this bot has not.
+    """
+    reinstated: list[NamedBot]
+    """This bot's former members that may be members on that branch."""
+    message: str
+    """Sentences for the owner: the cause, and its consequences."""
+    signer_status: MemberStatus | None = None
+    """The status of the branch's signer in this bot's ledger. `None` if it is no member there,
+    or is not known.
+    """
+
+
 SyncPhase: TypeAlias = Literal["no_peers", "querying", "fetching", "confirming", "synchronised"]
 """The progress of the local replica towards being synchronised."""
 
@@ -77,7 +117,7 @@ class QuotaStatus:
     """If 80% of either limit is used: why, and what the owner can do about it."""
 
 
-JoinPhase: TypeAlias = Literal["connecting", "downloading", "pending", "voting", "confirmation_required", "invalid_invitation", "rejected", "ledger_mismatch", "member"]
+JoinPhase: TypeAlias = Literal["connecting", "downloading", "pending", "voting", "confirmation_required", "invalid_invitation", "revoked", "rejected", "ledger_mismatch", "member"]
 """A stage of an application for membership."""
 
 
@@ -136,6 +176,10 @@ class RecoveryPreview:
 
     checkpoint: Checkpoint
     """The checkpoint, to be confirmed on this bot and passed to the other owners."""
+    branch: str
+    """The id of the branch that this bot would be on, in hexadecimal."""
+    signers: list[NamedBot]
+    """The signers of the recoveries that this bot would follow, oldest first."""
     dropped_blocks: int
     """The number of this bot's blocks that would be discarded."""
     added_blocks: int
@@ -170,10 +214,6 @@ class JoinProgress:
     """The number of the proposal to admit this bot, while the members vote on it."""
 
 
-MemberStatus: TypeAlias = Literal["learner", "candidate", "validator", "suspended"]
-"""A member's part in voting and consensus."""
-
-
 @dataclass(frozen=True, kw_only=True)
 class Status:
     """The state of this bot."""
@@ -182,6 +222,10 @@ class Status:
     """This bot."""
     community: str
     """The id of the community, in hexadecimal."""
+    other_branches: list[OtherBranch]
+    """The other branches that members say they are on. This bot exchanges no data with those
+    members, so show this before anything else.
+    """
     has_fixed_members: bool
     """`true` if the community has a fixed member list, and `false` if it votes."""
     is_member: bool
@@ -202,6 +246,10 @@ class Status:
     """How much of its share of the replicated store this bot uses."""
     uptime_ms: int
     """The time since this bot started."""
+    branch: Branch | None = None
+    """This bot's branch of the ledger, or `None` if it has no ledger. Any member can make a
+    branch with the same community id, so show and compare both.
+    """
     clock_offset_s: int | None = None
     """The seconds by which this bot's wall clock is ahead of the other members' median, or
     `None` if that is not known.
@@ -516,8 +564,8 @@ ProposalId: TypeAlias = str
 """A proposal's number, a colon and its hash."""
 
 
-MemberRole: TypeAlias = Literal["learner", "voter"]
-"""The role that a decision gives to a member."""
+MemberRole: TypeAlias = Literal["reader", "learner", "voter"]
+"""The role that a decision gives to a member. Each role includes the rights of the lesser ones."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -529,6 +577,8 @@ class SetRoleProposalSubject:
     """The bot."""
     role: MemberRole
     """The role that it is to have."""
+    cutoff_at: UnixMillis | None = None
+    """If a member is demoted to a reader, the time after which its entries become void."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -609,6 +659,10 @@ class Proposal:
     """The height of the block that closed the proposal or, if it is open, that opened it."""
     summary: str
     """A phrase that describes the change, with the name and short id of its subject."""
+    warnings: list[str]
+    """Sentences that the owner should read before voting, for example that a name belongs to
+    another bot. Empty if the proposal is closed.
+    """
     outcome: ProposalOutcome | None = None
     """How the proposal was closed, or `None` if it is open."""
     own_vote: Choice | None = None
@@ -812,7 +866,7 @@ class MergedEvent:
     """The number of entries that replaced older ones."""
 
 
-WarningKind: TypeAlias = Literal["clock_skew", "duplicate_identity", "rollback", "storage_corrupted", "misbehaviour", "configuration_mismatch", "data_diverged", "network"]
+WarningKind: TypeAlias = Literal["clock_skew", "duplicate_identity", "rollback", "storage_corrupted", "misbehaviour", "configuration_mismatch", "data_diverged", "network", "allow_list", "other_branch"]
 """The class of a `Warning`."""
 
 
@@ -1001,14 +1055,20 @@ class NamespaceInfo:
 
 @dataclass(frozen=True, kw_only=True)
 class AllowOnly:
-    """The members with these ids or names. A name that several members have matches none."""
+    """The members with these ids or names.
+
+    In a community that votes, the first registration that finds a member with a name stores
+    that member's key. The name then stands for that key in all allow lists of this bot, also
+    after a restart. A name that no member or several have when this bot registers the
+    command, or is admitted, grants nothing and causes a warning.
+    """
 
     only: list[str]
 
 
-Allow: TypeAlias = Literal["members", "voters"] | AllowOnly
-"""The members that may call a command. The list is evaluated at each call, and this bot may
-always call its own commands.
+Allow: TypeAlias = Literal["readers", "members", "voters"] | AllowOnly
+"""The members that may call a command. Roles are evaluated at each call, and this bot may always
+call its own commands.
 """
 
 
@@ -1103,7 +1163,7 @@ class Health:
     suspended: list[NamedBot]
     """The voters that are suspended from consensus because of a long absence."""
     diverged: list[NamedBot]
-    """The linked members whose ledgers conflict with this bot's."""
+    """The members that are on another branch, or are linked and have a forked ledger."""
     pending_submissions: int
     """The number of this bot's proposals and votes that wait to be committed."""
     checkpoint: Checkpoint
@@ -1112,7 +1172,7 @@ class Health:
     """Sentences for the owner: the situation, and the next step."""
 
 
-InvitedRole: TypeAlias = Literal["voter", "learner", "rejoin"]
+InvitedRole: TypeAlias = Literal["voter", "learner", "reader", "rejoin"]
 """The purpose of an invitation."""
 
 
@@ -1122,14 +1182,32 @@ class NewInvitation:
 
     invitation: str
     """The text to give to the invited bot's owner. Keep it secret until it is used."""
+    id: str
+    """The id under which the invitation is listed and revoked. It is not secret."""
     addresses: list[str]
     """The addresses at which the invited bot will try to reach this one."""
     expires_at: UnixMillis
     """When the invitation expires."""
     warning: str | None = None
     """A text to show to the owner if all addresses are private, so that only bots in the same
-    network can use the invitation. Otherwise `None`.
+    network can use the invitation, or if it would make the second voter. Otherwise `None`.
     """
+
+
+@dataclass(frozen=True, kw_only=True)
+class OpenInvitation:
+    """An invitation of this bot that can still lead to an admission."""
+
+    id: str
+    """The id with which the invitation is revoked. It is not secret."""
+    role: MemberRole
+    """The role for which the invited bot applies."""
+    expires_at: UnixMillis
+    """When the invitation expires, unless it has been used."""
+    includes_vote: bool
+    """`true` if this bot votes yes on the admission without asking its owner."""
+    applicant: NamedBot | None = None
+    """The bot that has used the invitation, with the name that it chose, or `None`."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -1142,7 +1220,9 @@ class AdmitProposedChange:
     role: MemberRole
     """The role that the bot is to have."""
     name: str | None = None
-    """The bot's name, at most 32 bytes. Defaults to the name in its join request."""
+    """The bot's name, at most 32 bytes. Defaults to the name in its join request, unless another
+    bot has or had that.
+    """
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -1153,7 +1233,13 @@ class SetRoleProposedChange:
     member: str
     """The member."""
     role: MemberRole
-    """The role that it is to have."""
+    """The role that it is to have. The void entries of a reader become valid if it gets another
+    role.
+    """
+    cutoff_at: UnixMillis | None = None
+    """Only for the role reader: the member's entries that are dated after this time become void,
+    as after a removal.
+    """
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -1164,8 +1250,10 @@ class RemoveProposedChange:
     member: str
     """The member."""
     cutoff_at: UnixMillis | None = None
-    """The member's entries that are dated after this time become void, and 0 voids all. By
-    default none does.
+    """The member's entries that are dated after this time become void, and 0 voids all. Defaults
+    to the time of this request, so that what the member writes during the vote is void, with
+    all that it has added since its start to the counters that it touches. A reader keeps its
+    cutoff by default. Any time from 2^53 − 1 on keeps everything.
     """
 
 
