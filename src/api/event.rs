@@ -16,6 +16,12 @@ request_types! {
     /// The subscription starts with the warnings that arose while nothing was subscribed.
     #[derive(Default)]
     pub struct Events {}
+
+    /// Subscribes to the same events as `events`, for a log that accompanies the application.
+    ///
+    /// Warnings that only such subscriptions have received are still kept for `events`.
+    #[derive(Default)]
+    pub struct ObserveEvents {}
 }
 
 api_types! {

@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 
 use super::Rules;
 use super::data::*;
-use super::event::Events;
+use super::event::{Events, ObserveEvents};
 use super::membership::*;
 use super::messaging::*;
 use super::status::*;
@@ -155,6 +155,7 @@ methods! {
     "disconnect": Disconnect -> ();
     "set_addresses": SetAddresses -> ();
     "events": Events -> () | subscription;
+    "observe_events": ObserveEvents -> () | subscription;
     "now": GetTime -> Now;
     "sleep": Sleep -> ();
     "cancel": Cancel -> ();

@@ -53,6 +53,7 @@ impl Requests {
             Request::Disconnect(params) => self.connects.disconnect(cx, &params),
             Request::SetAddresses(params) => peers::set_addresses(cx.core, params),
             Request::Events(_) => Ok(cx.subscribe_to_feed(id)),
+            Request::ObserveEvents(_) => Ok(cx.observe_feed(id)),
             Request::GetTime(_) => answer(Response::GetTime(cx.core.now())),
             Request::Sleep(params) => {
                 let deadline = cx.now() + Duration::from_millis(params.duration_ms);

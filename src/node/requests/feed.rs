@@ -29,6 +29,8 @@ const PRESENCE_INTERVAL: Duration = Duration::from_secs(30);
 #[derive(Default)]
 pub(super) struct EventFeed {
     subscribers: BTreeSet<RequestId>,
+    /// The subscribers that do not count as recipients of warnings.
+    observers: BTreeSet<RequestId>,
     undelivered: VecDeque<api::Warning>,
     /// When each kind of warning was last emitted for each member.
     warned_at: BTreeMap<(WarningKind, Option<BotId>), Instant>,
@@ -49,6 +51,7 @@ impl EventFeed {
     }
 
     pub(super) fn remove(&mut self, id: RequestId) {
+        self.observers.remove(&id);
         if self.subscribers.remove(&id) && self.subscribers.is_empty() {
             self.presence.clear();
             self.check_presence_at = None;
@@ -76,6 +79,18 @@ impl EventFeed {
 
 impl RequestContext<'_> {
     pub(super) fn subscribe_to_feed(&mut self, id: RequestId) -> Reply {
+        self.add_feed_subscriber(id, Response::Events(()));
+        self.feed.undelivered.clear();
+        Reply::Later
+    }
+
+    pub(super) fn observe_feed(&mut self, id: RequestId) -> Reply {
+        self.feed.observers.insert(id);
+        self.add_feed_subscriber(id, Response::ObserveEvents(()));
+        Reply::Later
+    }
+
+    fn add_feed_subscriber(&mut self, id: RequestId, response: Response) {
         if !self.feed.has_subscribers() {
             let members = self.core.members();
             let presence = |id| (id, members.presence(&id));
@@ -84,11 +99,10 @@ impl RequestContext<'_> {
             self.feed.check_presence_at = Some(self.now() + PRESENCE_INTERVAL);
         }
         self.feed.subscribers.insert(id);
-        self.open_subscription(id, Response::Events(()));
-        while let Some(warning) = self.feed.undelivered.pop_front() {
+        self.open_subscription(id, response);
+        for warning in self.feed.undelivered.clone() {
             self.deliver(id, api::Event::Warning(warning));
         }
-        Reply::Later
     }
 
     pub(super) fn announce(&mut self, event: api::Event) {
@@ -100,8 +114,9 @@ impl RequestContext<'_> {
     /// Delivers a warning, or keeps it for the first subscriber.
     pub(super) fn announce_warning(&mut self, warning: api::Warning) {
         warn!(kind = ?warning.kind, text = %warning.message, "warning for the owner");
-        if self.feed.has_subscribers() {
-            return self.announce(api::Event::Warning(warning));
+        self.announce(api::Event::Warning(warning.clone()));
+        if self.feed.subscribers.len() > self.feed.observers.len() {
+            return;
         }
         if self.feed.undelivered.len() >= MAX_UNDELIVERED_WARNINGS {
             self.feed.undelivered.pop_front();

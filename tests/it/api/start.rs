@@ -350,6 +350,28 @@ fn warnings_wait_for_the_first_subscriber_within_a_limit() {
 }
 
 #[test]
+fn observer_does_not_take_warnings_from_the_first_subscriber() {
+    let mut hosts = Hosts::founder();
+    let warnings = ["before", "after"].map(|message| api::Warning {
+        kind: WarningKind::Network,
+        member: None,
+        message: message.into(),
+    });
+    hosts
+        .net
+        .inject(at(ANN), Input::Warning(warnings[0].clone()));
+    let observer = hosts.subscribe(ANN, api::ObserveEvents {});
+    hosts
+        .net
+        .inject(at(ANN), Input::Warning(warnings[1].clone()));
+    let [first, second] = [(); 2].map(|()| hosts.subscribe(ANN, api::Events {}));
+    let expected = warnings.map(Event::Warning);
+    assert_eq!(hosts.events(ANN, observer), expected);
+    assert_eq!(hosts.events(ANN, first), expected);
+    assert_eq!(hosts.events(ANN, second), []);
+}
+
+#[test]
 fn bot_without_advertised_address_accepts_the_bots_that_dial_it() {
     let mut hosts = Hosts::default();
     for bot in [ANN, BOB, CAT] {
