@@ -199,6 +199,13 @@ request_types! {
             /// void, as after a removal.
             cutoff_at: Option<UnixMillis>,
         },
+        /// Gives a member another name. Its role stays as it is now.
+        Rename {
+            /// The member.
+            member: String,
+            /// The name that it is to have: 1 to 32 bytes.
+            name: String,
+        },
         /// Removes a member, or changes the cutoff of a former member.
         Remove {
             /// The member.

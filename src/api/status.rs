@@ -92,6 +92,9 @@ api_types! {
         pub bot: NamedBot,
         /// The id of the community, in hexadecimal.
         pub community: String,
+        /// The founders' description of the community. It is empty if they gave none, or if this
+        /// bot has no ledger.
+        pub description: String,
         /// This bot's branch of the ledger, or `None` if it has no ledger. Any member can make a
         /// branch with the same community id, so show and compare both.
         pub branch: Option<Branch>,

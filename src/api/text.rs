@@ -158,7 +158,12 @@ pub(crate) fn describe_change(ledger: &Ledger, change: &Change) -> String {
             cutoff_at: None,
         } if bot != named(ledger, bot.id) => {
             let current = label(&named(ledger, bot.id));
-            format!("make {current} a {} named {:?}", role.name(), bot.name)
+            let member = ledger.state().member(&bot.id);
+            if member.is_some_and(|member| member.status.role() == role) {
+                format!("rename {current} to {:?}", bot.name)
+            } else {
+                format!("make {current} a {} named {:?}", role.name(), bot.name)
+            }
         }
         ProposalSubject::Amend { rules } => {
             let changes = rule_changes(ledger.state().rules(), &rules);

@@ -87,6 +87,9 @@ pub(super) fn status(
     api::Status {
         bot: members.named(cx.core.id()),
         community: hex::encode(cx.core.community().as_bytes()),
+        description: (machines.ledger())
+            .map_or("", |ledger| ledger.genesis().draft().description())
+            .into(),
         branch: machines.ledger().map(|ledger| {
             let start = ledger.branch();
             describe_branch(ledger, start, ledger.recovery_signer(start.height))

@@ -339,6 +339,18 @@ fn resolve_change(
             role,
             name: String::new(),
         },
+        ProposedChange::Rename { name, .. } if name.is_empty() => {
+            return Err(invalid_argument("the new name is empty"));
+        }
+        ProposedChange::Rename { member, name } => {
+            let key = members.find(&member)?;
+            let member = state.member(&key).ok_or(InvalidTransaction::NotAMember)?;
+            Change::SetRole {
+                key,
+                role: member.status.role(),
+                name,
+            }
+        }
         ProposedChange::Remove { member, cutoff_at } => {
             let key = members.find_current_or_former(&member)?;
             if cutoff_at.is_none() && state.member(&key).is_none() {

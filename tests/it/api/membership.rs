@@ -145,6 +145,38 @@ fn join_request_of_learner_supplies_name_and_reason() {
 }
 
 #[test]
+fn member_is_renamed_by_vote_and_keeps_its_role() {
+    let mut hosts = Hosts::founder();
+    let invite = api::Invite {
+        role: InvitedRole::Learner,
+        ..Default::default()
+    };
+    let invitation = hosts.ok(ANN, invite);
+    hosts.start(BOB, join(&invitation));
+    hosts.ok(BOB, api::Ready::default());
+    let rename = |member: &str, name: &str| api::Propose {
+        change: ProposedChange::Rename {
+            member: member.into(),
+            name: name.into(),
+        },
+        reason: String::new(),
+    };
+    for (bot, old, new) in [(BOB, "bob", "rob"), (ANN, "ann", "anna")] {
+        let role = hosts.ok(bot, api::GetStatus {}).status;
+        let message = hosts.ok(ANN, rename(old, new)).message;
+        assert!(message.contains("proposes to rename"), "{message}");
+        hosts.run(10 * SECOND);
+        let status = hosts.ok(bot, api::GetStatus {});
+        assert_eq!((&status.bot.name[..], status.status), (new, role));
+    }
+    let refused = ["", "rob"].map(|name| hosts.error(ANN, rename("rob", name)).kind);
+    assert_eq!(
+        refused,
+        [ErrorKind::InvalidArgument, ErrorKind::InvalidState]
+    );
+}
+
+#[test]
 fn receipt_without_quorum_is_pending_and_its_result_follows_a_restart() {
     let mut hosts = Hosts::pair();
     hosts.run(10 * SECOND);

@@ -40,6 +40,7 @@ pub(crate) fn status(status: &Status, health: Option<&Health>) -> Table {
         ("Name", or_dash(&status.bot.name)),
         ("Id", status.bot.id.to_string().into()),
         ("Community", status.community.as_str().into()),
+        ("Description", or_dash(&status.description)),
     ]);
     rows.extend(status.branch.iter().map(|it| ("Branch", branch(it))));
     rows.extend([

@@ -200,6 +200,16 @@ impl StartVerb {
             }
             Self::Run { .. } => service.start(builder).await?,
         };
+        if let (Some(name), Ok(status)) = (&args.name, instance.bot.status().await)
+            && status.is_member
+            && status.bot.name != *name
+            && !args.rpc
+        {
+            output.warning(&format!(
+                "--name is ignored, because this bot is a member as {:?}; use `interbot rename`",
+                status.bot.name
+            ));
+        }
         // A parent process passes its options at every start.
         if !args.rpc {
             let is_saved = !matches!(self, Self::Run { .. }) && service.config.save_if_new()?;

@@ -109,6 +109,17 @@ pub(crate) enum MembershipVerb {
     /// Show the community's rules
     #[command(after_help = RULES_HELP)]
     Rules,
+    /// Propose a new name for this bot or another member
+    ///
+    /// Names are in the membership ledger, so the voters decide. The owner of a bot without a vote
+    /// asks a voter to run this with --member.
+    Rename {
+        /// The new name, at most 32 bytes
+        name: String,
+        /// The member's present name, id, or the start of its id [default: this bot]
+        #[arg(long)]
+        member: Option<String>,
+    },
     /// Give up this bot's vote, and remain a member
     Resign(Confirmation),
     /// Leave the community
@@ -331,6 +342,7 @@ impl MembershipVerb {
                     .show(api::GetRules {}, |rules| table(rules).to_string())
                     .await
             }
+            Self::Rename { name, member } => rename(session, member, name).await,
             Self::Resign(Confirmation { yes }) => {
                 warn_of_resignation(session).await?;
                 if !yes {
@@ -433,6 +445,24 @@ async fn submit(session: &Session, request: impl Method<Output = Receipt>) -> Re
     session
         .show(request, |receipt| escape_lines(&receipt.message))
         .await
+}
+
+async fn rename(session: &Session, member: Option<String>, name: String) -> Result<()> {
+    let status = session.request(api::GetStatus {}).await?;
+    let member = member.unwrap_or_else(|| status.bot.id.to_string());
+    let hint = match status.has_fixed_members {
+        true => "change the name in the member list of every bot".into(),
+        false => format!("ask a voter to run `interbot rename {name:?} --member {member}`"),
+    };
+    let request = api::Propose {
+        change: ProposedChange::Rename { member, name },
+        reason: String::new(),
+    };
+    let result = submit(session, request).await;
+    if status.is_member && !views::is_voter(&status) {
+        return result.map_err(|error| error.with_hint(hint));
+    }
+    result
 }
 
 async fn invite(session: &Session, role: Invited, lifetime: Option<Duration>) -> Result<()> {
