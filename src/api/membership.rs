@@ -237,7 +237,8 @@ api_types! {
         /// The invited bot applies to be a member that can read, but not write.
         Reader,
         /// The invited bot is already a member that has lost its stored state, or its key has been
-        /// proposed. Such an invitation needs no quorum.
+        /// proposed. Such an invitation needs no quorum. A bot that only dials can make one for a
+        /// member whose address it knows.
         Rejoin,
     }
 
@@ -549,8 +550,8 @@ pub struct NewInvitation {
     pub id: String,
     /// The addresses at which the invited bot will try to reach this one.
     pub addresses: Vec<String>,
-    /// A text to show to the owner if all addresses are private, so that only bots in the same
-    /// network can use the invitation, or if it would make the second voter. Otherwise `None`.
+    /// A text to show to the owner if no address is public, so that not every bot can use the
+    /// invitation, or if it would make the second voter. Otherwise `None`.
     pub warning: Option<String>,
     /// When the invitation expires.
     pub expires_at: UnixMillis,

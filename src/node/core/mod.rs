@@ -491,7 +491,6 @@ impl Core {
         let token = Token::from_bytes(core::array::from_fn(|index| secret[index]));
         match &mut self.machines.membership {
             None => Err(InviteError::NotAMember),
-            Some(_) if self.links.is_client_only() => Err(InviteError::ClientOnly),
             Some(membership) => membership.invite(self.now, token, options),
         }
     }

@@ -10,7 +10,7 @@ use crate::api::text::TWO_VOTERS;
 use crate::api::{self, Error, ErrorKind, InvitedRole, MemberRole, NamedBot, Response};
 use crate::node::core::Core;
 use crate::protocol::membership::{
-    Invitation, InvitationOptions, InviteError, JoinRequest, OpenInvitation, TokenHash,
+    Invitation, InvitationOptions, JoinRequest, OpenInvitation, TokenHash,
 };
 use crate::util::address::is_private_address;
 use crate::util::address_list::AddressList;
@@ -25,9 +25,10 @@ fn id_of(token: &TokenHash) -> String {
 pub(super) fn invite(cx: &mut RequestContext<'_>, params: &api::Invite) -> Result<Reply, Error> {
     cx.ledger()?;
     cx.require_writer()?;
-    let list: AddressList = cx.core.addresses().iter().collect();
-    let first = list.iter().next().ok_or(InviteError::ClientOnly)?;
-    let mut options = InvitationOptions::new(first);
+    let is_reachable = !cx.core.links().is_client_only();
+    let advertised = cx.core.addresses().iter().filter(|_| is_reachable);
+    let list: AddressList = advertised.collect();
+    let mut options = InvitationOptions::new("");
     options.addresses = list.iter().map(Into::into).collect();
     options.role = match params.role {
         InvitedRole::Voter => Some(MemberRole::Voter),
@@ -40,6 +41,11 @@ pub(super) fn invite(cx: &mut RequestContext<'_>, params: &api::Invite) -> Resul
     }
     let invitation = cx.core.invite(&options)?;
     let unreachable = list.iter().all(is_private_address).then(|| {
+        if list.is_empty() {
+            return "this bot only dials, so the returning bot must listen at its earlier address; \
+                    if that has changed, tell this bot the new one with `connect`"
+                .into();
+        }
         format!(
             "{} is not reachable from the internet; for that, advertise a public address, or let a \
              member that has one run a relay",

@@ -82,7 +82,7 @@ pub struct InvitationOptions {
     /// The addresses at which the invited bot can reach this one, such as `bot.example.org:7700`.
     ///
     /// They consist of printable ASCII characters without spaces, and differ from each other. There
-    /// may be 8, with 768 characters in total.
+    /// may be 8, with 768 characters in total. Only an invitation without a role may have none.
     pub addresses: Vec<String>,
     /// How long the invitation can be redeemed. Defaults to 7 days.
     pub lifetime: Duration,
@@ -147,7 +147,7 @@ impl Invitation {
     ///
     /// # Errors
     ///
-    /// Returns an error if there is no address, an address is invalid, or they are too long.
+    /// Returns an error if an address is invalid, or they are too long.
     #[doc(hidden)]
     pub fn new(
         community: CommunityId,
@@ -158,7 +158,7 @@ impl Invitation {
         checkpoint: Checkpoint,
     ) -> Result<Self, InviteError> {
         let list: AddressList = addresses.iter().collect();
-        if list.is_empty() || list.iter().count() != addresses.len() {
+        if list.iter().count() != addresses.len() {
             return Err(InviteError::InvalidAddress);
         }
         Ok(Self {
@@ -183,7 +183,8 @@ impl Invitation {
         self.inviter
     }
 
-    /// Returns the inviter's addresses. There is at least one.
+    /// Returns the inviter's addresses. There is none if the inviter only dials, and so has to dial
+    /// the returning member (M-54).
     pub fn addresses(&self) -> impl Iterator<Item = &str> {
         self.addresses.iter()
     }
@@ -225,7 +226,10 @@ impl Codec for Invitation {
         let (expires_at, checkpoint) = Codec::decode(reader)?;
         let addresses = reader.bytes(reader.rest().len())?;
         let addresses = core::str::from_utf8(addresses).map_err(|_| DecodeError)?;
-        let addresses: Vec<&str> = addresses.split(' ').collect();
+        let addresses: Vec<&str> = match addresses {
+            "" => Vec::new(),
+            _ => addresses.split(' ').collect(),
+        };
         Self::new(
             community, inviter, &addresses, token, expires_at, checkpoint,
         )
@@ -269,7 +273,7 @@ pub enum InviteError {
     #[error("only a member of a community with voting can invite")]
     NotAMember,
     /// This bot accepts no connections, so the invited bot could not reach it. Ask another member.
-    #[error("a client-only bot cannot invite")]
+    #[error("a bot that only dials cannot invite a new member")]
     ClientOnly,
     /// An address is missing or invalid. Write an internationalised name in its `xn--` form.
     #[error(

@@ -603,6 +603,10 @@ impl Membership {
         peer: BotId,
         credentials: &[u8],
     ) -> Option<SlotPriority> {
+        // M-54: an inviter without addresses dials the member that it has invited to rejoin.
+        if self.inviter() == Some(peer) && self.invitation_addresses.is_empty() {
+            return Some(SlotPriority::Expected);
+        }
         let engine = self.engine.as_ref()?;
         let state = engine.state();
         let as_member = state.status(&peer).map(|status| match status {

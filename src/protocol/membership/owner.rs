@@ -173,6 +173,9 @@ impl Membership {
         let Some(role) = options.role else {
             return Ok(invitation);
         };
+        if addresses.is_empty() {
+            return Err(InviteError::ClientOnly);
+        }
         let state = engine.state();
         if state.members().len() >= MAX_MEMBERS
             || (role == MemberRole::Voter && state.voter_seats() >= MAX_VOTERS)

@@ -177,6 +177,33 @@ fn member_is_renamed_by_vote_and_keeps_its_role() {
 }
 
 #[test]
+fn only_reachable_bot_rejoins_with_an_invitation_of_one_that_only_dials() {
+    let mut hosts = Hosts::founder();
+    hosts.ok(ANN, put("tea", json("hot")));
+    let invite = |role| api::Invite {
+        role,
+        ..Default::default()
+    };
+    let invitation = hosts.ok(ANN, invite(InvitedRole::Learner));
+    let mut dialling = options(BOB, join(&invitation));
+    dialling.addresses.clear();
+    dialling.capabilities = interbot::link::Capabilities::CLIENT_ONLY;
+    hosts.open(BOB, dialling).expect("the options are valid");
+    hosts.ok(BOB, api::Ready::default());
+    hosts.net.replace_disk(at(ANN), true);
+    hosts.run(600 * SECOND);
+
+    let refused = hosts.error(BOB, invite(InvitedRole::Learner));
+    assert_eq!(refused.kind, ErrorKind::InvalidState);
+    let invitation = hosts.ok(BOB, invite(InvitedRole::Rejoin));
+    assert!(invitation.addresses.is_empty() && invitation.warning.is_some());
+    hosts.start(ANN, join(&invitation));
+    hosts.run(120 * SECOND);
+    assert_eq!(hosts.value(ANN, "tea"), Some(json("hot")));
+    assert_eq!(hosts.ok(ANN, amendment()).pending, None);
+}
+
+#[test]
 fn receipt_without_quorum_is_pending_and_its_result_follows_a_restart() {
     let mut hosts = Hosts::pair();
     hosts.run(10 * SECOND);

@@ -349,7 +349,7 @@ fn invitations(chain: &Chain) -> Vec<Value> {
         ),
         ("nine addresses", false, to("1 2 3 4 5 6 7 8 9")),
         ("the same address twice", false, to("a a")),
-        ("no address", false, to("")),
+        ("no address", true, to("")),
         ("two spaces between addresses", false, to("a  b")),
         ("a space at the end", false, to("a ")),
         ("an address that is not ASCII", false, to("é")),

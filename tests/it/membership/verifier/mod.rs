@@ -150,7 +150,7 @@ fn check_text_forms(reading: Reading) -> Result<(), String> {
             let (community, inviter, token) = (reader.take(32)?, reader.member_key()?, reader.take(16)?);
             let (expiry, (height, id)) = (reader.u64()?, reader.numbered_hash()?);
             let joined = str::from_utf8(reader.take(reader.rest.len())?).ok()?;
-            let addresses: Vec<&str> = joined.split(' ').collect();
+            let addresses: Vec<&str> = joined.split(' ').filter(|_| !joined.is_empty()).collect();
             let is_valid = |address: &&str| !address.is_empty() && address.bytes().all(|byte| byte.is_ascii_graphic());
             let is_unique = |(index, address)| !addresses[..index].contains(address);
 require(joined.len() <= 768 && addresses.len() <= 8 && addresses.iter().all(is_valid))?;
