@@ -1,8 +1,9 @@
 //! The `interbot` program, which runs and administers one bot.
 //!
 //! `create`, `join` and `run` start the bot ([`run`]), which serves JSON-RPC on a control socket in
-//! its data directory ([`rpc`]). Nearly all other subcommands are clients of that socket:
-//! [`verbs`], [`transfer`], [`doctor`] and the dashboards. [`cli`] lists and dispatches them.
+//! its data directory ([`interbot_host::control`], [`rpc`]). Nearly all other subcommands are
+//! clients of that socket: [`verbs`], [`transfer`], [`doctor`] and the dashboards. [`cli`] lists
+//! and dispatches them.
 //!
 //! Every failure is an [`interbot::api::Error`], whose kind determines the exit status ([`error`]).
 

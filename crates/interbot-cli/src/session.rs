@@ -4,10 +4,10 @@ use std::io;
 use std::path::Path;
 
 use interbot::api::{Error, ErrorKind, Event, Method};
+use interbot_host::control::Client;
 
 use crate::error::{Context, Result};
 use crate::output::{Output, describe_event};
-use crate::rpc::Client;
 
 /// The running bot, and the format in which its responses are printed.
 pub(crate) struct Session {

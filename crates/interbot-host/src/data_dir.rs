@@ -20,6 +20,7 @@ pub(crate) const NEXT_STATE: &str = "state.next";
 /// | --- | --- |
 /// | `key` | The bot's secret key; see [`read_key`]. It cannot be replaced, so back it up. |
 /// | `lock` | An empty file that is locked while the directory is in use. |
+/// | `control.sock` | The socket through which the `interbot` program reaches the running bot. |
 /// | `state/` | The membership ledger and the shared data; see [`FileStorage`]. |
 /// | `migration/` | The state of an unfinished move to another community. |
 /// | `state.previous-N/` | The state from before a move. It is never read, and may be deleted. |

@@ -33,6 +33,7 @@
 //!
 //! | to | use |
 //! | --- | --- |
+//! | administer the bot with the `interbot` program | nothing; see [`control`] |
 //! | run a bot without `async` | [`blocking`] |
 //! | keep the state in your own database, or in memory | [`Storage`], [`MemoryStorage`] |
 //! | run behind a reverse proxy, or over Tor | [`Builder::listen`], [`Builder::proxy`] |
@@ -51,7 +52,7 @@
 //!
 //! | feature | effect |
 //! | --- | --- |
-//! | `tokio` (default) | Adds [`Builder`], [`Migration`], [`blocking`] and [`transport`]. |
+//! | `tokio` (default) | Adds [`Builder`], [`Migration`], [`blocking`], [`control`] and [`transport`]. |
 //! | `websocket` | Adds the transport for `ws://` and `wss://` addresses. |
 //! | `tracing` | Logs links, warnings and dropped messages through the `tracing` crate. |
 #![cfg_attr(docsrs, feature(doc_cfg))]
@@ -60,6 +61,8 @@
 mod address;
 #[cfg(feature = "tokio")]
 pub mod blocking;
+#[cfg(feature = "tokio")]
+pub mod control;
 mod data_dir;
 mod files;
 mod key_file;

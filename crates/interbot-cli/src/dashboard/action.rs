@@ -2,11 +2,11 @@
 
 use interbot::BotId;
 use interbot::api::{self, Choice, InvitedRole, MemberRole, MergeKind, ProposalId, ProposedChange};
+use interbot_host::control::Client;
 use serde::{Deserialize, Serialize};
 
 use crate::error::Result;
 use crate::output::{Table, escape, time, views};
-use crate::rpc::Client;
 
 /// The number of keys on one page of the data browser.
 const PAGE_LEN: u32 = 100;

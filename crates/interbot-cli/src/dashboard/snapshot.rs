@@ -1,11 +1,11 @@
 //! The state of a bot, formatted for display.
 
 use interbot::api::{self, JoinRequest, NamespaceInfo, ProposalId};
+use interbot_host::control::Client;
 use serde::Serialize;
 
 use crate::error::Result;
 use crate::output::{Cell, Table, escape, id_prefix, label, views};
-use crate::rpc::Client;
 
 /// Maximum number of closed proposals that are shown.
 const MAX_CLOSED_PROPOSALS: usize = 50;

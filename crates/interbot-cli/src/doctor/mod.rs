@@ -6,13 +6,12 @@ pub(crate) mod relays;
 use std::path::Path;
 
 use interbot::api::{self, Error, ErrorKind, LinkState, Status, SyncPhase};
+use interbot_host::control::Client;
 use serde::Serialize;
-use serde_json::json;
 
 use self::reachability::Reachability;
 use crate::error::Result;
 use crate::output::{Output, Table, Tone, count, duration, token, views};
-use crate::rpc::Client;
 
 /// The clock offset in seconds from which the clock counts as wrong.
 const MAX_CLOCK_OFFSET: u64 = 60;
@@ -39,9 +38,12 @@ struct Check {
 
 /// Prints the result of each check. Fails if any check has failed; warnings do not count.
 pub(crate) async fn run(data_dir: &Path, output: Output) -> Result<()> {
-    crate::keys::require(data_dir)?;
+    let client = crate::session::connect(data_dir).await;
+    if client.is_err() {
+        crate::keys::require(data_dir)?;
+    }
     let mut findings = vec![("permissions", permissions(data_dir))];
-    match crate::session::connect(data_dir).await {
+    match client {
         Ok(client) => {
             output.note("Checking. An address that does not respond can take half a minute.");
             findings.extend(check_running(&client).await?);
@@ -93,7 +95,7 @@ async fn check_running(client: &Client) -> Result<Vec<(&'static str, Finding)>> 
     let inbound = peers
         .iter()
         .filter(|peer| !peer.is_outbound && peer.state == LinkState::Open);
-    let reachability: Reachability = client.call(reachability::METHOD, json!({})).await?;
+    let reachability = Reachability::check(client).await?;
     let mut findings = vec![("membership", membership(&status))];
     if let Some(age_ms) = status.duplicate_seen_ms.filter(|age| *age < DUPLICATE_MS) {
         // The status does not tell proof from a member's claim, but the warning does.
@@ -159,7 +161,7 @@ fn permissions(dir: &Path) -> Finding {
     let check = || {
         let metadata = dir.metadata()?;
         let owner = metadata.uid();
-        std::io::Result::Ok(if key.metadata()?.mode() & 0o077 != 0 {
+        std::io::Result::Ok(if key.exists() && key.metadata()?.mode() & 0o077 != 0 {
             (
                 Outcome::Failed,
                 format!(

@@ -1,12 +1,45 @@
 //! The condition of a bot's relays.
 
+use interbot::client::Bot;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{Finding, Outcome};
+use crate::config::TransportName;
+use crate::error::Result;
+use crate::run::{Network, relay};
+
+/// The name of the JSON-RPC method.
+pub(crate) const METHOD: &str = "check_relays";
+
+pub(super) const NOT_CONNECTED: &str = "this bot is not connected to this relay";
+
+/// Checks the relays that the bot runs, uses or has failed to use. If there are none, a relay that
+/// another member advertises takes their place. The response can take 15 s.
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct CheckRelays {}
+
+/// Executes [`CheckRelays`] in the running bot.
+pub(crate) async fn check(bot: &Bot, network: &Network) -> Result<Vec<RelayCheck>> {
+    let mut relays = network.relays.check().await;
+    if network.settings.uses(TransportName::Iroh) && relays.is_empty() {
+        // Another member has supplied this address, so it is not dialled.
+        let members = bot.members().await?.into_iter();
+        let mut addresses = members.flat_map(|member| member.addresses);
+        let known = addresses.find(|one| relay::is_relay(one));
+        relays.extend(known.map(|address| RelayCheck {
+            address,
+            is_own: false,
+            error: Some(format!("{NOT_CONNECTED}; to use it, add --relay")),
+            blocked_udp_port: None,
+        }));
+    }
+    Ok(relays)
+}
 
 /// The condition of a relay that the bot runs, uses or has failed to use.
-#[derive(Deserialize, Serialize, JsonSchema)]
+#[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
 pub(crate) struct RelayCheck {
     /// The relay's `iroh://` address.
     pub(crate) address: String,

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 use std::future::ready;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use futures_util::stream::{self, Stream};
 use interbot::api::{Error, ErrorKind};
@@ -10,12 +10,12 @@ use interbot_chat::{
     BanRequest, Channel, Chat, Config, Event, Events, Fact, Facts, ImportOptions, Karma, Key, Mask,
     Message, Responder, Scope,
 };
+use interbot_host::control::{Methods, Session};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use super::methods::{Methods, Session};
-use super::requests::lock;
 use crate::error::{Result, invalid};
+use crate::run::Migrator;
 
 /// Maximum number of sessions on one connection.
 const MAX_SESSIONS: usize = 64;
@@ -23,9 +23,9 @@ const MAX_SESSIONS: usize = 64;
 const MAX_CLAIMS: usize = 1_024;
 const DEFAULT_SEARCH_LIMIT: u16 = 20;
 
-pub(super) fn register(methods: &mut Methods) {
-    methods.add_subscription("chat.open", |session, ChatOpen { config }| {
-        ready(open(&session, config))
+pub(super) fn register(methods: &mut Methods, migrator: Migrator) {
+    methods.add_subscription("chat.open", move |session, ChatOpen { config }| {
+        ready(open(&session, &migrator, config))
     });
     methods.add(
         "chat.configure",
@@ -157,6 +157,10 @@ fn chats(session: &Session) -> Arc<Mutex<Chats>> {
     session.state()
 }
 
+fn lock(chats: &Mutex<Chats>) -> MutexGuard<'_, Chats> {
+    chats.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
 fn chat(session: &Session, network: &str) -> Result<Chat> {
     let found = lock(&chats(session))
         .sessions
@@ -172,12 +176,17 @@ fn chat(session: &Session, network: &str) -> Result<Chat> {
 /// A session and its events. Dropping it unregisters the session, and releases its claims.
 struct OpenChat {
     session: Session,
+    migrator: Migrator,
     network: String,
     chat: Chat,
     events: Events,
 }
 
-fn open(session: &Session, config: Config) -> Result<impl Stream<Item = Event> + use<>> {
+fn open(
+    session: &Session,
+    migrator: &Migrator,
+    config: Config,
+) -> Result<impl Stream<Item = Event> + use<>> {
     let (state, network) = (chats(session), config.network.to_ascii_lowercase());
     let sessions = &mut lock(&state).sessions;
     if sessions.contains_key(&network) {
@@ -196,6 +205,7 @@ fn open(session: &Session, config: Config) -> Result<impl Stream<Item = Event> +
     sessions.insert(network.clone(), chat.clone());
     let open = OpenChat {
         session: session.clone(),
+        migrator: migrator.clone(),
         network,
         chat,
         events,
@@ -208,7 +218,7 @@ fn open(session: &Session, config: Config) -> Result<impl Stream<Item = Event> +
 impl OpenChat {
     /// Returns the next event for the client. Migrations are carried out and reported here.
     async fn next(&mut self) -> Option<Event> {
-        let migrator = self.session.migrator();
+        let migrator = &self.migrator;
         loop {
             tokio::select! {
                 // A session whose bot has stopped must leave the report to its successor.

@@ -1,21 +1,47 @@
-//! JSON-RPC 2.0 on standard I/O and on the control socket, with one message per line.
+//! The JSON-RPC methods that the program adds to those of every bot.
 //!
-//! The methods are those of [`interbot::api`], plus the ones that [`methods`] adds. `RPC.md`
-//! describes the protocol for its users. [`serve`] is the server, and [`Client`] is the client with
-//! which the program's other verbs reach a running bot.
+//! [`interbot_host::control`] has the server and the client, and `RPC.md` describes the protocol.
 
 mod chat;
-mod client;
-mod connection;
-mod framing;
-mod message;
-mod methods;
-mod openrpc;
-mod requests;
-mod server;
-mod socket;
-mod stdio;
 
-pub(crate) use client::Client;
-pub(crate) use server::{report_start_failure, serve};
-pub(crate) use socket::{ControlSocket, socket_path};
+use interbot_host::control::Methods;
+use schemars::JsonSchema;
+use serde::Deserialize;
+
+use crate::doctor::relays::{self, CheckRelays};
+use crate::run::{Migrator, Network};
+
+pub(crate) fn register(methods: &mut Methods, migrator: &Migrator, network: &Network) {
+    let network = network.clone();
+    methods.add(relays::METHOD, move |session, _: CheckRelays| {
+        let network = network.clone();
+        async move { relays::check(session.bot(), &network).await }
+    });
+    let applicant = migrator.clone();
+    methods.add("migrate", move |_, Migrate { invitation }| {
+        applicant.begin(&invitation)
+    });
+    let reporter = migrator.clone();
+    methods.add("migration_report", move |_, _: MigrationReport| {
+        std::future::ready(Ok(reporter.report()))
+    });
+    chat::register(methods, migrator.clone());
+}
+
+/// Applies to another community, and moves the bot and its data there once it is admitted.
+///
+/// The response comes when the application has started. The bot keeps working in its community
+/// until the move, and then restarts. If it was started with `--rpc`, the program instead exits
+/// with status 75, and its parent should start it again.
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct Migrate {
+    /// An invitation from a member of the other community.
+    invitation: String,
+}
+
+/// Returns sentences for the owner about the outcome of the latest migration, or `None` if there
+/// has been none.
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct MigrationReport {}

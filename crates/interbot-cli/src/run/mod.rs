@@ -126,7 +126,7 @@ impl StartVerb {
             Ok((service, instance)) => service.serve(instance).await,
             Err(error) => {
                 if self.bot().rpc {
-                    crate::rpc::report_start_failure(&error);
+                    interbot_host::control::report_start_failure(&error);
                 }
                 Err(error)
             }

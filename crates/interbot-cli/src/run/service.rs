@@ -6,6 +6,7 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use interbot::api::{Error, ErrorKind, Event, JoinPhase, JoinProgress};
 use interbot::client::Bot;
+use interbot_host::control::Server;
 use interbot_host::{Builder, Migration};
 use serde_json::json;
 use tokio::net::TcpListener;
@@ -19,7 +20,7 @@ use crate::config::Config;
 use crate::error::{Context, Result};
 use crate::http;
 use crate::output::{Output, escape, label, views};
-use crate::rpc::{self, ControlSocket};
+use crate::rpc;
 
 /// The exit status with which a bot under `--rpc` asks its parent to start it again
 /// (`EX_TEMPFAIL`).
@@ -42,8 +43,7 @@ pub(crate) struct Instance {
     pub(super) bot: Bot,
     /// `true` if the program ends when the bot's application fails.
     pub(super) is_applying: bool,
-    /// `None` if the directory cannot hold a socket, and the bot has a parent to control it.
-    socket: Option<ControlSocket>,
+    server: Server,
 }
 
 impl Service {
@@ -90,29 +90,28 @@ impl Service {
     }
 
     pub(super) async fn start(&self, builder: Builder) -> Result<Instance> {
-        let bot = builder.start().await.map_err(|error| match error.kind {
+        let started = builder.start_with_server().await;
+        let (bot, mut server) = started.map_err(|error| match error.kind {
             ErrorKind::NoCommunity => error.with_hint(
                 "run `interbot create` or `interbot join`, or pass --members for a fixed member list",
             ),
             _ => error,
         })?;
-        let socket = ControlSocket::bind(&self.config.data_dir).context(format_args!(
-            "cannot listen on {}",
-            rpc::socket_path(&self.config.data_dir).display()
-        ));
-        let socket = match socket {
-            Ok(socket) => Some(socket),
-            Err(error) if self.is_rpc => {
-                self.log.notice(&format!(
-                    "Warning: {error}. Only the program that has started this bot can control it."
-                ));
-                None
+        if let Some(error) = server.socket_error() {
+            if !self.is_rpc {
+                return Err(error.clone());
             }
-            Err(error) => return Err(error),
-        };
+            self.log.notice(&format!(
+                "Warning: {error}. Only the program that has started this bot can control it."
+            ));
+        }
+        if self.is_rpc {
+            server.use_stdio();
+        }
+        rpc::register(server.methods(), &self.migrator, &self.network);
         Ok(Instance {
             bot,
-            socket,
+            server,
             is_applying: false,
         })
     }
@@ -134,7 +133,7 @@ impl Service {
         &mut self,
         Instance {
             bot,
-            socket,
+            server,
             is_applying,
         }: Instance,
     ) -> Result<Option<Instance>> {
@@ -143,13 +142,7 @@ impl Service {
             self.announce(&bot).await?;
             self.log.follow(&bot);
         }
-        let mut server = std::pin::pin!(rpc::serve(
-            bot.clone(),
-            socket,
-            self.is_rpc,
-            self.migrator.clone(),
-            self.network.clone(),
-        ));
+        let mut server = std::pin::pin!(server.serve());
         let monitoring = async {
             match &self.monitoring {
                 Some((listener, _)) => http::serve(listener, Monitoring(bot.clone())).await,

@@ -115,7 +115,11 @@ impl StatusVerb {
                 output.print(&result, || escape_json(&indent_json(&result)))
             }
             Self::Stop => {
-                let stopped = session.request(api::Stop {}).await;
+                let stopped = match session.request(api::Stop {}).await {
+                    // A program that embeds the bot may exit before the response is written.
+                    Err(error) if error.kind == ErrorKind::Stopped => Ok(()),
+                    result => result,
+                };
                 let deadline = Instant::now() + RELEASE_TIMEOUT;
                 // The bot closes its socket after it has unlocked the directory.
                 while connect(data_dir).await.is_ok() && Instant::now() < deadline {

@@ -5,10 +5,10 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use interbot::api::{Error, ErrorKind, NamedBot, Rules};
+use interbot::api::{Error, ErrorKind, NamedBot, Rules, Warning, WarningKind};
 use interbot::client::{self, Bot, Command, HandlerError, Pending};
 use interbot::link::Capabilities;
-use interbot::{BotId, Identity, Invitation, Monitor, Node, Options, Start};
+use interbot::{BotId, Identity, Input, Invitation, Monitor, Node, Options, Start};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -16,7 +16,8 @@ use super::event_loop::{EventLoop, Network};
 use super::network::NetworkSettings;
 use super::storage_thread::StorageThread;
 use super::{shutdown_signal, unblock};
-use crate::files::storage_error;
+use crate::control::{ControlSocket, Server};
+use crate::files::{self, DirLock, storage_error};
 use crate::transport::{BoxFuture, BuiltinTransport, Proxy, Transport};
 use crate::{Clock, DataDir, Storage, StorageBatch, blocking, check_address, has_aes, random_seed};
 
@@ -31,15 +32,41 @@ enum Location {
     Custom(Identity, Box<dyn Storage>),
 }
 
+/// An open [`Location`].
+struct Home {
+    identity: Identity,
+    storage: Box<dyn Storage>,
+    /// The directory for the control socket.
+    dir: Option<PathBuf>,
+    /// The lock on `dir`, unless the storage holds it.
+    lock: Option<DirLock>,
+}
+
 impl Location {
-    /// Returns the key and the storage. Blocks.
-    fn open(self, may_create: bool) -> Result<(Identity, Box<dyn Storage>), Error> {
+    /// Blocks. `control_dir` applies only to custom storage.
+    fn open(self, may_create: bool, control_dir: Option<PathBuf>) -> Result<Home, Error> {
         let dir = match self {
-            Self::Custom(identity, storage) => return Ok((identity, storage)),
+            Self::Custom(identity, storage) => {
+                let lock = control_dir.as_deref().map(|dir| {
+                    files::create_private_dir(dir).map_err(|error| files::error(dir, &error))?;
+                    DirLock::acquire(dir)
+                });
+                return Ok(Home {
+                    identity,
+                    storage,
+                    lock: lock.transpose()?,
+                    dir: control_dir,
+                });
+            }
             Self::Dir(path) if may_create => DataDir::open_or_create(path)?,
             Self::Dir(path) => DataDir::open(path)?,
         };
-        Ok((dir.identity().duplicate(), Box::new(dir.storage()?)))
+        Ok(Home {
+            identity: dir.identity().duplicate(),
+            storage: Box::new(dir.storage()?),
+            dir: Some(dir.path().into()),
+            lock: None,
+        })
     }
 }
 
@@ -54,6 +81,7 @@ impl Location {
 #[must_use = "the bot does not run until it is started"]
 pub struct Builder {
     location: Location,
+    control_dir: Option<PathBuf>,
     /// An error is a malformed invitation, which `start` reports.
     start: Result<Start, Error>,
     options: Options,
@@ -82,6 +110,7 @@ impl Builder {
     fn at(location: Location) -> Self {
         Self {
             location,
+            control_dir: None,
             start: Ok(Start::Resume),
             options: Options::default(),
             rules: None,
@@ -93,6 +122,14 @@ impl Builder {
             configure: Vec::new(),
             stops_on_signals: false,
         }
+    }
+
+    /// Gives a bot with [its own storage](Self::with_storage) a directory for its
+    /// [control socket](crate::control), which is created and locked at the start. Other bots use
+    /// their data directory.
+    pub fn control_dir(mut self, dir: impl Into<PathBuf>) -> Self {
+        self.control_dir = Some(dir.into());
+        self
     }
 
     /// Sets the name, at most 32 bytes, under which this bot creates or joins a community.
@@ -111,7 +148,7 @@ impl Builder {
     /// `ws://127.0.0.1:7702` behind a reverse proxy. WebSocket needs the feature `websocket`.
     /// `[::]` serves IPv4 as well as IPv6.
     ///
-    /// A bot that does not listen can be a full member, but cannot invite others.
+    /// A bot that does not listen can be a full member, but cannot invite new ones.
     pub fn listen(mut self, address: impl Into<String>) -> Self {
         self.network.listen.push(address.into());
         self
@@ -309,7 +346,8 @@ impl Builder {
     /// Starts the bot in a task of the current tokio runtime, which needs I/O and time enabled.
     ///
     /// The future completes when the stored state is loaded. A new member is not admitted yet at
-    /// that point; see [`Bot::ready`].
+    /// that point; see [`Bot::ready`]. The bot serves its [control socket](crate::control). If the
+    /// directory cannot hold one, it emits a warning and runs without.
     ///
     /// # Errors
     ///
@@ -325,6 +363,20 @@ impl Builder {
     /// | [`StorageCorrupted`](ErrorKind::StorageCorrupted) | The key is lost, or damage cannot be repaired. |
     /// | [`StorageFull`](ErrorKind::StorageFull), [`Io`](ErrorKind::Io) | The system refused an operation. |
     pub async fn start(self) -> Result<Bot, Error> {
+        let (bot, server) = self.start_with_server().await?;
+        if server.is_listening() {
+            tokio::spawn(server.serve());
+        }
+        Ok(bot)
+    }
+
+    /// Like [`start`](Self::start), but leaves it to the caller to extend and serve the server of
+    /// the control socket.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`start`](Self::start).
+    pub async fn start_with_server(self) -> Result<(Bot, Server), Error> {
         let Self {
             location,
             mut options,
@@ -349,8 +401,14 @@ impl Builder {
         // The directory comes before the port: if a bot is started twice, it is the better clue.
         let may_create = !matches!(options.start, Start::Resume);
         let may_have_moved = matches!(location, Location::Dir(_));
-        let (identity, mut storage) = unblock(move || location.open(may_create)).await?;
-        let advertised = plan.advertised.clone();
+        let control_dir = self.control_dir;
+        let Home {
+            identity,
+            mut storage,
+            dir,
+            lock,
+        } = unblock(move || location.open(may_create, control_dir)).await?;
+        let (advertised, endpoints) = (plan.advertised.clone(), plan.endpoints());
         let builtin = plan.open()?;
         let mut transports = Vec::new();
         for open in self.transports {
@@ -379,7 +437,7 @@ impl Builder {
         }
 
         let clock = Clock::start();
-        let (node, storage) = unblock(move || {
+        let (mut node, storage) = unblock(move || {
             let failed = |error| storage_error("the stored state", &error);
             let items = storage.load().map_err(failed)?;
             let mut node = Node::open(options, &identity, random_seed(), clock.now(), items)?;
@@ -390,7 +448,7 @@ impl Builder {
             {
                 node.handle(clock.now(), warning)?;
             }
-            Ok((node, StorageThread::spawn(storage)?))
+            Ok((node, StorageThread::spawn(storage, lock)?))
         })
         .await?;
         let signal = self.stops_on_signals.then(shutdown_signal).transpose();
@@ -398,7 +456,18 @@ impl Builder {
             .map_err(io_error("cannot handle signals"))?
             .map(|signal| Box::pin(signal) as _);
 
+        let socket = dir.as_deref().map(ControlSocket::open);
+        if let Some(Err(error)) = &socket {
+            let warning = Warning {
+                kind: WarningKind::Network,
+                member: None,
+                message: format!("The `interbot` program cannot reach this bot: {error}."),
+            };
+            node.handle(clock.now(), Input::Warning(warning))?;
+        }
+
         let (bot, mut driver) = client::channel(&node);
+        let server = Server::new(&bot, socket, endpoints);
         driver.set_spawner(|task| drop(tokio::spawn(task)));
         let registrations: Vec<_> = self
             .commands
@@ -413,7 +482,7 @@ impl Builder {
         if may_have_moved {
             tokio::spawn(crate::migration::counters::reconcile(bot.detached()));
         }
-        Ok(bot)
+        Ok((bot, server))
     }
 
     /// Starts the bot on a thread of its own, for a program without an async runtime.

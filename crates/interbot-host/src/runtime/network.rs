@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use interbot::api::{Error, ErrorKind};
 
+use crate::control::Endpoints;
 use crate::transport::socket::{Listener, Route};
 #[cfg(feature = "websocket")]
 use crate::transport::websocket::{CertificateFiles, ServerCertificate, WebSocketTransport};
@@ -132,6 +133,17 @@ pub(super) struct BuiltinTransports {
 }
 
 impl NetworkPlan {
+    pub(super) fn endpoints(&self) -> Endpoints {
+        let sockets = self.settings.sockets.iter();
+        let adopted = sockets.filter_map(|one| Some(format!("tcp://{}", one.local_addr().ok()?)));
+        Endpoints {
+            listeners: adopted
+                .chain(self.listen.iter().map(ToString::to_string))
+                .collect(),
+            proxy: self.settings.proxy.clone(),
+        }
+    }
+
     /// Binds the listeners.
     pub(super) fn open(mut self) -> Result<BuiltinTransports, Error> {
         let adopted = self.settings.sockets.drain(..).map(Listener::adopt);

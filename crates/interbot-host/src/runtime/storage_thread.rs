@@ -11,7 +11,7 @@ use interbot::Input;
 use interbot::api::Error;
 
 use super::io_error;
-use crate::files::storage_error;
+use crate::files::{DirLock, storage_error};
 use crate::{Storage, StorageBatch};
 
 pub(super) struct StorageThread {
@@ -23,7 +23,11 @@ pub(super) struct StorageThread {
 }
 
 impl StorageThread {
-    pub(super) fn spawn(mut storage: Box<dyn Storage>) -> Result<Self, Error> {
+    /// Starts the thread. It releases `lock` when it has closed the storage.
+    pub(super) fn spawn(
+        mut storage: Box<dyn Storage>,
+        lock: Option<DirLock>,
+    ) -> Result<Self, Error> {
         let ((batches, queue), (done, results)) = (mpsc::channel::<StorageBatch>(), unbounded());
         let run = move || {
             for batch in queue {
@@ -34,7 +38,7 @@ impl StorageThread {
                 }
             }
             // Closing the channel signals that the storage is closed.
-            drop(storage);
+            drop((storage, lock));
             drop(done);
         };
         let thread = std::thread::Builder::new()

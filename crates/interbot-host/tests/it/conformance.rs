@@ -58,7 +58,7 @@ fn copy_dir(from: &Path, to: &Path) {
         let (source, target) = (entry.path(), to.join(entry.file_name()));
         if source.is_dir() {
             copy_dir(&source, &target);
-        } else {
+        } else if source.is_file() {
             fs::copy(source, target).unwrap();
         }
     }

@@ -1,10 +1,10 @@
-//! The client with which the program's verbs reach a running bot.
+//! The client's side of a connection to the control socket.
 
 use std::collections::HashMap;
-use std::io;
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
+use std::{fmt, io};
 
 use interbot::api::{Error, ErrorKind, Event, Method};
 use serde::de::DeserializeOwned;
@@ -29,7 +29,7 @@ const EVENT_QUEUE_LEN: usize = 16_384;
 
 /// A connection to a bot's control socket. It closes when the last clone is dropped.
 #[derive(Clone)]
-pub(crate) struct Client {
+pub struct Client {
     output: mpsc::Sender<String>,
     last_id: Arc<AtomicU64>,
     receivers: Arc<Mutex<Receivers>>,
@@ -71,7 +71,7 @@ impl Client {
     /// # Errors
     ///
     /// The kinds `NotFound` and `ConnectionRefused` mean that the bot is not running.
-    pub(crate) async fn connect(dir: &Path) -> io::Result<Self> {
+    pub async fn connect(dir: &Path) -> io::Result<Self> {
         let (input, output) = tokio::io::split(socket::connect(dir).await?);
         let (sender, lines) = mpsc::channel(OUTPUT_QUEUE_LEN);
         let receivers = Arc::default();
@@ -85,12 +85,20 @@ impl Client {
     }
 
     /// Sends a request, and waits for its result. Dropping the future cancels the request.
-    pub(crate) async fn request<M: Method>(&self, params: M) -> Result<M::Output, Error> {
+    ///
+    /// # Errors
+    ///
+    /// Returns the bot's error, or [`ErrorKind::Stopped`] if the connection has ended.
+    pub async fn request<M: Method>(&self, params: M) -> Result<M::Output, Error> {
         self.call(M::NAME, params).await
     }
 
-    /// Like [`request`](Self::request), for a method that is known only at run time.
-    pub(crate) async fn call<T: DeserializeOwned>(
+    /// Like [`request`](Self::request), for any method by its name.
+    ///
+    /// # Errors
+    ///
+    /// Also fails with [`ErrorKind::InvalidValue`] if the result is not a `T`.
+    pub async fn call<T: DeserializeOwned>(
         &self,
         method: &str,
         params: impl Serialize,
@@ -103,7 +111,11 @@ impl Client {
     }
 
     /// Opens a subscription, and waits until the bot has accepted it.
-    pub(crate) async fn subscribe<M: Method>(&self, params: M) -> Result<Subscription, Error> {
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`request`](Self::request).
+    pub async fn subscribe<M: Method>(&self, params: M) -> Result<Subscription, Error> {
         let (open, (sender, events)) = (self.open_request(), mpsc::channel(EVENT_QUEUE_LEN));
         let subscriber = Subscriber {
             events: sender,
@@ -144,8 +156,15 @@ impl Client {
     }
 }
 
+impl fmt::Debug for Client {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Client").finish_non_exhaustive()
+    }
+}
+
 /// The events of a subscription. Dropping it ends the subscription.
-pub(crate) struct Subscription {
+#[derive(Debug)]
+pub struct Subscription {
     events: mpsc::Receiver<Event>,
     _open: CancelOnDrop,
 }
@@ -154,11 +173,12 @@ impl Subscription {
     /// Waits for the next event. Returns `None` if the subscription or the connection has ended.
     ///
     /// Dropping the future loses no event, so it can be used in `select!`.
-    pub(crate) async fn next(&mut self) -> Option<Event> {
+    pub async fn next(&mut self) -> Option<Event> {
         self.events.recv().await
     }
 }
 
+#[derive(Debug)]
 struct CancelOnDrop {
     client: Client,
     id: u64,

@@ -17,7 +17,7 @@ const CONNECT_ATTEMPTS: u32 = 100;
 const CONNECT_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Returns the path of the file that names the pipe of the bot in the data directory `dir`.
-pub(crate) fn socket_path(dir: &Path) -> PathBuf {
+pub(super) fn socket_path(dir: &Path) -> PathBuf {
     dir.join("control.pipe")
 }
 
@@ -29,8 +29,8 @@ pub(crate) struct ControlSocket {
 
 impl ControlSocket {
     /// Creates a pipe, and records its name in `dir`. The caller must hold the directory's lock.
-    pub(crate) fn bind(dir: &Path) -> io::Result<Self> {
-        let seed = interbot_host::random_seed();
+    pub(super) fn bind(dir: &Path) -> io::Result<Self> {
+        let seed = crate::random_seed();
         let suffix: String = seed[..16]
             .iter()
             .map(|byte| format!("{byte:02x}"))

@@ -2,7 +2,8 @@
 
 use std::any::{Any, TypeId};
 use std::collections::HashMap;
-use std::sync::{Arc, LazyLock, Mutex};
+use std::fmt;
+use std::sync::{Arc, Mutex};
 
 use futures_util::stream::{self, BoxStream, Stream, StreamExt};
 use futures_util::{FutureExt, TryFutureExt};
@@ -16,32 +17,6 @@ use serde_json::Value;
 use super::message::{ErrorObject, Raw, encode};
 use super::openrpc;
 use super::requests::{OpenRequests, lock};
-use crate::doctor::reachability::{self, CheckReachability};
-use crate::run::{Migrator, Network};
-
-/// All methods of the server.
-pub(super) static METHODS: LazyLock<Methods> = LazyLock::new(|| {
-    let mut methods = Methods::default();
-    api::Request::visit_methods(&mut methods);
-    methods.add("migrate", |session, Migrate { invitation }| async move {
-        session.migrator().begin(&invitation).await
-    });
-    methods.add(
-        "migration_report",
-        |session, _: MigrationReport| async move { Ok(session.migrator().report()) },
-    );
-    methods.add(
-        reachability::METHOD,
-        |session, _: CheckReachability| async move {
-            reachability::check(&session.bot, &session.network).await
-        },
-    );
-    super::chat::register(&mut methods);
-    methods.add(openrpc::DISCOVER, |_, _: Discover| async {
-        Ok(openrpc::document())
-    });
-    methods
-});
 
 /// The result of a request, followed by the events of its subscription if it opens one. Dropping
 /// the stream cancels the request.
@@ -67,11 +42,27 @@ impl Method {
     }
 }
 
-/// Methods in the order of their documentation.
-#[derive(Default)]
-pub(super) struct Methods(Vec<Method>);
+/// The methods of a [`Server`](super::Server), in the order in which `rpc.discover` lists them.
+pub struct Methods(Vec<Method>);
+
+impl fmt::Debug for Methods {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let names = self.iter().map(|method| method.name);
+        f.debug_list().entries(names).finish()
+    }
+}
 
 impl Methods {
+    /// Returns the requests of [`api`], and `rpc.discover`.
+    pub(super) fn of_api() -> Self {
+        let mut methods = Self(Vec::new());
+        api::Request::visit_methods(&mut ApiVisitor(&mut methods));
+        methods.add(openrpc::DISCOVER, |session, _: Discover| async move {
+            Ok(openrpc::document(&session.methods))
+        });
+        methods
+    }
+
     pub(super) fn iter(&self) -> impl Iterator<Item = &Method> {
         self.0.iter()
     }
@@ -84,13 +75,16 @@ impl Methods {
                     ErrorKind::InvalidArgument,
                     format!("unknown method `{name:.64}`"),
                 );
-                let error = error.with_hint("`rpc.discover` describes all methods");
+                let error = error.with_hint(
+"`rpc.discover` describes this bot's methods; a Rust program may offer fewer than \
+                     the `interbot` program");
                 ErrorObject::new(ErrorObject::METHOD_NOT_FOUND, error)
             })
     }
 
-    /// Adds a method. `P` is a struct, whose doc comment documents the method.
-    pub(super) fn add<P, R, F>(
+    /// Adds a method, unless there is one with this name. `P` is a struct, whose doc comment
+    /// documents the method. The handler's future is dropped if the client cancels the request.
+    pub fn add<P, R, F>(
         &mut self,
         name: &'static str,
         handler: impl Fn(Session, P) -> F + Send + Sync + 'static,
@@ -107,8 +101,9 @@ impl Methods {
         });
     }
 
-    /// Adds a method whose result is `null`, and whose events are the items of a stream.
-    pub(super) fn add_subscription<P, S, F>(
+    /// Like [`add`](Self::add), for a method whose result is `null`, and whose events are the items
+    /// of a stream.
+    pub fn add_subscription<P, S, F>(
         &mut self,
         name: &'static str,
         handler: impl Fn(Session, P) -> F + Send + Sync + 'static,
@@ -133,6 +128,9 @@ impl Methods {
         event: Option<SchemaFn>,
         start: impl Fn(Session, P) -> Replies + Send + Sync + 'static,
     ) {
+        if self.find(name).is_ok() {
+            return;
+        }
         self.0.push(Method {
             name,
             params: P::json_schema,
@@ -143,20 +141,23 @@ impl Methods {
     }
 }
 
-impl MethodVisitor for Methods {
+struct ApiVisitor<'a>(&'a mut Methods);
+
+impl MethodVisitor for ApiVisitor<'_> {
     fn visit<M: api::Method>(&mut self) {
         if M::NAME == <api::Cancel as api::Method>::NAME {
             // A client knows its requests by their JSON-RPC ids, and not by the node's.
-            return self.add(M::NAME, |session, Cancel { request }| {
+            return self.0.add(M::NAME, |session, Cancel { request }| {
                 session.requests.cancel(&request);
                 async { Ok(()) }
             });
         }
         let event = SchemaGenerator::subschema_for::<api::Event> as SchemaFn;
         let event = M::IS_SUBSCRIPTION.then_some(event);
-        self.insert::<M, M::Output>(M::NAME, event, |session, params| {
-            forward(session.bot(), params)
-        });
+        self.0
+            .insert::<M, M::Output>(M::NAME, event, |session, params| {
+                forward(session.bot(), params)
+            });
     }
 }
 
@@ -210,24 +211,6 @@ struct Cancel {
     request: Value,
 }
 
-/// Applies to another community, and moves the bot and its data there once it is admitted.
-///
-/// The response comes when the application has started. The bot keeps working in its community
-/// until the move, and then restarts. If it was started with `--rpc`, the program instead exits
-/// with status 75, and its parent should start it again.
-#[derive(Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-struct Migrate {
-    /// An invitation from a member of the other community.
-    invitation: String,
-}
-
-/// Returns sentences for the owner about the outcome of the latest migration, or `None` if there
-/// has been none.
-#[derive(Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-struct MigrationReport {}
-
 /// Returns the OpenRPC document that describes all methods.
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -235,36 +218,39 @@ struct Discover {}
 
 /// What a handler can access: the bot, and the state of its connection.
 #[derive(Clone)]
-pub(super) struct Session {
+pub struct Session {
     bot: Bot,
-    migrator: Migrator,
-    network: Arc<Network>,
+    pub(super) methods: Arc<Methods>,
     pub(super) requests: OpenRequests,
     state: Arc<Mutex<HashMap<TypeId, Arc<dyn Any + Send + Sync>>>>,
 }
 
+impl fmt::Debug for Session {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Session").field(&self.bot).finish()
+    }
+}
+
 impl Session {
-    pub(super) fn new(bot: Bot, migrator: Migrator, network: Network) -> Self {
+    pub(super) fn new(bot: Bot, methods: Arc<Methods>) -> Self {
         Self {
             bot,
-            migrator,
-            network: network.into(),
+            methods,
             requests: OpenRequests::default(),
             state: Arc::default(),
         }
     }
 
-    pub(super) fn bot(&self) -> &Bot {
+    /// Returns a [detached](Bot::detached) handle to the bot.
+    #[must_use]
+    pub const fn bot(&self) -> &Bot {
         &self.bot
-    }
-
-    pub(super) fn migrator(&self) -> &Migrator {
-        &self.migrator
     }
 
     /// Returns the connection's value of the type `T`, which is created on first use and dropped
     /// when the connection closes.
-    pub(super) fn state<T: Default + Send + Sync + 'static>(&self) -> Arc<T> {
+    #[must_use]
+    pub fn state<T: Default + Send + Sync + 'static>(&self) -> Arc<T> {
         let mut state = lock(&self.state);
         let value = state
             .entry(TypeId::of::<T>())

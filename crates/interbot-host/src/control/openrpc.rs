@@ -1,6 +1,7 @@
 //! Generates the [OpenRPC](https://spec.open-rpc.org/) document from the table of methods.
 //!
-//! The committed `openrpc.json` is the source of `RPC.md` and of the Python and TypeScript types.
+//! That of the `interbot` program is committed as `openrpc.json`, and is the source of `RPC.md` and
+//! of the Python and TypeScript types.
 
 use schemars::generate::SchemaSettings;
 use schemars::transform::RecursiveTransform;
@@ -8,18 +9,18 @@ use schemars::{Schema, SchemaGenerator};
 use serde_json::{Value, json};
 
 use super::message::Notification;
-use super::methods::{METHODS, Method};
+use super::methods::{Method, Methods};
 
 /// The name of the service discovery method, which a document does not list.
 pub(super) const DISCOVER: &str = "rpc.discover";
 
 /// Returns the document. It has two extensions: `x-event` is the schema of the events of a method
 /// that opens a subscription, and `x-notification` is that of the server's notifications.
-pub(super) fn document() -> Value {
+pub(super) fn document(methods: &Methods) -> Value {
     let mut settings = SchemaSettings::draft07().with_transform(RecursiveTransform(tidy));
     settings.definitions_path = "/components/schemas".into();
     let mut generator = settings.into_generator();
-    let methods = METHODS.iter().filter(|method| method.name != DISCOVER);
+    let methods = methods.iter().filter(|method| method.name != DISCOVER);
     let methods: Vec<Value> = methods
         .map(|method| describe(method, &mut generator))
         .collect();

@@ -14,7 +14,7 @@ const FILE_NAME: &str = "control.sock";
 const BACKLOG: u32 = 128;
 
 /// Returns the path of the control socket of the bot in the data directory `dir`.
-pub(crate) fn socket_path(dir: &Path) -> PathBuf {
+pub(super) fn socket_path(dir: &Path) -> PathBuf {
     dir.join(FILE_NAME)
 }
 
@@ -26,7 +26,7 @@ pub(crate) struct ControlSocket(UnixListener);
 
 impl ControlSocket {
     /// Listens in `dir`, in place of any earlier socket. The caller must hold the directory's lock.
-    pub(crate) fn bind(dir: &Path) -> io::Result<Self> {
+    pub(super) fn bind(dir: &Path) -> io::Result<Self> {
         let address = Address::new(dir)?;
         match fs::remove_file(&address.path) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),

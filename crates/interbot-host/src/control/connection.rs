@@ -22,7 +22,7 @@ use tokio::time::{sleep, timeout};
 
 use super::framing::{Line, LineReader, salvage_id};
 use super::message::{self, ErrorObject, Notification, Request, Response, encode, response};
-use super::methods::{METHODS, Session};
+use super::methods::Session;
 use super::requests::OpenRequest;
 
 /// Maximum length of a line from a client, in bytes.
@@ -207,7 +207,7 @@ impl Connection {
     fn start(&self, message: &RawValue, size: usize) -> Result<StartedRequest, Option<Response>> {
         let Request { id, method, params } = Request::parse(message).map_err(Some)?;
         let fail = |error: ErrorObject| id.as_ref().map(|id| response(id, Err(error)));
-        let method = METHODS.find(&method).map_err(fail)?;
+        let method = self.session.methods.find(&method).map_err(fail)?;
         let is_subscription = method.event.is_some();
         match &id {
             // Its events could not name it.
