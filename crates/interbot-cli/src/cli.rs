@@ -10,7 +10,7 @@ use crate::error::{Context, EXIT_STATUS_HELP, Result};
 use crate::output::{HEADING, Output};
 use crate::session::Session;
 use crate::verbs::{DataVerb, MembershipVerb, MessagingVerb, StatusVerb};
-use crate::{demo, doctor, keys, run, systemd};
+use crate::{backup, demo, doctor, keys, run, systemd};
 
 const ABOUT: &str = "Runs and administers a bot in a community of chat bots";
 
@@ -52,6 +52,15 @@ enum ToolVerb {
     Demo(demo::DemoArgs),
     /// Check permissions, reachability, clock, quorum and data
     Doctor,
+    /// Write the bot's key, state and configuration to one file
+    ///
+    /// The bot may be running. The file is not encrypted, and only its owner can read it.
+    Backup {
+        /// The file, which must not exist
+        file: PathBuf,
+    },
+    /// Restore a bot from a backup into the data directory
+    Restore(backup::RestoreArgs),
     /// Show a live dashboard in the terminal
     #[cfg(feature = "dashboard")]
     Dashboard,
@@ -110,6 +119,8 @@ impl ToolVerb {
         match self {
             Self::Demo(args) => demo::run(&args, output).await,
             Self::Doctor => doctor::run(&config()?.data_dir, output).await,
+            Self::Backup { file } => backup::back_up(&config()?, &file, output).await,
+            Self::Restore(args) => backup::restore(&config()?.data_dir, &args, output),
             #[cfg(feature = "dashboard")]
             Self::Dashboard => crate::dashboard::terminal(&config()?.data_dir).await,
             #[cfg(feature = "dashboard")]

@@ -7,6 +7,7 @@
 //!
 //! Every failure is an [`interbot::api::Error`], whose kind determines the exit status ([`error`]).
 
+mod backup;
 mod cli;
 mod config;
 #[cfg(feature = "dashboard")]

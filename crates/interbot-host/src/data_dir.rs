@@ -9,9 +9,11 @@ use interbot::api::{Error, ErrorKind};
 use crate::files::{self, DirLock};
 use crate::{FileStorage, random_seed, read_key, write_key};
 
+/// The configuration file of the `interbot` program. This crate only backs it up.
+pub(crate) const CONFIG: &str = "config.toml";
 pub(crate) const KEY: &str = "key";
 pub(crate) const STATE: &str = "state";
-/// The state of a finished migration that has yet to replace [`STATE`].
+/// The state of a finished migration or restore that has yet to replace [`STATE`].
 pub(crate) const NEXT_STATE: &str = "state.next";
 
 /// A bot's data directory, locked against use by a second bot.
@@ -23,7 +25,7 @@ pub(crate) const NEXT_STATE: &str = "state.next";
 /// | `control.sock` | The socket through which the `interbot` program reaches the running bot. |
 /// | `state/` | The membership ledger and the shared data; see [`FileStorage`]. |
 /// | `migration/` | The state of an unfinished move to another community. |
-/// | `state.previous-N/` | The state from before a move. It is never read, and may be deleted. |
+/// | `state.previous-N/` | The state from before a move or a restore. It is never read, and may be deleted. |
 ///
 /// Only the owner can read new files. If the process runs as root, they are given to the owner of
 /// the directory.
@@ -119,15 +121,27 @@ impl DataDir {
     pub fn storage(&self) -> Result<FileStorage, Error> {
         FileStorage::open(self.path.join(STATE), &self.identity, self.lock.clone())
     }
+
+    /// Writes a [`Backup`](crate::Backup) to the new `file`, which only its owner can read. The
+    /// [storage](Self::storage) must not be open. Blocks.
+    ///
+    /// # Errors
+    ///
+    /// Fails with [`ErrorKind::InvalidArgument`] if the file exists, and otherwise like
+    /// [`storage`](Self::storage). No partial file remains.
+    pub fn back_up(&self, file: impl AsRef<Path>) -> Result<(), Error> {
+        let (file, storage) = (file.as_ref(), &mut self.storage()?);
+        crate::backup::write(file, Some(&self.path), &self.identity, storage)
+    }
 }
 
-fn exists(path: &Path) -> Result<bool, Error> {
+pub(crate) fn exists(path: &Path) -> Result<bool, Error> {
     path.try_exists()
         .map_err(|error| files::error(path, &error))
 }
 
-/// Replaces the state in the locked directory `dir` by that of a finished migration, if there is
-/// one. Returns the path under which the previous state is kept.
+/// Replaces the state in the locked directory `dir` by [`NEXT_STATE`], if that exists.
+/// Returns the path under which the previous state is kept.
 pub(crate) fn install_next_state(dir: &Path) -> io::Result<Option<PathBuf>> {
     let (state, next) = (dir.join(STATE), dir.join(NEXT_STATE));
     if !next.try_exists()? {

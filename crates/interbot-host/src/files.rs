@@ -58,6 +58,23 @@ pub(crate) fn create_private(path: &Path) -> io::Result<File> {
     Ok(file)
 }
 
+/// Creates a private file atomically and durably, with the contents that `write` produces.
+pub(crate) fn write_new(
+    path: &Path,
+    write: impl FnOnce(&mut File) -> io::Result<()>,
+) -> io::Result<()> {
+    let mut unfinished = path.as_os_str().to_owned();
+    unfinished.push(".unfinished");
+    let unfinished = Path::new(&unfinished);
+    remove_if_exists(unfinished)?;
+    let mut file = create_private(unfinished)?;
+    let written = write(&mut file).and_then(|()| file.sync_all());
+    drop(file);
+    written
+        .and_then(|()| rename(unfinished, path))
+        .inspect_err(|_| drop(fs::remove_file(unfinished)))
+}
+
 /// Creates a directory that only its owner can enter, and its missing parents, unless it exists.
 pub(crate) fn create_private_dir(path: &Path) -> io::Result<()> {
     if path.is_dir() {

@@ -56,15 +56,11 @@ pub fn write_key(path: impl AsRef<Path>, identity: &Identity) -> Result<(), Erro
                 .with_hint("a key is never overwritten; choose another file"),
         );
     }
-    write_atomically(path, identity).map_err(|error| files::error(path, &error))
+    files::write_new(path, |file| write_text(file, identity))
+        .map_err(|error| files::error(path, &error))
 }
 
-fn write_atomically(path: &Path, identity: &Identity) -> io::Result<()> {
-    let mut unfinished = path.as_os_str().to_owned();
-    unfinished.push(".new");
-    let unfinished = Path::new(&unfinished);
-    files::remove_if_exists(unfinished)?;
-    let mut file = files::create_private(unfinished)?;
+fn write_text(file: &mut fs::File, identity: &Identity) -> io::Result<()> {
     let secret = identity.secret_text();
     writeln!(
         file,
@@ -75,9 +71,7 @@ fn write_atomically(path: &Path, identity: &Identity) -> io::Result<()> {
         file,
         "{}\n# A second copy, in case the first is damaged.\n{}",
         *secret, *secret
-    )?;
-    file.sync_all()?;
-    files::rename(unfinished, path)
+    )
 }
 
 #[cfg(test)]

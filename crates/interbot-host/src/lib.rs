@@ -38,6 +38,7 @@
 //! | keep the state in your own database, or in memory | [`Storage`], [`MemoryStorage`] |
 //! | run behind a reverse proxy, or over Tor | [`Builder::listen`], [`Builder::proxy`] |
 //! | connect in your own way | [`transport`] |
+//! | restore a bot from one file | [`Backup`] |
 //! | move a bot to another community | [`Migration`] |
 //!
 //! # Custom runtimes
@@ -59,6 +60,7 @@
 #![cfg_attr(not(feature = "tokio"), allow(rustdoc::broken_intra_doc_links))]
 
 mod address;
+mod backup;
 #[cfg(feature = "tokio")]
 pub mod blocking;
 #[cfg(feature = "tokio")]
@@ -78,6 +80,7 @@ pub mod transport;
 mod url;
 
 pub use address::{AddressFilter, check_address, reachable_address, reachable_addresses};
+pub use backup::Backup;
 pub use data_dir::DataDir;
 /// The `interbot` crate, whose types appear in this API.
 pub use interbot;

@@ -66,6 +66,15 @@ export class Api {
     return this.#client.subscribe("events", {});
   }
 
+  /**
+   * Subscribes to the same events as `events`, for a log that accompanies the application.
+   *
+   * Warnings that only such subscriptions have received are still kept for `events`.
+   */
+  observeEvents(): Subscription<types.Event> {
+    return this.#client.subscribe("observe_events", {});
+  }
+
   /** Reads the bot's clocks, which show virtual time in the simulator. */
   now(options?: RequestOptions): Promise<types.Now> {
     return this.#client.request("now", {}, options);
@@ -491,6 +500,42 @@ export class Api {
   }
 
   /**
+   * Writes the bot's secret key, its stored state and its configuration to one file, from which
+   * `interbot restore` restores it. The bot's writes wait until the file is complete.
+   */
+  backup(params: types.BackupParams, options?: RequestOptions): Promise<null> {
+    return this.#client.request("backup", params, options);
+  }
+
+  /**
+   * Lists up to 200 events of the `events` subscription since the bot started, newest first.
+   *
+   * An event that has recurred is listed once. The progress of synchronisation is omitted.
+   */
+  recentEvents(options?: RequestOptions): Promise<Array<types.PastEvent>> {
+    return this.#client.request("recent_events", {}, options);
+  }
+
+  /**
+   * Dials each address that the bot advertises, and checks that the bot itself answers there.
+   *
+   * The connections go through the bot's proxy, if it has one. The response can take 20 s, or
+   * 60 s with a proxy. A firewall or router may treat connections from other computers
+   * differently.
+   */
+  checkReachability(options?: RequestOptions): Promise<types.Reachability> {
+    return this.#client.request("check_reachability", {}, options);
+  }
+
+  /**
+   * Checks the relays that the bot runs, uses or has failed to use. If there are none, a relay
+   * that another member advertises takes their place. The response can take 15 s.
+   */
+  checkRelays(options?: RequestOptions): Promise<Array<types.RelayCheck>> {
+    return this.#client.request("check_relays", {}, options);
+  }
+
+  /**
    * Applies to another community, and moves the bot and its data there once it is admitted.
    *
    * The response comes when the application has started. The bot keeps working in its community
@@ -507,17 +552,6 @@ export class Api {
    */
   migrationReport(options?: RequestOptions): Promise<string | null> {
     return this.#client.request("migration_report", {}, options);
-  }
-
-  /**
-   * Dials each address that the bot advertises, and checks that the bot itself answers there.
-   *
-   * The connections go through the bot's proxy, if it has one. The response can take 35 s, or
-   * 60 s with a proxy. A firewall or router may treat connections from other computers
-   * differently.
-   */
-  checkReachability(options?: RequestOptions): Promise<types.Reachability> {
-    return this.#client.request("check_reachability", {}, options);
   }
 
   /**

@@ -152,6 +152,21 @@ class Api:
         )
         return reply
 
+    def observe_events(
+        self,
+    ) -> Subscription[types.Event]:
+        """Subscribes to the same events as `events`, for a log that accompanies the application.
+
+        Warnings that only such subscriptions have received are still kept for `events`.
+        """
+        reply: Subscription[types.Event] = self._client.subscribe(
+            "observe_events",
+            {},
+            {},
+            types.Event,
+        )
+        return reply
+
     async def now(
         self,
     ) -> types.Now:
@@ -1309,6 +1324,75 @@ class Api:
         )
         return reply
 
+    async def backup(
+        self,
+        *,
+        file: str,
+    ) -> None:
+        """Writes the bot's secret key, its stored state and its configuration to one file, from
+        which `interbot restore` restores it. The bot's writes wait until the file is
+        complete.
+
+        Args:
+            file: A new file, absolute or relative to the data directory. Only its owner can
+                read it.
+        """
+        reply: None = await self._client.request(
+            "backup",
+            {"file": file},
+            {},
+            None,
+        )
+        return reply
+
+    async def recent_events(
+        self,
+    ) -> list[types.PastEvent]:
+        """Lists up to 200 events of the `events` subscription since the bot started, newest
+        first.
+
+        An event that has recurred is listed once. The progress of synchronisation is omitted.
+        """
+        reply: list[types.PastEvent] = await self._client.request(
+            "recent_events",
+            {},
+            {},
+            list[types.PastEvent],
+        )
+        return reply
+
+    async def check_reachability(
+        self,
+    ) -> types.Reachability:
+        """Dials each address that the bot advertises, and checks that the bot itself answers
+        there.
+
+        The connections go through the bot's proxy, if it has one. The response can take 20 s,
+        or 60 s with a proxy. A firewall or router may treat connections from other computers
+        differently.
+        """
+        reply: types.Reachability = await self._client.request(
+            "check_reachability",
+            {},
+            {},
+            types.Reachability,
+        )
+        return reply
+
+    async def check_relays(
+        self,
+    ) -> list[types.RelayCheck]:
+        """Checks the relays that the bot runs, uses or has failed to use. If there are none, a
+        relay that another member advertises takes their place. The response can take 15 s.
+        """
+        reply: list[types.RelayCheck] = await self._client.request(
+            "check_relays",
+            {},
+            {},
+            list[types.RelayCheck],
+        )
+        return reply
+
     async def migrate(
         self,
         *,
@@ -1343,24 +1427,6 @@ class Api:
             {},
             {},
             str | None,
-        )
-        return reply
-
-    async def check_reachability(
-        self,
-    ) -> types.Reachability:
-        """Dials each address that the bot advertises, and checks that the bot itself answers
-        there.
-
-        The connections go through the bot's proxy, if it has one. The response can take 35 s,
-        or 60 s with a proxy. A firewall or router may treat connections from other computers
-        differently.
-        """
-        reply: types.Reachability = await self._client.request(
-            "check_reachability",
-            {},
-            {},
-            types.Reachability,
         )
         return reply
 
@@ -1816,6 +1882,7 @@ class BlockingApi(Wrapper):
     disconnect = blocking(Api.disconnect)
     set_addresses = blocking(Api.set_addresses)
     events = blocking_subscription(Api.events)
+    observe_events = blocking_subscription(Api.observe_events)
     now = blocking(Api.now)
     sleep = blocking(Api.sleep)
     stop = blocking(Api.stop)
@@ -1869,9 +1936,12 @@ class BlockingApi(Wrapper):
     prepare_recovery = blocking(Api.prepare_recovery)
     fetch_checkpoint = blocking(Api.fetch_checkpoint)
     confirm_checkpoint = blocking(Api.confirm_checkpoint)
+    backup = blocking(Api.backup)
+    recent_events = blocking(Api.recent_events)
+    check_reachability = blocking(Api.check_reachability)
+    check_relays = blocking(Api.check_relays)
     migrate = blocking(Api.migrate)
     migration_report = blocking(Api.migration_report)
-    check_reachability = blocking(Api.check_reachability)
     chat_open = blocking_subscription(Api.chat_open)
     chat_configure = blocking(Api.chat_configure)
     chat_message = blocking(Api.chat_message)

@@ -93,7 +93,9 @@ impl Service {
         let started = builder.start_with_server().await;
         let (bot, mut server) = started.map_err(|error| match error.kind {
             ErrorKind::NoCommunity => error.with_hint(
-                "run `interbot create` or `interbot join`, or pass --members for a fixed member list",
+                "if this bot has lost its state, use `interbot restore`, or `interbot join` with an \
+                 invitation to rejoin; otherwise run `interbot create` or `interbot join`, or pass \
+                 --members for a fixed member list",
             ),
             _ => error,
         })?;

@@ -7,7 +7,7 @@ use serde_json::json;
 use crate::support::{Process, TestBot, http, wait_until};
 
 /// Starts the dashboard, and returns it with its address and token.
-fn serve(bot: &TestBot, options: &str) -> (Process, String, String) {
+pub(crate) fn serve(bot: &TestBot, options: &str) -> (Process, String, String) {
     let mut process = bot.spawn(&format!("--json web --listen 127.0.0.1:0 {options}"));
     let url = process.first_json()["url"].take();
     let (address, token) = url.as_str().unwrap()["http://".len()..]
@@ -48,13 +48,21 @@ fn nothing_is_revealed_or_changed_without_the_token() {
 }
 
 #[test]
-fn read_only_dashboard_browses_but_does_not_invite() {
+fn read_only_dashboard_browses_but_changes_nothing() {
     let bot = TestBot::create("ann");
     bot.run("increment karma rust 41");
     let (_web, address, token) = serve(&bot, "--read-only");
     let perform =
         |action: serde_json::Value| http(&address, "POST /action", &token, &action.to_string()).1;
-    assert!(perform(json!({ "type": "invite", "role": "voter" })).contains("read-only"));
+    let rename = json!({ "type": "rename", "member": "ann", "name": "eve" });
+    for action in [
+        json!({ "type": "invite", "role": "voter" }),
+        json!({ "type": "propose", "change": rename, "reason": "" }),
+        json!({ "type": "increment", "namespace": "karma", "key": "rust", "amount": 1 }),
+        json!({ "type": "delete", "namespace": "karma", "kind": "counter", "key": "rust" }),
+    ] {
+        assert!(perform(action).contains("read-only"));
+    }
     let browse = json!({ "type": "browse", "namespace": "karma", "kind": "counter", "prefix": "" });
     assert!(perform(browse).contains(r#""text":"41""#));
 }

@@ -5,8 +5,10 @@
     reason = "clippy does not treat the helpers of tests as tests"
 )]
 
+mod backup;
 #[cfg(feature = "dashboard")]
 mod dashboard;
+mod embedded;
 mod network;
 mod operations;
 mod readme;

@@ -28,6 +28,7 @@
 //! # Ok(bot.stop().await?) }
 //! ```
 
+mod backup;
 mod client;
 mod connection;
 mod framing;
@@ -41,6 +42,7 @@ mod server;
 mod socket;
 mod stdio;
 
+pub(crate) use self::backup::BackupSource;
 pub use self::client::{Client, Subscription};
 pub use self::journal::PastEvent;
 pub use self::methods::{Methods, Session};

@@ -16,7 +16,7 @@ use super::journal::{Journal, RecentEvents};
 use super::message::Notification;
 use super::reachability::CheckReachability;
 use super::requests::lock;
-use super::{ControlSocket, Endpoints, Methods, Session, stdio};
+use super::{BackupSource, ControlSocket, Endpoints, Methods, Session, stdio};
 
 /// Maximum number of simultaneous connections.
 const MAX_CONNECTIONS: usize = 128;
@@ -45,9 +45,11 @@ impl Server {
         bot: &Bot,
         socket: Option<Result<ControlSocket, Error>>,
         endpoints: Endpoints,
+        backups: BackupSource,
     ) -> Self {
         let (bot, journal) = (bot.detached(), Arc::<Mutex<Journal>>::default());
         let mut methods = Methods::of_api();
+        methods.add("backup", move |_, request| backups.clone().write(request));
         let recorded = journal.clone();
         methods.add("recent_events", move |_, _: RecentEvents| {
             std::future::ready(Ok(lock(&recorded).events()))

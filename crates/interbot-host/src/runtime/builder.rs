@@ -16,7 +16,7 @@ use super::event_loop::{EventLoop, Network};
 use super::network::NetworkSettings;
 use super::storage_thread::StorageThread;
 use super::{shutdown_signal, unblock};
-use crate::control::{ControlSocket, Server};
+use crate::control::{BackupSource, ControlSocket, Server};
 use crate::files::{self, DirLock, storage_error};
 use crate::transport::{BoxFuture, BuiltinTransport, Proxy, Transport};
 use crate::{Clock, DataDir, Storage, StorageBatch, blocking, check_address, has_aes, random_seed};
@@ -436,7 +436,7 @@ impl Builder {
             change(&mut options);
         }
 
-        let clock = Clock::start();
+        let (clock, backed_up) = (Clock::start(), Arc::new(identity.duplicate()));
         let (mut node, storage) = unblock(move || {
             let failed = |error| storage_error("the stored state", &error);
             let items = storage.load().map_err(failed)?;
@@ -467,7 +467,12 @@ impl Builder {
         }
 
         let (bot, mut driver) = client::channel(&node);
-        let server = Server::new(&bot, socket, endpoints);
+        let backups = BackupSource {
+            dir,
+            identity: backed_up,
+            storage: storage.handle(),
+        };
+        let server = Server::new(&bot, socket, endpoints, backups);
         driver.set_spawner(|task| drop(tokio::spawn(task)));
         let registrations: Vec<_> = self
             .commands

@@ -13,6 +13,7 @@ use interbot::api::Error;
 pub use self::builder::Builder;
 pub(crate) use self::builder::{io_error, parse_invitation};
 pub use self::signals::shutdown_signal;
+pub(crate) use self::storage_thread::StorageHandle;
 
 /// Runs blocking `work` outside the executor, and propagates its panic.
 pub(crate) async fn unblock<T: Send + 'static>(

@@ -2,20 +2,48 @@
 //! next one accumulates. The node pauses its links if that one grows too large.
 
 use std::io;
-use std::sync::mpsc;
+use std::sync::{Arc, Weak, mpsc};
 use std::task::{Context, Poll, ready};
 
 use futures_channel::mpsc::{UnboundedReceiver, unbounded};
 use futures_util::StreamExt;
 use interbot::Input;
 use interbot::api::Error;
+use tokio::sync::oneshot;
 
 use super::io_error;
 use crate::files::{DirLock, storage_error};
 use crate::{Storage, StorageBatch};
 
+enum Job {
+    Batch(StorageBatch),
+    Other(Box<dyn FnOnce(&mut dyn Storage) + Send>),
+}
+
+/// Access to the storage of a running bot. It does not keep the storage open.
+#[derive(Clone)]
+pub(crate) struct StorageHandle(Weak<mpsc::Sender<Job>>);
+
+impl StorageHandle {
+    /// Runs `work` between two batches, so that it sees a state that a crash could have left.
+    pub(crate) async fn run(
+        &self,
+        work: impl FnOnce(&mut dyn Storage) -> Result<(), Error> + Send + 'static,
+    ) -> Result<(), Error> {
+        let (done, result) = oneshot::channel();
+        let job = Job::Other(Box::new(move |storage| drop(done.send(work(storage)))));
+        // If the thread has ended, the job is dropped.
+        if let Some(jobs) = self.0.upgrade() {
+            let _ = jobs.send(job);
+        } else {
+            drop(job);
+        }
+        result.await.unwrap_or_else(|_| Err(Error::stopped()))
+    }
+}
+
 pub(super) struct StorageThread {
-    batches: mpsc::Sender<StorageBatch>,
+    jobs: Arc<mpsc::Sender<Job>>,
     results: UnboundedReceiver<io::Result<Vec<Input>>>,
     /// The actions that wait for the running batch.
     pub(super) next: StorageBatch,
@@ -28,9 +56,16 @@ impl StorageThread {
         mut storage: Box<dyn Storage>,
         lock: Option<DirLock>,
     ) -> Result<Self, Error> {
-        let ((batches, queue), (done, results)) = (mpsc::channel::<StorageBatch>(), unbounded());
+        let ((jobs, queue), (done, results)) = (mpsc::channel(), unbounded());
         let run = move || {
-            for batch in queue {
+            for job in queue {
+                let batch = match job {
+                    Job::Batch(batch) => batch,
+                    Job::Other(work) => {
+                        work(&mut *storage);
+                        continue;
+                    }
+                };
                 let result = batch.execute(&mut *storage);
                 let has_failed = result.is_err();
                 if done.unbounded_send(result).is_err() || has_failed {
@@ -46,11 +81,15 @@ impl StorageThread {
             .spawn(run);
         thread.map_err(io_error("cannot start a thread"))?;
         Ok(Self {
-            batches,
+            jobs: Arc::new(jobs),
             results,
             next: StorageBatch::default(),
             is_busy: false,
         })
+    }
+
+    pub(super) fn handle(&self) -> StorageHandle {
+        StorageHandle(Arc::downgrade(&self.jobs))
     }
 
     /// Starts the next batch unless one is running. Returns `false` if there is nothing to do.
@@ -58,7 +97,7 @@ impl StorageThread {
         if !self.is_busy && !self.next.is_empty() {
             self.is_busy = true;
             // If the thread has ended, `poll_batch` reports it.
-            let _ = self.batches.send(std::mem::take(&mut self.next));
+            let _ = self.jobs.send(Job::Batch(std::mem::take(&mut self.next)));
         }
         self.is_busy
     }
@@ -74,7 +113,7 @@ impl StorageThread {
 
     /// Waits until the running batch has ended and the storage has been dropped.
     pub(super) async fn close(self) {
-        drop(self.batches);
+        drop(self.jobs);
         self.results.count().await;
     }
 }

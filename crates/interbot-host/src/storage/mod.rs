@@ -19,14 +19,15 @@ pub use self::memory::MemoryStorage;
 /// block: the tokio host calls them on a dedicated thread. The items are secret, because they
 /// include unused invitations.
 pub trait Storage: Send + 'static {
-    /// Returns all items, in any order. It is called once, before the node starts.
+    /// Returns all items, in any order. It is called before the node starts, and again for each
+    /// [backup](crate::Backup).
     ///
     /// The values of keys that start with [`StorageItem::BLOB_PREFIX`] should be replaced by any
     /// non-empty placeholder. They can be large, and the node [reads](Self::read) them on demand.
     ///
     /// # Errors
     ///
-    /// An error prevents the bot from starting.
+    /// An error prevents the start, or fails the backup.
     fn load(&mut self) -> io::Result<Vec<StorageItem>>;
 
     /// Returns the latest value that was written under `key`, or `None` if there is none.

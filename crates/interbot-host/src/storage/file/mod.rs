@@ -44,6 +44,8 @@ pub struct FileStorage {
     /// `None` after damage that was not repaired.
     files: Option<Databases>,
     damage_reports: Vec<String>,
+    /// `true` once a node has been given the items, and so relies on them.
+    is_loaded: bool,
     /// Declared last, so that the databases are closed before the lock is released.
     _lock: DirLock,
 }
@@ -93,6 +95,7 @@ impl FileStorage {
             dir,
             files: Some(files),
             damage_reports,
+            is_loaded: false,
             _lock: lock,
         })
     }
@@ -148,7 +151,11 @@ impl FileStorage {
 
 impl Storage for FileStorage {
     fn load(&mut self) -> io::Result<Vec<StorageItem>> {
-        let mut items = self.with_repair(ItemLoss::Acceptable, |files| files.items.list())?;
+        let loss = match std::mem::replace(&mut self.is_loaded, true) {
+            false => ItemLoss::Acceptable,
+            true => ItemLoss::Fatal,
+        };
+        let mut items = self.with_repair(loss, |files| files.items.list())?;
         items.splice(..0, self.dir.pages().list()?);
         Ok(items)
     }

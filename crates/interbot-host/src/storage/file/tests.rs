@@ -268,6 +268,24 @@ fn pages_damaged_while_open_fail_the_write_and_are_repaired_at_the_next_start() 
 }
 
 #[test]
+fn damage_that_a_backup_meets_is_not_repaired_behind_the_node() {
+    let dir = populated();
+    let mut storage = open(dir.path());
+    storage.load().unwrap();
+    overflow_cache(&mut storage);
+    // The first byte of a page is its type.
+    modify(dir.path().join(ITEMS), |bytes| {
+        let offsets: Vec<_> = memchr::memmem::find_iter(bytes, "value 050").collect();
+        for offset in offsets {
+            bytes[offset / 4096 * 4096] = 0xff;
+        }
+    });
+    let error = storage.load().unwrap_err();
+    assert!(error.to_string().contains("start the bot again"), "{error}");
+    storage.write(&[item("data/entry/050", "new")]).unwrap_err();
+}
+
+#[test]
 fn outdated_file_gets_the_essential_items_of_the_other() {
     for name in [ITEMS, BACKUP] {
         let dir = populated();

@@ -1,0 +1,98 @@
+//! The subcommands `backup` and `restore`.
+
+use std::fs::{self, File};
+use std::io;
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use interbot::api::ErrorKind;
+use interbot_host::control::Client;
+use interbot_host::{Backup, DataDir};
+use serde_json::json;
+
+use crate::config::Config;
+use crate::error::{Context, Result, invalid};
+use crate::output::{Output, time};
+use crate::session::connect;
+
+#[derive(Args)]
+pub(crate) struct RestoreArgs {
+    /// The file that `interbot backup` has written
+    file: PathBuf,
+    /// Replace the stored state of the same bot. It is kept in the data directory
+    #[arg(long)]
+    replace: bool,
+}
+
+pub(crate) async fn back_up(config: &Config, file: &Path, output: Output) -> Result<()> {
+    if file.symlink_metadata().is_ok() {
+        return Err(invalid(format_args!("{} already exists", file.display()))
+            .with_hint("a backup overwrites nothing; choose another name"));
+    }
+    match connect(&config.data_dir).await {
+        Ok(client) => fetch(&client, &config.data_dir, file).await?,
+        Err(error) if error.kind == ErrorKind::Stopped => {
+            DataDir::open(&config.data_dir)?.back_up(file)?;
+        }
+        Err(error) => return Err(error),
+    }
+    let bot = Backup::open(file)?.bot();
+    output.print(
+        &json!({ "bot": bot, "file": file.to_string_lossy() }),
+        || format!("Wrote {}.", file.display()),
+    )?;
+    output.note("It contains the bot's secret key. Keep it private, and on another computer.");
+    if let Some(explicit) = &config.explicit_file {
+        output.warning(&format!("{} is not in the backup", explicit.display()));
+    }
+    Ok(())
+}
+
+/// Lets the running bot write to its own directory, because a service may write nowhere else.
+async fn fetch(client: &Client, data_dir: &Path, file: &Path) -> Result<()> {
+    let name = format!("backup-{}", hex::encode(&interbot_host::random_seed()[..8]));
+    let () = client.call("backup", json!({ "file": name })).await?;
+    let written = data_dir.join(name);
+    let copied = copy_private(&written, file);
+    let _ = fs::remove_file(written);
+    copied.context(format_args!("cannot write {}", file.display()))
+}
+
+fn copy_private(from: &Path, to: &Path) -> io::Result<()> {
+    let mut options = File::options();
+    #[cfg(unix)]
+    std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
+    let mut source = File::open(from)?;
+    let mut target = options.write(true).create_new(true).open(to)?;
+    io::copy(&mut source, &mut target)
+        .and_then(|_| target.sync_all())
+        .inspect_err(|_| drop(fs::remove_file(to)))
+}
+
+pub(crate) fn restore(data_dir: &Path, args: &RestoreArgs, output: Output) -> Result<()> {
+    let backup = Backup::open(&args.file)?;
+    let restored = match args.replace {
+        true => backup.replace(data_dir),
+        false => backup.restore(data_dir).map(|()| None),
+    };
+    let previous = restored.map_err(|error| match error.kind {
+        ErrorKind::InvalidState => {
+            error.with_hint("add --replace, or use an empty --data-dir; nothing was changed")
+        }
+        _ => error,
+    })?;
+    let previous = previous.map(|path| path.display().to_string());
+    let (bot, created_at) = (backup.bot(), backup.created_at());
+    let result = json!({ "bot": bot, "created_at": created_at, "previous_state": previous });
+    output.print(&result, || {
+        let kept = previous.iter();
+        let kept = kept.map(|path| format!(" Its previous state is in {path}."));
+        let kept: String = kept.collect();
+        format!("Restored {bot} as of {}.{kept}", time(created_at))
+    })?;
+    output.note(
+        "Make sure that it runs nowhere else, and start it with `interbot run`. Let it catch up \
+         with another member before you invite, propose or vote.",
+    );
+    Ok(())
+}

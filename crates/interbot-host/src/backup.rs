@@ -1,0 +1,409 @@
+//! One file with everything that is needed to restore a bot.
+//!
+//! ```text
+//! file  = "interbot backup\n" ‖ storage format u8 ‖ time u64 ‖ field(secret key) ‖ field(config.toml)
+//!       ‖ (field(item key) ‖ field(item value))* ‖ field("") ‖ BLAKE3 of all preceding bytes
+//! field = length u32 ‖ bytes
+//! ```
+
+use std::fs::{self, File};
+use std::io::{self, BufReader, BufWriter, Read, Write};
+use std::path::{Path, PathBuf};
+use std::time::SystemTime;
+
+use interbot::api::{Error, ErrorKind};
+use interbot::{BotId, Identity, StorageItem, UnixMillis};
+use zeroize::Zeroizing;
+
+use crate::data_dir::{CONFIG, KEY, NEXT_STATE, STATE, exists, install_next_state};
+use crate::files::{self, DirLock};
+use crate::{FileStorage, Storage, read_key, write_key};
+
+const MAGIC: &[u8; 16] = b"interbot backup\n";
+/// The subdirectory of a data directory in which a restore builds the state.
+const STAGING: &str = "state.restoring";
+/// The number of bytes that a restore commits in one transaction.
+const BATCH_LEN: usize = 4 << 20;
+
+/// A backup file whose checksum has been verified.
+///
+/// It holds a bot's secret key, its stored state and the `config.toml` in its data directory, and
+/// is not encrypted. [`DataDir::back_up`](crate::DataDir::back_up) writes one for a stopped bot,
+/// and the method `backup` of the [control socket](crate::control) for a running one.
+///
+/// # Examples
+///
+/// ```
+/// use interbot_host::{Backup, DataDir};
+///
+/// # let temp = tempfile::tempdir()?;
+/// # let [old, new, file] = ["old", "new", "teabot.backup"].map(|name| temp.path().join(name));
+/// DataDir::open_or_create(old)?.back_up(&file)?;
+///
+/// let backup = Backup::open(&file)?;
+/// backup.restore(&new)?;
+/// assert_eq!(DataDir::open(&new)?.identity().id(), backup.bot());
+/// # Ok::<(), interbot::api::Error>(())
+/// ```
+#[derive(Clone, Debug)]
+pub struct Backup {
+    file: PathBuf,
+    bot: BotId,
+    created_at: UnixMillis,
+}
+
+impl Backup {
+    /// Reads the whole `file`, and verifies it.
+    ///
+    /// # Errors
+    ///
+    /// Fails with [`ErrorKind::InvalidArgument`] if the file is no backup, is truncated or is
+    /// damaged, with [`ErrorKind::UnsupportedVersion`] if it has another storage format, and with
+    /// [`ErrorKind::NotFound`] or [`ErrorKind::Io`] if it cannot be read.
+    pub fn open(file: impl Into<PathBuf>) -> Result<Self, Error> {
+        let file = file.into();
+        let (mut reader, header) = Reader::open(&file)?;
+        while reader.next_item()?.is_some() {}
+        Ok(Self {
+            bot: header.identity.id(),
+            created_at: header.created_at,
+            file,
+        })
+    }
+
+    /// Returns the bot whose backup this is.
+    #[must_use]
+    pub const fn bot(&self) -> BotId {
+        self.bot
+    }
+
+    /// Returns when the backup was made.
+    #[must_use]
+    pub const fn created_at(&self) -> UnixMillis {
+        self.created_at
+    }
+
+    /// Restores the bot in the data directory `dir`, which is created if necessary. It may hold the
+    /// bot's key and a configuration file, which is then kept. Blocks.
+    ///
+    /// At its next start, the bot catches up from the other members.
+    ///
+    /// # Errors
+    ///
+    /// Fails with [`ErrorKind::InUse`] if a bot is running in `dir`, with
+    /// [`ErrorKind::WrongCommunity`] if it has another bot's key, with [`ErrorKind::InvalidState`]
+    /// if it has stored state, and otherwise like [`open`](Self::open). Nothing is lost by an error
+    /// or a crash, and the call can be repeated.
+    pub fn restore(&self, dir: impl AsRef<Path>) -> Result<(), Error> {
+        self.install(dir.as_ref(), false).map(drop)
+    }
+
+    /// Like [`restore`](Self::restore), but `dir` may have stored state of the same bot. That is
+    /// kept, and its new path is returned.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`restore`](Self::restore).
+    pub fn replace(&self, dir: impl AsRef<Path>) -> Result<Option<PathBuf>, Error> {
+        self.install(dir.as_ref(), true)
+    }
+
+    fn install(&self, dir: &Path, may_replace: bool) -> Result<Option<PathBuf>, Error> {
+        let io_error = |error| files::error(dir, &error);
+        let (mut reader, header) = Reader::open(&self.file)?;
+        files::create_private_dir(dir).map_err(io_error)?;
+        let lock = DirLock::acquire(dir)?;
+        let has_key = exists(&dir.join(KEY))?;
+        if has_key {
+            let (present, restored) = (read_key(dir.join(KEY))?.id(), header.identity.id());
+            if present != restored {
+                let message = format!(
+                    "{} belongs to the bot {present}, but this is a backup of {restored}",
+                    dir.display()
+                );
+                return Err(Error::new(ErrorKind::WrongCommunity, message)
+                    .with_hint("restore it in an empty data directory; nothing was changed"));
+            }
+        }
+        install_next_state(dir).map_err(io_error)?;
+        if !may_replace && exists(&dir.join(STATE))? {
+            let message = format!(
+                "{} already has stored state, which may be newer than the backup",
+                dir.display()
+            );
+            return Err(Error::new(ErrorKind::InvalidState, message)
+                .with_hint("restore it in an empty data directory; nothing was changed"));
+        }
+
+        let staging = dir.join(STAGING);
+        // An interrupted restore leaves it behind.
+        let _ = fs::remove_dir_all(&staging);
+        FileStorage::open(staging.clone(), &header.identity, lock.clone())
+            .and_then(|mut storage| reader.copy_items(&mut storage))
+            .inspect_err(|_| drop(fs::remove_dir_all(&staging)))?;
+        if !has_key {
+            write_key(dir.join(KEY), &header.identity)?;
+        }
+        if !header.config.is_empty() && !exists(&dir.join(CONFIG))? {
+            files::write_new(&dir.join(CONFIG), |file| file.write_all(&header.config))
+                .map_err(io_error)?;
+        }
+        files::rename(&staging, &dir.join(NEXT_STATE)).map_err(io_error)?;
+        install_next_state(dir).map_err(io_error)
+    }
+}
+
+/// Writes the backup of the bot with the data directory `dir` to the new `file`. Blocks.
+pub(crate) fn write(
+    file: &Path,
+    dir: Option<&Path>,
+    identity: &Identity,
+    storage: &mut dyn Storage,
+) -> Result<(), Error> {
+    if file.symlink_metadata().is_ok() {
+        let message = format!("{} already exists", file.display());
+        return Err(Error::new(ErrorKind::InvalidArgument, message)
+            .with_hint("a backup overwrites nothing; choose another name"));
+    }
+    let mut config = Vec::new();
+    if let Some(path) = dir.map(|dir| dir.join(CONFIG))
+        && exists(&path)?
+    {
+        config = fs::read(&path).map_err(|error| files::error(&path, &error))?;
+    }
+    let written = files::write_new(file, |file| {
+        let mut writer = Writer(BufWriter::new(file), blake3::Hasher::new());
+        writer.bytes(MAGIC)?;
+        writer.bytes(&[StorageItem::FORMAT_VERSION])?;
+        writer.bytes(&UnixMillis::from(SystemTime::now()).0.to_be_bytes())?;
+        writer.field(identity.secret_text().as_bytes())?;
+        writer.field(&config)?;
+        for StorageItem { key, value } in storage.load()? {
+            let is_placeholder = key.starts_with(StorageItem::BLOB_PREFIX.as_bytes());
+            let value = match is_placeholder {
+                true => storage.read(&key)?,
+                false => Some(value),
+            };
+            // The node fetches a damaged value again, as it would without a restore.
+            if let Some(value) = value {
+                writer.field(&key)?;
+                writer.field(&value)?;
+            }
+        }
+        writer.field(&[])?;
+        let checksum = writer.1.finalize();
+        writer.0.write_all(checksum.as_bytes())?;
+        writer.0.flush()
+    });
+    written.map_err(|cause| {
+        let error = files::error(file, &cause);
+        Error::new(error.kind, error.message)
+    })
+}
+
+struct Writer<W>(W, blake3::Hasher);
+
+impl<W: Write> Writer<W> {
+    fn bytes(&mut self, bytes: &[u8]) -> io::Result<()> {
+        self.1.update(bytes);
+        self.0.write_all(bytes)
+    }
+
+    fn field(&mut self, bytes: &[u8]) -> io::Result<()> {
+        let len = u32::try_from(bytes.len()).map_err(io::Error::other)?;
+        self.bytes(&len.to_be_bytes())?;
+        self.bytes(bytes)
+    }
+}
+
+struct Header {
+    created_at: UnixMillis,
+    identity: Identity,
+    /// Empty if the bot had no configuration file.
+    config: Vec<u8>,
+}
+
+struct Reader<'a> {
+    path: &'a Path,
+    input: BufReader<File>,
+    hasher: blake3::Hasher,
+}
+
+impl<'a> Reader<'a> {
+    fn open(path: &'a Path) -> Result<(Self, Header), Error> {
+        let file = File::open(path).map_err(|cause| read_error(path, &cause))?;
+        let mut reader = Self {
+            path,
+            input: BufReader::new(file),
+            hasher: blake3::Hasher::new(),
+        };
+        if reader.up_to(MAGIC.len() as u64)? != MAGIC {
+            let message = format!("{} is not a backup of a bot", path.display());
+            return Err(Error::new(ErrorKind::InvalidArgument, message)
+                .with_hint("give a file that `interbot backup` has written"));
+        }
+        let [version] = reader.array()?;
+        if version != StorageItem::FORMAT_VERSION {
+            let message = format!(
+                "{} has storage format {version}, but this program supports only format {}",
+                path.display(),
+                StorageItem::FORMAT_VERSION
+            );
+            return Err(Error::new(ErrorKind::UnsupportedVersion, message)
+                .with_hint("restore it with the version of this program that wrote it"));
+        }
+        let created_at = UnixMillis(u64::from_be_bytes(reader.array()?));
+        let secret = Zeroizing::new(reader.field()?);
+        let identity = str::from_utf8(&secret).map(Identity::from_secret_text);
+        let Ok(Ok(identity)) = identity else {
+            return Err(reader.damaged());
+        };
+        let header = Header {
+            created_at,
+            identity,
+            config: reader.field()?,
+        };
+        Ok((reader, header))
+    }
+
+    /// Returns the next item, or `None` if the file has ended with the right checksum.
+    fn next_item(&mut self) -> Result<Option<StorageItem>, Error> {
+        let key = self.field()?;
+        if !key.is_empty() {
+            let (key, value) = (key.into(), self.field()?.into());
+            return Ok(Some(StorageItem { key, value }));
+        }
+        let checksum = self.hasher.finalize();
+        if checksum == self.array::<{ blake3::OUT_LEN }>()? && self.up_to(1)?.is_empty() {
+            return Ok(None);
+        }
+        Err(self.damaged())
+    }
+
+    fn copy_items(&mut self, storage: &mut FileStorage) -> Result<(), Error> {
+        let failed = |error| files::storage_error("the restored state", &error);
+        let (mut batch, mut len) = (Vec::new(), 0);
+        while let Some(item) = self.next_item()? {
+            len += item.key.len() + item.value.len();
+            batch.push(item);
+            if len >= BATCH_LEN {
+                storage.write(&batch).map_err(failed)?;
+                (batch, len) = (Vec::new(), 0);
+            }
+        }
+        storage.write(&batch).map_err(failed)
+    }
+
+    fn field(&mut self) -> Result<Vec<u8>, Error> {
+        let len = u32::from_be_bytes(self.array()?);
+        let bytes = self.up_to(len.into())?;
+        if bytes.len() as u64 != u64::from(len) {
+            return Err(self.damaged());
+        }
+        Ok(bytes)
+    }
+
+    fn array<const N: usize>(&mut self) -> Result<[u8; N], Error> {
+        let bytes = self.up_to(N as u64)?;
+        bytes.try_into().map_err(|_| self.damaged())
+    }
+
+    /// Allocates no more than the file holds, whatever a damaged length says.
+    fn up_to(&mut self, len: u64) -> Result<Vec<u8>, Error> {
+        let mut bytes = Vec::new();
+        let read = self.input.by_ref().take(len).read_to_end(&mut bytes);
+        read.map_err(|cause| read_error(self.path, &cause))?;
+        self.hasher.update(&bytes);
+        Ok(bytes)
+    }
+
+    fn damaged(&self) -> Error {
+        let message = format!("the backup {} is truncated or damaged", self.path.display());
+        Error::new(ErrorKind::InvalidArgument, message)
+            .with_hint("copy it again, or use another backup; nothing was changed")
+    }
+}
+
+fn read_error(path: &Path, cause: &io::Error) -> Error {
+    let kind = match cause.kind() {
+        io::ErrorKind::NotFound => ErrorKind::NotFound,
+        _ => ErrorKind::Io,
+    };
+    Error::new(kind, format!("cannot read {}: {cause}", path.display()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::DataDir;
+
+    /// Returns a directory with the bot `old` and its `backup`, and the items in that.
+    fn backed_up() -> (tempfile::TempDir, Vec<StorageItem>) {
+        let temp = tempfile::tempdir().unwrap();
+        let dir = DataDir::open_or_create(temp.path().join("old")).unwrap();
+        let blob = format!("{}1", StorageItem::BLOB_PREFIX);
+        let page = format!("{}1", StorageItem::HISTORY_PREFIX);
+        let items = ["membership/genesis", "data/entry/1", &blob, &page].map(|key| StorageItem {
+            key: key.to_owned().into(),
+            value: format!("the value of {key}").into(),
+        });
+        dir.storage().unwrap().write(&items).unwrap();
+        fs::write(dir.path().join(CONFIG), "no-listen = true").unwrap();
+        dir.back_up(temp.path().join("backup")).unwrap();
+        (temp, items.into())
+    }
+
+    #[test]
+    fn restore_brings_back_the_key_the_configuration_and_every_kind_of_item() {
+        let (temp, items) = backed_up();
+        let [old, new, file] = ["old", "new", "backup"].map(|name| temp.path().join(name));
+        Backup::open(file).unwrap().restore(&new).unwrap();
+        for name in [KEY, CONFIG] {
+            let read = |dir: &Path| fs::read(dir.join(name)).unwrap();
+            assert_eq!(read(&new), read(&old));
+        }
+        let mut storage = DataDir::open(new).unwrap().storage().unwrap();
+        for StorageItem { key, value } in items {
+            assert_eq!(storage.read(&key).unwrap(), Some(value));
+        }
+    }
+
+    #[test]
+    fn backup_with_any_changed_missing_or_added_byte_is_refused() {
+        let (temp, _) = backed_up();
+        let file = temp.path().join("backup");
+        let original = fs::read(&file).unwrap();
+        let truncated = (0..original.len()).map(|len| original[..len].to_vec());
+        let changed = (0..original.len()).map(|index| {
+            let mut bytes = original.clone();
+            bytes[index] ^= 0x80;
+            bytes
+        });
+        for bytes in truncated
+            .chain(changed)
+            .chain([[&original[..], &[0]].concat()])
+        {
+            fs::write(&file, &bytes).unwrap();
+            let kind = Backup::open(&file).unwrap_err().kind;
+            let is_version = bytes.get(MAGIC.len()) == Some(&(original[MAGIC.len()] ^ 0x80));
+            let expected = match is_version {
+                true => ErrorKind::UnsupportedVersion,
+                false => ErrorKind::InvalidArgument,
+            };
+            assert_eq!(kind, expected);
+        }
+    }
+
+    #[test]
+    fn file_that_is_cut_off_after_its_verification_restores_nothing() {
+        let (temp, _) = backed_up();
+        let [old, file] = ["old", "backup"].map(|name| temp.path().join(name));
+        let (backup, bytes) = (Backup::open(&file).unwrap(), fs::read(&file).unwrap());
+        fs::write(&file, &bytes[..bytes.len() - 1]).unwrap();
+        backup.replace(&old).unwrap_err();
+        let entries = fs::read_dir(old).unwrap();
+        let mut names: Vec<_> = entries.map(|entry| entry.unwrap().file_name()).collect();
+        names.sort();
+        assert_eq!(names, [CONFIG, KEY, "lock", STATE]);
+    }
+}
