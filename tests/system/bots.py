@@ -22,6 +22,11 @@ def execute(name, line, status=0):
     return result
 
 
+def printed_command(output):
+    """Returns the arguments of the command with which `output` ends."""
+    return output.splitlines()[-1].strip().removeprefix("interbot ")
+
+
 class Bot:
     """A running bot, whose data directory has its name, and the events in its log."""
 

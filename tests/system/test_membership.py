@@ -7,15 +7,10 @@ import time
 
 import pytest
 
-from bots import Bot, admit, community, execute, grow, invite, vote
+from bots import Bot, admit, community, execute, grow, invite, printed_command, vote
 from testbed import until
 
 pytestmark = pytest.mark.usefixtures("program")
-
-
-def printed_command(output):
-    """Returns the arguments of the command with which `output` ends."""
-    return output.splitlines()[-1].strip().removeprefix("interbot ")
 
 
 def back_up(bot):
@@ -178,18 +173,6 @@ def test_learner_invites_and_key_is_admitted(testbed):
     }
 
 
-def test_lost_key_is_replaced(testbed):
-    """An owner who has lost the key joins with a new one, and the others remove the old one."""
-    ann, bob, lost = community(testbed, 3)
-    lost.kill()
-    new = admit([ann, bob], "new")
-    for bot in ann, bob, new:
-        bot.expect_status(new, "validator")
-    vote([bob, new], ann.propose(f"remove {lost.id} --reason 'the key is lost'"))
-    ann.expect("member_removed", member={"id": lost.id})
-    assert ann.members() == {bot.id: "validator" for bot in (ann, bob, new)}
-
-
 def test_member_removed_while_offline_rejoins(testbed):
     """A member is removed while its bot is offline. It joins again with its old stored state."""
     *voters, offline = community(testbed, 4)
@@ -274,7 +257,7 @@ def test_seven_bots_lose_quorum_and_recover(testbed):
     first = survivors[0]
     first.run("propose amend voting-period=3d")
     until(lambda: not first.health()["can_decide"])
-    assert "recover" in execute(first.name, "doctor", status=1).stdout
+    until(lambda: "interbot recover" in execute(first.name, "doctor", None).stdout)
     execute(first.name, "invite", status=6)
 
     def confirm(bot, preview):

@@ -10,7 +10,7 @@ use interbot_host::control::{self, AddressCheck, Client};
 use serde_json::json;
 
 use super::relays::{self, NOT_CONNECTED, RelayCheck};
-use super::{Finding, Outcome};
+use super::{Facts, Finding};
 use crate::error::Result;
 use crate::output::count;
 use crate::run::relay;
@@ -54,73 +54,60 @@ impl Reachability {
         Ok(Self { own, relays })
     }
 
-    /// Returns the checks of a bot to which `inbound_links` members are connected.
-    pub(super) fn findings(&self, inbound_links: u64) -> Vec<(&'static str, Finding)> {
-        let proxy = self.own.proxy.iter().map(|proxy| {
-            let finding = match &self.own.proxy_error {
-                None => (
-                    Outcome::Ok,
-                    format!("all outbound connections go through {proxy}"),
-                ),
-                Some(error) => (
-                    Outcome::Failed,
-                    format!("{error}; start the proxy, or correct --proxy"),
-                ),
-            };
-            ("proxy", finding)
-        });
+    /// Returns the check of the bot's proxy, if it has one.
+    pub(super) fn proxy(&self) -> Option<Finding> {
+        let proxy = self.own.proxy.as_ref()?;
+        Some(match &self.own.proxy_error {
+            None => Finding::ok(format_args!("all outbound connections go through {proxy}")),
+            Some(error) => Finding::failed(error).advise("start the proxy, or correct --proxy"),
+        })
+    }
+
+    /// Returns the checks of the bot's addresses and relays.
+    pub(super) fn findings(&self, facts: &Facts) -> Vec<(&'static str, Finding)> {
         let addresses = (self.own.addresses.iter())
             .filter(|one| !relay::is_relay(&one.address))
             .map(|one| ("address", address_finding(one, &self.own.listeners)));
-        let summary = ("reachability", self.summary(inbound_links));
         let relays = self.relays.iter().map(|one| ("relay", one.finding()));
-        proxy
-            .chain(addresses)
-            .chain(relays)
-            .chain([summary])
-            .collect()
+        let summary = ("reachability", self.summary(facts));
+        addresses.chain(relays).chain([summary]).collect()
     }
 
-    fn summary(&self, inbound_links: u64) -> Finding {
+    fn summary(&self, facts: &Facts) -> Finding {
         let is_public = |one: &&AddressCheck| !is_private_address(&one.address);
         let public: Vec<_> = self.own.addresses.iter().filter(is_public).collect();
         let is_connected = |relay: &RelayCheck| !relay.is_own && relay.error.is_none();
         let works = |one: &&AddressCheck| {
             one.error.is_none() && (one.is_dialled || relay::is_relay(&one.address))
         };
-        let remedy = match self.own.proxy {
-            Some(_) => "to change that, set up an onion service and use --advertise",
-            None => &format!("to change that, {REMEDY}"),
-        };
-        if self.own.addresses.is_empty() {
-            let problem = "this bot only dials, so it cannot invite and needs a reachable member";
-            (Outcome::Warning, format!("{problem}; {remedy}"))
-        } else if public.is_empty() && inbound_links > 0 {
-            // A community in one local network needs no more.
-            let message =
-                "members have connected to this bot, but it advertises only private addresses";
-            (Outcome::Ok, format!("{message}; {remedy}"))
-        } else if public.is_empty() {
-            (
-                Outcome::Warning,
-                format!("this bot is not reachable from the internet; {remedy}"),
-            )
+        let inbound_links = facts.links().filter(|peer| !peer.is_outbound).count() as u64;
+        if public.is_empty() {
+            let message = match self.own.addresses.is_empty() {
+                true => "this bot only dials, so it cannot invite and needs a reachable member",
+                false => "this bot is not reachable from the internet",
+            };
+            let remedy = match self.own.proxy {
+                Some(_) => "set up an onion service and use --advertise",
+                None => REMEDY,
+            };
+            // Most bots at home, and communities in one local network, need no more.
+            let finding = match facts.links().next() {
+                Some(_) => Finding::ok(format_args!("linked with members, although {message}")),
+                None => Finding::warning(message),
+            };
+            finding.advise(format_args!("to change that, {remedy}"))
         } else if inbound_links > 0 {
             let members = count(inbound_links, "member has", "members have");
-            (Outcome::Ok, format!("{members} connected to this bot"))
+            Finding::ok(format_args!("{members} connected to this bot"))
         } else if self.relays.iter().any(is_connected) {
-            (
-                Outcome::Ok,
-                "members can reach this bot through its relay".into(),
-            )
+            Finding::ok("members can reach this bot through its relay")
         } else if public.iter().any(works) {
-            let message = "probably reachable, but no member has connected to this bot; if none \
-                           can, check the firewall";
-            (Outcome::Ok, message.into())
+            Finding::ok("probably reachable, but no member has connected to this bot")
+                .advise("if none can, check the firewall")
         } else {
-            let message =
-                "no public address works from here, and no member has connected to this bot";
-            (Outcome::Warning, message.into())
+            Finding::warning(
+                "no public address works from here, and no member has connected to this bot",
+            )
         }
     }
 }
@@ -129,12 +116,14 @@ fn address_finding(check: &AddressCheck, listeners: &[String]) -> Finding {
     let address = &check.address;
     let is_onion = address.parse().is_ok_and(|url: Address| url.is_onion());
     let Some(error) = &check.error else {
-        return match check.is_dialled {
-            true => (Outcome::Ok, format!("{address}: this bot answers there")),
-            false => (
-                Outcome::Warning,
-                format!("{address}: not checked, because dialling through Tor needs --proxy"),
-            ),
+        return match (check.is_dialled, is_onion) {
+            (true, _) => Finding::ok(format_args!("{address}: this bot answers there")),
+            (false, true) => Finding::warning(format_args!(
+                "{address}: not checked, because dialling through Tor needs --proxy"
+            )),
+            (false, false) => Finding::ok(format_args!(
+                "{address}: not checked, because its transport is not built in"
+            )),
         };
     };
     let is_websocket = |url: &str| url.starts_with("ws");
@@ -150,8 +139,8 @@ fn address_finding(check: &AddressCheck, listeners: &[String]) -> Finding {
     } else {
         format!(
             "check --advertise, the firewall and port forwarding to {listeners}; some routers \
-                 forward only connections from outside"
+             forward only connections from outside"
         )
     };
-    (Outcome::Warning, format!("{address}: {error}; {advice}"))
+    Finding::warning(format_args!("{address}: {error}")).advise(advice)
 }

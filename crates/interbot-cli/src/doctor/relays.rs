@@ -4,7 +4,7 @@ use interbot::client::Bot;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{Finding, Outcome};
+use super::Finding;
 use crate::config::TransportName;
 use crate::error::Result;
 use crate::run::{Network, relay};
@@ -54,27 +54,25 @@ pub(crate) struct RelayCheck {
 
 impl RelayCheck {
     pub(super) fn finding(&self) -> Finding {
-        let advice = match self.is_own {
-            true => "; check --advertise, the firewall and port forwarding for both TCP and UDP",
-            false => "",
+        let address = &self.address;
+        let finding = match (&self.error, self.blocked_udp_port) {
+            (Some(error), _) => Finding::warning(format_args!("{address}: {error}")),
+            (None, Some(port)) => Finding::warning(format_args!(
+                "{address}: connected, but UDP to the relay's port {port} does not get through, so \
+                 links between NATs stay relayed"
+            )),
+            (None, None) if self.is_own => {
+                return Finding::ok(format_args!(
+                    "{address}: this bot's relay answers from here"
+                ))
+                .advise("to test the firewall, run `interbot doctor` on another member");
+            }
+            (None, None) => Finding::ok(format_args!("{address}: connected to this relay")),
         };
-        let (outcome, message) = match (&self.error, self.blocked_udp_port) {
-            (Some(error), _) => (Outcome::Warning, format!("{error}{advice}")),
-            (None, Some(port)) => (
-                Outcome::Warning,
-                format!(
-                    "connected, but UDP to the relay's port {port} does not get through, so links \
-                     between NATs stay relayed{advice}"
-                ),
-            ),
-            (None, None) if self.is_own => (
-                Outcome::Ok,
-                "this bot's relay answers from here; to test the firewall, run `interbot doctor` \
-                 on another member"
-                    .into(),
-            ),
-            (None, None) => (Outcome::Ok, "connected to this relay".into()),
-        };
-        (outcome, format!("{}: {message}", self.address))
+        match self.is_own {
+            true => finding
+                .advise("check --advertise, the firewall and port forwarding for both TCP and UDP"),
+            false => finding,
+        }
     }
 }

@@ -60,7 +60,7 @@ fn doctor_finds_readable_key_lost_quorum_and_stopped_bot() {
     wait_until(|| failures(&ann) == ["links", "quorum"]);
     ann.stop();
     fs::set_permissions(ann.path("bot/key"), PermissionsExt::from_mode(0o644)).unwrap();
-    assert_eq!(failures(&ann), ["permissions", "running"]);
+    assert_eq!(failures(&ann), ["running", "permissions"]);
 }
 
 #[test]

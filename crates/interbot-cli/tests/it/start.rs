@@ -326,5 +326,7 @@ fn privileged_files_that_root_creates_belong_to_the_service_user() {
     );
     process.first_json();
     assert_eq!(bot.run("get facts long").len(), 40_001);
-    assert_eq!(bot.json("doctor")[0]["outcome"], "ok");
+    let checks = bot.json("doctor");
+    let mut checks = checks.as_array().unwrap().iter();
+    assert!(checks.any(|one| one["check"] == "permissions" && one["outcome"] == "ok"));
 }

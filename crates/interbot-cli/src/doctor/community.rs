@@ -1,0 +1,363 @@
+//! The checks that follow from what a running bot reports about itself and its community.
+
+use indicatif::BinaryBytes;
+use interbot::api::{
+    self, Event, Health, LinkState, Member, NamedBot, Peer, Presence, Proposal, ProposalOutcome,
+    Status, SyncPhase, WarningKind,
+};
+use interbot::{BotId, UnixMillis};
+use interbot_host::control::{Client, PastEvent};
+use serde_json::json;
+
+use super::{Finding, Outcome};
+use crate::error::Result;
+use crate::output::{Tone, count, duration, id_prefix, now, token, views};
+
+/// The clock offset in seconds from which the clock counts as wrong.
+const MAX_CLOCK_OFFSET: u64 = 60;
+/// The time in milliseconds after a start during which members do not count as absent.
+const STARTUP_MS: u64 = 15_000;
+/// The time in milliseconds for which a warning is listed. A lasting problem repeats its warning
+/// every ten minutes.
+const WARNING_LIFETIME_MS: u64 = 30 * 60_000;
+/// The time in milliseconds within which a second process that is refused has dialled again.
+const DUPLICATE_RECURRENCE_MS: u64 = 90_000;
+/// Maximum number of members that one message names.
+const MAX_NAMED: usize = 8;
+
+/// What a running bot reports.
+pub(crate) struct Facts {
+    pub(crate) status: Status,
+    /// Ordered by name.
+    pub(crate) members: Vec<Member>,
+    pub(crate) peers: Vec<Peer>,
+    /// `None` if the bot has no ledger.
+    pub(crate) health: Option<Health>,
+    /// Open and closed ones, ordered by number.
+    pub(crate) proposals: Vec<Proposal>,
+    /// Newest first.
+    pub(crate) events: Vec<PastEvent>,
+}
+
+impl Facts {
+    pub(crate) async fn gather(client: &Client) -> Result<Self> {
+        let mut members = client.request(api::ListMembers {}).await?;
+        members.sort_by(|one, other| one.name.cmp(&other.name));
+        let all = api::ListProposals {
+            include_closed: true,
+        };
+        Ok(Self {
+            status: client.request(api::GetStatus {}).await?,
+            members,
+            peers: client.request(api::ListPeers {}).await?,
+            // These two fail on a bot without a ledger.
+            health: client.request(api::GetHealth {}).await.ok(),
+            proposals: client.request(all).await.unwrap_or_default(),
+            events: client.call("recent_events", json!({})).await?,
+        })
+    }
+
+    /// Returns the open links with members.
+    pub(super) fn links(&self) -> impl Iterator<Item = &Peer> {
+        (self.peers.iter()).filter(|peer| peer.state == LinkState::Open)
+    }
+
+    /// Returns the findings, causes before their effects. `proxy` is the check of the bot's proxy.
+    pub(super) fn findings(&self, proxy: Option<Finding>) -> Vec<(&'static str, Finding)> {
+        // Each of these can cut a bot off from members that are running.
+        let causes = [
+            ("key", self.duplicate_key()),
+            ("membership", Some(self.membership())),
+            ("history", self.history()),
+            ("proxy", proxy),
+        ];
+        let has_cause = (causes.iter().flat_map(|(_, finding)| finding))
+            .any(|finding| finding.outcome == Outcome::Failed);
+        let is_member = self.status.is_member;
+        let health = self.health.as_ref().filter(|_| is_member);
+        let effects = [
+            ("links", is_member.then(|| self.connectivity(has_cause))),
+            ("quorum", health.map(|one| self.quorum(one, has_cause))),
+            ("votes", health.and_then(|one| self.ignored_proposal(one))),
+            ("clock", Some(clock(self.status.clock_offset_s))),
+            ("quota", Some(quota(&self.status.quota))),
+        ];
+        let findings = causes.into_iter().chain(effects);
+        findings
+            .filter_map(|(check, finding)| Some((check, finding?)))
+            .chain(self.warnings().map(|finding| ("warning", finding)))
+            .chain([("data", self.data())])
+            .collect()
+    }
+
+    fn duplicate_key(&self) -> Option<Finding> {
+        let age = self.status.duplicate_seen_ms;
+        let age = age.filter(|age| *age < WARNING_LIFETIME_MS)?;
+        let (outcome, verb) = match age {
+            ..DUPLICATE_RECURRENCE_MS => (Outcome::Failed, "may be running"),
+            _ => (Outcome::Warning, "may have run"),
+        };
+        let message = format!(
+            "another process {verb} with the same key; the latest sign was {} ago",
+            duration(age)
+        );
+        Some(Finding::new(outcome, message).advise(
+            "if the bot was copied or moved, stop one of the two; if the warning in the log names a \
+             member, this is only that member's report",
+        ))
+    }
+
+    fn membership(&self) -> Finding {
+        let cell = views::membership(&self.status);
+        let outcome = match cell.tone {
+            Tone::Bad => Outcome::Failed,
+            Tone::Warning => Outcome::Warning,
+            _ => Outcome::Ok,
+        };
+        Finding::new(outcome, cell.text)
+    }
+
+    fn history(&self) -> Option<Finding> {
+        let diverged = &self.health.as_ref()?.diverged;
+        (!diverged.is_empty()).then(|| {
+            let message = format!(
+                "running, but with another membership history than this bot: {}",
+                list(diverged.iter().map(ToString::to_string))
+            );
+            Finding::failed(message).advise("agree with their owners on one checkpoint")
+        })
+    }
+
+    fn is_starting(&self) -> bool {
+        self.status.uptime_ms < STARTUP_MS
+    }
+
+    fn connectivity(&self, has_cause: bool) -> Finding {
+        let (links, members) = (self.links().count() as u64, self.status.members);
+        if links > 0 || members == 1 {
+            let (links, online) = (count(links, "link", "links"), self.status.online_members);
+            return Finding::ok(format_args!(
+                "{links}; {online} of {members} members online"
+            ));
+        } else if has_cause {
+            return Finding::failed("no link with a member, because of the problem above");
+        } else if self.is_starting() {
+            return Finding::warning("this bot has just started, and has no link yet");
+        }
+        let others = self.members.iter();
+        let others = others.filter(|member| member.id != self.status.bot.id);
+        let attempts = others.map(|member| match self.last_link_failure(member.id) {
+            Some((_, message)) => format!("{} ({message})", named(member)),
+            None => named(member).to_string(),
+        });
+        Finding::failed(format_args!("no member is reachable: {}", list(attempts))).advise(
+            "check this computer's network, and ask the other owners whether their bots run; if \
+             one has moved, run `interbot connect MEMBER HOST:PORT`",
+        )
+    }
+
+    /// Returns the reason and the message with which the latest link with `member` has ended.
+    fn last_link_failure(&self, member: BotId) -> Option<(&str, &str)> {
+        self.events.iter().find_map(|past| match &past.event {
+            Event::LinkDown {
+                peer,
+                reason,
+                message,
+            } if peer.id == member => Some((&reason[..], &message[..])),
+            _ => None,
+        })
+    }
+
+    fn quorum(&self, health: &Health, has_cause: bool) -> Finding {
+        let (quorum, voters) = (health.thresholds.quorum, health.thresholds.validators);
+        let counts = format!(
+            "{} of {voters} voters are reachable, and a decision needs {quorum}",
+            health.reachable.len()
+        );
+        let absent = list(health.unreachable.iter().map(|bot| self.absence(bot)));
+        if health.can_decide && (health.unreachable.is_empty() || has_cause) {
+            return Finding::ok(counts);
+        } else if health.can_decide {
+            return Finding::warning(format_args!("{counts}; missing: {absent}"))
+                .advise("ask their owners to check them; a voter that is gone can be removed");
+        } else if has_cause {
+            return Finding::failed("nothing can be decided, because of the problem above");
+        } else if self.is_starting() {
+            return Finding::warning(format_args!("this bot has just started; {counts}"));
+        }
+        let waiting = match health.pending_submissions {
+            0 => String::new(),
+            pending => format!(
+                "; {} of this bot",
+                count(pending, "request waits", "requests wait")
+            ),
+        };
+        let finding = Finding::failed(format_args!(
+            "nothing can be decided: {counts}; missing: {absent}{waiting}"
+        ));
+        // Recovery replaces voters that are gone. It cannot be right while enough of them run.
+        let running = health.unreachable.iter().filter(|bot| self.is_running(bot));
+        if health.reachable.len() + running.count() >= quorum {
+            return finding
+                .advise("enough of them are running; ask their owners to run `interbot doctor`");
+        }
+        finding.advise(format_args!(
+            "wait, or ask their owners to start them; nothing is lost meanwhile. One whose disk has \
+             failed returns with its backup or `interbot invite --role rejoin`. Only if they are \
+             gone for good, agree with the other owners on `{}`",
+            self.recover_command(&health.reachable)
+        ))
+    }
+
+    /// Returns `true` if there is evidence that `bot` runs, although it takes no part in decisions.
+    fn is_running(&self, bot: &NamedBot) -> bool {
+        let has_answered = |(reason, _)| matches!(reason, "not_a_member" | "version" | "full");
+        let member = self.members.iter().find(|member| member.id == bot.id);
+        member.is_some_and(|member| member.is_linked && member.presence == Presence::Online)
+            || self.last_link_failure(bot.id).is_some_and(has_answered)
+    }
+
+    /// Names a voter that is not reachable, with what is known about it.
+    fn absence(&self, bot: &NamedBot) -> String {
+        let member = self.members.iter().find(|member| member.id == bot.id);
+        match member.and_then(|member| member.last_seen) {
+            _ if self.is_running(bot) => format!("{bot} (running, but not taking part)"),
+            Some(at) => format!("{bot} (last seen {} ago)", duration(age_ms(at))),
+            None => bot.to_string(),
+        }
+    }
+
+    /// Reports that the latest decision has failed only because too few owners have voted.
+    fn ignored_proposal(&self, health: &Health) -> Option<Finding> {
+        let closed = self.proposals.iter().filter(|one| one.outcome.is_some());
+        let latest = closed.max_by_key(|proposal| proposal.height)?;
+        let has_voted = |bot: &&NamedBot| latest.yes.iter().any(|other| other.id == bot.id);
+        let voters = health.reachable.iter().chain(&health.unreachable);
+        let (active, silent): (Vec<_>, Vec<_>) = voters.partition(has_voted);
+        let was_ignored = latest.outcome == Some(ProposalOutcome::Rejected) && latest.no.is_empty();
+        (was_ignored && !active.is_empty() && !silent.is_empty()).then(|| {
+            let message = format!(
+                "proposal {} has failed although nobody voted no; no vote came from {}",
+                latest.number,
+                list(silent.iter().map(ToString::to_string))
+            );
+            Finding::warning(message).advise(format_args!(
+                "ask their owners to vote, and propose it again. Only if the owners are gone for \
+                 good, agree with the others on `{}`",
+                self.recover_command(active)
+            ))
+        })
+    }
+
+    /// Returns the command that makes `voters`, or else this bot, the only voters.
+    fn recover_command<'a>(&self, voters: impl IntoIterator<Item = &'a NamedBot>) -> String {
+        let mut words: Vec<_> = voters.into_iter().map(|bot| self.argument(bot)).collect();
+        if words.is_empty() {
+            words.push(self.argument(&self.status.bot));
+        }
+        format!("interbot recover {}", words.join(" "))
+    }
+
+    /// Returns a word that identifies `bot`, and that is safe to paste into a shell.
+    fn argument(&self, bot: &NamedBot) -> String {
+        let is_plain = !bot.name.is_empty() && bot.name.chars().all(|c| c.is_ascii_alphanumeric());
+        let is_namesake = |member: &&Member| member.name.eq_ignore_ascii_case(&bot.name);
+        if is_plain && self.members.iter().filter(is_namesake).count() == 1 {
+            bot.name.clone()
+        } else {
+            id_prefix(&bot.id)
+        }
+    }
+
+    /// Returns the recent warnings for which there is no check, newest first.
+    fn warnings(&self) -> impl Iterator<Item = Finding> {
+        self.events.iter().filter_map(|past| {
+            let Event::Warning(warning) = &past.event else {
+                return None;
+            };
+            let has_check = matches!(
+                (warning.kind, &warning.member),
+                (WarningKind::DuplicateIdentity, _) | (WarningKind::ClockSkew, None)
+            );
+            let age = age_ms(past.occurred_at);
+            (age < WARNING_LIFETIME_MS && !has_check).then(|| {
+                Finding::warning(format_args!("{} ago: {}", duration(age), warning.message))
+            })
+        })
+    }
+
+    fn data(&self) -> Finding {
+        let (status, data) = (&self.status, &self.status.data);
+        let entries = count(data.entries, "entry", "entries");
+        match data.phase {
+            _ if status.is_member && status.members == 1 => Finding::ok(entries),
+            SyncPhase::Synchronised => Finding::ok(format_args!("{entries}, synchronised")),
+            SyncPhase::NoPeers => {
+                Finding::warning(format_args!("{entries}, which no member can confirm now"))
+            }
+            phase => Finding::warning(format_args!("{entries}, still {}", token(&phase))),
+        }
+    }
+}
+
+fn clock(offset_s: Option<i64>) -> Finding {
+    match offset_s {
+        Some(offset) if offset.unsigned_abs() >= MAX_CLOCK_OFFSET => {
+            let direction = if offset > 0 { "ahead of" } else { "behind" };
+            let seconds = offset.unsigned_abs();
+            Finding::failed(format_args!(
+                "this computer's clock is {seconds} s {direction} those of the other members"
+            ))
+            .advise("enable time synchronisation (NTP)")
+        }
+        Some(_) => Finding::ok("agrees with the other members"),
+        None => Finding::ok("no difference from the other members is known"),
+    }
+}
+
+fn quota(quota: &api::QuotaStatus) -> Finding {
+    let is_full = quota.entries >= quota.max_entries || quota.bytes >= quota.max_bytes;
+    match &quota.warning {
+        Some(warning) if is_full => Finding::failed(warning),
+        Some(warning) => Finding::warning(warning),
+        None => Finding::ok(format_args!(
+            "{} of {} entries and {} of {} are used",
+            quota.entries,
+            quota.max_entries,
+            BinaryBytes(quota.bytes),
+            BinaryBytes(quota.max_bytes)
+        )),
+    }
+}
+
+fn age_ms(at: UnixMillis) -> u64 {
+    now().0.saturating_sub(at.0)
+}
+
+fn named(member: &Member) -> NamedBot {
+    NamedBot {
+        id: member.id,
+        name: member.name.clone(),
+    }
+}
+
+fn list(items: impl Iterator<Item = String>) -> String {
+    let items: Vec<_> = items.collect();
+    match items.split_at_checked(MAX_NAMED) {
+        Some((shown, rest @ [_, ..])) => format!("{} and {} more", shown.join(", "), rest.len()),
+        _ => items.join(", "),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn clock_offset_of_a_minute_fails() {
+        assert_eq!(clock(Some(-59)).outcome, Outcome::Ok);
+        let finding = clock(Some(-60));
+        assert_eq!(finding.outcome, Outcome::Failed);
+        assert!(finding.message.contains("60 s behind"), "{finding}");
+    }
+}

@@ -1,0 +1,57 @@
+//! Whether other users can open or replace a bot's files.
+
+use std::path::Path;
+
+use super::{Finding, Outcome};
+
+/// Returns a message if other users can open the key in `dir` or replace it.
+pub(crate) fn permission_problem(dir: &Path) -> Option<String> {
+    let finding = check(dir);
+    (finding.outcome == Outcome::Failed).then(|| finding.to_string())
+}
+
+#[cfg(unix)]
+pub(super) fn check(dir: &Path) -> Finding {
+    use std::os::unix::fs::MetadataExt;
+
+    /// Returns a file below `dir` that does not belong to `owner`.
+    fn find_foreign(dir: &Path, owner: u32) -> std::io::Result<Option<std::path::PathBuf>> {
+        for entry in dir.read_dir()? {
+            let entry = entry?;
+            let metadata = entry.metadata()?;
+            if metadata.uid() != owner {
+                return Ok(Some(entry.path()));
+            } else if metadata.is_dir()
+                && let Some(file) = find_foreign(&entry.path(), owner)?
+            {
+                return Ok(Some(file));
+            }
+        }
+        Ok(None)
+    }
+
+    let (key, shown) = (crate::keys::path(dir), dir.display());
+    let check = || {
+        let metadata = dir.metadata()?;
+        let owner = metadata.uid();
+        // A program with its own storage keeps the key elsewhere.
+        std::io::Result::Ok(if key.exists() && key.metadata()?.mode() & 0o077 != 0 {
+            Finding::failed("other users may open the key")
+                .advise(format_args!("run `chmod 600 {}`", key.display()))
+        } else if metadata.mode() & 0o022 != 0 {
+            Finding::failed("other users may replace the bot's files")
+                .advise(format_args!("run `chmod 700 {shown}`"))
+        } else if let Some(file) = find_foreign(dir, owner)? {
+            Finding::warning(format_args!("{} belongs to another user", file.display()))
+                .advise(format_args!("run `chown -R {owner} {shown}`"))
+        } else {
+            Finding::ok("only the owner can open the bot's files")
+        })
+    };
+    check().unwrap_or_else(|error| Finding::failed(format_args!("cannot inspect {shown}: {error}")))
+}
+
+#[cfg(not(unix))]
+pub(super) fn check(_: &Path) -> Finding {
+    Finding::ok("not checked on this system; keep the data directory private")
+}
