@@ -69,6 +69,17 @@ class Browser:
             selector
         )
 
+    def press(self, selector, text):
+        """Waits for a visible button with this text below `selector`, and clicks it."""
+        buttons = f"[...document.querySelectorAll({json.dumps(selector + ' button')})]"
+        test = f"(one) => one.checkVisibility() && one.innerText === {json.dumps(text)}"
+        until(lambda: self.evaluate(f"{buttons}.find({test}).click() ?? true"))
+
+    def fill(self, selector, value):
+        control = f"document.querySelector({json.dumps(selector)})"
+        change = f"Object.assign({control}, {json.dumps({'value': value})})"
+        assert self.evaluate(f"{change}.dispatchEvent(new Event('change'))"), selector
+
     def emulate(self, width, height, scheme):
         self.send(
             "Emulation.setDeviceMetricsOverride",
@@ -82,5 +93,6 @@ class Browser:
             features=[{"name": "prefers-color-scheme", "value": scheme}],
         )
 
-    def screenshot(self, path):
-        path.write_bytes(base64.b64decode(self.send("Page.captureScreenshot")["data"]))
+    def screenshot(self, path, whole_page=False):
+        image = self.send("Page.captureScreenshot", captureBeyondViewport=whole_page)
+        path.write_bytes(base64.b64decode(image["data"]))

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from bots import Bot, admit, invite
+from bots import Bot, admit, execute, invite
 from testbed import require, until
 
 from .chromium import Browser
@@ -36,6 +36,13 @@ LOW_CONTRAST = r"""(() => {
   }).map((node) => node.textContent);
 })()"""
 
+# Lists the elements that reach beyond the side of the window, or that scroll sideways.
+CUT_OFF = """[...document.querySelectorAll("html, body *")].filter((node) => {
+  if (!node.checkVisibility() || node.matches("input, option")) return false;
+  const scrolls = node.clientWidth > 0 && node.scrollWidth > node.clientWidth + 1;
+  return (scrolls && !node.closest("svg")) || node.getBoundingClientRect().right > innerWidth + 1;
+}).map((node) => node.outerHTML.slice(0, 80))"""
+
 
 @pytest.fixture
 def browser(testbed):
@@ -47,58 +54,81 @@ def browser(testbed):
 
 def check_layouts(browser, name):
     """Checks the page on a phone and on a desktop, in both colour schemes."""
-    for width, height in (390, 2400), (1280, 2300):
+    for width, height in (360, 780), (1280, 900):
         for scheme in "dark", "light":
             browser.emulate(width, height, scheme)
-            assert browser.evaluate("document.documentElement.scrollWidth") == width, (
-                "the page is too wide"
-            )
-            assert browser.evaluate(LOW_CONTRAST) == [], browser.evaluate(LOW_CONTRAST)
-            browser.screenshot(Path(f"{name}-{width}-{scheme}.png"))
+            assert browser.evaluate(CUT_OFF) == []
+            assert browser.evaluate(LOW_CONTRAST) == []
+        browser.screenshot(Path(f"{name}-{width}.png"), whole_page=not browser.text("dialog[open]"))
+
+
+def open_dashboard(browser, bot, options=""):
+    """Returns the process of `interbot web`."""
+    web = bot.spawn("--json web --listen 127.0.0.1:0 " + options)
+    url = json.loads(web.read_line())["url"]
+    browser.send("Page.navigate", url=url.split("#")[0])
+    browser.wait_for("#problem", "Open the link")
+    assert bot.name not in browser.text("body")
+    browser.send("Page.navigate", url=url)
+    browser.wait_for("#title", bot.name)
+    assert browser.evaluate("location.hash") == ""
+    return web
+
+
+def submit(browser, **fields):
+    """Fills in the dialog, and confirms it."""
+    for name, value in fields.items():
+        browser.fill(f"dialog [name='{name}']", value)
+    browser.click("#confirm")
 
 
 def test_owner_browses_invites_and_votes(program, testbed, browser):
-    ann = Bot(testbed, "teabot", "create")
+    ann = Bot(testbed, "teabot", "create", "--description", "The bots of #tea on Libera.Chat")
     cleo = admit([ann], "newsbot", role="learner")
+    ann.propose(f"admit {execute('oldbot', 'keygen').stdout} --role learner --name oldbot")
     bob = admit([ann], "eggbot")
     bob.expect_status(bob, "validator")
     until(lambda: ann.health()["can_decide"] and cleo.health()["can_decide"])
     ann.run("put facts tea 'Steep green tea for two minutes at 80 °C.'")
     bob.run("put facts rules 'Be kind, and stay on topic.'")
     cleo.spawn("--json reply headlines none")
-    ann.propose("promote newsbot --reason 'It has been online for a year.'")
+    promotion = ann.propose("promote newsbot --reason 'It has been online for a year.'")
+    bob.expect("proposed", proposal={"number": promotion})
 
-    web = bob.spawn("--json web --listen 127.0.0.1:0")
-    url = json.loads(web.read_line())["url"]
-    browser.send("Page.navigate", url=url.split("#")[0])
-    browser.wait_for("#problem", "Open the link")
-    assert "eggbot" not in browser.text("body")
-
-    browser.send("Page.navigate", url=url)
-    browser.wait_for("#proposals", "online for a year")
-    browser.wait_for("#members", "headlines")
+    web = open_dashboard(browser, bob)
+    assert "#tea" in browser.text("#description")
+    assert f"Proposal {promotion} by teabot" in browser.text("#events"), "earlier events are shown"
+    browser.wait_for("#due", "waits for your vote")
+    browser.wait_for("#proposals", 'make "newsbot" (bot1')
     browser.wait_for("#peers", "kB")
     browser.wait_for("#entries", "Be kind")
-    assert browser.evaluate("location.hash") == ""
-    browser.emulate(1200, 1075, "light")
+    browser.wait_for("#checks", "this bot answers there")
+    browser.wait_for("#problem", "All checks pass")
+    routes = "[...document.querySelectorAll('#picture g')].map((g) => g.classList[0])"
+    until(lambda: browser.evaluate(routes) == ["local", "direct", "absent", "direct"])
+    check_layouts(browser, "calm")
+    browser.emulate(1200, 1000, "light")
     browser.screenshot(Path("overview.png"))
+    browser.press("#members", "newsbot")
+    assert "headlines" in browser.text("dialog")
+    browser.click("#close")
 
     # The data browser pages, filters, shows history, and does not interpret markup.
     Path("many.json").write_text(json.dumps({f"key {n:03}": n for n in range(150)}))
     bob.run("import facts many.json")
     bob.run(f"put facts zzz '{MARKUP}'")
     bob.run(f"put facts zzz '{'long' * 100}'")
-    browser.click("#browser button")
+    browser.press("#browser", "Show")
     browser.wait_for("#entries", "key 099")
     browser.click("#next")
     browser.wait_for("#entries", "key 149")
-    browser.evaluate("document.getElementById('prefix').value = 'z'")
-    browser.click("#browser button")
+    browser.fill("#prefix", "z")
+    browser.press("#browser", "Show")
     until(lambda: "key 149" not in browser.text("#entries"))
-    browser.click("#entries button")
+    browser.press("#entries", "zzz")
     browser.wait_for("dialog", MARKUP)
     check_layouts(browser, "history")
-    browser.click("dialog [autofocus]")
+    browser.click("#close")
 
     # The dashboard's invitation works, and a learner's applicant can be proposed.
     browser.click("#invite button")
@@ -107,24 +137,108 @@ def test_owner_browses_invites_and_votes(program, testbed, browser):
     invite(cleo, "applicant")
     browser.wait_for("#requests tbody", "applicant")
     check_layouts(browser, "busy")
-    browser.click("#requests button")
-    browser.click("#confirm")
+    browser.press("#requests", "applicant")
+    submit(browser)
     ann.expect("proposed", proposal={"change": {"bot": {"name": "applicant"}}})
 
     # A vote is cast only after a confirmation that repeats the proposal.
     browser.wait_for("#proposals article", "applicant")
-    browser.click("#proposals article:last-child button")
-    assert "Vote yes?" in browser.text("dialog") and "newsbot" in browser.text("dialog")
+    browser.press("#proposals article:last-child", "Vote yes")
+    assert "Vote yes?" in browser.text("dialog") and cleo.id in browser.text("dialog")
     check_layouts(browser, "vote")
-    assert bob.json("explain 3")["own_vote"] is None
-    browser.click("#confirm")
-    ann.expect_outcome(3)
+    assert bob.json(f"explain {promotion}")["own_vote"] is None
+    submit(browser)
+    ann.expect_outcome(promotion)
     browser.wait_for("#receipt", "votes yes")
-    until(lambda: len(browser.text("#decisions tbody").splitlines()) == 3)
-    browser.wait_for("#events", "Proposal 3 passed")
+    browser.wait_for("#decisions", 'make "newsbot"')
+    browser.wait_for("#events", f"Proposal {promotion} passed")
+
+    # A lost quorum leads the page, with its cause and the next step.
+    bob.expect_status(cleo, "validator")
+    ann.kill()
+    cleo.kill()
+    browser.wait_for("#problem", "No member is reachable")
+    assert "Next step" in browser.text("#problem")
+    browser.wait_for("#checks", "nothing can be decided")
+    check_layouts(browser, "problem")
 
     bob.kill()
     browser.wait_for("#problem", "Out of date")
     web.end()
     browser.wait_for("#problem", "not reachable")
+    assert not browser.errors, browser.errors
+
+
+def test_owner_edits_data_and_proposes(program, testbed, browser):
+    ann = Bot(testbed, "teabot", "create")
+    bob = admit([ann], "eggbot", role="learner")
+    open_dashboard(browser, ann)
+
+    def entry(key):
+        return ann.json(f"""rpc get '{{"namespace": "facts", "key": "{key}"}}'""")
+
+    # A mistake keeps the dialog open, and a long number keeps its digits.
+    browser.click("#add")
+    submit(browser, namespace="facts", key="big", text="{", format="json")
+    until(lambda: browser.text("#dialog-error"))
+    check_layouts(browser, "mistake")
+    submit(browser, text="[123456789012345678901234567890]")
+    browser.wait_for("#entries", "123456789012345678901234567890")
+
+    # Saving an unchanged value changes neither its type, its hidden characters nor its expiry.
+    ann.run("put facts tea '42' --ttl 2h")
+    ann.run("put facts odd 'a\rb\u202e'")
+    browser.press("#browser", "Show")
+    for key in "big", "tea", "odd":
+        before = entry(key)
+        browser.press("#entries", key)
+        browser.press("dialog", "Edit")
+        browser.wait_for("#dialog-title", "Edit")
+        submit(browser)
+        browser.wait_for("#receipt", f"Saved {key}")
+        assert all(entry(key)[name] == before[name] for name in ("value", "expires_at"))
+    browser.press("#entries", "tea")
+    browser.press("dialog", "Edit")
+    browser.wait_for("#dialog-title", "Edit")
+    submit(browser, text="hot")
+    browser.wait_for("#entries", "hot")
+    browser.press("#entries", "tea")
+    browser.press("dialog", "Delete")
+    submit(browser)
+    browser.wait_for("#receipt", "Deleted tea")
+    assert entry("tea") is None
+
+    ann.run("increment karma rust 41")
+    browser.wait_for("#namespace", "karma")
+    browser.fill("#namespace", '{"namespace":"karma","kind":"counter"}')
+    browser.press("#entries", "rust")
+    browser.press("dialog", "Add to it")
+    submit(browser)
+    browser.wait_for("#entries", "42")
+
+    # The sole voter's proposals pass at once.
+    browser.press("#members", "eggbot")
+    browser.press("dialog", "Rename")
+    submit(browser, name="<b>egg</b>", reason="shorter")
+    browser.press("#members", "<b>egg</b>")
+    browser.press("dialog", "Remove")
+    submit(browser, cutoff="all")
+    ann.expect("decided", proposal={"change": {"type": "remove", "cutoff_at": 0}})
+    until(lambda: not browser.text("dialog[open]"))
+    browser.click("#amend")
+    check_layouts(browser, "rules")
+    submit(browser, **{"voting-period": "3d"})
+    browser.wait_for("#receipt", "voting-period 7d -> 3d")
+    browser.click("#admit")
+    submit(browser, bot=bob.id, name="eggbot")
+    browser.press("#members", "eggbot")
+    browser.press("dialog", "Change role")
+    submit(browser, role="voter")
+    until(lambda: ann.members()[bob.id] != "learner")
+
+    until(lambda: not browser.text("dialog[open]"))
+    open_dashboard(browser, ann, "--read-only")
+    browser.press("#entries", "big")
+    for word in "Add a value", "Edit", "Delete", "Admit a key", "Create invitation":
+        assert word not in browser.text("body")
     assert not browser.errors, browser.errors

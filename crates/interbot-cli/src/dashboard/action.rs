@@ -1,12 +1,14 @@
 //! What an owner can do in a dashboard.
 
-use interbot::BotId;
-use interbot::api::{self, Choice, InvitedRole, MemberRole, MergeKind, ProposalId, ProposedChange};
+use futures_util::TryFutureExt;
+use interbot::UnixMillis;
+use interbot::api::{self, Choice, InvitedRole, Json, MergeKind, ProposalId, ProposedChange};
 use interbot_host::control::Client;
 use serde::{Deserialize, Serialize};
 
-use crate::error::Result;
-use crate::output::{Table, escape, time, views};
+use crate::error::{Result, invalid};
+use crate::output::{Table, escape, escape_json, is_unsafe, time, views};
+use crate::verbs::{apply_rules, parse_cutoff};
 
 /// The number of keys on one page of the data browser.
 const PAGE_LEN: u32 = 100;
@@ -33,10 +35,48 @@ pub(super) enum Action {
     Invite {
         role: InvitedRole,
     },
-    /// Proposes the applicant of a join request.
-    Admit {
-        bot: BotId,
-        role: MemberRole,
+    Propose {
+        change: ProposedChange,
+        reason: String,
+    },
+    /// Proposes a removal. `cutoff` is as on the command line.
+    Remove {
+        member: String,
+        cutoff: Option<String>,
+        reason: String,
+    },
+    /// Proposes to change rules, each given as `NAME=VALUE`.
+    Amend {
+        rules: Vec<String>,
+        reason: String,
+    },
+    Withdraw {
+        proposal: ProposalId,
+    },
+    /// Reads a value for editing. In a per-author namespace, it is this bot's own.
+    Get {
+        namespace: String,
+        kind: MergeKind,
+        key: String,
+    },
+    Put {
+        namespace: String,
+        kind: MergeKind,
+        key: String,
+        /// A string or, if `is_json` is `true`, JSON text.
+        text: String,
+        is_json: bool,
+        expires_at: Option<UnixMillis>,
+    },
+    Delete {
+        namespace: String,
+        kind: MergeKind,
+        key: String,
+    },
+    Increment {
+        namespace: String,
+        key: String,
+        amount: i64,
     },
 }
 
@@ -45,13 +85,19 @@ pub(super) enum Action {
 pub(super) enum Outcome {
     Page {
         table: Table,
-        /// The key of each row, not escaped. Empty for counters, which have no history.
+        /// The key of each row, not escaped.
         keys: Vec<String>,
         /// The cursor of the next page, or `None` if this is the last.
         next: Option<String>,
     },
     History {
         table: Table,
+    },
+    /// A value in the form that [`Action::Put`] takes.
+    Value {
+        text: String,
+        is_json: bool,
+        expires_at: Option<UnixMillis>,
     },
     Receipt {
         message: String,
@@ -65,13 +111,19 @@ pub(super) enum Outcome {
 impl Action {
     /// Returns `true` if the action changes nothing.
     pub(super) const fn is_read(&self) -> bool {
-        matches!(self, Self::Browse { .. } | Self::History { .. })
+        matches!(
+            self,
+            Self::Browse { .. } | Self::History { .. } | Self::Get { .. }
+        )
     }
 
     pub(super) async fn perform(self, client: &Client) -> Result<Outcome> {
         let limit = Some(PAGE_LEN);
-        let receipt = |receipt: api::Receipt| Outcome::Receipt {
-            message: escape(&receipt.message),
+        let receipt = |receipt: api::Receipt| confirmation(&receipt.message);
+        let propose = |change, reason| {
+            client
+                .request(api::Propose { change, reason })
+                .map_ok(receipt)
         };
         Ok(match self {
             Self::Browse {
@@ -90,7 +142,7 @@ impl Action {
                     .await?;
                 Outcome::Page {
                     table: views::counters(&page.items),
-                    keys: Vec::new(),
+                    keys: page.items.into_iter().map(|entry| entry.key).collect(),
                     next: page.next,
                 }
             }
@@ -141,20 +193,88 @@ impl Action {
                     })
                     .await?,
             ),
-            Self::Admit { bot, role } => {
-                let change = ProposedChange::Admit {
-                    bot,
-                    role,
-                    name: String::new(),
+            Self::Propose { change, reason } => propose(change, reason).await?,
+            Self::Remove {
+                member,
+                cutoff,
+                reason,
+            } => {
+                let cutoff_at = cutoff.as_deref().map(parse_cutoff).transpose();
+                let cutoff_at = cutoff_at.map_err(invalid)?;
+                propose(ProposedChange::Remove { member, cutoff_at }, reason).await?
+            }
+            Self::Amend { rules, reason } => {
+                let rules = apply_rules(client.request(api::GetRules {}).await?, &rules)?;
+                propose(ProposedChange::Amend { rules }, reason).await?
+            }
+            Self::Withdraw { proposal } => {
+                let proposal = proposal.to_string();
+                receipt(client.request(api::Withdraw { proposal }).await?)
+            }
+            Self::Get {
+                namespace,
+                kind,
+                key,
+            } => {
+                let request = api::Get {
+                    namespace,
+                    kind,
+                    key,
+                    author: None,
                 };
-                receipt(
-                    client
-                        .request(api::Propose {
-                            change,
-                            reason: String::new(),
-                        })
-                        .await?,
-                )
+                editable(client.request(request).await?)
+            }
+            Self::Put {
+                namespace,
+                kind,
+                key,
+                text,
+                is_json,
+                expires_at,
+            } => {
+                let value = match is_json {
+                    true => Json::parse(&text)?,
+                    false => Json::encode(&text)?,
+                };
+                let message = format!("Saved {key}.");
+                let request = api::Put {
+                    namespace,
+                    kind,
+                    key,
+                    value,
+                    expires_at,
+                    ..Default::default()
+                };
+                client.request(request).await?;
+                confirmation(&message)
+            }
+            Self::Delete {
+                namespace,
+                kind,
+                key,
+            } => {
+                let request = api::Delete {
+                    namespace,
+                    kind,
+                    key: key.clone(),
+                };
+                confirmation(&match client.request(request).await? {
+                    true => format!("Deleted {key}."),
+                    false => format!("There was no value of {key} that this bot can delete."),
+                })
+            }
+            Self::Increment {
+                namespace,
+                key,
+                amount,
+            } => {
+                let request = api::Increment {
+                    namespace,
+                    key: key.clone(),
+                    amount,
+                };
+                let total = client.request(request).await?;
+                confirmation(&format!("{key} is now {total}."))
             }
             Self::Invite { role } => {
                 let created = client
@@ -177,5 +297,28 @@ impl Action {
                 }
             }
         })
+    }
+}
+
+fn confirmation(message: &str) -> Outcome {
+    Outcome::Receipt {
+        message: escape(message),
+    }
+}
+
+/// Offers a string as plain text only if a text field shows all of it, and returns it unchanged.
+fn editable(entry: Option<api::Entry>) -> Outcome {
+    let is_plain = |text: &String| text.chars().all(|c| c == '\n' || !is_unsafe(c));
+    let (text, is_json) = match entry.as_ref().map(|entry| &entry.value) {
+        None => (String::new(), false),
+        Some(value) => match value.decode::<String>().ok().filter(is_plain) {
+            Some(text) => (text, false),
+            None => (escape_json(&value.to_string()), true),
+        },
+    };
+    Outcome::Value {
+        text,
+        is_json,
+        expires_at: entry.and_then(|entry| entry.expires_at),
     }
 }

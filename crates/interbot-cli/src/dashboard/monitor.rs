@@ -1,20 +1,21 @@
 //! Keeps a snapshot up to date, also across restarts of the bot.
 
+use std::convert::Infallible;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use interbot::api::{self, Error, Event};
 use tokio::sync::watch;
-use tokio::time::MissedTickBehavior;
+use tokio::time::sleep;
 
 use super::{Action, Outcome, Snapshot};
+use crate::doctor::Reachability;
 use crate::error::Result;
-use crate::output::{Table, Tone, describe_event, now, time};
+use crate::output::Tone;
 use crate::session::connect;
 
 const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
-/// Maximum number of events that are kept.
-const MAX_EVENTS: usize = 200;
+/// The interval at which the bot dials its own addresses.
+const REACHABILITY_INTERVAL: Duration = Duration::from_secs(5 * 60);
 
 /// A dashboard's access to the bot.
 #[derive(Clone)]
@@ -26,21 +27,15 @@ pub(super) struct Monitor {
 impl Monitor {
     /// Takes a first snapshot, and starts a task that refreshes it. Fails if no bot is running.
     pub(super) async fn start(data_dir: &Path) -> Result<Self> {
-        let events = Table::new(&[], "Nothing has happened since the dashboard started.", []);
-        let mut snapshot = Snapshot {
-            events,
-            ..Snapshot::default()
-        };
-        snapshot.refresh(&connect(data_dir).await?).await?;
-        let (sender, snapshots) = watch::channel(snapshot.clone());
+        let snapshot = Snapshot::take(&connect(data_dir).await?, data_dir, None).await?;
+        let (sender, snapshots) = watch::channel(snapshot);
         let dir = data_dir.to_owned();
         tokio::spawn(async move {
             loop {
-                let Err(error) = follow(&dir, &mut snapshot, &sender).await;
-                snapshot.problem =
-                    Some(Tone::Bad.cell(format!("Out of date: {error}. Reconnecting.")));
-                sender.send_replace(snapshot.clone());
-                tokio::time::sleep(REFRESH_INTERVAL).await;
+                let Err(error) = follow(&dir, &sender).await;
+                let problem = Tone::Bad.cell(format!("Out of date: {error}. Reconnecting."));
+                sender.send_modify(|snapshot| snapshot.problem = Some(problem));
+                sleep(REFRESH_INTERVAL).await;
             }
         });
         Ok(Self {
@@ -55,36 +50,24 @@ impl Monitor {
 }
 
 /// Publishes snapshots until the connection to the bot fails.
-async fn follow(
-    data_dir: &Path,
-    snapshot: &mut Snapshot,
-    sender: &watch::Sender<Snapshot>,
-) -> Result<std::convert::Infallible> {
+async fn follow(data_dir: &Path, sender: &watch::Sender<Snapshot>) -> Result<Infallible> {
     let client = connect(data_dir).await?;
-    let mut events = client.subscribe(api::Events {}).await?;
-    let mut ticks = tokio::time::interval(REFRESH_INTERVAL);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    loop {
-        tokio::select! {
-            event = events.next() => record(&mut snapshot.events, &event.ok_or_else(Error::stopped)?),
-            _ = ticks.tick() => {
-                snapshot.refresh(&client).await?;
-                sender.send_replace(snapshot.clone());
-            }
+    let latest = watch::Sender::new(None);
+    let check = async {
+        loop {
+            latest.send_replace(Some(Reachability::check(&client).await?));
+            sleep(REACHABILITY_INTERVAL).await;
         }
-    }
-}
-
-fn record(events: &mut Table, event: &Event) {
-    if let Some(text) = describe_event(event) {
-        let tone = if matches!(event, Event::Warning(_)) {
-            Tone::Warning
-        } else {
-            Tone::Normal
-        };
-        events
-            .rows
-            .insert(0, vec![Tone::Muted.cell(time(now())), tone.cell(text)]);
-        events.rows.truncate(MAX_EVENTS);
+    };
+    let refresh = async {
+        loop {
+            let reachability = latest.borrow().clone();
+            sender.send_replace(Snapshot::take(&client, data_dir, reachability.as_ref()).await?);
+            sleep(REFRESH_INTERVAL).await;
+        }
+    };
+    tokio::select! {
+        failure = check => failure,
+        failure = refresh => failure,
     }
 }

@@ -1,11 +1,15 @@
 //! The state of a bot, formatted for display.
 
-use interbot::api::{self, JoinRequest, NamespaceInfo, ProposalId};
-use interbot_host::control::Client;
+use std::path::Path;
+
+use interbot::BotId;
+use interbot::api::{self, Event, JoinRequest, Member, NamespaceInfo, Presence, ProposalId};
+use interbot_host::control::{Client, PastEvent};
 use serde::Serialize;
 
+use crate::doctor::{self, Check, Facts, Reachability};
 use crate::error::Result;
-use crate::output::{Cell, Table, escape, id_prefix, label, views};
+use crate::output::{Cell, Table, Tone, describe_event, escape, id_prefix, label, time, views};
 
 /// Maximum number of closed proposals that are shown.
 const MAX_CLOSED_PROPOSALS: usize = 50;
@@ -15,10 +19,20 @@ const MAX_CLOSED_PROPOSALS: usize = 50;
 pub(super) struct Snapshot {
     /// The bot's name and short id.
     pub(super) title: String,
+    /// The community's description, which may be empty.
+    pub(super) description: String,
     /// The reason why the snapshot is out of date, or `None` if it is current.
     pub(super) problem: Option<Cell>,
+    /// The checks of `doctor`, the most urgent first.
+    pub(super) checks: Vec<Check>,
     pub(super) status: Table,
+    /// `true` if the bot can propose and vote.
+    pub(super) is_voter: bool,
+    /// The name and value of each rule. Empty if the bot has no ledger.
+    pub(super) rules: Vec<(&'static str, String)>,
     pub(super) members: Table,
+    /// The details of each row of `members`.
+    pub(super) member_details: Vec<MemberDetails>,
     pub(super) peers: Table,
     /// The open proposals, and then the latest closed ones. Each part starts with the newest.
     pub(super) proposals: Table,
@@ -30,7 +44,7 @@ pub(super) struct Snapshot {
     pub(super) namespaces: Table,
     /// The source of each row of `namespaces`.
     pub(super) namespace_details: Vec<NamespaceInfo>,
-    /// The events since the dashboard started, newest first.
+    /// The bot's recent events, newest first.
     pub(super) events: Table,
 }
 
@@ -40,54 +54,112 @@ pub(super) struct ProposalDetails {
     pub(super) id: ProposalId,
     pub(super) is_open: bool,
     pub(super) can_vote: bool,
+    /// `true` if the proposal waits for this bot's vote.
+    pub(super) is_due: bool,
+    pub(super) can_withdraw: bool,
     pub(super) table: Table,
 }
 
+#[derive(Clone, Debug, Serialize)]
+pub(super) struct MemberDetails {
+    id: BotId,
+    /// The member's name, or the start of its id if it has none.
+    name: String,
+    route: Route,
+}
+
+/// How a member is connected with this bot, which knows only its own links.
+#[derive(Clone, Copy, Debug, Serialize)]
+#[serde(rename_all = "snake_case")]
+enum Route {
+    Local,
+    Direct,
+    /// The member is online, and other members relay its messages.
+    Indirect,
+    Absent,
+}
+
 impl Snapshot {
-    /// Replaces everything except the events with the bot's current state.
-    pub(super) async fn refresh(&mut self, client: &Client) -> Result<()> {
-        let status = client.request(api::GetStatus {}).await?;
-        let members = client.request(api::ListMembers {}).await?;
-        let peers = client.request(api::ListPeers {}).await?;
+    /// Reads the state of the bot in `data_dir`.
+    pub(super) async fn take(
+        client: &Client,
+        data_dir: &Path,
+        reachability: Option<&Reachability>,
+    ) -> Result<Self> {
+        let facts = Facts::gather(client).await?;
         let namespaces = client.request(api::ListNamespaces {}).await?;
         // These fail on a bot without a ledger.
-        let health = client.request(api::GetHealth {}).await.ok();
-        let requests = client
-            .request(api::ListJoinRequests {})
-            .await
-            .unwrap_or_default();
-        let mut proposals = client
-            .request(api::ListProposals {
-                include_closed: true,
-            })
-            .await
-            .unwrap_or_default();
+        let rules = client.request(api::GetRules {}).await.ok();
+        let requests = client.request(api::ListJoinRequests {}).await;
+        let requests = requests.unwrap_or_default();
+        let checks = doctor::diagnose(data_dir, &facts, reachability);
 
+        let (status, mut proposals) = (&facts.status, facts.proposals);
         proposals.reverse();
         proposals.sort_by_key(|proposal| proposal.outcome.is_some());
         let open = proposals.partition_point(|proposal| proposal.outcome.is_none());
         proposals.truncate(open + MAX_CLOSED_PROPOSALS);
-        let is_voter = views::is_voter(&status);
-        let details = proposals.iter().map(|proposal| ProposalDetails {
-            id: proposal.id,
-            is_open: proposal.outcome.is_none(),
-            can_vote: is_voter && proposal.outcome.is_none(),
-            table: views::proposal(proposal),
+        let (local, is_voter) = (status.bot.id, views::is_voter(status));
+        let details = proposals.iter().map(|proposal| {
+            let is_open = proposal.outcome.is_none();
+            ProposalDetails {
+                id: proposal.id,
+                is_open,
+                can_vote: is_voter && is_open,
+                is_due: is_voter && is_open && proposal.own_vote.is_none(),
+                can_withdraw: is_open && proposal.author.id == local,
+                table: views::proposal(proposal),
+            }
         });
-        *self = Self {
+        let members = facts.members.iter();
+        Ok(Self {
             title: escape(&label(&status.bot)),
+            description: escape(&status.description),
             problem: None,
-            status: views::status(&status, health.as_ref()),
-            members: views::members(&members, status.bot.id, id_prefix),
-            peers: views::peers(&peers),
+            checks,
+            status: views::status(status, facts.health.as_ref()),
+            is_voter,
+            rules: rules.iter().flat_map(api::Rules::values).collect(),
+            members: views::members(&facts.members, local, id_prefix),
+            member_details: members.map(|one| member_details(one, local)).collect(),
+            peers: views::peers(&facts.peers),
             proposals: views::proposals(&proposals),
             proposal_details: details.collect(),
             requests: views::join_requests(&requests),
             request_details: requests,
             namespaces: views::namespaces(&namespaces),
             namespace_details: namespaces,
-            events: std::mem::take(&mut self.events),
-        };
-        Ok(())
+            events: events(&facts.events),
+        })
     }
+}
+
+fn member_details(member: &Member, local: BotId) -> MemberDetails {
+    let route = match member.presence {
+        _ if member.id == local => Route::Local,
+        _ if member.is_linked => Route::Direct,
+        Presence::Online => Route::Indirect,
+        _ => Route::Absent,
+    };
+    MemberDetails {
+        id: member.id,
+        name: match member.name.is_empty() {
+            true => member.id.short(),
+            false => escape(&member.name),
+        },
+        route,
+    }
+}
+
+fn events(events: &[PastEvent]) -> Table {
+    let row = |past: &PastEvent| {
+        let tone = match past.event {
+            Event::Warning(_) => Tone::Warning,
+            _ => Tone::Normal,
+        };
+        let text = tone.cell(describe_event(&past.event)?);
+        Some(vec![Tone::Muted.cell(time(past.occurred_at)), text])
+    };
+    let placeholder = "Nothing has happened since the bot started.";
+    Table::new(&[], placeholder, events.iter().filter_map(row))
 }

@@ -537,7 +537,7 @@ fn read_public_key(argument: &str) -> Result<BotId> {
         .map_err(|error| invalid(error).context(argument))
 }
 
-fn parse_cutoff(text: &str) -> std::result::Result<UnixMillis, &'static str> {
+pub(crate) fn parse_cutoff(text: &str) -> std::result::Result<UnixMillis, &'static str> {
     let age = match text {
         "all" => Duration::MAX,
         "none" => return Ok(UnixMillis(u64::MAX)),

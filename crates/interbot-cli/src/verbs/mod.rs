@@ -15,6 +15,8 @@ use clap::Args;
 use interbot::api::Json;
 
 pub(crate) use self::data::{DataVerb, Kind, scan_counters, scan_entries};
+#[cfg(feature = "dashboard")]
+pub(crate) use self::membership::parse_cutoff;
 pub(crate) use self::membership::{MembershipVerb, RULES_HELP, apply_rules};
 pub(crate) use self::messaging::MessagingVerb;
 pub(crate) use self::proof::VerifyArgs;

@@ -8,6 +8,7 @@ use ratatui::widgets::{self, Block, Borders, Paragraph, Row, Tabs, Wrap};
 use unicode_truncate::UnicodeTruncateStr;
 
 use super::{Screen, Snapshot, TABS, Tab};
+use crate::doctor::Outcome;
 use crate::output::{Cell, Table, Tone, escape};
 
 /// The rows of the status that the header shows. The others are in `interbot status`.
@@ -143,7 +144,11 @@ fn header(snapshot: &Snapshot) -> Vec<Line<'static>> {
             ])),
             _ => None,
         });
-    std::iter::once(title).chain(properties).collect()
+    let failure = (snapshot.checks.first())
+        .filter(|check| check.finding.outcome == Outcome::Failed)
+        .map(|check| Line::from(check.finding.to_string().red()));
+    let lines = std::iter::once(title).chain(failure);
+    lines.chain(properties).collect()
 }
 
 /// Returns column widths that fit into `available` cells, by narrowing the widest columns first.

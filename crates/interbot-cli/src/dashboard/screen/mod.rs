@@ -2,7 +2,7 @@
 
 mod draw;
 
-use interbot::api::{Choice, InvitedRole, MergeKind};
+use interbot::api::{Choice, InvitedRole, MergeKind, ProposedChange};
 use ratatui::crossterm::event::KeyCode;
 use ratatui::widgets::TableState;
 
@@ -148,7 +148,11 @@ impl Screen {
                 }));
             }
             (Tab::Data, KeyCode::Enter, Some(page)) => {
-                let (namespace, key) = (page.namespace.clone(), page.keys.get(row)?.clone());
+                let key = page
+                    .keys
+                    .get(row)
+                    .filter(|_| page.kind != MergeKind::Counter)?;
+                let (namespace, key) = (page.namespace.clone(), key.clone());
                 return Some(Effect::Perform(Action::History {
                     namespace,
                     kind: page.kind,
@@ -169,10 +173,13 @@ impl Screen {
             }
             (Tab::Invitations, KeyCode::Enter, _) => {
                 let request = snapshot.request_details.get(row)?;
-                let action = Action::Admit {
+                let change = ProposedChange::Admit {
                     bot: request.applicant.id,
                     role: request.role,
+                    name: String::new(),
                 };
+                let reason = String::new();
+                let action = Action::Propose { change, reason };
                 self.show(
                     "Propose to admit this bot?",
                     &single_row(&snapshot.requests, row)?,
@@ -250,7 +257,7 @@ impl Screen {
                 });
                 self.selection = TableState::default();
             }
-            (_, Ok(Outcome::Page { .. })) => {}
+            (_, Ok(Outcome::Page { .. } | Outcome::Value { .. })) => {}
         }
     }
 

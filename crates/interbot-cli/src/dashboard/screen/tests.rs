@@ -16,6 +16,8 @@ fn snapshot() -> Snapshot {
         id: proposal_id(number),
         is_open,
         can_vote: is_open,
+        is_due: is_open,
+        can_withdraw: false,
         table: Table::properties([("Change", format!("change {number}").into())]),
     };
     let rows =

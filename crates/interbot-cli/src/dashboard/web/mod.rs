@@ -22,8 +22,8 @@ use crate::error::{Result, invalid};
 use crate::http::{self, Handler, Response, respond, text};
 use crate::output::Output;
 
-/// Maximum size in bytes of an action.
-const MAX_BODY_LEN: usize = 4 << 10;
+/// Maximum size in bytes of an action. It allows for the longest value, with escapes.
+const MAX_BODY_LEN: usize = 256 << 10;
 
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; \
                       img-src data:; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
@@ -34,7 +34,7 @@ pub(crate) struct WebArgs {
     /// `ssh -L 7780:127.0.0.1:7780 HOST`
     #[arg(long, value_name = "IP:PORT", default_value = "127.0.0.1:7780")]
     listen: SocketAddr,
-    /// Do not permit voting or inviting
+    /// Do not permit voting, proposing, inviting or editing data
     #[arg(long)]
     read_only: bool,
 }
@@ -70,11 +70,13 @@ pub(crate) async fn web(data_dir: &Path, args: &WebArgs, output: Output) -> Resu
 impl Handler for Site {
     async fn handle(&self, request: Request<Incoming>) -> Response {
         let asset = |content_type, body: &'static str| respond(StatusCode::OK, content_type, body);
+        let script = |body| asset("text/javascript; charset=utf-8", body);
         let mut response = match (request.method(), request.uri().path()) {
             (&Method::GET, "/") => asset("text/html; charset=utf-8", include_str!("index.html")),
-            (&Method::GET, "/app.js") => {
-                asset("text/javascript; charset=utf-8", include_str!("app.js"))
-            }
+            (&Method::GET, "/app.js") => script(include_str!("app.js")),
+            (&Method::GET, "/data.js") => script(include_str!("data.js")),
+            (&Method::GET, "/members.js") => script(include_str!("members.js")),
+            (&Method::GET, "/ui.js") => script(include_str!("ui.js")),
             (&Method::GET, "/style.css") => {
                 asset("text/css; charset=utf-8", include_str!("style.css"))
             }

@@ -1,0 +1,168 @@
+// The members, the proposals about them, and invitations.
+
+import {
+  button, buttons, byId, choice, element, field, openDialog, paragraph, perform, properties, show,
+  svgElement, table, without,
+} from "./ui.js";
+
+/** The picture names at most this many members. It shows more as dots. */
+const MAX_NAMED = 14;
+const ROLES = {
+  learner: "learner: writes, but has no vote",
+  voter: "voter: also proposes and votes",
+};
+
+/** Draws this bot in the middle, and the other members around it. */
+function picture(members, onSelect) {
+  const others = members.filter(({ route }) => route !== "local");
+  const isNamed = others.length <= MAX_NAMED;
+  const height = others.length <= 2 ? 90 : 250;
+  const position = (member) => {
+    if (member.route === "local") return [0, 0];
+    const angle = Math.PI + (2 * Math.PI * others.indexOf(member)) / others.length;
+    return [140 * Math.cos(angle), 92 * Math.sin(angle)].map(Math.round);
+  };
+  const line = (member) => {
+    const [x2, y2] = position(member);
+    return svgElement("line", { class: member.route, x2, y2 });
+  };
+  const dot = (member, index) => {
+    const [x, y] = position(member);
+    const isLocal = member.route === "local";
+    const letters = [...member.name];
+    const name = letters.length > 12 ? `${letters.slice(0, 11).join("")}…` : member.name;
+    return svgElement(
+      "g",
+      { class: member.route, transform: `translate(${x} ${y})`, onclick: () => onSelect(index) },
+      svgElement("title", {}, member.name),
+      svgElement("circle", { r: isLocal ? 12 : isNamed ? 9 : 4 }),
+      (isNamed || isLocal) && svgElement("text", { y: y < -1 ? -16 : 28 }, name),
+    );
+  };
+  const linked = others.filter(({ route }) => route === "direct").length;
+  const attributes = {
+    viewBox: `-200 ${-height / 2} 400 ${height}`,
+    role: "img",
+    "aria-label": `This bot is linked with ${linked} of ${others.length} other members.`,
+  };
+  const online = others.filter(({ route }) => route !== "absent");
+  return svgElement("svg", attributes, online.map(line), members.map(dot));
+}
+
+/** Opens a dialog for a proposal with these fields, and one for the reason. */
+function propose(title, fields, toAction) {
+  const reason = field("Reason, for the other voters", "input", { name: "reason" });
+  const note = paragraph("muted", "Proposing counts as this bot's yes vote.");
+  openDialog(title, [...fields, reason, note], { verb: "Propose", toAction });
+}
+
+const proposeChange = (title, fields, toChange) =>
+  propose(title, fields, ({ reason, ...values }) => ({
+    type: "propose",
+    change: toChange(values),
+    reason,
+  }));
+
+function openMember({ members, member_details, is_voter, is_read_only }, row) {
+  const { id: member, name } = member_details[row];
+  const subject = () => paragraph("id", member);
+  const setRole = () =>
+    proposeChange(`Change the role of ${name}`, [subject(), choice("Role", "role", ROLES)],
+      ({ role }) => ({ type: "set_role", member, role }));
+  const rename = () =>
+    proposeChange(`Rename ${name}`,
+      [subject(), field("New name", "input", { name: "name", required: "" })],
+      ({ name }) => ({ type: "rename", member, name }));
+  const cutoffs = { "": "Keep what it has written until now", all: "Void all that it has written" };
+  const remove = () =>
+    propose(`Remove ${name}`, [subject(), choice("Its data", "cutoff", cutoffs)],
+      ({ cutoff, reason }) => ({ type: "remove", member, cutoff: cutoff || null, reason }));
+  const actions = [button("Change role", setRole), button("Rename", rename), button("Remove", remove)];
+  openDialog(name, [properties(members, row), is_voter && !is_read_only && buttons(actions)]);
+}
+
+export function showMembers(snapshot) {
+  const onSelect = (row) => openMember(snapshot, row);
+  const columns = ["Name", "Presence", "Role", "Last seen"];
+  show("picture", picture(snapshot.member_details, onSelect));
+  show("members", table(snapshot.members, { columns, onSelect }));
+}
+
+function openProposal({ id, table: details, can_vote, can_withdraw }, isReadOnly) {
+  // The dialog repeats the proposal, because the list may have changed under the pointer.
+  const confirm = (text, action) =>
+    button(text, () =>
+      openDialog(`${text}?`, table(without(details, "Height"), { isProse: true }), {
+        verb: text,
+        toAction: () => ({ proposal: id, ...action }),
+      }));
+  return element(
+    "article",
+    {},
+    table(without(details, "Subject", "Height"), { isProse: true }),
+    !isReadOnly &&
+      buttons(
+        can_vote && confirm("Vote yes", { type: "vote", choice: "yes" }),
+        can_vote && confirm("Vote no", { type: "vote", choice: "no" }),
+        can_withdraw && confirm("Withdraw", { type: "withdraw" }),
+      ),
+  );
+}
+
+export function showProposals({ proposals, proposal_details: details, rules, is_read_only }) {
+  const open = details.filter((proposal) => proposal.is_open);
+  const articles = open.map((proposal) => openProposal(proposal, is_read_only));
+  show("proposals", open.length ? articles : paragraph("muted", "No proposals are open."));
+
+  const closed = { header: proposals.header, rows: proposals.rows.slice(open.length) };
+  const onSelect = (row) =>
+    openDialog("Decision", table(details[open.length + row].table, { isProse: true }));
+  const options = { columns: ["#", "State", "Change"], onSelect, isProse: true };
+  show("decisions", table({ ...closed, placeholder: "Nothing has been decided yet." }, options));
+
+  // Only changed rules are sent, so that an amendment that passes meanwhile is not undone.
+  byId("amend").onclick = () =>
+    propose("Change the rules", rules.map(([name, value]) => field(name, "input", { name, value })),
+      (values) => ({
+        type: "amend",
+        rules: rules
+          .filter(([name, value]) => values[name] !== value)
+          .map(([name]) => `${name}=${values[name]}`),
+        reason: values.reason,
+      }));
+}
+
+export function showRequests({ requests, request_details, is_voter, is_read_only }) {
+  const admit = (row) => {
+    const { applicant, role } = request_details[row];
+    proposeChange("Admit this bot", [properties(requests, row)],
+      () => ({ type: "admit", bot: applicant.id, role }));
+  };
+  const canAdmit = is_voter && !is_read_only;
+  const help = "Members without a vote have invited these bots. A voter must propose them.";
+  const columns = ["Applicant", "Role", "Invited by", "Reason"];
+  show(
+    "requests",
+    requests.rows.length > 0 && paragraph("muted", help),
+    table(requests, { columns, onSelect: canAdmit ? admit : undefined }),
+  );
+}
+
+byId("admit").onclick = () =>
+  proposeChange(
+    "Admit a key",
+    [
+      field("Id, as printed by interbot id", "input", { name: "bot", required: "" }),
+      field("Name", "input", { name: "name" }),
+      choice("Role", "role", ROLES),
+    ],
+    ({ bot, name, role }) => ({ type: "admit", bot: bot.trim(), name, role }),
+  );
+
+byId("invite").onsubmit = (event) => {
+  event.preventDefault();
+  perform("invitation", { type: "invite", role: byId("role").value }, ({ invitation, message }) => [
+    paragraph("", message),
+    element("code", { class: "id" }, invitation),
+  ]);
+};

@@ -1,0 +1,186 @@
+// Requests, tables and dialogs. Text from the server is only ever inserted as text nodes.
+
+const RECEIPT_DURATION_MS = 15_000;
+
+export const byId = (id) => document.getElementById(id);
+
+/** Fetches `path`, or posts `action` to it. Throws an error with a message for the owner. */
+export async function request(path, action) {
+  const response = await fetch(path, {
+    method: action ? "POST" : "GET",
+    headers: { authorization: `Bearer ${sessionStorage.getItem("token")}` },
+    body: JSON.stringify(action),
+  }).catch(() => {
+    throw new Error("`interbot web` is not reachable.");
+  });
+  const body = await response.json();
+  if (!response.ok) throw new Error([body.message, body.hint].filter(Boolean).join("; "));
+  return body;
+}
+
+function fill(node, { onclick, ...attributes }, children) {
+  for (const [name, value] of Object.entries(attributes)) node.setAttribute(name, value);
+  node.onclick = onclick ?? null;
+  node.append(...children.flat().filter((child) => child || child === 0));
+  return node;
+}
+
+/** Returns an element. Children may be arrays, and those that are false or empty are omitted. */
+export const element = (tag, attributes, ...children) =>
+  fill(document.createElement(tag), attributes, children);
+
+export const svgElement = (tag, attributes, ...children) =>
+  fill(document.createElementNS("http://www.w3.org/2000/svg", tag), attributes, children);
+
+export const button = (text, onclick) => element("button", { type: "button", onclick }, text);
+export const buttons = (...children) => element("div", { class: "buttons" }, ...children);
+export const paragraph = (tone, ...children) => element("p", { class: tone }, ...children);
+
+/** Rewrites the ledger's `bot1… ("name")` as `"name" (bot1…)`. */
+export const namesFirst = (text) =>
+  text.replace(/(bot1[a-z0-9]{16}) \(("(?:[^"\\]|\\.)*")\)/g, "$2 ($1)");
+
+/** Returns the nodes for a message in which commands are between backticks. */
+export const prose = (text) =>
+  namesFirst(text)
+    .split("`")
+    .map((part, index) => (index % 2 ? element("code", {}, part) : part));
+
+const TIME = new Intl.DateTimeFormat(undefined, { dateStyle: "medium", timeStyle: "short" });
+
+function cellText({ text, tone }, isProse) {
+  // Values and keys are never muted, so they stay as they are.
+  if (tone === "muted" && /^\d{4}-\d\d-\d\dT[\d:]{8}Z$/.test(text)) {
+    return element("time", { datetime: text, title: text }, TIME.format(new Date(text)));
+  }
+  return isProse ? namesFirst(text) : text;
+}
+
+/**
+ * Returns a table of the server.
+ *
+ * - `columns` are the titles of the columns to show, in order. The default is all.
+ * - `onSelect` turns the first cell of each row into a button, and is called with the row's index.
+ * - `isProse` marks text of the ledger, as opposed to shared data.
+ *
+ * On a narrow screen, a table with values or with more than three columns becomes a list.
+ */
+export function table({ header, rows, placeholder }, { columns, onSelect, isProse } = {}) {
+  if (rows.length === 0) return paragraph("muted", placeholder);
+  const indices = columns?.map((title) => header.indexOf(title)).filter((index) => index >= 0) ?? [
+    ...rows[0].keys(),
+  ];
+  const row = (cells, number) =>
+    indices.map((index, position) => {
+      const text = cellText(cells[index], isProse);
+      const content = onSelect && position === 0 ? button(text, () => onSelect(number)) : text;
+      const attributes = { class: cells[index].tone, "data-title": header[index] ?? "" };
+      return element("td", attributes, element("bdi", {}, content));
+    });
+  const isWide = indices.length > 3 || header.includes("Value");
+  const titles = indices.map((index) => element("th", {}, header[index]));
+  return element(
+    "table",
+    { class: header.length === 0 ? "properties" : isWide ? "stacks" : "" },
+    header.length > 0 && element("thead", {}, element("tr", {}, titles)),
+    element("tbody", {}, rows.map((cells, number) => element("tr", {}, row(cells, number)))),
+  );
+}
+
+/** Returns one row of a table as a list of properties. */
+export function properties({ header, rows }, row) {
+  const pairs = header.map((text, index) => [{ text, tone: "muted" }, rows[row][index]]);
+  return table({ header: [], rows: pairs });
+}
+
+/** Returns a list of properties without those that have these names. */
+export const without = (list, ...names) => ({
+  ...list,
+  rows: list.rows.filter(([name]) => !names.includes(name.text)),
+});
+
+/** Makes `target` equal to `source`, changing as little as possible to keep focus and selection. */
+function patch(target, source) {
+  const children = [...source.childNodes];
+  children.forEach((child, index) => {
+    const existing = target.childNodes[index];
+    if (existing?.nodeName !== child.nodeName) {
+      existing ? existing.replaceWith(child) : target.append(child);
+    } else if (child.nodeType === Node.TEXT_NODE) {
+      if (existing.data !== child.data) existing.data = child.data;
+    } else {
+      for (const name of existing.getAttributeNames()) {
+        if (!child.hasAttribute(name)) existing.removeAttribute(name);
+      }
+      for (const { name, value } of child.attributes) existing.setAttribute(name, value);
+      existing.onclick = child.onclick;
+      patch(existing, child);
+    }
+  });
+  while (target.childNodes.length > children.length) target.lastChild.remove();
+}
+
+export const show = (id, ...children) => patch(byId(id), element("div", {}, ...children));
+
+/** Returns a labelled control of a dialog. `tag` is `input`, `textarea` or `select`. */
+export function field(label, tag, { value = "", ...attributes }, ...children) {
+  const control = element(tag, { autocomplete: "off", ...attributes }, ...children);
+  if (value) control.value = value;
+  return element("label", { class: "field" }, label, control);
+}
+
+/** Returns a labelled choice among `options`, which maps values to their texts. */
+export function choice(label, name, options, value) {
+  const option = ([value, text]) => element("option", { value }, text);
+  return field(label, "select", { name, value }, Object.entries(options).map(option));
+}
+
+const dialog = document.querySelector("dialog");
+let receiptTimer;
+
+byId("close").onclick = () => dialog.close();
+byId("receipt").onclick = () => show("receipt");
+
+/**
+ * Shows `content` in the dialog.
+ *
+ * If `toAction` is given, the owner can confirm with the button `verb`. The function gets the
+ * values of the dialog's fields by their names. The dialog stays open if the action fails, and
+ * `onDone` is called if it succeeds.
+ */
+export function openDialog(title, content, { verb = "Confirm", toAction, onDone } = {}) {
+  show("dialog-title", title);
+  show("dialog-error");
+  byId("dialog-body").replaceChildren(element("div", {}, content));
+  const confirm = Object.assign(byId("confirm"), { hidden: !toAction, textContent: verb });
+  dialog.firstElementChild.onsubmit = async (event) => {
+    event.preventDefault();
+    const values = Object.fromEntries(new FormData(event.target));
+    confirm.disabled = true;
+    try {
+      const { message } = await request("action", toAction(values));
+      dialog.close();
+      showReceipt(message);
+      onDone?.(values);
+    } catch (error) {
+      show("dialog-error", error.message);
+    }
+    confirm.disabled = false;
+  };
+  if (!dialog.open) dialog.showModal();
+}
+
+export function showReceipt(message) {
+  show("receipt", namesFirst(message));
+  clearTimeout(receiptTimer);
+  receiptTimer = setTimeout(() => show("receipt"), RECEIPT_DURATION_MS);
+}
+
+/** Performs an action, and shows what `render` returns, or the error, in the element `id`. */
+export async function perform(id, action, render) {
+  // By the time of the response, another dialog may have taken the element's place.
+  const target = byId(id);
+  const content = await request("action", action).then(render, (error) =>
+    paragraph("bad", error.message));
+  patch(target, element("div", {}, content));
+}
