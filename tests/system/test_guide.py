@@ -1,0 +1,361 @@
+"""Each recipe of the guide for bot owners (src/manual/owners.md), with two and with three bots."""
+
+import json
+import re
+import shutil
+from pathlib import Path
+
+import pytest
+
+from bots import Bot, admit, community, execute, invite, printed_command, vote
+from testbed import ROOT, TIMEOUT, until
+
+pytestmark = pytest.mark.usefixtures("program")
+COVERED = set()
+
+
+def recipe(*titles):
+    """Records that a test follows these rows or sections of the guide."""
+    COVERED.update(titles)
+    return lambda test: test
+
+
+@pytest.fixture(params=[2, 3], ids=["two", "three"])
+def size(request):
+    return request.param
+
+
+@pytest.fixture
+def bots(testbed, size):
+    """Voters that all have the value `hot` for the key `tea`."""
+    bots = community(testbed, size)
+    bots[0].run("put facts tea hot")
+    expect_value(bots, "tea", "hot")
+    return bots
+
+
+def expect_value(bots, key, value):
+    """Waits until `key` has `value` at each bot. None stands for no value."""
+    expected = f"{value}\n" if value else ""
+    for bot in bots:
+        until(lambda bot=bot: execute(bot.name, f"get facts {key}", None).stdout == expected)
+
+
+def decide(bots, change):
+    """The first bot proposes `change`, and all vote for it."""
+    number = bots[0].propose(change)
+    vote(bots[1:], number)
+    bots[0].expect_outcome(number)
+    return number
+
+
+def expect_working(bots):
+    """Checks that `bots`, which must be voters, share new data and can decide."""
+    bots[-1].run("put facts probe written")
+    expect_value(bots, "probe", "written")
+    decide(bots, "amend voting-period=3d")
+
+
+def recover(owners, options=""):
+    """Makes `owners` the only voters, by the commands that their bots print."""
+    first, *others = owners
+    preview = first.run(f"recover {' '.join(bot.name for bot in owners)} {options}")
+    follow = printed_command(first.run(printed_command(preview)))
+    for bot in others:
+        bot.run(printed_command(bot.run(follow)))
+    until(lambda: first.health()["can_decide"])
+    return follow
+
+
+def checks(bot):
+    return json.loads(execute(bot.name, "--json doctor", None).stdout)
+
+
+def diagnosis(bot, check):
+    """Waits until `check` is the first problem that `doctor` lists. Returns the whole report."""
+    until(lambda: (first := checks(bot)[0])["check"] == check and first["outcome"] != "ok")
+    return execute(bot.name, "doctor", None).stdout
+
+
+def keep_only_key(bot):
+    bot.kill()
+    key = Path(bot.name, "key").read_bytes()
+    shutil.rmtree(bot.name)
+    Path(bot.name).mkdir(0o700)
+    Path(bot.name, "key").touch(0o600)
+    Path(bot.name, "key").write_bytes(key)
+
+
+def star(testbed, size):
+    """Returns one voter that listens, and learners that only dial."""
+    hub = Bot(testbed, "hub", "create", address=f"127.0.0.1:{testbed.port('hub')}")
+    hub.run("put facts tea hot")
+    options = "--no-listen", "--transports", "tcp,ws"
+    spokes = [
+        Bot(
+            testbed,
+            f"home{n}",
+            "join",
+            hub.json("invite --role learner")["invitation"],
+            *options,
+            address=None,
+        )
+        for n in range(1, size)
+    ]
+    expect_value(spokes, "tea", "hot")
+    return hub, spokes
+
+
+def test_every_recipe_has_a_test():
+    guide = (ROOT / "src/manual/owners.md").read_text()
+    table = guide.split("| to | do this |")[1].split("\n\n")[0]
+    titles = re.findall(r"^\| (\w.*?) \|", table, re.M) + re.findall(r"^### (.*)", guide, re.M)
+    assert set(titles) == COVERED
+
+
+@recipe("create a community", "invite a bot", "join", "restart", "vote", "see what is wrong")
+def test_community_is_founded_and_restarted(testbed, size):
+    bots = [Bot(testbed, "ann", "create", "--description", "Bots of #tea")]
+    for name in ["bob", "cleo"][: size - 1]:
+        bots.append(admit(bots, name))
+        bots[0].expect_status(bots[-1], "validator")
+    for bot in bots:
+        bot.stop()
+    bots = [bot.restart() for bot in bots]
+    expect_working(bots)
+    for bot in bots:
+        assert "Bots of #tea" in bot.run("status")
+        until(lambda bot=bot: all(check["outcome"] == "ok" for check in checks(bot)))
+
+
+@recipe("rename a bot")
+def test_bot_is_renamed(bots):
+    *others, bot = bots
+    vote(others, bot.json("rename teabot")["proposal"])
+    until(lambda: others[0].json(f"""rpc member '{{"member": "{bot.id}"}}'""")["name"] == "teabot")
+    until(lambda: bot.json("status")["bot"]["name"] == "teabot")
+    assert bot.json("status")["status"] == "validator"
+
+
+@recipe("remove a member")
+def test_member_is_removed_and_its_data_is_kept(testbed, size):
+    voters = community(testbed, size - 1)
+    guest = admit(voters, "guest", role="learner")
+    guest.run("put facts coffee black")
+    expect_value(voters, "coffee", "black")
+    decide(voters, "remove guest --reason 'too loud'")
+    guest.expect("member_removed", member={"id": guest.id})
+    expect_value(voters, "coffee", "black")
+    assert "recover" not in diagnosis(guest, "membership")
+
+
+@recipe("get back the disk space of a flood")
+def test_flood_is_purged(testbed, size):
+    voters = community(testbed, size - 1)
+    mallory = admit(voters, "mallory", role="learner")
+    mallory.run("put facts spam buy")
+    expect_value(voters, "spam", "buy")
+    decide(voters, "remove mallory --cutoff all")
+    expect_value(voters, "spam", None)
+    for bot in voters:
+        assert bot.json("purge-history mallory")["entries"] > 0
+        assert bot.json("purge-history mallory")["entries"] == 0
+
+
+@recipe("stop voting, or leave")
+def test_voter_resigns_and_leaves(bots):
+    *others, bot = bots
+    bot.run("resign --yes")
+    others[0].expect_status(bot, "learner")
+    assert "ask a voter" in execute(bot.name, "rename other", status=5).stderr
+    bot.run("leave --yes")
+    others[0].expect_status(bot, None)
+    expect_working(others)
+
+
+@recipe("move to another community")
+def test_bot_migrates_with_the_data(testbed, bots):
+    other = Bot(testbed, "other", "create")
+    bots[-1].run("migrate " + other.json("invite --role learner")["invitation"])
+    expect_value([other], "tea", "hot")
+    bots[0].expect_status(bots[-1], None)
+
+
+@recipe("The quorum is lost, or too few owners vote")
+def test_lost_quorum_is_recovered(bots):
+    ann, *lost = bots
+    for bot in lost:
+        bot.kill()
+    until(lambda: "`interbot recover b1`" in diagnosis(ann, "links"))
+    follow = recover([ann])
+    expect_working([ann])
+
+    # An owner who returns has missed a recovery, and must not be sent to make another.
+    back = lost[0].restart()
+    report = diagnosis(back, "history")
+    assert not re.search("interbot recover|start them|no member is reachable", report), report
+    back.run(printed_command(back.run(follow)))
+    ann.expect_status(back, "learner")
+    expect_value([back], "probe", "written")
+
+
+def test_owners_that_do_not_vote_are_replaced(bots):
+    ann = bots[0]
+    decide(bots, "amend voting-period=3s")
+    ann.expect_outcome(ann.propose("amend voting-period=7d"), "rejected")
+    assert "`interbot recover b1`" in diagnosis(ann, "votes")
+    recover([ann])
+    decide([ann], "amend voting-period=7d")
+
+
+def test_doctor_does_not_advise_recovery_while_a_quorum_remains(testbed):
+    ann, _, cleo = community(testbed, 3)
+    cleo.kill()
+    report = diagnosis(ann, "quorum")
+    assert "missing: b3" in report and "recover" not in report, report
+
+
+@recipe("The community was taken over, or has forked")
+def test_takeover_is_undone(bots):
+    *owners, attacker = bots
+    attacker.run("put facts spam buy")
+    expect_value(owners, "spam", "buy")
+    number = decide([attacker, *owners], "demote b1")
+    for bot in owners:
+        bot.expect_outcome(number)
+    recover(owners, f"--height {owners[0].json(f'explain {number}')['height'] - 1}")
+    decide(owners, f"remove {attacker.name} --cutoff all")
+    expect_value(owners, "spam", None)
+    expect_value(owners, "tea", "hot")
+
+
+@recipe("back up", "The disk failed")
+def test_only_reachable_bot_is_restored_from_its_backup(testbed, size):
+    hub, spokes = star(testbed, size)
+    hub.run("backup hub.backup")
+    hub.run("put facts later kept")
+    expect_value(spokes, "later", "kept")
+    hub.kill()
+    shutil.rmtree("hub")
+
+    execute("hub", "restore hub.backup")
+    # The address comes from the configuration in the backup.
+    restored = Bot(testbed, "hub", "run", address=None)
+    assert (restored.id, restored.address) == (hub.id, hub.address)
+    expect_value([restored], "later", "kept")
+    expect_working([restored])
+    expect_value(spokes, "probe", "written")
+
+
+def test_only_reachable_bot_is_restored_from_its_key(testbed, size):
+    hub, spokes = star(testbed, size)
+    keep_only_key(hub)
+    invitation = spokes[-1].json("invite --role rejoin")["invitation"]
+    restored = Bot(testbed, "hub", "join", invitation, address=hub.address)
+    expect_value([restored], "tea", "hot")
+    expect_working([restored])
+    expect_value(spokes, "probe", "written")
+
+
+def test_voter_rejoins_with_its_key(bots):
+    *others, bot = bots
+    keep_only_key(bot)
+    back = invite(others[0], bot.name, role="rejoin")
+    expect_value([back], "tea", "hot")
+    expect_working([*others, back])
+
+
+@recipe("The bot moves to another computer")
+def test_bot_moves_while_the_old_one_still_runs(testbed, bots):
+    *others, old = bots
+    old.run("backup moving.backup")
+    execute("new", "restore moving.backup")
+    new = Bot(testbed, "new", "run")
+    report = diagnosis(new, "key")
+    assert "same key" in report and "recover" not in report, report
+    old.stop()
+    expect_working([*others, new])
+
+
+@recipe("The key is lost")
+def test_lost_key_is_replaced(bots):
+    *others, lost = bots
+    lost.kill()
+    if len(others) == 1:
+        recover(others)
+    new = admit(others, "new")
+    for bot in *others, new:
+        bot.expect_status(new, "validator")
+    decide([*others, new], f"remove {lost.id}")
+    assert set(others[0].members()) == {bot.id for bot in (*others, new)}
+    expect_value([new], "tea", "hot")
+
+
+@recipe("The key was stolen")
+def test_stolen_key_is_removed_with_its_writes(bots):
+    *others, thief = bots
+    thief.run("put facts tea poisoned")
+    expect_value(others, "tea", "poisoned")
+    if len(others) == 1:
+        recover(others)
+    decide(others, f"remove {thief.id} --cutoff all")
+    expect_value(others, "tea", "hot")
+    expect_value([admit(others, "new")], "tea", "hot")
+
+
+@recipe("A bot has been offline for a long time")
+def test_absent_bot_catches_up(testbed, size):
+    voters = community(testbed, size - 1)
+    absent = admit(voters, "absent", role="learner")
+    absent.stop()
+    expect_working(voters)
+    absent = absent.restart()
+    expect_value([absent], "probe", "written")
+    until(lambda: "3d" in absent.run("rules"))
+
+    # If it was removed meanwhile, it needs an invitation.
+    absent.stop()
+    decide(voters, "remove absent")
+    since = len(voters[0].events)
+    back = invite(voters[0], "absent", role="learner")
+    subject = {"type": "set_role", "bot": {"id": back.id}}
+    proposed = voters[0].expect("proposed", since, proposal={"change": subject})
+    vote(voters[1:], proposed["proposal"]["number"])
+    voters[0].expect_status(back, "learner")
+
+
+@recipe("An invitation does not work")
+def test_applicant_waits_for_its_inviter_and_for_a_voter(testbed, size):
+    voters = community(testbed, size - 1)
+    sponsor = admit(voters, "sponsor", role="learner")
+    until(lambda: sponsor.health()["can_decide"])
+    invitation = sponsor.json("invite --role learner")["invitation"]
+    sponsor.stop()
+    guest = Bot(testbed, "guest", "join", invitation)
+    until(lambda: "inviter cannot be reached" in diagnosis(guest, "membership"))
+    sponsor.restart()
+    until(lambda: guest.id in voters[0].run("requests"))
+    decide(voters, f"admit {guest.id} --role learner")
+    guest.run(f"ready --timeout {TIMEOUT}s")
+    second = execute("second", f"join {invitation} --no-listen", status=5)
+    assert "already used" in second.stderr
+
+
+@recipe("A member's address has changed")
+def test_bots_find_each_other_after_all_have_moved(testbed, bots):
+    for bot in bots:
+        bot.stop()
+    first, *others = [Bot(testbed, bot.name, "run") for bot in bots]
+    until(lambda: "interbot connect" in diagnosis(first, "links"))
+    for bot in others:
+        bot.run(f"connect b1 {first.address}")
+    expect_working([first, *others])
+
+
+@recipe("Someone doubts a decision")
+def test_decision_is_verified_offline(bots):
+    number = decide(bots, "amend voting-period=3d")
+    verify = printed_command(bots[0].run(f"explain {number} --proof decision.proof"))
+    for bot in bots:
+        bot.stop()
+    assert "passed" in execute("nowhere", verify).stdout
