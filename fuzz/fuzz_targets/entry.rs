@@ -57,6 +57,9 @@ fn reference_encoding(entry: &SignedEntry) -> Vec<u8> {
     out.extend(entry.expiry().map_or(0, |end| end.0).to_be_bytes());
     out.push(entry.namespace().kind() as u8);
     for name in [entry.namespace().name(), entry.key()] {
+        if name.len() >= 128 {
+            out.push(0x80 | (name.len() >> 8) as u8);
+        }
         out.push(name.len() as u8);
         out.extend(name.as_bytes());
     }

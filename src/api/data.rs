@@ -11,12 +11,12 @@ request_types! {
     /// Reads the value of a key from the local replica. The result is `None` if it has no value.
     #[derive(Default)]
     pub struct Get {
-        /// The name of the namespace: 1 to 32 lower-case ASCII letters, digits and `-`.
+        /// The namespace: 1 to 32 characters of `a-z 0-9 - _ . :`, the first not `_`.
         pub namespace: String,
         /// How writes merge in the namespace. Defaults to last writer wins.
         #[cfg_attr(feature = "serde", serde(default))]
         pub kind: MergeKind,
-        /// The key: 1 to 128 bytes without control characters.
+        /// The key: 1 to 512 bytes without control characters.
         pub key: String,
         /// The member whose value to read in a per-author namespace. Defaults to this bot.
         pub author: Option<BotId>,
@@ -26,12 +26,12 @@ request_types! {
     /// moment later, or when they are next connected.
     #[derive(Default)]
     pub struct Put {
-        /// The name of the namespace: 1 to 32 lower-case ASCII letters, digits and `-`.
+        /// The namespace: 1 to 32 characters of `a-z 0-9 - _ . :`, the first not `_`.
         pub namespace: String,
         /// How writes merge in the namespace. Defaults to last writer wins.
         #[cfg_attr(feature = "serde", serde(default))]
         pub kind: MergeKind,
-        /// The key: 1 to 128 bytes without control characters.
+        /// The key: 1 to 512 bytes without control characters.
         pub key: String,
         /// The value, at most 65,024 bytes when encoded.
         pub value: Json,
@@ -50,7 +50,7 @@ request_types! {
     /// that it sees lacks of that. Increments that it has not received yet count in addition.
     #[derive(Default)]
     pub struct PutBatch {
-        /// The name of the namespace: 1 to 32 lower-case ASCII letters, digits and `-`.
+        /// The namespace: 1 to 32 characters of `a-z 0-9 - _ . :`, the first not `_`.
         pub namespace: String,
         /// How writes merge in the namespace. Defaults to last writer wins.
         #[cfg_attr(feature = "serde", serde(default))]
@@ -69,7 +69,7 @@ request_types! {
     /// One value in a [`PutBatch`].
     #[derive(Default)]
     pub struct BatchEntry {
-        /// The key: 1 to 128 bytes without control characters.
+        /// The key: 1 to 512 bytes without control characters.
         pub key: String,
         /// The value, at most 65,024 bytes when encoded.
         pub value: Json,
@@ -92,19 +92,19 @@ request_types! {
     /// authors have dropped what it hides. That takes them at least 30 days of running time.
     #[derive(Default)]
     pub struct Delete {
-        /// The name of the namespace: 1 to 32 lower-case ASCII letters, digits and `-`.
+        /// The namespace: 1 to 32 characters of `a-z 0-9 - _ . :`, the first not `_`.
         pub namespace: String,
         /// How writes merge in the namespace. Defaults to last writer wins.
         #[cfg_attr(feature = "serde", serde(default))]
         pub kind: MergeKind,
-        /// The key: 1 to 128 bytes without control characters.
+        /// The key: 1 to 512 bytes without control characters.
         pub key: String,
     }
 
     /// Reads one page of values, ordered by key and, in a per-author namespace, then by author.
     #[derive(Default)]
     pub struct Scan {
-        /// The name of the namespace: 1 to 32 lower-case ASCII letters, digits and `-`.
+        /// The namespace: 1 to 32 characters of `a-z 0-9 - _ . :`, the first not `_`.
         pub namespace: String,
         /// How writes merge in the namespace. Defaults to last writer wins.
         #[cfg_attr(feature = "serde", serde(default))]
@@ -124,12 +124,12 @@ request_types! {
     /// for each member: its latest, and those that stood for the longest time.
     #[derive(Default)]
     pub struct History {
-        /// The name of the namespace: 1 to 32 lower-case ASCII letters, digits and `-`.
+        /// The namespace: 1 to 32 characters of `a-z 0-9 - _ . :`, the first not `_`.
         pub namespace: String,
         /// How writes merge in the namespace. Defaults to last writer wins.
         #[cfg_attr(feature = "serde", serde(default))]
         pub kind: MergeKind,
-        /// The key: 1 to 128 bytes without control characters.
+        /// The key: 1 to 512 bytes without control characters.
         pub key: String,
         /// If given, only this member's writes are returned.
         pub author: Option<BotId>,
@@ -159,7 +159,7 @@ request_types! {
     /// The events are `changed`, or `counter_changed` in a namespace of counters.
     #[derive(Default)]
     pub struct Watch {
-        /// The name of the namespace: 1 to 32 lower-case ASCII letters, digits and `-`.
+        /// The namespace: 1 to 32 characters of `a-z 0-9 - _ . :`, the first not `_`.
         pub namespace: String,
         /// How writes merge in the namespace. Defaults to last writer wins.
         #[cfg_attr(feature = "serde", serde(default))]
@@ -173,9 +173,9 @@ request_types! {
     /// durable. Concurrent increments by different members all count.
     #[derive(Default)]
     pub struct Increment {
-        /// The name of the namespace: 1 to 32 lower-case ASCII letters, digits and `-`.
+        /// The namespace: 1 to 32 characters of `a-z 0-9 - _ . :`, the first not `_`.
         pub namespace: String,
-        /// The key: 1 to 128 bytes without control characters.
+        /// The key: 1 to 512 bytes without control characters.
         pub key: String,
         /// The amount to add, which may be negative.
         pub amount: i64,
@@ -184,16 +184,16 @@ request_types! {
     /// Reads the total of a counter, which is 0 if it does not exist.
     #[derive(Default)]
     pub struct GetCounter {
-        /// The name of the namespace: 1 to 32 lower-case ASCII letters, digits and `-`.
+        /// The namespace: 1 to 32 characters of `a-z 0-9 - _ . :`, the first not `_`.
         pub namespace: String,
-        /// The key: 1 to 128 bytes without control characters.
+        /// The key: 1 to 512 bytes without control characters.
         pub key: String,
     }
 
     /// Reads one page of counters, ordered by key.
     #[derive(Default)]
     pub struct ScanCounters {
-        /// The name of the namespace: 1 to 32 lower-case ASCII letters, digits and `-`.
+        /// The namespace: 1 to 32 characters of `a-z 0-9 - _ . :`, the first not `_`.
         pub namespace: String,
         /// The prefix of the keys. Defaults to the empty prefix, which matches all keys.
         #[cfg_attr(feature = "serde", serde(default))]
@@ -209,9 +209,9 @@ request_types! {
     /// several values qualify, the one with the most voters wins.
     #[derive(Default)]
     pub struct GetEndorsed {
-        /// The name of the namespace: 1 to 32 lower-case ASCII letters, digits and `-`.
+        /// The namespace: 1 to 32 characters of `a-z 0-9 - _ . :`, the first not `_`.
         pub namespace: String,
-        /// The key: 1 to 128 bytes without control characters.
+        /// The key: 1 to 512 bytes without control characters.
         pub key: String,
         /// The number of current voters, at least 1, that must have written the same value.
         pub threshold: u32,
@@ -220,7 +220,7 @@ request_types! {
     /// Reads one page of the endorsed values in a per-author namespace, ordered by key.
     #[derive(Default)]
     pub struct ScanEndorsed {
-        /// The name of the namespace: 1 to 32 lower-case ASCII letters, digits and `-`.
+        /// The namespace: 1 to 32 characters of `a-z 0-9 - _ . :`, the first not `_`.
         pub namespace: String,
         /// The number of current voters, at least 1, that must have written the same value.
         pub threshold: u32,
@@ -238,7 +238,7 @@ request_types! {
     /// result from a change of the voters. The events are `endorsement_changed`.
     #[derive(Default)]
     pub struct WatchEndorsed {
-        /// The name of the namespace: 1 to 32 lower-case ASCII letters, digits and `-`.
+        /// The namespace: 1 to 32 characters of `a-z 0-9 - _ . :`, the first not `_`.
         pub namespace: String,
         /// The number of current voters, at least 1, that must have written the same value.
         pub threshold: u32,

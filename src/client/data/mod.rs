@@ -29,8 +29,8 @@ impl Bot {
     /// Returns a handle to the map `name`, in which the last write to a key wins.
     ///
     /// Namespaces need no declaration, and every member replicates all of them. A name has 1 to 32
-    /// lower-case ASCII letters, digits and `-`; otherwise every operation fails. A map, a
-    /// per-author namespace and counters with the same name are unrelated.
+    /// characters of `a-z 0-9 - _ . :`, and does not start with `_`; otherwise every operation
+    /// fails. A map, a per-author namespace and counters with the same name are unrelated.
     #[must_use]
     pub fn map<T>(&self, name: &str) -> Map<T> {
         Map(Values::new(self, name, MergeKind::LastWriterWins))
@@ -246,7 +246,7 @@ macro_rules! value_handle {
         impl<T: Serialize> $name<T> {
             /// Writes a value. The future completes when the write is durable on this bot.
             ///
-            /// A key has 1 to 128 bytes without control characters, and a value at most 65,024
+            /// A key has 1 to 512 bytes without control characters, and a value at most 65,024
             /// bytes of JSON.
             ///
             /// # Errors

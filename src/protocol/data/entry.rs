@@ -15,13 +15,12 @@ use crate::time::UnixMillis;
 use crate::wire::{Codec, DecodeError, FixedReader, struct_codec};
 
 /// Maximum length of a key in the replicated key-value store, in bytes.
-pub const MAX_KEY_LEN: usize = 128;
+pub const MAX_KEY_LEN: usize = 512;
 /// Maximum length in bytes of a value that is stored inline in its signed entry (1 KiB).
 ///
 /// Inline values are held in memory. Longer ones are blobs, which are read from storage on demand.
 pub(crate) const MAX_INLINE_LEN: usize = 1024;
-/// Maximum length of a value in the replicated key-value store, in bytes (65,024). A value and its
-/// signed entry together fit in 64 KiB.
+/// Maximum length of a value in the replicated key-value store, in bytes (65,024).
 pub const MAX_VALUE_LEN: usize = 64 * 1024 - 512;
 
 /// Length of the [`EntryHeader`] and the merge kind that follows it.
@@ -140,6 +139,38 @@ struct_codec!(EntryHeader {
     expiry
 });
 
+/// The length of a key: one byte if it is below 128, and otherwise two with the highest bit set.
+struct KeyLength(usize);
+
+impl KeyLength {
+    const LONG: u16 = 0x8000;
+
+    const fn encoded_len(&self) -> usize {
+        if self.0 < 0x80 { 1 } else { 2 }
+    }
+
+    fn write(&self, out: &mut Vec<u8>) {
+        let length = u16::try_from(self.0).expect("key length was validated");
+        match self.encoded_len() {
+            1 => out.push(length as u8),
+            _ => out.extend((Self::LONG | length).to_be_bytes()),
+        }
+    }
+
+    fn read(r: &mut FixedReader<'_>) -> Result<Self, DecodeError> {
+        let first = r.u8()?;
+        if first < 0x80 {
+            return Ok(Self(first.into()));
+        }
+        let length = Self((u16::from_be_bytes([first, r.u8()?]) - Self::LONG).into());
+        // E-1: a short key has no second encoding.
+        if length.encoded_len() == 1 {
+            return Err(DecodeError);
+        }
+        Ok(length)
+    }
+}
+
 /// Returns the [size](SignedEntry::size) of an entry with these fields. `value` is `None` for a
 /// tombstone.
 pub(super) fn entry_size(namespace: Namespace, key: &str, value: Option<&Value>) -> u64 {
@@ -148,7 +179,12 @@ pub(super) fn entry_size(namespace: Namespace, key: &str, value: Option<&Value>)
         Some(Value::Blob { length, .. }) => 4 + 32 + *length as usize,
         None => 0,
     };
-    (FIXED_FIELDS_LEN + 2 + namespace.name_bytes().len() + key.len() + value + SIGNATURE_LEN) as u64
+    (value_offset(namespace.name_bytes(), key.as_bytes()) + value + SIGNATURE_LEN) as u64
+}
+
+/// Returns the position of the value in an entry with this namespace name and key.
+const fn value_offset(namespace: &[u8], key: &[u8]) -> usize {
+    FIXED_FIELDS_LEN + 1 + namespace.len() + KeyLength(key.len()).encoded_len() + key.len()
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -182,7 +218,7 @@ impl UnsignedEntry<'_> {
         header.encode(&mut out);
         out.extend(self.namespace.header());
         out.extend(self.namespace.name_bytes());
-        out.push(u8::try_from(self.key.len()).expect("key length was validated"));
+        KeyLength(self.key.len()).write(&mut out);
         out.extend(self.key.as_bytes());
         match self.value {
             Some(Value::Inline(bytes)) => {
@@ -203,7 +239,7 @@ const ENTRY_DOMAIN: &[u8] = b"interbot entry 1\0";
 
 /// One write or deletion of a key, signed by its author.
 ///
-/// The entry is held in its canonical encoding of 126 to 1,310 bytes (rule E-1 of the
+/// The entry is held in its canonical encoding of 126 to 1,695 bytes (rule E-1 of the
 /// [specification](crate::manual::data)). Decoding does not check the signature; use
 /// [`verify`](Self::verify) for that.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -247,8 +283,8 @@ impl SignedEntry {
         } = EntryHeader::decode(&mut r)?;
         let (kind, name_length) = (r.u8()?, r.u8()?);
         let namespace = Namespace::decode(kind, r.bytes(name_length.into())?).ok_or(DecodeError)?;
-        let key_length = r.u8()?;
-        let key = r.bytes(key_length.into())?;
+        let KeyLength(key_length) = KeyLength::read(&mut r)?;
+        let key = r.bytes(key_length)?;
         let is_valid = since <= version && core::str::from_utf8(key).is_ok_and(is_valid_key);
         // E-13.1: a counter entry holds one shard or is a tombstone, and never expires.
         let is_counter = namespace.kind() == MergeKind::Counter;
@@ -389,18 +425,17 @@ impl SignedEntry {
 
     /// Returns the entry's namespace name and key as raw bytes.
     fn namespace_and_key(&self) -> (&[u8], &[u8]) {
-        let length_prefixed = |offset: usize| &self.0[offset + 1..][..self.0[offset].into()];
-        let namespace = length_prefixed(FIXED_FIELDS_LEN);
-        (
-            namespace,
-            length_prefixed(FIXED_FIELDS_LEN + 1 + namespace.len()),
-        )
+        let name_length = self.0[FIXED_FIELDS_LEN].into();
+        let (namespace, rest) = self.0[FIXED_FIELDS_LEN + 1..].split_at(name_length);
+        let length = KeyLength::read(&mut FixedReader::new(rest))
+            .expect("entry format was validated when decoding");
+        (namespace, &rest[length.encoded_len()..][..length.0])
     }
 
     /// Returns the bytes between the key and the signature.
     fn value_field(&self) -> &[u8] {
         let (namespace, key) = self.namespace_and_key();
-        &self.unsigned()[FIXED_FIELDS_LEN + 2 + namespace.len() + key.len()..]
+        &self.unsigned()[value_offset(namespace, key)..]
     }
 
     /// Returns the entry's value if it is inline, and otherwise `None`.

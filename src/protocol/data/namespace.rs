@@ -21,9 +21,12 @@ pub enum MergeKind {
     Counter = 2,
 }
 
-/// The name of a namespace is not 1 to 32 lower-case ASCII letters, digits and `-`.
+/// The name of a namespace is not 1 to 32 characters of `a-z 0-9 - _ . :`, or starts with `_`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("invalid namespace name: expected 1 to 32 lower-case letters, digits or `-`")]
+#[error(
+    "invalid namespace name: expected 1 to 32 lower-case letters, digits, `-`, `_`, `.` or `:`, \
+     and no `_` at the start"
+)]
 #[non_exhaustive]
 pub struct InvalidNamespace;
 
@@ -65,8 +68,8 @@ impl Namespace {
     ///
     /// # Errors
     ///
-    /// Returns [`InvalidNamespace`] unless `name` is 1 to 32 lower-case ASCII letters, digits and
-    /// `-`.
+    /// Returns [`InvalidNamespace`] unless `name` is 1 to 32 characters of `a-z 0-9 - _ . :`,
+    /// and does not start with `_`.
     pub const fn new(kind: MergeKind, name: &str) -> Result<Self, InvalidNamespace> {
         if is_valid_name(name.as_bytes()) {
             Ok(Self::from_valid(kind, name.as_bytes()))
@@ -164,10 +167,15 @@ impl Namespace {
 }
 
 const fn is_valid_name(mut name: &[u8]) -> bool {
-    if name.is_empty() || name.len() > MAX_NAME_LEN {
+    // A leading `_` marks the reserved namespaces.
+    if matches!(name, [] | [b'_', ..]) || name.len() > MAX_NAME_LEN {
         return false;
     }
-    while let [b'a'..=b'z' | b'0'..=b'9' | b'-', rest @ ..] = name {
+    while let [
+        b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_' | b'.' | b':',
+        rest @ ..,
+    ] = name
+    {
         name = rest;
     }
     name.is_empty()

@@ -53,6 +53,31 @@ fn map_write_is_read_by_other_member_with_author() {
 }
 
 #[test]
+fn long_keys_and_punctuated_names_reach_a_member_that_was_away() {
+    Sim::run(1, async |sim| {
+        let [ann, bob] = sim.fixed_community(["ann", "bob"]).await;
+        let (name, value) = ("my_plugin.v2:urls", "x".repeat(1_022));
+        let keys = [127, 128, 255, 256, 512].map(|length| "k".repeat(length));
+        sim.partition([&ann], [&bob]);
+        for key in &keys {
+            ann.map(name).put(key, &value).await.expect("written");
+            assert_eq!(ann.counter(name).add(key, 1).await, Ok(1));
+        }
+        sim.heal_and_settle().await;
+
+        let bob = sim.restart(&bob).await;
+        for key in &keys {
+            assert_eq!(bob.map(name).get(key).await, Ok(Some(value.clone())));
+            assert_eq!(bob.counter(name).get(key).await, Ok(1));
+        }
+        for (name, key) in [(name, "k".repeat(513)), ("_mine", "k".into())] {
+            let refused = ann.map(name).put(&key, &value).await;
+            assert_eq!(kind(refused), ErrorKind::InvalidArgument);
+        }
+    });
+}
+
+#[test]
 fn value_of_wrong_type_names_key_and_author_and_ends_neither_scan_nor_watch() {
     Sim::run(2, async |sim| {
         let [ann, bob] = sim.community(["ann", "bob"]).await;

@@ -26,7 +26,7 @@ use crate::text;
 #[cfg_attr(
     feature = "schemars",
     derive(schemars::JsonSchema),
-    schemars(inline, description = "A key of at most 128 bytes. Case is ignored.")
+    schemars(inline, description = "A key of at most 512 bytes. Case is ignored.")
 )]
 pub struct Key {
     spelling: String,
@@ -132,7 +132,7 @@ mod tests {
     #[test]
     fn empty_and_long_keys_are_rejected() {
         assert_eq!(" \x02 ".parse::<Key>(), Err(InvalidKey::Empty));
-        assert_eq!("ü".repeat(65).parse::<Key>(), Err(InvalidKey::TooLong(130)));
+        assert_eq!("ü".repeat(257).parse::<Key>(), Err(InvalidKey::TooLong(514)));
     }
 
     proptest! {

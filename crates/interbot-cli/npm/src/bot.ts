@@ -75,7 +75,7 @@ export class Bot {
     return this.api.events();
   }
 
-  /** Returns the map `name`. A name has 1 to 32 lower-case ASCII letters, digits and `-`. */
+  /** Returns the map `name`. A name is 1 to 32 of `a-z 0-9 - _ . :`, the first not `_`. */
   map<T = unknown>(name: string): SharedMap<T> {
     return new SharedMap(this.api, name, "last_writer_wins");
   }

@@ -34,7 +34,7 @@ class Writable<T> {
   /**
    * Writes a value, and resolves when it is durable on this bot. It expires after `ttlMs`.
    *
-   * A key has 1 to 128 bytes without control characters, and a value at most 65,024 bytes of JSON.
+   * A key has 1 to 512 bytes without control characters, and a value at most 65,024 bytes of JSON.
    * It comes back unchanged. What JSON would change, such as a `Map`, a `Date` or `undefined`, is
    * an `InvalidArgumentError`.
    */

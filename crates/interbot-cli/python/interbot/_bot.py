@@ -177,7 +177,7 @@ class Bot:
         return self.api.events()
 
     def map(self, name: str) -> Map:
-        """Returns the map `name`. A name has 1 to 32 lower-case ASCII letters, digits and `-`."""
+        """Returns the map `name`. A name is 1 to 32 of `a-z 0-9 - _ . :`, the first not `_`."""
         return Map(self.api, name)
 
     def per_author(self, name: str) -> PerAuthor:

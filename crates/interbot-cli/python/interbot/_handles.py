@@ -31,7 +31,7 @@ class _Writable(_Handle):
     async def put(self, key: str, value: Any, *, ttl: Duration | None = None) -> None:
         """Writes a value, and returns when it is durable on this bot.
 
-        A key has 1 to 128 bytes without control characters, and a value at most 65,024 bytes of
+        A key has 1 to 512 bytes without control characters, and a value at most 65,024 bytes of
         JSON. The value expires after `ttl` seconds, if that is given.
 
         It comes back equal, except that a dataclass comes back as a `dict`. Anything else that JSON

@@ -420,7 +420,7 @@ parameters! {
 
     /// Stores a factoid unless it is locked, and returns the one that it replaces.
     ChatLearn {
-        /// The key, at most 128 bytes.
+        /// The key, at most 512 bytes.
         key: Key,
         /// One line of at most 4,000 bytes.
         text: String,

@@ -100,9 +100,9 @@ pub(crate) struct ReadArgs {
 
 #[derive(Args)]
 pub(crate) struct WriteArgs {
-    /// The namespace, such as facts: up to 32 lower-case letters, digits and `-`
+    /// The namespace, such as facts: up to 32 lower-case letters, digits, `-`, `_`, `.` and `:`
     namespace: String,
-    /// The key, at most 128 bytes
+    /// The key, at most 512 bytes
     key: String,
     /// How writes merge in the namespace
     #[arg(long, value_enum, default_value_t = Kind::Map)]

@@ -57,8 +57,8 @@ pub enum WriteError {
     /// and only counters can be incremented.
     #[error("operation does not match the namespace's merge kind")]
     WrongMergeKind,
-    /// The key is empty, is longer than 128 bytes, or contains a control character.
-    #[error("invalid key: expected 1 to 128 bytes without control characters")]
+    /// The key is empty, is longer than 512 bytes, or contains a control character.
+    #[error("invalid key: expected 1 to 512 bytes without control characters")]
     InvalidKey,
     /// This bot is not a current member of the community.
     #[error("cannot write: this bot is not a member of the community")]

@@ -210,7 +210,7 @@ fn failed_write_leaves_store_unchanged() {
         (NOTES, "a\nb", inline("x"), None, WriteError::InvalidKey),
         (
             NOTES,
-            &"k".repeat(129),
+            &"k".repeat(513),
             inline("x"),
             None,
             WriteError::InvalidKey,

@@ -50,9 +50,9 @@ fn entries() -> Vec<(&'static str, SignedEntry)> {
     let value =
         |length| Some(Value::from_bytes(&alloc::vec![7; length]).expect("within the limit"));
     let names = (NOTES, "key");
-    let long_key = "ü".repeat(64);
+    let long_key = "ü".repeat(256);
     let long = (
-        Namespace::map("a-z-0123456789-abcdefghijklmnopq"),
+        Namespace::map("a-z_0123456789.abcdefghijklmno:q"),
         &long_key[..],
     );
     [
@@ -175,12 +175,12 @@ fn invalid_entries() -> Vec<Json> {
         let body = unsigned(bytes);
         signed(&[&body[..offset], patch, &body[offset + patch.len()..]].concat())
     };
-    let named = |namespace: &[u8], key: &[u8]| {
-        let lengths = [namespace, key]
-            .map(|name| u8::try_from(name.len()).expect("length is within the limit"));
-        let names = [&lengths[..1], namespace, &lengths[1..], key].concat();
+    let with_key_length = |namespace: &[u8], length: &[u8], key: &[u8]| {
+        let names = [&[namespace.len() as u8], namespace, length, key].concat();
         signed(&[&unsigned(&short)[..58], &names, &[0, 0][..]].concat())
     };
+    let named = |namespace: &[u8], key: &[u8]| with_key_length(namespace, &[key.len() as u8], key);
+    assert!(SignedEntry::decode(with_key_length(b"n", &[0x80, 128], &[b'k'; 128]).into()).is_ok());
     assert!(SignedEntry::decode(named(b"notes", b"key").into()).is_ok());
     let mut last = short.clone();
     *last.last_mut().expect("entry is not empty") ^= 1;
@@ -251,7 +251,15 @@ fn invalid_entries() -> Vec<Json> {
         ("a namespace of 33 bytes", named(&[b'a'; 33], b"key")),
         ("a namespace in upper case", named(b"Notes", b"key")),
         ("empty key", named(b"notes", b"")),
-        ("a key of 129 bytes", named(b"notes", &[b'k'; 129])),
+        ("a namespace that starts with _", named(b"_notes", b"key")),
+        (
+            "a key of 513 bytes",
+            with_key_length(b"notes", &[0x82, 1], &[b'k'; 513]),
+        ),
+        (
+            "a key of 127 bytes with a length of two bytes",
+            with_key_length(b"notes", &[0x80, 127], &[b'k'; 127]),
+        ),
         ("a key with a newline", named(b"notes", b"a\nb")),
         ("a key with U+0085", named(b"notes", "a\u{85}b".as_bytes())),
         ("a key that is not UTF-8", named(b"notes", &[0xff])),
