@@ -203,7 +203,7 @@ pub mod prelude {
     pub use crate::{
         BotId, UnixMillis,
         api::{self, Choice, Error, ErrorKind, Event, NamedBot, ProposedChange},
-        client::{Bot, Command, Counter, Endorsements, Map, PerAuthor, Topic},
+        client::{Bot, Command, Counter, Endorsements, Log, Map, PerAuthor, Set, Topic},
     };
 }
 

@@ -4,6 +4,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::Rules;
+use super::collections::*;
 use super::data::*;
 use super::event::{Events, ObserveEvents};
 use super::membership::*;
@@ -172,6 +173,14 @@ methods! {
     "increment": Increment -> i64;
     "get_counter": GetCounter -> i64;
     "scan_counters": ScanCounters -> Page<CounterEntry>;
+    "top_counters": TopCounters -> Vec<CounterEntry>;
+    "count": Count -> u64;
+    "append": Append -> String;
+    "get_record": GetRecord -> Option<LogRecord>;
+    "remove_record": RemoveRecord -> bool;
+    "scan_records": ScanRecords -> Page<LogRecord>;
+    "random_record": RandomRecord -> Option<LogRecord>;
+    "count_records": CountRecords -> u64;
     "get_endorsed": GetEndorsed -> Option<EndorsedEntry>;
     "scan_endorsed": ScanEndorsed -> Page<EndorsedEntry>;
     "watch_endorsed": WatchEndorsed -> () | subscription;

@@ -49,6 +49,7 @@ macro_rules! request_types {
     };
 }
 
+mod collections;
 mod data;
 mod error;
 mod event;
@@ -64,6 +65,7 @@ mod schema;
 mod status;
 pub(crate) mod text;
 
+pub use collections::*;
 pub use data::*;
 pub use error::{Error, ErrorKind};
 pub use event::*;

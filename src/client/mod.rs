@@ -6,7 +6,8 @@
 //!
 //! | to | use |
 //! | --- | --- |
-//! | share values | [`Bot::map`], [`Bot::per_author`], [`Bot::counter`], [`Bot::endorsements`] |
+//! | share values | [`Bot::map`], [`Bot::per_author`], [`Bot::endorsements`] |
+//! | share records, lists and scores | [`Bot::log`], [`Bot::set`], [`Bot::counter`] |
 //! | reach the members that are online | [`Bot::topic`] |
 //! | reach one member, even if it is offline | [`Bot::send`], [`Bot::inbox`] |
 //! | run code on other members | [`Bot::register`], [`Bot::call`], [`Bot::call_all`] |
@@ -76,7 +77,7 @@ use futures_util::future::{Either, FutureExt, Shared, select};
 
 pub use claim::{ClaimGuard, ClaimOutcome};
 pub use command::{CallAllBuilder, CallBuilder, Command, HandlerError};
-pub use data::{Counter, Endorsements, Map, PerAuthor, PutBuilder, ScanStream};
+pub use data::{Counter, Endorsements, Log, Map, PerAuthor, PutBuilder, ScanStream, Set};
 pub use driver::{Driver, Task};
 /// The `futures` trait that subscriptions and scans implement.
 pub use futures_core::Stream;

@@ -17,6 +17,9 @@ impl Bot {
 
 /// Replicated counters, to which all members can add concurrently (PN-counters). Created by
 /// [`Bot::counter`].
+///
+/// A total is only what this bot has received so far, and nothing can keep it above zero. Counters
+/// therefore do not suit balances, stock or unique numbers.
 #[derive(Clone, Debug)]
 pub struct Counter {
     bot: Bot,
@@ -72,6 +75,39 @@ impl Counter {
             },
             Ok,
         )
+    }
+
+    /// Returns the number of counters whose keys start with `prefix`.
+    pub fn len(&self, prefix: &str) -> Pending<u64> {
+        self.bot.request(api::Count {
+            namespace: self.name.clone(),
+            kind: MergeKind::Counter,
+            prefix: prefix.into(),
+        })
+    }
+
+    /// Returns the `limit` counters with the highest totals among those whose keys start with
+    /// `prefix`, highest first. Equal totals are ordered by key.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error unless `limit` is 1 to 1,000.
+    pub fn top(&self, prefix: &str, limit: u32) -> Pending<Vec<CounterEntry>> {
+        self.rank(prefix, limit, false)
+    }
+
+    /// Like [`top`](Self::top), for the lowest totals.
+    pub fn bottom(&self, prefix: &str, limit: u32) -> Pending<Vec<CounterEntry>> {
+        self.rank(prefix, limit, true)
+    }
+
+    fn rank(&self, prefix: &str, limit: u32, lowest: bool) -> Pending<Vec<CounterEntry>> {
+        self.bot.request(api::TopCounters {
+            namespace: self.name.clone(),
+            prefix: prefix.into(),
+            limit,
+            lowest,
+        })
     }
 
     /// Subscribes to changes of the counters whose keys start with `prefix`.

@@ -2,7 +2,9 @@
 
 mod counter;
 mod endorsements;
+mod log;
 mod scan;
+mod set;
 
 use core::fmt;
 use core::marker::PhantomData;
@@ -10,12 +12,15 @@ use core::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
+use futures_util::stream::BoxStream;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 pub use counter::Counter;
 pub use endorsements::Endorsements;
+pub use log::Log;
 pub use scan::ScanStream;
+pub use set::Set;
 
 use super::{Bot, Pending, Subscription, millis};
 use crate::api::{self, BatchReport, Entry, Error, Event, Json, MergeKind, Revision, ValueChange};
@@ -70,6 +75,28 @@ impl<T> Values<T> {
             key: key.into(),
         })
     }
+
+    fn raw_entry(&self, author: Option<BotId>, key: &str) -> Pending<Option<Entry>> {
+        self.bot.request(api::Get {
+            namespace: self.name.clone(),
+            kind: self.kind,
+            key: key.into(),
+            author,
+        })
+    }
+
+    fn raw_scan(&self, prefix: &str) -> BoxStream<'static, Result<Entry, Error>> {
+        let first = api::Scan {
+            namespace: self.name.clone(),
+            kind: self.kind,
+            prefix: prefix.into(),
+            ..api::Scan::default()
+        };
+        scan::pages(&self.bot, move |cursor| api::Scan {
+            cursor,
+            ..first.clone()
+        })
+    }
 }
 
 impl<T: Serialize> Values<T> {
@@ -121,35 +148,13 @@ impl<T: Serialize> Values<T> {
 
 impl<T: DeserializeOwned + 'static> Values<T> {
     async fn entry(&self, author: Option<BotId>, key: &str) -> Result<Option<Entry<T>>, Error> {
-        let (namespace, kind) = (self.name.clone(), self.kind);
-        let entry = self
-            .bot
-            .request(api::Get {
-                namespace,
-                kind,
-                key: key.into(),
-                author,
-            })
-            .await?;
+        let entry = self.raw_entry(author, key).await?;
         entry.map(decode_entry).transpose()
     }
 
     fn scan(&self, prefix: &str) -> ScanStream<Entry<T>> {
-        let (namespace, kind, prefix) = (self.name.clone(), self.kind, prefix.into());
-        let first = api::Scan {
-            namespace,
-            kind,
-            prefix,
-            ..api::Scan::default()
-        };
-        ScanStream::new(
-            &self.bot,
-            move |cursor| api::Scan {
-                cursor,
-                ..first.clone()
-            },
-            decode_entry,
-        )
+        let entries = self.raw_scan(prefix);
+        ScanStream(entries.map(|entry| entry.and_then(decode_entry)).boxed())
     }
 
     fn watch(&self, prefix: &str) -> Subscription<ValueChange<T>> {
@@ -300,6 +305,18 @@ macro_rules! value_handle {
             }
         }
 
+        impl<T> $name<T> {
+            /// Returns the number of entries whose keys start with `prefix`, including those of the
+            /// wrong type.
+            pub fn len(&self, prefix: &str) -> Pending<u64> {
+                self.0.bot.request(api::Count {
+                    namespace: self.0.name.clone(),
+                    kind: self.0.kind,
+                    prefix: prefix.into(),
+                })
+            }
+        }
+
         impl<T> Clone for $name<T> {
             fn clone(&self) -> Self {
                 Self(self.0.clone())
@@ -318,7 +335,8 @@ value_handle! {
     /// A replicated map in which the last write to a key wins. Created by [`Bot::map`].
     ///
     /// Reads return what this bot has received so far. Two bots that read, change and write the
-    /// same key can lose one of the updates, so use a [`Counter`] to count.
+    /// same key can lose one of the updates, because there is no compare-and-set. Use a
+    /// [`Counter`] to count, and a [`Log`] or a [`Set`] in place of a list.
     Map
 }
 
@@ -381,17 +399,7 @@ impl<T: DeserializeOwned + 'static> PerAuthor<T> {
 
     /// Returns the values of all members under `key`, ordered by their ids.
     pub fn get_all(&self, key: &str) -> ScanStream<Entry<T>> {
-        let (namespace, kind, key) = (self.0.name.clone(), self.0.kind, key.to_owned());
-        let first = api::Scan {
-            namespace,
-            kind,
-            prefix: key.clone(),
-            ..api::Scan::default()
-        };
-        let entries = scan::pages(&self.0.bot, move |cursor| api::Scan {
-            cursor,
-            ..first.clone()
-        });
+        let (entries, key) = (self.0.raw_scan(key), key.to_owned());
         // The key itself sorts before all longer keys with that prefix.
         let entries = entries.take_while(move |entry| {
             core::future::ready(!matches!(entry, Ok(entry) if entry.key != key))

@@ -63,6 +63,14 @@ fn values_of(response: &mut Response) -> Vec<&mut Json> {
                 .flat_map(|revision| &mut revision.entry);
             entries.map(|entry| &mut entry.value).collect()
         }
+        Response::GetRecord(record) | Response::RandomRecord(record) => {
+            record.iter_mut().map(|record| &mut record.value).collect()
+        }
+        Response::ScanRecords(page) => page
+            .items
+            .iter_mut()
+            .map(|record| &mut record.value)
+            .collect(),
         Response::GetEndorsed(entry) => entry.iter_mut().map(|entry| &mut entry.value).collect(),
         Response::ScanEndorsed(page) => page
             .items

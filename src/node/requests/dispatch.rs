@@ -3,8 +3,8 @@
 use core::time::Duration;
 
 use super::{
-    Reply, RequestContext, Requests, claims, invitations, members, peers, posts, proposals, read,
-    status, voting, write,
+    Reply, RequestContext, Requests, claims, collections, invitations, members, peers, posts,
+    proposals, read, status, voting, write,
 };
 use crate::api::{Error, ErrorKind, Request, RequestId, Response};
 use crate::node::core::Core;
@@ -80,6 +80,14 @@ impl Requests {
             Request::Increment(params) => write::increment(cx, &params),
             Request::GetCounter(params) => read::get_counter(cx.core, &params),
             Request::ScanCounters(params) => read::scan_counters(cx.core, &params),
+            Request::TopCounters(params) => collections::top_counters(cx.core, &params),
+            Request::Count(params) => collections::count(cx.core, &params),
+            Request::Append(params) => collections::append(cx, params),
+            Request::GetRecord(params) => collections::get_record(cx.core, &params),
+            Request::RemoveRecord(params) => collections::remove_record(cx, params),
+            Request::ScanRecords(params) => collections::scan_records(cx.core, &params),
+            Request::RandomRecord(params) => collections::random_record(cx.core, &params),
+            Request::CountRecords(params) => collections::count_records(cx.core, &params),
             Request::GetEndorsed(params) => read::get_endorsed(cx.core, &params),
             Request::ScanEndorsed(params) => read::scan_endorsed(cx.core, &params),
             Request::WatchEndorsed(params) => self.watches.watch_endorsed(cx, id, params),

@@ -44,6 +44,8 @@ const fn lane(request: &Request) -> Option<HoldLane> {
         | Request::PutBatch(_)
         | Request::Delete(_)
         | Request::Increment(_)
+        | Request::Append(_)
+        | Request::RemoveRecord(_)
         | Request::SendMessage(_)
         | Request::Acknowledge(_) => Some(HoldLane::Writes),
         Request::Call(_)

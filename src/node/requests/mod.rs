@@ -9,7 +9,7 @@
 //! | `replies.rs` | Answers each request exactly once, and tracks the open subscriptions |
 //! | `held.rs` | Delays requests that will become possible in a moment |
 //! | `feed.rs` | The subscriptions to [`api::Events`] |
-//! | `read.rs`, `write.rs`, `watch.rs`, `blobs.rs` | Shared data |
+//! | `read.rs`, `write.rs`, `watch.rs`, `collections.rs`, `blobs.rs` | Shared data |
 //! | `posts.rs`, `inbox.rs`, `claims.rs` | Posts, direct messages and claims |
 //! | `calls.rs`, `handlers.rs` | Outgoing and incoming command calls |
 //! | `members.rs`, `invitations.rs`, `recovery.rs` | Membership |
@@ -20,6 +20,7 @@
 mod blobs;
 mod calls;
 mod claims;
+mod collections;
 mod dispatch;
 mod errors;
 mod events;

@@ -52,22 +52,27 @@ pub(super) fn check_prefix(prefix: &str) -> Result<(), Error> {
     )))
 }
 
+/// Returns the maximum number of items in a page that was requested with `limit`.
+pub(super) fn page_limit(limit: Option<u32>) -> Result<usize, Error> {
+    match limit.unwrap_or(MAX_PAGE_ITEMS) {
+        limit @ 1..=MAX_PAGE_ITEMS => Ok(limit as usize),
+        _ => Err(invalid_argument(format!(
+            "the limit must be 1 to {MAX_PAGE_ITEMS}"
+        ))),
+    }
+}
+
 /// Takes the items of one page. Returns them, and the cursor of the last one if more follow.
-fn take_page<T>(
+pub(super) fn take_page<T>(
     items: impl Iterator<Item = T>,
     limit: Option<u32>,
     size: impl Fn(&T) -> usize,
     cursor: impl Fn(&T) -> String,
 ) -> Result<(Vec<T>, Option<String>), Error> {
-    let limit = limit.unwrap_or(MAX_PAGE_ITEMS);
-    if !(1..=MAX_PAGE_ITEMS).contains(&limit) {
-        return Err(invalid_argument(format!(
-            "the limit must be 1 to {MAX_PAGE_ITEMS}"
-        )));
-    }
+    let limit = page_limit(limit)?;
     let (mut page, mut bytes) = (Vec::new(), 0);
     for item in items {
-        if page.len() >= limit as usize || bytes >= MAX_PAGE_BYTES {
+        if page.len() >= limit || bytes >= MAX_PAGE_BYTES {
             let next = page.last().map(cursor);
             return Ok((page, next));
         }
@@ -98,7 +103,7 @@ pub(super) fn value_author(
 }
 
 /// Reads a key. `author` is the result of [`value_author`].
-fn read_entry(
+pub(super) fn read_entry(
     core: &Core,
     namespace: Namespace,
     author: Option<BotId>,

@@ -78,6 +78,7 @@ struct SlotHistory {
 enum AwaitedResponse {
     Write(Slot, usize),
     Read(Slot),
+    Append(api::Append),
 }
 
 #[derive(Default)]
@@ -116,8 +117,12 @@ impl DataModel {
                     .extend(awaited.map(|awaited| ((bot, *id), awaited)));
             }
             SimObservation::Response(id, result) => {
-                if let (Some(awaited), Ok(response)) = (self.awaited.remove(&(bot, *id)), result) {
-                    self.on_response(bot, awaited, response);
+                match (self.awaited.remove(&(bot, *id)), result) {
+                    (Some(AwaitedResponse::Append(append)), Ok(Response::Append(id))) => {
+                        self.on_appended(net, subjects, bot, append, id);
+                    }
+                    (Some(awaited), Ok(response)) => self.on_response(bot, awaited, response),
+                    _ => {}
                 }
             }
             SimObservation::StorageLost => self.forget_disk(net, bot),
@@ -166,6 +171,12 @@ impl DataModel {
                 let slot = slot(delete.kind, &delete.namespace, &delete.key, None);
                 return Some(self.write(net, bot, slot, None, false));
             }
+            Request::Append(append) => return Some(AwaitedResponse::Append(append.clone())),
+            Request::RemoveRecord(remove) => {
+                let key = api::record_key(&remove.scope, &remove.id)?;
+                let slot = slot(MergeKind::LastWriterWins, &remove.namespace, &key, None);
+                return Some(self.write(net, bot, slot, None, false));
+            }
             // An entry of a batch may be skipped or rejected, so it is never taken as confirmed.
             Request::PutBatch(batch) => {
                 for entry in &batch.entries {
@@ -177,6 +188,29 @@ impl DataModel {
             _ => self.is_in_doubt |= can_void_entries(request),
         }
         None
+    }
+
+    /// Records a confirmed append. Only its response names the slot.
+    fn on_appended(
+        &mut self,
+        net: &Network,
+        subjects: &Subjects,
+        bot: usize,
+        append: api::Append,
+        id: &str,
+    ) {
+        let slot = Slot {
+            community: subjects.bots[bot].community,
+            namespace: append.namespace,
+            key: api::record_prefix(&append.scope) + id,
+            author: None,
+        };
+        // A watcher can remove the record before the response, and the append must not supersede
+        // that.
+        if !self.slots.contains_key(&slot) {
+            let write = self.write(net, bot, slot, Some(append.value), append.ttl_ms.is_some());
+            self.on_response(bot, write, &Response::Put(()));
+        }
     }
 
     fn write(
@@ -209,7 +243,10 @@ impl DataModel {
 
     fn on_response(&mut self, bot: usize, awaited: AwaitedResponse, response: &Response) {
         match (awaited, response) {
-            (AwaitedResponse::Write(slot, id), Response::Put(()) | Response::Delete(true)) => {
+            (
+                AwaitedResponse::Write(slot, id),
+                Response::Put(()) | Response::Delete(true) | Response::RemoveRecord(true),
+            ) => {
                 if let Some(history) = self.slots.get_mut(&slot)
                     && !self.removed.contains(&bot)
                 {

@@ -1,5 +1,6 @@
 //! Tests of `client::Bot` and its typed handles, in the simulator.
 
+mod collections;
 mod commands;
 mod data;
 mod lifecycle;

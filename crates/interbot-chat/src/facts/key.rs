@@ -132,7 +132,10 @@ mod tests {
     #[test]
     fn empty_and_long_keys_are_rejected() {
         assert_eq!(" \x02 ".parse::<Key>(), Err(InvalidKey::Empty));
-        assert_eq!("ü".repeat(257).parse::<Key>(), Err(InvalidKey::TooLong(514)));
+        assert_eq!(
+            "ü".repeat(257).parse::<Key>(),
+            Err(InvalidKey::TooLong(514))
+        );
     }
 
     proptest! {

@@ -2,9 +2,9 @@
 
 use indicatif::DecimalBytes;
 use interbot::api::{
-    Branch, CounterEntry, Entry, Health, JoinRequest, LinkState, Member, MemberStatus, MergeKind,
-    NamespaceInfo, OpenInvitation, Peer, Presence, Proposal, ProposalOutcome, ProposalSubject,
-    Revision, Status, SyncPhase,
+    Branch, CounterEntry, Entry, Health, JoinRequest, LinkState, LogRecord, Member, MemberStatus,
+    MergeKind, NamespaceInfo, OpenInvitation, Peer, Presence, Proposal, ProposalOutcome,
+    ProposalSubject, Revision, Status, SyncPhase,
 };
 use interbot::{BotId, UnixMillis};
 
@@ -334,6 +334,22 @@ pub(crate) fn entries(entries: &[Entry]) -> Table {
         &["Key", "Author", "Written", "Value"],
         "No keys match.",
         entries.iter().map(row),
+    )
+}
+
+pub(crate) fn records(records: &[LogRecord]) -> Table {
+    let row = |record: &LogRecord| {
+        vec![
+            record.id.as_str().into(),
+            Tone::Muted.cell(label(&record.author)),
+            optional_time(Some(record.written_at)),
+            value_text(&record.value).into(),
+        ]
+    };
+    Table::new(
+        &["Id", "Author", "Written", "Value"],
+        "There are no records.",
+        records.iter().map(row),
     )
 }
 

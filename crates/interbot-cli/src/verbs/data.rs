@@ -6,10 +6,11 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
 use interbot::BotId;
-use interbot::api::{self, CounterEntry, Entry, Error, ErrorKind, MergeKind, Method, Page};
+use interbot::api::{self, CounterEntry, Entry, Error, ErrorKind, Json, MergeKind, Method, Page};
 use serde::{Deserialize, Serialize};
 
 use super::ValueArg;
+use super::collections::{LogArgs, SetVerb};
 use crate::error::{Result, invalid};
 use crate::output::{escape_lines, millis, value_text, views};
 use crate::session::Session;
@@ -52,6 +53,36 @@ pub(crate) enum DataVerb {
         #[arg(long, value_enum)]
         kind: Option<Kind>,
     },
+    /// Print the number of values or counters in a namespace
+    Len {
+        /// The namespace, such as facts
+        namespace: String,
+        /// Count only the keys with this prefix
+        #[arg(default_value = "", hide_default_value = true)]
+        prefix: String,
+        /// How writes merge in the namespace [default: as in the existing data]
+        #[arg(long, value_enum)]
+        kind: Option<Kind>,
+    },
+    /// List the counters with the highest totals
+    Top {
+        /// The namespace of counters, such as karma
+        namespace: String,
+        /// List only the keys with this prefix
+        #[arg(default_value = "", hide_default_value = true)]
+        prefix: String,
+        /// The number of counters, at most 1,000
+        #[arg(short = 'n', long, default_value_t = 10)]
+        limit: u32,
+        /// List those with the lowest totals
+        #[arg(long)]
+        lowest: bool,
+    },
+    /// Use a log: records with short ids, such as quotes
+    Log(LogArgs),
+    /// Use a set of strings
+    #[command(subcommand)]
+    Set(SetVerb),
     /// List the recent writes and deletions of a key
     History(ReadArgs),
     /// Delete from this bot's disk, for good, a member's voided values and those that it has itself
@@ -270,6 +301,37 @@ impl DataVerb {
                         .print(&entries, || views::entries(&entries).to_string())
                 }
             },
+            Self::Len {
+                namespace,
+                prefix,
+                kind,
+            } => {
+                let kind = Kind::resolve(kind, session, &namespace).await?;
+                let request = api::Count {
+                    namespace,
+                    kind,
+                    prefix,
+                };
+                session.show(request, u64::to_string).await
+            }
+            Self::Top {
+                namespace,
+                prefix,
+                limit,
+                lowest,
+            } => {
+                let request = api::TopCounters {
+                    namespace,
+                    prefix,
+                    limit,
+                    lowest,
+                };
+                session
+                    .show(request, |top| views::counters(top).to_string())
+                    .await
+            }
+            Self::Log(args) => args.execute(session).await,
+            Self::Set(verb) => verb.execute(session).await,
             Self::History(args) => {
                 let (kind, author) = args.resolve(session).await?;
                 if kind == MergeKind::Counter {
@@ -357,11 +419,16 @@ async fn get(session: &Session, args: ReadArgs) -> Result<()> {
         })
         .await?
         .ok_or(missing)?;
+    print_value(session, &entry, &entry.value)
+}
+
+/// Prints `value`, or with `--json` the whole `item` that it belongs to.
+pub(super) fn print_value(session: &Session, item: &impl Serialize, value: &Json) -> Result<()> {
     if session.output.json {
-        return session.output.print(&entry, String::new);
+        return session.output.print(item, String::new);
     }
     // A script gets the exact value.
-    let text = value_text(&entry.value);
+    let text = value_text(value);
     let text = if std::io::stdout().is_terminal() {
         escape_lines(&text)
     } else {
@@ -417,7 +484,7 @@ pub(crate) async fn scan_counters(
     .await
 }
 
-async fn all_pages<T, M: Method<Output = Page<T>>>(
+pub(super) async fn all_pages<T, M: Method<Output = Page<T>>>(
     session: &Session,
     request: impl Fn(Option<String>) -> M,
 ) -> Result<Vec<T>> {

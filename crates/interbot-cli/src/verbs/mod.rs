@@ -2,6 +2,7 @@
 //!
 //! With `--json`, each prints the result of its request in the form that JSON-RPC uses.
 
+mod collections;
 mod data;
 mod membership;
 mod messaging;

@@ -48,6 +48,36 @@ fn reads_find_the_kind_of_a_namespace() {
 }
 
 #[test]
+fn logs_sets_and_rankings_have_subcommands() {
+    let bot = TestBot::create("ann");
+    let id = bot.run("log append quotes 'milk first'");
+    bot.run("log append quotes 'tea first' --scope '#tea'");
+    assert_eq!(bot.run(&format!("log get quotes {id}")), "milk first\n");
+    assert_eq!(bot.json("log random quotes")["id"], id.trim());
+    assert!(
+        bot.run("log list quotes --scope '#tea'")
+            .ends_with("tea first\n")
+    );
+    bot.run(&format!("log remove quotes {id}"));
+    bot.fails(&format!("log remove quotes {id}"), 4, "is not in `quotes`");
+    assert_eq!(bot.run("log len quotes"), "0\n");
+
+    bot.run("set add ignored eve");
+    bot.run("set add ignored dan");
+    assert_eq!(bot.run("set list ignored"), "dan\neve\n");
+    bot.run("set remove ignored dan");
+    bot.run("set contains ignored eve");
+    bot.fails("set contains ignored dan", 4, "is not in `ignored`");
+    assert_eq!(bot.run("set len ignored"), "1\n");
+
+    bot.run("increment karma rust 5");
+    bot.run("increment karma go 2");
+    assert_eq!(bot.run("top karma -n 1"), "KEY   TOTAL\nrust  5\n");
+    assert_eq!(bot.json("top karma --lowest")[0]["key"], "go");
+    assert_eq!(bot.run("len karma"), "2\n");
+}
+
+#[test]
 fn text_from_other_members_cannot_control_the_terminal() {
     let bot = TestBot::create("ann");
     bot.run("put facts 'a\u{202e}b' '\u{1b}[2J\u{9b}2J'");

@@ -101,6 +101,18 @@ impl EntryStore {
         })
     }
 
+    /// Iterates in key order over the entries that supply the values whose keys start with
+    /// `prefix`. Unlike [`scan`](Self::scan), this neither searches nor allocates for each.
+    pub(crate) fn effective_entries(
+        &self,
+        now: UnixMillis,
+        namespace: Namespace,
+        prefix: &str,
+    ) -> impl Iterator<Item = &SignedEntry> + use<'_> {
+        let visible = self.index.visible_under(&prefix_path(namespace, prefix));
+        visible.filter(move |signed| !signed.is_deleted_at(now))
+    }
+
     /// Returns the value that at least `threshold` voters have written under `key` in a per-author
     /// namespace, or `None` if there is none.
     ///

@@ -1,0 +1,221 @@
+//! Subcommands for logs and sets.
+
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+use interbot::api::{self, Error, ErrorKind, Json, LogRecord, MergeKind};
+
+use super::ValueArg;
+use super::data::{all_pages, print_value, scan_entries};
+use crate::error::Result;
+use crate::output::{escape, millis, views};
+use crate::session::Session;
+
+#[derive(Args)]
+pub(crate) struct LogArgs {
+    #[command(subcommand)]
+    verb: LogVerb,
+    /// Use the separate log of this channel, user or other scope
+    #[arg(long, global = true, default_value = "", hide_default_value = true)]
+    scope: String,
+}
+
+#[derive(Subcommand)]
+enum LogVerb {
+    /// Add a record, and print its id
+    Append {
+        /// The log, such as quotes
+        namespace: String,
+        #[command(flatten)]
+        value: ValueArg,
+        /// Let the record expire after this time, such as 2h
+        #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
+        ttl: Option<Duration>,
+    },
+    /// Print the value of a record
+    Get {
+        /// The log, such as quotes
+        namespace: String,
+        /// The id of the record
+        id: String,
+    },
+    /// Remove a record
+    Remove {
+        /// The log, such as quotes
+        namespace: String,
+        /// The id of the record
+        id: String,
+    },
+    /// List the records, oldest first
+    List {
+        /// The log, such as quotes
+        namespace: String,
+    },
+    /// Show a record that is chosen at random
+    Random {
+        /// The log, such as quotes
+        namespace: String,
+    },
+    /// Print the number of records
+    Len {
+        /// The log, such as quotes
+        namespace: String,
+    },
+}
+
+impl LogArgs {
+    pub(super) async fn execute(self, session: &Session) -> Result<()> {
+        let (scope, output) = (self.scope, session.output);
+        let table = |records: &[LogRecord]| views::records(records).to_string();
+        match self.verb {
+            LogVerb::Append {
+                namespace,
+                value,
+                ttl,
+            } => {
+                let (value, ttl_ms) = (value.read()?, ttl.map(millis));
+                let request = api::Append {
+                    namespace,
+                    scope,
+                    value,
+                    ttl_ms,
+                };
+                session.show(request, String::clone).await
+            }
+            LogVerb::Get { namespace, id } => {
+                let missing = not_in(&namespace, &id);
+                let request = api::GetRecord {
+                    namespace,
+                    scope,
+                    id,
+                };
+                let record = session.request(request).await?.ok_or(missing)?;
+                print_value(session, &record, &record.value)
+            }
+            LogVerb::Remove { namespace, id } => {
+                let missing = not_in(&namespace, &id);
+                let request = api::RemoveRecord {
+                    namespace,
+                    scope,
+                    id,
+                };
+                confirm(session, session.request(request).await?, missing)
+            }
+            LogVerb::List { namespace } => {
+                let request = |cursor| api::ScanRecords {
+                    namespace: namespace.clone(),
+                    scope: scope.clone(),
+                    cursor,
+                    ..Default::default()
+                };
+                let records = all_pages(session, request).await?;
+                output.print(&records, || table(&records))
+            }
+            LogVerb::Random { namespace } => {
+                let empty = Error::new(ErrorKind::NotFound, format!("`{namespace}` is empty"));
+                let request = api::RandomRecord { namespace, scope };
+                let record = session.request(request).await?.ok_or(empty)?;
+                output.print(&record, || table(std::slice::from_ref(&record)))
+            }
+            LogVerb::Len { namespace } => {
+                let request = api::CountRecords { namespace, scope };
+                session.show(request, u64::to_string).await
+            }
+        }
+    }
+}
+
+#[derive(Subcommand)]
+pub(crate) enum SetVerb {
+    /// Add an element
+    Add(ElementArgs),
+    /// Remove an element
+    Remove(ElementArgs),
+    /// Exit with 0 if an element is in the set, and otherwise with 4
+    Contains(ElementArgs),
+    /// List the elements
+    List {
+        /// The set, such as ignored
+        namespace: String,
+    },
+    /// Print the number of elements
+    Len {
+        /// The set, such as ignored
+        namespace: String,
+    },
+}
+
+#[derive(Args)]
+pub(crate) struct ElementArgs {
+    /// The set, such as ignored
+    namespace: String,
+    /// The element, at most 512 bytes
+    #[arg(value_name = "ELEMENT")]
+    key: String,
+}
+
+impl SetVerb {
+    pub(super) async fn execute(self, session: &Session) -> Result<()> {
+        let kind = MergeKind::LastWriterWins;
+        match self {
+            Self::Add(ElementArgs { namespace, key }) => {
+                let value = Json::encode(&true)?;
+                let request = api::Put {
+                    namespace,
+                    key,
+                    value,
+                    ..Default::default()
+                };
+                session.perform(request).await
+            }
+            Self::Remove(ElementArgs { namespace, key }) => {
+                let missing = not_in(&namespace, &key);
+                let request = api::Delete {
+                    namespace,
+                    kind,
+                    key,
+                };
+                confirm(session, session.request(request).await?, missing)
+            }
+            Self::Contains(ElementArgs { namespace, key }) => {
+                let missing = not_in(&namespace, &key);
+                let request = api::Get {
+                    namespace,
+                    key,
+                    ..Default::default()
+                };
+                confirm(session, session.request(request).await?.is_some(), missing)
+            }
+            Self::List { namespace } => {
+                let entries = scan_entries(session, &namespace, kind, "").await?;
+                let elements: Vec<_> = entries.into_iter().map(|entry| entry.key).collect();
+                session.output.print(&elements, || {
+                    let lines: Vec<_> = elements.iter().map(|element| escape(element)).collect();
+                    lines.join("\n")
+                })
+            }
+            Self::Len { namespace } => {
+                let request = api::Count {
+                    namespace,
+                    ..Default::default()
+                };
+                session.show(request, u64::to_string).await
+            }
+        }
+    }
+}
+
+fn not_in(namespace: &str, item: &str) -> Error {
+    Error::new(
+        ErrorKind::NotFound,
+        format!("`{item}` is not in `{namespace}`"),
+    )
+}
+
+/// Succeeds without text if an item `was_found`, and otherwise fails with `missing`.
+fn confirm(session: &Session, was_found: bool, missing: Error) -> Result<()> {
+    if !was_found {
+        return Err(missing);
+    }
+    session.output.print(&true, String::new)
+}
