@@ -3,7 +3,7 @@
 //! Run it with `cargo test --test test_your_bot`. It needs the features `arbitrary` and `proptest`.
 
 use interbot::prelude::*;
-use interbot::sim::{HostileMember, Sim, strategies};
+use interbot::sim::{Deliveries, HostileMember, Sim, strategies};
 use proptest::prelude::*;
 
 /// Gives a point to `rust` for the line `rust++`. Nothing in it knows of the simulator.
@@ -59,13 +59,11 @@ proptest! {
     }
 }
 
-proptest! {
-    #![proptest_config(ProptestConfig::with_cases(32))]
-
-    /// Random bytes stand in for a coverage-guided fuzzer here.
-    #[test]
-    fn hostile_member_cannot_stop_the_bot(bytes: [u8; 512]) {
-        let member: HostileMember = arbitrary::Unstructured::new(&bytes).arbitrary()?;
-        member.try_run_against(serve)?;
-    }
+/// Seeds stand in for a coverage-guided fuzzer here.
+#[test]
+fn hostile_member_cannot_stop_the_bot() {
+    let member = |seed| HostileMember::from_seed(seed).with_sample("rust++");
+    let deliveries: Deliveries = (0..32).map(|seed| member(seed).run_against(serve)).sum();
+    // This fails if no line has got past the type of the topic.
+    deliveries.assert_reached();
 }

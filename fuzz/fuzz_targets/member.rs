@@ -40,9 +40,16 @@ async fn application(bot: Bot) -> Result<(), Error> {
         bot.sleep(std::time::Duration::from_secs(2)).await?;
         facts.scan("").collect_valid().await?;
         facts.history("drink/").await?;
+        bot.log::<String>("quotes").scan().collect_valid().await?;
         karma.scan("").collect_valid().await?;
         bans.scan("").collect_valid().await?;
     }
 }
 
-fuzz_target!(|member: HostileMember| member.run_against(application));
+fuzz_target!(|member: HostileMember| {
+    let member = member
+        .with_type::<BTreeMap<String, u8>>()
+        .with_sample(&[1, -2]);
+    // One input need not reach a handler, so the report matters only as a sum over many.
+    let _ = member.run_against(application);
+});

@@ -13,6 +13,7 @@ use futures_util::stream::{self, BoxStream, Stream, StreamExt};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use super::decoding::decode;
 use super::request::output;
 use super::{Bot, MemberRef, Pending, millis};
 use crate::api::{self, Allow, CallReply, Error, ErrorKind, Event, Invocation, Json, NamedBot};
@@ -170,7 +171,7 @@ impl Bot {
                 let arguments = invocation.arguments.clone();
                 let work = async move {
                     let invalid = |error: Error| error.context("invalid arguments");
-                    let running = handler(caller, arguments.decode().map_err(invalid)?);
+                    let running = handler(caller, decode(&arguments).map_err(invalid)?);
                     Ok(Json::encode(&running.await?)?)
                 };
                 bot.spawn(serve(bot.clone(), invocation, Box::pin(work)));
@@ -257,9 +258,7 @@ fn panic_message(panic: &(dyn Any + Send)) -> &str {
 }
 
 fn decode_result<R: DeserializeOwned>(from: &NamedBot, result: &Json) -> Result<R, Error> {
-    result
-        .decode()
-        .map_err(|error| error.context(format!("invalid result from {from}")))
+    decode(result).map_err(|error| error.context(format!("invalid result from {from}")))
 }
 
 /// A call of one member, which starts when it is awaited. Created by [`Bot::call`].

@@ -8,6 +8,7 @@ use futures_util::future::BoxFuture;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use super::decoding::decode;
 use super::{Bot, MemberRef, Pending, Subscription, millis};
 use crate::api::{self, Error, ErrorKind, Event, Json, Message, Post};
 
@@ -63,7 +64,7 @@ impl Bot {
             else {
                 return None;
             };
-            Some(match body.decode() {
+            Some(match decode(&body) {
                 Ok(body) => Ok(Message {
                     id,
                     from,
@@ -126,7 +127,7 @@ impl<T: DeserializeOwned> Topic<T> {
                     topic,
                     body,
                     sent_at,
-                }) => Some(match body.decode() {
+                }) => Some(match decode(&body) {
                     Ok(body) => Ok(Post {
                         id,
                         from,

@@ -59,6 +59,7 @@
 mod claim;
 mod command;
 mod data;
+mod decoding;
 mod driver;
 mod member_ref;
 mod membership;
@@ -78,6 +79,8 @@ use futures_util::future::{Either, FutureExt, Shared, select};
 pub use claim::{ClaimGuard, ClaimOutcome};
 pub use command::{CallAllBuilder, CallBuilder, Command, HandlerError};
 pub use data::{Counter, Endorsements, Log, Map, PerAuthor, PutBuilder, ScanStream, Set};
+#[cfg(feature = "arbitrary")]
+pub(crate) use decoding::record_decodings;
 pub use driver::{Driver, Task};
 /// The `futures` trait that subscriptions and scans implement.
 pub use futures_core::Stream;

@@ -152,7 +152,7 @@ pub use conformance::{HostDefect, HostDefectKind, HostUnderTest, StorageCopier, 
 #[doc(hidden)]
 pub use fuzz::HostileHost;
 #[cfg(feature = "arbitrary")]
-pub use fuzz::HostileMember;
+pub use fuzz::{Deliveries, HostileMember};
 pub use host::{FaultPoint, RestartOutcome};
 pub use invariants::{Invariant, Violation};
 pub use network::{BotRef, Network};

@@ -7,6 +7,7 @@ use serde::de::DeserializeOwned;
 
 use super::{PerAuthor, PutBuilder, ScanStream, Values};
 use crate::api::{self, EndorsedEntry, EndorsementChange, Error, Event, MergeKind};
+use crate::client::decoding::decode;
 use crate::client::{Bot, Pending, Subscription};
 
 impl Bot {
@@ -133,7 +134,7 @@ fn decode_endorsed<T: DeserializeOwned>(entry: EndorsedEntry) -> Result<Endorsed
         value,
         endorsers,
     } = entry;
-    let value = value.decode().map_err(|error| {
+    let value = decode(&value).map_err(|error| {
         let authors: Vec<String> = endorsers.iter().map(ToString::to_string).collect();
         error.context(format!(
             "invalid value of {key:?} by {}",

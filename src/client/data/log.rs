@@ -9,6 +9,7 @@ use serde::de::DeserializeOwned;
 
 use super::ScanStream;
 use crate::api::{self, Error, Json, LogRecord};
+use crate::client::decoding::decode;
 use crate::client::{Bot, Pending, millis};
 
 impl Bot {
@@ -194,7 +195,7 @@ fn decode_record<T: DeserializeOwned>(record: LogRecord) -> Result<LogRecord<T>,
     let (id, author) = (record.id, record.author);
     let context = |error: Error| error.context(format!("invalid record {id:?} by {author}"));
     Ok(LogRecord {
-        value: record.value.decode().map_err(context)?,
+        value: decode(&record.value).map_err(context)?,
         id,
         author,
         written_at: record.written_at,

@@ -22,7 +22,7 @@ pub use log::Log;
 pub use scan::ScanStream;
 pub use set::Set;
 
-use super::{Bot, Pending, Subscription, millis};
+use super::{Bot, Pending, Subscription, decoding, millis};
 use crate::api::{self, BatchReport, Entry, Error, Event, Json, MergeKind, Revision, ValueChange};
 use crate::identity::BotId;
 use crate::time::UnixMillis;
@@ -232,7 +232,7 @@ fn decode_entry<T: DeserializeOwned>(entry: Entry) -> Result<Entry<T>, Error> {
         expires_at,
     } = entry;
     let context = |error: Error| error.context(format!("invalid value of {key:?} by {author}"));
-    let value = value.decode().map_err(context)?;
+    let value = decoding::decode(&value).map_err(context)?;
     Ok(Entry {
         key,
         value,

@@ -130,7 +130,7 @@ fn rules(u: &mut Unstructured<'_>) -> Result<Rules> {
 }
 
 /// Generates a `u64` that is biased towards small values and values near the maximum.
-fn number(u: &mut Unstructured<'_>) -> Result<u64> {
+pub(super) fn number(u: &mut Unstructured<'_>) -> Result<u64> {
     Ok(match u.int_in_range(0..=7)? {
         0..=3 => u.int_in_range(0..=7)?,
         4 | 5 => u.int_in_range(0..=255)?,
@@ -152,7 +152,18 @@ fn bytes(u: &mut Unstructured<'_>) -> Result<Bytes> {
     u.arbitrary().map(Bytes::copy_from_slice)
 }
 
-fn json_value(u: &mut Unstructured<'_>, depth: u8) -> Result<Value> {
+/// Returns a text. Arbitrary bytes are rarely UTF-8, and would yield little more than short ASCII.
+pub(super) fn text(u: &mut Unstructured<'_>) -> Result<String> {
+    const PIECES: [&str; 10] = ["é", "茶", "🍵", "İ", "a ", " ", "\r\n", "\0", "-1", "x"];
+    if u.ratio(1, 4)? {
+        return u.arbitrary();
+    }
+    // The offset varies the positions at which characters start.
+    let (offset, piece) = (u.int_in_range(0..=3)?, u.choose(&PIECES)?);
+    Ok("x".repeat(offset) + &piece.repeat(*u.choose(&[0, 1, 2, 16, 300])?))
+}
+
+pub(super) fn json_value(u: &mut Unstructured<'_>, depth: u8) -> Result<Value> {
     let items = |u: &mut Unstructured<'_>| -> Result<Vec<Value>> {
         (0..u.int_in_range(0..=4)?)
             .map(|_| json_value(u, depth - 1))
@@ -164,7 +175,7 @@ fn json_value(u: &mut Unstructured<'_>, depth: u8) -> Result<Value> {
         2 => number(u)?.into(),
         3 => u.arbitrary::<i64>()?.into(),
         4 => u.arbitrary::<f64>()?.into(),
-        5 | 6 => u.arbitrary::<String>()?.into(),
+        5 | 6 => text(u)?.into(),
         7 => items(u)?.into(),
         _ => {
             let values = items(u)?;

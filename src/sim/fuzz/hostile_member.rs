@@ -1,13 +1,19 @@
 //! A harness that lets a fuzzer act as a member of a community.
 
+use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
+use core::cell::RefCell;
 use core::time::Duration;
 
-use arbitrary::Arbitrary;
+use arbitrary::{Arbitrary, Unstructured};
+use serde::Serialize;
 
+use super::Deliveries;
+use super::shapes::{ValueSeed, ValueShape};
 use super::targets::RequestTargets;
-use crate::api::{self, Error, ErrorKind, Request};
-use crate::client::Bot;
+use crate::api::{self, Error, ErrorKind, Json, Request};
+use crate::client::{Bot, record_decodings};
+use crate::crypto::Random;
 use crate::sim::{Sim, SimFailure};
 
 /// Further steps of an input are ignored.
@@ -24,27 +30,41 @@ const VICTIM: &str = "victim";
 /// namespaces, keys and commands that the application under test uses. It also sends other requests
 /// and malformed protocol messages, and restarts.
 ///
+/// A value of an arbitrary shape is almost never one of the application's structs. Name those with
+/// [`with_type`](Self::with_type) or [`with_sample`](Self::with_sample), and check the
+/// [`Deliveries`].
+///
 /// # Examples
 ///
-/// The body of a target for `cargo fuzz`, in `fuzz_target!(|member: HostileMember| ...)`:
+/// A test. For `cargo fuzz`, take the member from `fuzz_target!(|member: HostileMember| ...)`.
 ///
 /// ```
 /// use interbot::prelude::*;
-/// use interbot::sim::HostileMember;
+/// use interbot::sim::{Deliveries, HostileMember};
 ///
-/// const HALVE: Command<u32, u32> = Command::new("halve");
-///
-/// async fn application(bot: Bot) -> Result<(), Error> {
-///     bot.register(HALVE, async |_caller, number| Ok(number / 2)).await
+/// #[derive(serde::Serialize, serde::Deserialize)]
+/// struct Quote {
+///     text: String,
 /// }
 ///
-/// # let bytes = arbitrary::Unstructured::new(&[7; 200]);
-/// # let member: HostileMember = arbitrary::Arbitrary::arbitrary_take_rest(bytes).unwrap();
-/// member.run_against(application);
+/// const SHORTEN: Command<Quote, String> = Command::new("shorten");
+///
+/// async fn application(bot: Bot) -> Result<(), Error> {
+///     // With `quote.text[..20]`, the test would fail.
+///     bot.register(SHORTEN, async |_, quote| Ok(quote.text.chars().take(20).collect())).await
+/// }
+///
+/// let sample = Quote { text: "milk first".into() };
+/// let deliveries: Deliveries = (0..10)
+///     .map(|seed| HostileMember::from_seed(seed).with_sample(&sample).run_against(application))
+///     .sum();
+/// deliveries.assert_reached();
 /// ```
 #[derive(Arbitrary, Clone, Debug)]
 pub struct HostileMember {
     steps: Vec<MemberStep>,
+    #[arbitrary(default)]
+    shapes: Vec<ValueShape>,
 }
 
 /// One action of a hostile member. The number selects the target of a request.
@@ -53,11 +73,12 @@ pub struct HostileMember {
 /// more frequent.
 #[derive(Arbitrary, Clone, Debug)]
 enum MemberStep {
-    Publish(u8, api::Publish),
-    Put(u8, api::Put),
+    Publish(u8, ValueSeed, api::Publish),
+    Put(u8, ValueSeed, api::Put),
+    Append(u8, ValueSeed, api::Append),
     Increment(u8, api::Increment),
-    Send(u8, api::SendMessage),
-    Call(u8, api::Call),
+    Send(u8, ValueSeed, api::SendMessage),
+    Call(u8, ValueSeed, api::Call),
     Request(u8, Request),
     /// Sends these bytes as one encrypted message on the link.
     Message(Vec<u8>),
@@ -68,7 +89,48 @@ enum MemberStep {
 }
 
 impl HostileMember {
-    /// Runs `application` on a bot that shares a fixed community with this member.
+    /// Returns a member with up to 32 pseudo-random steps, for a test without a fuzzer.
+    #[must_use]
+    pub fn from_seed(seed: u64) -> Self {
+        let mut random = Random::derive(blake3::hash(&seed.to_be_bytes()).as_bytes(), "member");
+        let step = || {
+            let mut bytes = [0; 512];
+            random.fill(&mut bytes);
+            MemberStep::arbitrary(&mut Unstructured::new(&bytes)).ok()
+        };
+        // A malformed message closes the link, and keeps later values from the application.
+        let is_wanted =
+            |step: &MemberStep| seed % 4 == 3 || !matches!(step, MemberStep::Message(_));
+        let steps = core::iter::repeat_with(step).take(MAX_STEPS).flatten();
+        Self {
+            steps: steps.filter(is_wanted).collect(),
+            shapes: Vec::new(),
+        }
+    }
+
+    /// Lets the member also send arbitrary values of the type `T`, and variations of them. Call it
+    /// once for each type that the application receives.
+    #[must_use]
+    pub fn with_type<T: for<'a> Arbitrary<'a> + Serialize>(mut self) -> Self {
+        self.shapes.push(ValueShape::of_type::<T>());
+        self
+    }
+
+    /// Lets the member also send `sample` and variations of it: with other texts and numbers, with
+    /// longer and shorter lists, and without some fields. Give one for each variant of an enum.
+    ///
+    /// # Panics
+    ///
+    /// Panics if JSON cannot represent the sample.
+    #[must_use]
+    pub fn with_sample(mut self, sample: &(impl Serialize + ?Sized)) -> Self {
+        let sample = serde_json::to_value(sample).expect("the sample has a JSON form");
+        self.shapes.push(ValueShape::Sample(sample));
+        self
+    }
+
+    /// Runs `application` on a bot that shares a fixed community with this member, and reports
+    /// what has reached it.
     ///
     /// `application` is started as by [`Sim::on_start`]. It may return once it has registered its
     /// handlers, or run forever.
@@ -77,13 +139,12 @@ impl HostileMember {
     ///
     /// Panics with the text of the [`SimFailure`] if [`try_run_against`](Self::try_run_against)
     /// would return one.
-    pub fn run_against<F>(&self, application: impl FnOnce(Bot) -> F)
+    pub fn run_against<F>(&self, application: impl FnOnce(Bot) -> F) -> Deliveries
     where
         F: Future<Output = Result<(), Error>> + 'static,
     {
-        if let Err(failure) = self.try_run_against(application) {
-            panic!("{failure}");
-        }
+        self.try_run_against(application)
+            .unwrap_or_else(|failure| panic!("{failure}"))
     }
 
     /// Like [`run_against`](Self::run_against), but returns a failure.
@@ -93,7 +154,39 @@ impl HostileMember {
     /// Returns an error if the application or one of its handlers panics, if the application
     /// returns an error, or if its bot violates an [`Invariant`](crate::sim::Invariant) or no
     /// longer responds.
-    pub fn try_run_against<F>(&self, application: impl FnOnce(Bot) -> F) -> Result<(), SimFailure>
+    pub fn try_run_against<F>(
+        &self,
+        application: impl FnOnce(Bot) -> F,
+    ) -> Result<Deliveries, SimFailure>
+    where
+        F: Future<Output = Result<(), Error>> + 'static,
+    {
+        let sent = RefCell::new(Vec::new());
+        let (result, decodings) = record_decodings(|| self.attack(application, &sent));
+        result?;
+        let sent = sent.into_inner();
+        let mut deliveries = Deliveries {
+            sent: sent.len() as u64,
+            ..Deliveries::default()
+        };
+        // The application also decodes its own values.
+        let sent: BTreeSet<Json> = sent.into_iter().map(Json::normalised).collect();
+        for decoding in decodings {
+            if sent.contains(&decoding.value.normalised()) {
+                let counts = deliveries.by_type.entry(decoding.type_name).or_default();
+                counts.accepted += u64::from(decoding.is_accepted);
+                counts.rejected += u64::from(!decoding.is_accepted);
+            }
+        }
+        Ok(deliveries)
+    }
+
+    /// Performs the steps, and adds the values that the member sends to `sent`.
+    fn attack<F>(
+        &self,
+        application: impl FnOnce(Bot) -> F,
+        sent: &RefCell<Vec<Json>>,
+    ) -> Result<(), SimFailure>
     where
         F: Future<Output = Result<(), Error>> + 'static,
     {
@@ -110,12 +203,34 @@ impl HostileMember {
                 let mut submit = |selector, request: Request| {
                     open.push(member.subscribe(targets.aim(&request, selector, VICTIM)));
                 };
+                let shape = |seed: ValueSeed, value: &mut Json| {
+                    if let Some(shaped) = seed.value(&self.shapes) {
+                        *value = shaped;
+                    }
+                    sent.borrow_mut().push(value.clone());
+                };
                 match step {
-                    MemberStep::Publish(selector, request) => submit(selector, request.into()),
-                    MemberStep::Put(selector, request) => submit(selector, request.into()),
+                    MemberStep::Publish(selector, seed, mut request) => {
+                        shape(seed, &mut request.body);
+                        submit(selector, request.into());
+                    }
+                    MemberStep::Put(selector, seed, mut request) => {
+                        shape(seed, &mut request.value);
+                        submit(selector, request.into());
+                    }
+                    MemberStep::Append(selector, seed, mut request) => {
+                        shape(seed, &mut request.value);
+                        submit(selector, request.into());
+                    }
                     MemberStep::Increment(selector, request) => submit(selector, request.into()),
-                    MemberStep::Send(selector, request) => submit(selector, request.into()),
-                    MemberStep::Call(selector, request) => submit(selector, request.into()),
+                    MemberStep::Send(selector, seed, mut request) => {
+                        shape(seed, &mut request.body);
+                        submit(selector, request.into());
+                    }
+                    MemberStep::Call(selector, seed, mut request) => {
+                        shape(seed, &mut request.arguments);
+                        submit(selector, request.into());
+                    }
                     MemberStep::Request(selector, request) => submit(selector, request),
                     MemberStep::Message(bytes) if sim.is_running(&member) => {
                         sim.with_network(|net| {

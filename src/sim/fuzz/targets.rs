@@ -21,7 +21,7 @@ const MAX_TARGETS: usize = 255;
 /// The fields that say which object of an application a request is about.
 const IDENTIFIERS: [&str; 4] = ["namespace", "topic", "command", "group"];
 
-/// The identifier of one object, with its `kind` and `key` if it has them, by field name.
+/// The identifier of one object, with its `kind`, `scope` and `key` if it has them, by field name.
 type RequestTarget = BTreeMap<&'static str, Value>;
 
 /// The objects that the bots of a simulation have used so far.
@@ -48,6 +48,7 @@ impl RequestTargets {
                 "name" => "command",
                 "key" | "prefix" => "key",
                 "kind" => "kind",
+                "scope" => "scope",
                 _ => match IDENTIFIERS.iter().find(|identifier| **identifier == name) {
                     Some(identifier) => identifier,
                     None => continue,
@@ -95,7 +96,12 @@ impl RequestTargets {
                 ("ttl_ms" | "expires_at" | "timeout_ms" | "cursor", ..) if selector < 128 => {
                     *value = Value::Null;
                 }
-                ("key", Some(Value::Text(prefix)), Value::Text(key)) => key.insert_str(0, prefix),
+                ("key", Some(Value::Text(prefix)), Value::Text(key)) => {
+                    key.insert_str(0, prefix);
+                    if key.is_empty() {
+                        key.push('k');
+                    }
+                }
                 ("topic", Some(Value::Text(pattern)), Value::Text(topic)) => {
                     *topic = match pattern.strip_suffix('*') {
                         Some(prefix) => [prefix, topic].concat(),
