@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::bans::{CaseMapping, Mask};
+use crate::message::Message;
 
 json_types! {
     "ChatConfig":
@@ -49,6 +50,10 @@ json_types! {
         /// only for owners, because the member that runs a command sees this bot as its caller.
         #[serde(default)]
         pub public_commands: Vec<String>,
+        /// The channels that have factoids and karma of their own, or `*` for all. Other channels
+        /// and private messages use the common ones. The bots in a channel must agree on this.
+        #[serde(default)]
+        pub separate_channels: Vec<String>,
         /// Thresholds and rate limits.
         #[serde(default)]
         pub limits: Limits,
@@ -150,8 +155,20 @@ impl Config {
             prefix: default_prefix(),
             disabled_commands: Vec::new(),
             public_commands: Vec::new(),
+            separate_channels: Vec::new(),
             limits: Limits::default(),
         }
+    }
+
+    /// Returns the channel of `message` if that has factoids and karma of its own.
+    pub(crate) fn separate_channel<'a>(&self, message: &'a Message) -> Option<&'a str> {
+        let channel = message.channel.as_deref()?;
+        let folded = self.case_mapping.fold(channel);
+        let matches = |name: &String| name == "*" || self.case_mapping.fold(name) == folded;
+        self.separate_channels
+            .iter()
+            .any(matches)
+            .then_some(channel)
     }
 
     pub(crate) fn validate(&self) -> Result<(), interbot::api::Error> {

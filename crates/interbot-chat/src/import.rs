@@ -12,7 +12,7 @@ use interbot::UnixMillis;
 use interbot::api::{Error, Json, MergeKind};
 use serde::{Deserialize, Serialize};
 
-use crate::facts::{Fact, Key};
+use crate::facts::{Fact, Key, KeyScope};
 use crate::{bans, facts, karma};
 
 /// Returns the kind of the namespace in which this crate keeps factoids, karma or bans, or `None`
@@ -36,6 +36,8 @@ pub fn kind(namespace: &str) -> Option<MergeKind> {
 /// | `chat-bans` | an exported ban, or a mask and its reason; the importing bot endorses it |
 /// | any other | anything, which is returned unchanged |
 ///
+/// The key of a channel's factoid or score starts with the channel and two spaces.
+///
 /// # Errors
 ///
 /// Returns an error if this crate would ignore the row, or if it bans nearly all users.
@@ -47,7 +49,10 @@ pub fn entry(
 ) -> Result<(String, Json), Error> {
     match namespace {
         facts::NAMESPACE => facts::exported_entry(key, value),
-        karma::NAMESPACE => Ok((key.parse::<Key>()?.folded().into(), value.clone())),
+        karma::NAMESPACE => {
+            let (scope, key) = KeyScope::split(key);
+            Ok((scope.stored(&key.parse::<Key>()?), value.clone()))
+        }
         bans::NAMESPACE => bans::imported_entry(key, value, now),
         _ => Ok((key.into(), value.clone())),
     }

@@ -3,19 +3,35 @@
 use interbot::api::Error;
 use interbot::client::{Bot, Counter};
 
-use crate::facts::Key;
+use crate::facts::{Key, KeyScope};
 
 pub(crate) const NAMESPACE: &str = "chat-karma";
 
 /// The community's karma scores. Concurrent changes on different bots all count.
 #[derive(Clone, Debug)]
-pub struct Karma(Counter);
+pub struct Karma {
+    counter: Counter,
+    scope: KeyScope,
+}
 
 impl Karma {
-    /// Returns a handle to the scores in the namespace `chat-karma`.
+    /// Returns a handle to the common scores in the namespace `chat-karma`.
     #[must_use]
     pub fn new(bot: &Bot) -> Self {
-        Self(bot.counter(NAMESPACE))
+        Self {
+            counter: bot.counter(NAMESPACE),
+            scope: KeyScope::default(),
+        }
+    }
+
+    /// Selects the separate scores of `channel`, or the common ones if it is `None`. The channel and
+    /// a key together may have 510 bytes.
+    #[must_use]
+    pub fn in_channel(self, channel: Option<&str>) -> Self {
+        Self {
+            scope: KeyScope::new(channel),
+            ..self
+        }
     }
 
     /// Returns the score of `key`, which is 0 if it was never changed.
@@ -24,7 +40,7 @@ impl Karma {
     ///
     /// Returns an error if the bot has stopped.
     pub async fn get(&self, key: &Key) -> Result<i64, Error> {
-        self.0.get(key.folded()).await
+        self.counter.get(&self.scope.stored(key)).await
     }
 
     /// Adds `amount`, which may be negative, and returns the new score.
@@ -33,7 +49,7 @@ impl Karma {
     ///
     /// Returns an error if the bot cannot write.
     pub async fn add(&self, key: &Key, amount: i64) -> Result<i64, Error> {
-        self.0.add(key.folded(), amount).await
+        self.counter.add(&self.scope.stored(key), amount).await
     }
 
     /// Returns at most `count` case-folded keys with their scores, highest first.
@@ -42,12 +58,17 @@ impl Karma {
     ///
     /// Returns an error if the bot has stopped.
     pub async fn top(&self, count: usize) -> Result<Vec<(String, i64)>, Error> {
-        let mut scores = self.0.scan("").collect_valid().await?;
+        // No prefix selects only the common scores, so `Counter::top` does not apply.
+        let mut scores = self
+            .counter
+            .scan(self.scope.prefix())
+            .collect_valid()
+            .await?;
         scores.sort_by_key(|score| std::cmp::Reverse(score.total));
         Ok(scores
             .into_iter()
+            .filter_map(|score| Some((self.scope.strip(&score.key)?.into(), score.total)))
             .take(count)
-            .map(|score| (score.key, score.total))
             .collect())
     }
 }

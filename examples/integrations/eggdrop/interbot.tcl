@@ -38,6 +38,8 @@ namespace eval interbot {
     default commands {}
     # The commands of any bot that this bot's users may run with `call`. Owners may run all.
     default public-commands {}
+    # The channels that have factoids and karma of their own, or * for all.
+    default separate-channels {}
 
     # A rehash reads this file again, and must keep the state.
     if {![info exists pipe]} {
@@ -262,6 +264,7 @@ proc interbot::config {} {
         real_name [json_string $::realname] \
         owners [json_array [lmap masks [dict values $owners] { json_array $masks }]] \
         public_commands [json_array [lmap name $::interbot(public-commands) { json_string $name }]] \
+        separate_channels [json_array [lmap name $::interbot(separate-channels) { json_string $name }]] \
         case_mapping [json_string $mapping] \
         prefix [json_string $::interbot(prefix)]]
 }

@@ -8,8 +8,7 @@ use interbot::api::{self, Error, ErrorKind, Json};
 use super::parse::{Command, TypedScope};
 use super::{Reply, ReplyStyle, describe, help};
 use crate::bans::{BanRequest, Mask, Scope};
-use crate::facts::{self, ALIAS_TAG, Fact, Facts, Key, fold};
-use crate::karma::Karma;
+use crate::facts::{self, ALIAS_TAG, Fact, Key, fold};
 use crate::message::Message;
 use crate::session::Chat;
 use crate::{invalid, text};
@@ -26,7 +25,7 @@ pub(crate) async fn execute(
     command: Command,
 ) -> Result<Reply, Error> {
     let (bot, nick) = (chat.bot(), message.nick.as_str());
-    let (facts, karma) = (Facts::new(bot), Karma::new(bot));
+    let (facts, karma) = (chat.facts(message), chat.karma(message));
     let text = match command {
         Command::Help(name) => help(&name, message.role, &chat.config().disabled_commands)?,
         Command::What(key) => {
@@ -223,7 +222,7 @@ fn max_items(message: &Message) -> usize {
 
 async fn history(chat: &Chat, message: &Message, key: &Key) -> Result<String, Error> {
     let (versions, now) = (
-        Facts::new(chat.bot()).history(key).await?,
+        chat.facts(message).history(key).await?,
         chat.bot().now().await?.wall,
     );
     if versions.is_empty() {

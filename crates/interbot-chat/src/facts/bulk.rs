@@ -8,9 +8,9 @@ use interbot::UnixMillis;
 use interbot::api::{self, Error, Json, WriteMode};
 use serde::{Deserialize, Serialize};
 
-use super::{Fact, FactVersion, Facts, Key, MAX_NICK_LEN, NAMESPACE, fold};
+use super::{Fact, FactVersion, Facts, Key, KeyScope, MAX_NICK_LEN, NAMESPACE, fold};
 use crate::import::Rejection;
-use crate::{invalid, text, well_typed};
+use crate::{invalid, text};
 
 /// The maximum number of entries in an `api::PutBatch`.
 const BATCH_LEN: usize = 1_000;
@@ -47,11 +47,12 @@ pub(crate) fn exported_entry(stored_key: &str, value: &Json) -> Result<(String, 
         invalid("the value is not an exported factoid; `interbot import-facts` reads plain texts")
     })?;
     let (key, fact) = fact.sanitised()?;
+    let (scope, stored_key) = KeyScope::split(stored_key);
     // Readers ignore such a row, so a member could hide it in an export.
     if key.folded() != fold(stored_key) {
         return Err(invalid("the factoid has another key than its row"));
     }
-    Ok((key.folded().into(), Json::encode(&fact)?))
+    Ok((scope.stored(&key), Json::encode(&fact)?))
 }
 
 impl Facts {
@@ -83,7 +84,7 @@ impl Facts {
                         .push(Rejection::new(&name, "an earlier factoid has the same key"));
                 }
                 Ok((key, fact)) => entries.push(api::BatchEntry {
-                    key: key.folded().into(),
+                    key: self.scope.stored(&key),
                     value: Json::encode(&fact)?,
                     expires_at: None,
                     written_at: (!options.overwrite)
@@ -137,15 +138,11 @@ impl Facts {
                 && (fold(&version.user) == user || version.fact.as_ref().is_some_and(involves_user))
         };
         let mut reverted = Vec::new();
-        let mut entries = well_typed(self.map.scan(""));
-        while let Some(entry) = entries.try_next().await? {
-            let current = entry
-                .value
-                .validated(&entry.key)
-                .filter(|fact| !fact.locked && involves_user(fact));
-            let Some(current) = current.filter(|fact| fact.changed_at >= Some(since)) else {
+        let mut entries = self.scan();
+        while let Some(current) = entries.try_next().await? {
+            if current.locked || !involves_user(&current) || current.changed_at < Some(since) {
                 continue;
-            };
+            }
             let key: Key = current.key.parse()?;
             let mut history = self.history(&key).await?.into_iter();
             let mut earlier = None;

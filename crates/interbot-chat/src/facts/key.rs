@@ -8,7 +8,11 @@ use interbot::data::MAX_KEY_LEN;
 use serde::{Deserialize, Serialize};
 use unicode_normalization::UnicodeNormalization;
 
+use crate::bans::CaseMapping;
 use crate::text;
+
+/// Separates a channel from a key in the store. No [`Key`] contains two spaces in a row.
+const CHANNEL_SEPARATOR: &str = "  ";
 
 /// The key of a factoid or a karma score.
 ///
@@ -50,6 +54,46 @@ impl Key {
     #[must_use]
     pub fn folded(&self) -> &str {
         &self.folded
+    }
+}
+
+/// Whose factoids or karma a key refers to: those of one channel, or by default the common ones.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct KeyScope {
+    /// The text that precedes each stored key.
+    prefix: String,
+}
+
+impl KeyScope {
+    pub(crate) fn new(channel: Option<&str>) -> Self {
+        // Bots can disagree on the case mapping, but not on the spelling apart from case.
+        let prefix = channel.map(|name| CaseMapping::Rfc1459.fold(name) + CHANNEL_SEPARATOR);
+        Self {
+            prefix: prefix.unwrap_or_default(),
+        }
+    }
+
+    /// Splits a stored key into its scope and the rest.
+    pub(crate) fn split(stored_key: &str) -> (Self, &str) {
+        match stored_key.rsplit_once(CHANNEL_SEPARATOR) {
+            Some((channel, key)) => (Self::new(Some(channel)), key),
+            None => (Self::default(), stored_key),
+        }
+    }
+
+    pub(crate) fn prefix(&self) -> &str {
+        &self.prefix
+    }
+
+    /// Returns the key under which the value of `key` is stored.
+    pub(crate) fn stored(&self, key: &Key) -> String {
+        format!("{}{}", self.prefix, key.folded)
+    }
+
+    /// Returns the folded key in `stored_key`, or `None` if that belongs to another scope.
+    pub(crate) fn strip<'a>(&self, stored_key: &'a str) -> Option<&'a str> {
+        let key = stored_key.strip_prefix(&self.prefix)?;
+        (!key.contains(CHANNEL_SEPARATOR)).then_some(key)
     }
 }
 

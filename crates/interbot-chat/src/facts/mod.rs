@@ -3,9 +3,10 @@
 mod bulk;
 mod key;
 
+use std::future::ready;
 use std::time::Duration;
 
-use futures_util::TryStreamExt;
+use futures_util::{Stream, TryStreamExt};
 use interbot::UnixMillis;
 use interbot::api::{Error, ErrorKind, NamedBot};
 use interbot::client::{Bot, Map};
@@ -13,8 +14,8 @@ use serde::{Deserialize, Serialize};
 
 pub(crate) use bulk::exported_entry;
 pub use bulk::{ImportOptions, ImportReport};
-pub(crate) use key::fold;
 pub use key::{InvalidKey, Key};
+pub(crate) use key::{KeyScope, fold};
 
 use crate::{invalid, text, well_typed};
 
@@ -133,21 +134,33 @@ impl Fact {
 pub struct Facts {
     bot: Bot,
     map: Map<Fact>,
+    scope: KeyScope,
 }
 
 impl Facts {
-    /// Returns a handle to the factoids in the namespace `chat-facts`.
+    /// Returns a handle to the common factoids in the namespace `chat-facts`.
     #[must_use]
     pub fn new(bot: &Bot) -> Self {
         Self {
             bot: bot.clone(),
             map: bot.map(NAMESPACE),
+            scope: KeyScope::default(),
+        }
+    }
+
+    /// Selects the separate factoids of `channel`, or the common ones if it is `None`. The channel
+    /// and a key together may have 510 bytes.
+    #[must_use]
+    pub fn in_channel(self, channel: Option<&str>) -> Self {
+        Self {
+            scope: KeyScope::new(channel),
+            ..self
         }
     }
 
     /// Returns the factoid of `key` without following an alias, or `None` if there is none.
     pub async fn get(&self, key: &Key) -> Result<Option<Fact>, Error> {
-        match self.map.get(key.folded()).await {
+        match self.map.get(&self.scope.stored(key)).await {
             Err(error) if error.kind == ErrorKind::InvalidValue => Ok(None),
             fact => Ok(fact?.and_then(|fact| fact.validated(key.folded())?.unless_forgotten())),
         }
@@ -217,7 +230,12 @@ impl Facts {
     /// Returns the versions of a factoid that this bot has received, starting with the current one.
     /// Earlier versions are kept for 30 days.
     pub async fn history(&self, key: &Key) -> Result<Vec<FactVersion>, Error> {
-        let revisions = self.map.history(key.folded()).await?.into_iter().flatten();
+        let revisions = self
+            .map
+            .history(&self.scope.stored(key))
+            .await?
+            .into_iter()
+            .flatten();
         let versions = revisions.map(|revision| {
             let fact = revision
                 .entry
@@ -271,24 +289,28 @@ impl Facts {
     pub async fn search(&self, query: &str, limit: usize) -> Result<Vec<Fact>, Error> {
         let query = fold(&text::plain(query));
         let (mut by_key, mut by_text) = (Vec::new(), Vec::new());
-        let mut entries = well_typed(self.map.scan(""));
+        let mut entries = self.scan();
         while by_key.len() < limit
-            && let Some(entry) = entries.try_next().await?
+            && let Some(fact) = entries.try_next().await?
         {
-            let Some(fact) = entry
-                .value
-                .validated(&entry.key)
-                .and_then(Fact::unless_forgotten)
-            else {
+            let Some(fact) = fact.unless_forgotten() else {
                 continue;
             };
-            if entry.key.contains(&query) {
+            if fold(&fact.key).contains(&query) {
                 by_key.push(fact);
             } else if by_text.len() < limit && fold(&fact.text).contains(&query) {
                 by_text.push(fact);
             }
         }
         Ok(by_key.into_iter().chain(by_text).take(limit).collect())
+    }
+
+    /// Returns the valid factoids of this scope, including forgotten ones.
+    fn scan(&self) -> impl Stream<Item = Result<Fact, Error>> + Unpin {
+        well_typed(self.map.scan(self.scope.prefix())).try_filter_map(|entry| {
+            let key = self.scope.strip(&entry.key);
+            ready(Ok(key.and_then(|key| entry.value.validated(key))))
+        })
     }
 
     async fn restore(&self, key: &Key, fact: Option<Fact>, by: &str) -> Result<(), Error> {
@@ -318,7 +340,7 @@ impl Facts {
 
     async fn write(&self, fact: Fact) -> Result<(), Error> {
         let (key, fact) = fact.sanitised()?;
-        let put = self.map.put(key.folded(), &fact);
+        let put = self.map.put(&self.scope.stored(&key), &fact);
         if fact.text.is_empty() {
             put.ttl(FORGOTTEN_TTL).await
         } else {

@@ -13,7 +13,7 @@ use super::outbox::{Item, Priority};
 use super::visitors::{Cost, VisitorId};
 use crate::commands::{self, Command, Invocation, Reply, ReplyStyle, describe};
 use crate::config::Config;
-use crate::facts::{Fact, Facts, fold};
+use crate::facts::{Fact, fold};
 use crate::message::{Event, Line, Message, Role};
 use crate::text;
 
@@ -204,7 +204,7 @@ impl Chat {
                             .changed_at
                             .is_some_and(|time| now.saturating_sub(time.0) < OWN_TEXT_PERIOD_MS)
                 };
-                match Facts::new(self.bot()).get(key).await {
+                match self.facts(message).get(key).await {
                     Ok(Some(old)) if !is_own(&old) => &[Cost::Edit, Cost::Removal],
                     _ => &[Cost::Edit],
                 }

@@ -29,7 +29,9 @@ pub use dispatch::Responder;
 
 use crate::bans::{Ban, BanList, BanRequest, BanStore, Mask, Scope, ShareReport};
 use crate::config::{Channel, Config};
-use crate::message::Event;
+use crate::facts::Facts;
+use crate::karma::Karma;
+use crate::message::{Event, Message};
 use crate::text;
 use outbox::{Item, Priority};
 
@@ -266,6 +268,16 @@ impl Chat {
 
     pub(crate) fn bot(&self) -> &Bot {
         &self.0.bot
+    }
+
+    /// Returns the factoids that `message` refers to.
+    pub(crate) fn facts(&self, message: &Message) -> Facts {
+        Facts::new(self.bot()).in_channel(self.state().config.separate_channel(message))
+    }
+
+    /// Returns the karma scores that `message` refers to.
+    pub(crate) fn karma(&self, message: &Message) -> Karma {
+        Karma::new(self.bot()).in_channel(self.state().config.separate_channel(message))
     }
 
     /// Stores the start of an invitation, and returns the one that was stored before.

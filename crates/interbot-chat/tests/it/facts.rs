@@ -3,7 +3,7 @@
 use interbot::sim::Sim;
 use interbot_chat::{Fact, Facts, ImportOptions, Karma, Message, Role, import};
 
-use crate::support::{CHANNEL, DAY, assert_contains, broadcast, community, say, seconds};
+use crate::support::{CHANNEL, ChatBot, DAY, assert_contains, broadcast, community, say, seconds};
 
 #[test]
 fn fact_taught_on_one_bot_is_known_to_another_in_any_case() {
@@ -369,5 +369,68 @@ fn values_that_bypass_the_chat_layer_are_sanitised_or_ignored() {
             bot.ask("ann", "learn sugar = sweet").await,
             "Learned `sugar`."
         );
+    });
+}
+
+#[test]
+fn separate_channel_has_its_own_factoids_and_karma() {
+    Sim::run(1, async |sim| {
+        let bots = community(&sim, ["teabot", "mugbot"]).await;
+        bots[0].reconfigure(|config| config.separate_channels = vec!["#RUST".into()]);
+        bots[1].reconfigure(|config| config.separate_channels = vec!["#rust".into()]);
+        let ask = async |channel: &str, text: &str| {
+            let message = Message::in_channel(channel, "ann", text).with_role(Role::Trusted);
+            let lines = broadcast(&sim, &bots, message, seconds(8)).await;
+            assert_eq!(lines.len(), 1, "{text}: {lines:?}");
+            lines[0].text.clone()
+        };
+        ask("#tea", "!learn crate = a box").await;
+        ask("#tea", "oolong++").await;
+        assert_contains(ask("#rust", "!what crate").await, "no factoid");
+        assert_eq!(
+            ask("#Rust", "!learn crate = a library").await,
+            "Learned `crate`."
+        );
+        ask("#rust", "serde++").await;
+
+        for (channel, text, top) in [
+            ("#rust", "a library", "serde"),
+            ("#other", "a box", "oolong"),
+        ] {
+            assert_eq!(ask(channel, "!what crate").await, format!("crate = {text}"));
+            assert_eq!(ask(channel, "!search a").await, "Found `crate`.");
+            assert_eq!(
+                ask(channel, "!karma").await,
+                format!("Highest karma: {top} (1).")
+            );
+        }
+        assert_contains(ask("#rust", "!revert ann").await, "Reverted 1 factoid");
+        assert_contains(ask("#rust", "!what crate").await, "no factoid");
+        assert_eq!(ask("#tea", "!what crate").await, "crate = a box");
+    });
+}
+
+#[test]
+fn exported_rows_of_a_channel_are_imported_into_that_channel() {
+    Sim::run(1, async |sim| {
+        let [ChatBot { bot, .. }] = community(&sim, ["teabot"]).await;
+        let (key, channel) = ("Green  Tea".parse().unwrap(), Some("#Tea"));
+        let facts = Facts::new(&bot).in_channel(channel);
+        facts.learn(&key, "hot", "ann").await.unwrap();
+        let now = bot.now().await.unwrap().wall;
+        let rows = bot
+            .map("chat-facts")
+            .scan("")
+            .collect_valid()
+            .await
+            .unwrap();
+        assert_eq!(rows[0].key, "#tea  green tea");
+        for (namespace, key) in [
+            ("chat-facts", &*rows[0].key),
+            ("chat-karma", "#TEA  Green Tea"),
+        ] {
+            let imported = interbot_chat::import::entry(namespace, key, &rows[0].value, now);
+            assert_eq!(imported.unwrap().0, rows[0].key);
+        }
     });
 }

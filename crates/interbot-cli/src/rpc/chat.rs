@@ -101,40 +101,65 @@ pub(super) fn register(methods: &mut Methods, migrator: Migrator) {
             chat(&session, &network)?.share_bans(bans).await
         },
     );
-    methods.add("chat.get_fact", |session, ChatGetFact { key }| async move {
-        Facts::new(session.bot()).resolve(&key).await
-    });
+    methods.add(
+        "chat.get_fact",
+        |session, ChatGetFact { key, channel }| async move {
+            facts_of(&session, channel).resolve(&key).await
+        },
+    );
     methods.add(
         "chat.learn",
-        |session, ChatLearn { key, text, by }| async move {
-            Facts::new(session.bot()).learn(&key, &text, &by).await
-        },
+        |session,
+         ChatLearn {
+             key,
+             text,
+             by,
+             channel,
+         }| async move { facts_of(&session, channel).learn(&key, &text, &by).await },
     );
     methods.add(
         "chat.forget",
-        |session, ChatForget { key, by }| async move {
-            Facts::new(session.bot()).forget(&key, &by).await
+        |session, ChatForget { key, by, channel }| async move {
+            facts_of(&session, channel).forget(&key, &by).await
         },
     );
-    methods.add("chat.fact_history", |session, ChatFactHistory { key }| async move { Facts::new(session.bot()).history(&key).await });
+    methods.add(
+        "chat.fact_history",
+        |session, ChatFactHistory { key, channel }| async move {
+            facts_of(&session, channel).history(&key).await
+        },
+    );
     methods.add(
         "chat.search_facts",
-        |session, ChatSearchFacts { query, limit }| async move {
-            Facts::new(session.bot())
+        |session,
+         ChatSearchFacts {
+             query,
+             limit,
+             channel,
+         }| async move {
+            facts_of(&session, channel)
                 .search(&query, limit.unwrap_or(DEFAULT_SEARCH_LIMIT).into())
                 .await
         },
     );
     methods.add(
         "chat.import_facts",
-        |session, ChatImportFacts { facts, options }| async move {
-            Facts::new(session.bot()).import(facts, options).await
-        },
+        |session,
+         ChatImportFacts {
+             facts,
+             options,
+             channel,
+         }| async move { facts_of(&session, channel).import(facts, options).await },
     );
     methods.add(
         "chat.karma",
-        |session, ChatKarma { key, amount }| async move {
-            let karma = Karma::new(session.bot());
+        |session,
+         ChatKarma {
+             key,
+             amount,
+             channel,
+         }| async move {
+            let karma = Karma::new(session.bot()).in_channel(channel.as_deref());
             match amount {
                 Some(amount) => karma.add(&key, amount).await,
                 None => karma.get(&key).await,
@@ -171,6 +196,10 @@ fn chat(session: &Session, network: &str) -> Result<Chat> {
             format!("this connection has no chat session for the network `{network:.64}`");
         Error::new(ErrorKind::NotFound, message).with_hint("subscribe to `chat.open` first")
     })
+}
+
+fn facts_of(session: &Session, channel: Option<String>) -> Facts {
+    Facts::new(session.bot()).in_channel(channel.as_deref())
 }
 
 /// A session and its events. Dropping it unregisters the session, and releases its claims.
@@ -282,7 +311,8 @@ fn take_claim(session: &Session, id: u64) -> Result<Responder> {
     claim.map(|(_, responder)| responder).ok_or_else(missing)
 }
 
-/// Defines the parameters of methods. Those marked `in session` also get the field `network`.
+/// Defines the parameters of methods. Those marked `in session` also get the field `network`, and
+/// those marked `in channel` the field `channel`.
 macro_rules! parameters {
     () => {};
     ($(#[$doc:meta])* $name:ident in session { $($fields:tt)* } $($rest:tt)*) => {
@@ -292,6 +322,18 @@ macro_rules! parameters {
                 /// The network of a session that `chat.open` has started on this connection.
                 network: String,
                 $($fields)*
+            }
+            $($rest)*
+        }
+    };
+    ($(#[$doc:meta])* $name:ident in channel { $($fields:tt)* } $($rest:tt)*) => {
+        parameters! {
+            $(#[$doc])*
+            $name {
+                $($fields)*
+                /// Selects the factoids or karma of this channel, which chat commands use if it is
+                /// one of the `separate_channels`. Defaults to the common ones.
+                channel: Option<String>,
             }
             $($rest)*
         }
@@ -413,13 +455,13 @@ parameters! {
     }
 
     /// Reads a factoid, following aliases. The result is `null` if there is none.
-    ChatGetFact {
+    ChatGetFact in channel {
         /// The key, in any case.
         key: Key,
     }
 
     /// Stores a factoid unless it is locked, and returns the one that it replaces.
-    ChatLearn {
+    ChatLearn in channel {
         /// The key, at most 512 bytes.
         key: Key,
         /// One line of at most 4,000 bytes.
@@ -430,7 +472,7 @@ parameters! {
     }
 
     /// Forgets a factoid unless it is locked, and returns it.
-    ChatForget {
+    ChatForget in channel {
         /// The key, in any case.
         key: Key,
         /// The chat user who asked for it.
@@ -439,13 +481,13 @@ parameters! {
     }
 
     /// Lists the versions of a factoid from the last 30 days, starting with the current one.
-    ChatFactHistory {
+    ChatFactHistory in channel {
         /// The key, in any case.
         key: Key,
     }
 
     /// Lists the factoids whose key or text contains a text in any case, matches in the key first.
-    ChatSearchFacts {
+    ChatSearchFacts in channel {
         /// The text. If it is empty, all factoids match.
         query: String,
         /// The maximum number of results. Defaults to 20.
@@ -453,7 +495,7 @@ parameters! {
     }
 
     /// Stores many factoids. By default it skips keys that exist or were forgotten.
-    ChatImportFacts {
+    ChatImportFacts in channel {
         /// The factoids.
         facts: Vec<Fact>,
         /// Whether to overwrite, and whether to write at all.
@@ -462,7 +504,7 @@ parameters! {
     }
 
     /// Returns a karma score, after changing it if an amount is given.
-    ChatKarma {
+    ChatKarma in channel {
         /// The name, in any case.
         key: Key,
         /// The amount to add, which may be negative.

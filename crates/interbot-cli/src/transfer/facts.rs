@@ -147,6 +147,15 @@ fn from_rows(format: Format, file: &[u8], report: &mut Report) -> Result<Vec<Fac
     for Row { key, value, .. } in format.read(text)? {
         match (value.decode::<Fact>(), value.decode()) {
             (Ok(fact), _) => match import::entry("chat-facts", &key, &value, now()) {
+                Ok((stored, _))
+                    if !fact
+                        .key
+                        .parse()
+                        .is_ok_and(|key: interbot_chat::Key| key.folded() == stored) =>
+                {
+                    let error = invalid("the factoid belongs to a channel");
+                    report.reject(key, error.with_hint("use `interbot import chat-facts`"));
+                }
                 // An export also has the factoids that were forgotten recently.
                 Ok(_) => facts.extend(Some(fact).filter(|fact| !fact.text.is_empty())),
                 Err(error) => report.reject(key, error),

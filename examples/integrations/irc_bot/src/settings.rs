@@ -39,6 +39,8 @@ pub struct Settings {
     pub prefix: Option<String>,
     #[serde(default)]
     pub public_commands: Vec<String>,
+    #[serde(default)]
+    pub separate_channels: Vec<String>,
     #[serde(default = "default_data_dir")]
     pub data_dir: PathBuf,
 }

@@ -55,3 +55,10 @@ conf.registerChannelValue(
     # An operator who could change this could make the bot act on other people's bans.
     opSettable=False,
 )
+conf.registerGlobalValue(
+    Interbot,
+    "separateChannels",
+    registry.SpaceSeparatedListOfStrings(
+        [], "The channels that have factoids and karma of their own, or * for all."
+    ),
+)

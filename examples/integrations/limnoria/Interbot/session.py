@@ -128,6 +128,7 @@ class Session:
             real_name=irc.user,
             owners=list(owners.values()),
             public_commands=list(self._plugin.registryValue("publicCommands")),
+            separate_channels=list(self._plugin.registryValue("separateChannels")),
             case_mapping=mapping if mapping in CASE_MAPPINGS else "rfc1459",
             # Limnoria decides which messages address the bot.
             prefix="",

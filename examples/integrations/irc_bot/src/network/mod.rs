@@ -36,6 +36,9 @@ impl<'a> Network<'a> {
         let mut config = Config::new(DEFAULT_NETWORK, &settings.nickname);
         config.prefix = settings.prefix.clone().unwrap_or(config.prefix);
         config.public_commands.clone_from(&settings.public_commands);
+        config
+            .separate_channels
+            .clone_from(&settings.separate_channels);
         config.real_name = Some(REAL_NAME.into());
         // Until the server names the account, protect the most likely one.
         config.account = Some(settings.nickname.clone());
