@@ -9,6 +9,7 @@ use interbot::api::{Error, ErrorKind};
 use super::Chat;
 use super::claim::{Claim, Task, TaskKey};
 use super::fingerprint::{Fingerprint, redecode};
+use super::nicks::is_own_or_marked;
 use super::outbox::{Item, Priority};
 use super::visitors::{Cost, VisitorId};
 use crate::commands::{self, Command, Invocation, Reply, ReplyStyle, describe};
@@ -37,7 +38,7 @@ impl Chat {
     /// Handles a message from another user. Pass in every message, in the order of the chat.
     ///
     /// Returns `true` if the message is a command or a karma change. Its answer follows as events,
-    /// unless another bot gives it or the sender is flooding.
+    /// unless another bot gives it, or the sender is flooding or is a bot of the community.
     pub fn handle_message(&self, message: Message) -> bool {
         let config = self.state().config.clone();
         let Some(invocation) = recognise(&message, &config) else {
@@ -71,14 +72,21 @@ impl Chat {
     ///
     /// One bot gets `Some`, and may take as long as it needs. The others get `None` when it has
     /// replied. If it drops the responder, another bot takes over at once, and if it dies, after
-    /// five seconds. A private message needs no claim, and always yields `Some`.
+    /// five seconds. A private message needs no claim.
+    ///
+    /// Each repetition of a line is a new task, so call this once for each, on every bot. A message
+    /// from a bot of the community always yields `None`, which prevents loops.
     ///
     /// # Errors
     ///
     /// Returns an error if the bot has stopped or has too many claims.
     pub async fn claim(&self, message: Message) -> Result<Option<Responder>, Error> {
         let content = format!("custom {}", text::plain(&redecode(&message.text)));
-        let claim = match self.message_task(self.now().await?, &message, &content) {
+        let task = self.message_task(self.now().await?, &message, &content);
+        if is_own_or_marked(&message, &self.config()) || self.is_from_member(&message).await {
+            return Ok(None);
+        }
+        let claim = match task {
             Some(task) => match task.claim(self).await? {
                 None => return Ok(None),
                 claim => claim,
@@ -101,6 +109,10 @@ impl Chat {
         let task = (invocation.role < Role::Owner && is_shared)
             .then(|| self.message_task(now, &message, &content))
             .flatten();
+        // A member must not be able to silence an owner by recording the owner's nickname.
+        if invocation.role < Role::Owner && self.is_from_member(&message).await {
+            return Ok(());
+        }
         let visitor = VisitorId::of(&message);
         let is_flooding = || {
             let mut state = self.state();
@@ -257,8 +269,7 @@ fn shared_text(message: &Message, invocation: &Invocation, config: &Config) -> S
 fn recognise(message: &Message, config: &Config) -> Option<Invocation> {
     let mapping = config.case_mapping;
     let is_bot = |nick: &str| mapping.fold(nick) == mapping.fold(&config.nick);
-    let is_from_bot = is_bot(&message.nick) || message.text.starts_with(text::BOT_MARK);
-    if message.text.len() > MAX_MESSAGE_LEN || is_from_bot {
+    if message.text.len() > MAX_MESSAGE_LEN || is_own_or_marked(message, config) {
         return None;
     }
     let text = text::plain(&message.text);

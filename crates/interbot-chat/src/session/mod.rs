@@ -7,6 +7,7 @@ mod bans;
 mod claim;
 mod dispatch;
 mod fingerprint;
+mod nicks;
 mod notices;
 mod outbox;
 mod visitors;
@@ -116,6 +117,7 @@ impl Chat {
         }));
         chat.spawn(chat.clone().watch_bans(ban_signals));
         chat.spawn(chat.clone().watch_community(bot.events()));
+        chat.spawn(chat.clone().publish_nick());
 
         let work = spawned
             .for_each_concurrent(None, |task| task)
@@ -144,6 +146,9 @@ impl Chat {
     pub fn configure(&self, config: Config) -> Result<(), Error> {
         config.validate()?;
         let mut state = self.state();
+        if (&state.config.network, &state.config.nick) != (&config.network, &config.nick) {
+            self.spawn(self.clone().publish_nick());
+        }
         if *state.config != config {
             let channels = std::mem::take(&mut state.channels).into_values();
             state.channels = channels

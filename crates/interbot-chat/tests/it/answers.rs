@@ -336,3 +336,59 @@ fn message_that_the_bots_decode_differently_gets_one_answer() {
         }
     });
 }
+
+/// Passes a line to `bots`, whose plugins answer every line, and returns their answers.
+async fn echo(sim: &Sim, bots: &[ChatBot], nick: &str, text: &str) -> Vec<String> {
+    let known: Vec<_> = bots.iter().map(|bot| bot.texts().len()).collect();
+    for ChatBot { bot, chat, .. } in bots {
+        let (chat, message) = (chat.clone(), Message::in_channel(CHANNEL, nick, text));
+        sim.spawn(bot, async move {
+            if let Some(responder) = chat.claim(message).await.unwrap() {
+                responder.reply("hello");
+            }
+        });
+    }
+    sim.sleep(seconds(3)).await;
+    let answers = bots.iter().zip(known);
+    answers
+        .flat_map(|(bot, known)| bot.texts().split_off(known))
+        .collect()
+}
+
+#[test]
+fn each_repetition_of_a_claimed_line_gets_one_answer() {
+    Sim::run(1, async |sim| {
+        let bots = community(&sim, ["teabot", "mugbot"]).await;
+        for _ in 0..3 {
+            assert_eq!(echo(&sim, &bots, "ann", "hello").await, ["hello"]);
+        }
+    });
+}
+
+#[test]
+fn bots_do_not_answer_each_other() {
+    Sim::run(1, async |sim| {
+        let bots = bots_that_know_tea(&sim, ["teabot", "mugbot", "potbot"]).await;
+        assert_eq!(echo(&sim, &bots, "MugBot", "hello").await, [""; 0]);
+        assert_eq!(say(&sim, &bots, "mugbot", "!what tea").await, [""; 0]);
+
+        bots[1].reconfigure(|config| config.nick = "mugbot_".into());
+        sim.settle().await;
+        assert_eq!(echo(&sim, &bots, "mugbot_", "hello").await, [""; 0]);
+        assert_eq!(echo(&sim, &bots, "mugbot", "hello").await, ["hello"]);
+
+        bots[1].bot.request(interbot::api::Leave {}).await.unwrap();
+        sim.sleep(seconds(10)).await;
+        assert_eq!(echo(&sim, &bots[..1], "mugbot_", "hello").await, ["hello"]);
+    });
+}
+
+#[test]
+fn member_that_records_an_owners_nickname_does_not_block_the_owners_commands() {
+    Sim::run(1, async |sim| {
+        let [teabot, mugbot] = community(&sim, ["teabot", "mugbot"]).await;
+        mugbot.reconfigure(|config| config.nick = "olga".into());
+        sim.settle().await;
+        crate::support::assert_contains(teabot.command("remove mugbot").await, "mugbot");
+    });
+}
