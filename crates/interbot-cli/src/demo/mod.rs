@@ -1,19 +1,22 @@
-//! The subcommand `demo`, which shows the six features of the protocol on loopback sockets.
+//! The subcommand `demo`, which shows the protocol and a chat exchange on loopback sockets.
 //!
 //! Each step checks what it reports, and the demo fails if a check does.
 
 mod cluster;
 
+use std::future::ready;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
 use futures_util::future::select_all;
+use futures_util::stream::{self, StreamExt};
 use interbot::CommunityId;
 use interbot::api::{Choice, Error, ErrorKind, Event, Peer, ProposalOutcome, ProposedChange};
 use interbot::client::{Bot, Command};
 use interbot::crypto::RustCrypto;
 use interbot::membership::Proof;
+use interbot_chat::{Chat, Config, Facts, Key, Message};
 use serde_json::json;
 
 use self::cluster::{Cluster, KEEPALIVE_TIMEOUT};
@@ -24,6 +27,8 @@ use crate::output::{Output, Tone};
 /// How long one step may take. It is far more than a busy computer needs.
 const STEP_TIMEOUT: Duration = Duration::from_secs(120);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// How long the demo waits for a second answer that must not come.
+const QUIET_PERIOD: Duration = Duration::from_secs(1);
 
 #[derive(Args)]
 pub(crate) struct DemoArgs {
@@ -44,6 +49,7 @@ pub(crate) async fn run(args: &DemoArgs, output: Output) -> Result<()> {
     let mut cluster = Cluster::default();
     step(output, "handshake", handshake(&mut cluster)).await?;
     step(output, "join vote", join_vote(&mut cluster)).await?;
+    step(output, "one answer", one_answer(&cluster)).await?;
     step(output, "HEAD gossip", head_gossip(&cluster)).await?;
     step(output, "Merkle sync", merkle_sync(&cluster, &text)).await?;
     step(output, "keepalive", keepalive(&mut cluster)).await?;
@@ -52,24 +58,29 @@ pub(crate) async fn run(args: &DemoArgs, output: Output) -> Result<()> {
     Ok(())
 }
 
-/// Runs one step, and prints the two lines that it returns.
-async fn step(
+/// Runs one step, and prints the lines that it returns.
+async fn step<const N: usize>(
     output: Output,
     feature: &str,
-    run: impl Future<Output = Result<[String; 2]>>,
+    run: impl Future<Output = Result<[String; N]>>,
 ) -> Result<()> {
     let result = tokio::time::timeout(STEP_TIMEOUT, run).await;
-    let [action, result] = result
+    let lines = result
         .unwrap_or_else(|elapsed| Err(Error::new(ErrorKind::Timeout, elapsed)))
         .map_err(|error| error.context(feature))?;
     let style = Tone::Good.style().bold();
     output.print(
-        &json!({ "feature": feature, "message": format!("{action} {result}") }),
-        || format!("{style}{feature:<13}{style:#}{action}\n{:13}{result}", ""),
+        &json!({ "feature": feature, "message": lines.join(" ") }),
+        || {
+            format!(
+                "{style}{feature:<13}{style:#}{}",
+                lines.join(&format!("\n{:13}", ""))
+            )
+        },
     )
 }
 
-async fn handshake(cluster: &mut Cluster) -> Result<[String; 2]> {
+async fn handshake(cluster: &mut Cluster) -> Result<[String; 3]> {
     let ann = cluster.start("ann", None).await?;
     let bob = cluster
         .start(
@@ -107,6 +118,8 @@ async fn handshake(cluster: &mut Cluster) -> Result<[String; 2]> {
             return Ok([
                 format!("Two bots prove their keys. {client} sends {challenge},"),
                 format!("and {server} returns the string reversed: {reversed}."),
+                "An echo cannot do that, so it confirms that both have the same encryption keys."
+                    .into(),
             ]);
         }
         tokio::time::sleep(POLL_INTERVAL).await;
@@ -143,6 +156,37 @@ async fn join_vote(cluster: &mut Cluster) -> Result<[String; 2]> {
             decision.yes.len(),
             decision.thresholds.voters
         ),
+    ])
+}
+
+async fn one_answer(cluster: &Cluster) -> Result<[String; 4]> {
+    let (ann, bob) = (cluster.bot("ann")?, cluster.bot("bob")?);
+    let (anns_chat, anns_events) = Chat::open(ann, Config::new("demo", "ann"))?;
+    let (bobs_chat, bobs_events) = Chat::open(bob, Config::new("demo", "bob"))?;
+    let mut answers = stream::select(anns_events, bobs_events).filter_map(|event| {
+        ready(match event {
+            interbot_chat::Event::Say(line) => Some(line.text),
+            _ => None,
+        })
+    });
+    let (lesson, question) = ("!learn oolong = 90 °C, 3 minutes", "!what oolong");
+
+    anns_chat.handle_message(Message::in_channel("#tea", "eve", lesson));
+    answers.next().await.ok_or_else(Error::stopped)?;
+    let key: Key = "oolong".parse()?;
+    until(async || Ok(Facts::new(bob).get(&key).await?.is_some())).await?;
+
+    for chat in [anns_chat, bobs_chat] {
+        chat.handle_message(Message::in_channel("#help", "joe", question));
+    }
+    let answer = answers.next().await.ok_or_else(Error::stopped)?;
+    let second = tokio::time::timeout(QUIET_PERIOD, answers.next()).await;
+    check(second.is_err(), "both bots have answered")?;
+    Ok([
+        format!("#tea has only ann:  <eve> {lesson}"),
+        format!("#help has bob too:  <joe> {question}"),
+        format!("                    <bot> {answer}"),
+        "Both bots know the factoid, and they agree which of them answers.".into(),
     ])
 }
 
