@@ -1,7 +1,7 @@
 import { Api } from "./api.js";
 import type { Client, RequestOptions } from "./client.js";
 import { serve, type Command, type CommandOptions, type Handler } from "./commands.js";
-import { Counter, Endorsements, PerAuthor, SharedMap, Topic } from "./handles.js";
+import { Counter, Endorsements, Log, PerAuthor, SharedMap, SharedSet, Topic } from "./handles.js";
 import type { GapOptions, Subscription } from "./subscription.js";
 import type * as types from "./types.js";
 
@@ -88,6 +88,19 @@ export class Bot {
   /** Returns the counters in the namespace `name`. */
   counter(name: string): Counter {
     return new Counter(this.api, name);
+  }
+
+  /**
+   * Returns the log `name`. Each `scope`, such as a channel, has a separate one. The records are
+   * stored in the map `name`, under the keys `id` or `scope/id`.
+   */
+  log<T = unknown>(name: string, scope = ""): Log<T> {
+    return new Log(this.api, { namespace: name, scope });
+  }
+
+  /** Returns the set `name`, whose elements are the keys of the map `name`. */
+  set(name: string): SharedSet {
+    return new SharedSet(this.map(name));
   }
 
   /** Returns the values in `perAuthor(name)` that `threshold` current voters have written. */

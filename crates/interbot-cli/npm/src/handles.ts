@@ -17,6 +17,8 @@ export type EndorsedEntry<T> = types.EndorsedEntry & { value: T };
 export type ValueChange<T> = types.ValueChange & { entry: Entry<T> | null };
 /** A change of an endorsed value. Its `entry` is `null` if no value qualifies any more. */
 export type EndorsementChange<T> = types.EndorsementChange & { entry: EndorsedEntry<T> | null };
+/** A record of a log, with its id, author and times. */
+export type LogRecord<T> = types.LogRecord & { value: T };
 /** A post from another member. */
 export type Post<T> = types.Post & { body: T };
 
@@ -69,6 +71,11 @@ class Values<T> extends Writable<T> {
     return pages((cursor) => this.api.scan({ ...this.scope, prefix, cursor }));
   }
 
+  /** Resolves to the number of entries whose keys start with `prefix`. */
+  len(prefix = ""): Promise<number> {
+    return this.api.count({ ...this.scope, prefix });
+  }
+
   /** Resolves to the known writes and deletions of a key, most recent first. */
   history(key: string): Promise<types.Revision[]> {
     return this.api.history({ ...this.scope, key });
@@ -83,7 +90,9 @@ class Values<T> extends Writable<T> {
 /**
  * A replicated map in which the last write to a key wins.
  *
- * Two bots that read, change and write a key can lose an update, so use a {@link Counter} to count.
+ * Two bots that read, change and write a key can lose an update, because there is no
+ * compare-and-set. Use a {@link Counter} to count, and a {@link Log} or a {@link SharedSet} in place
+ * of an array.
  */
 export class SharedMap<T> extends Values<T> {
   /** Resolves to the value of a key, or to `undefined` if it has none. */
@@ -144,6 +153,9 @@ export class Endorsements<T> extends Writable<T> {
 /**
  * Replicated counters, to which all members can add concurrently.
  *
+ * A total is only what this bot has received so far, and nothing can keep it above zero. Counters
+ * therefore do not suit balances, stock or unique numbers.
+ *
  * Like any integer, a total beyond `Number.MAX_SAFE_INTEGER` is returned as a `bigint`.
  */
 export class Counter {
@@ -162,6 +174,26 @@ export class Counter {
     return this.api.getCounter({ namespace: this.namespace, key });
   }
 
+  /** Deletes a counter, which then starts from 0 again. Resolves to whether it existed. */
+  delete(key: string): Promise<boolean> {
+    return this.api.delete({ namespace: this.namespace, kind: "counter", key });
+  }
+
+  /** Resolves to the 1 to 1,000 highest counters whose keys start with `prefix`, highest first. */
+  top(limit = 10, prefix = ""): Promise<types.CounterEntry[]> {
+    return this.api.topCounters({ namespace: this.namespace, prefix, limit });
+  }
+
+  /** Like {@link top}, for the lowest counters. */
+  bottom(limit = 10, prefix = ""): Promise<types.CounterEntry[]> {
+    return this.api.topCounters({ namespace: this.namespace, prefix, limit, lowest: true });
+  }
+
+  /** Resolves to the number of counters whose keys start with `prefix`. */
+  len(prefix = ""): Promise<number> {
+    return this.api.count({ namespace: this.namespace, kind: "counter", prefix });
+  }
+
   /** Yields the counters whose keys start with `prefix`, by key. */
   scan(prefix = ""): AsyncGenerator<types.CounterEntry> {
     return pages((cursor) => this.api.scanCounters({ namespace: this.namespace, prefix, cursor }));
@@ -171,6 +203,85 @@ export class Counter {
   watch(prefix = "", options?: GapOptions): Subscription<types.CounterChange> {
     const events = this.api.watch({ namespace: this.namespace, kind: "counter", prefix });
     return events.only("counter_changed", options);
+  }
+}
+
+/**
+ * A replicated list of records with short ids, such as quotes.
+ *
+ * All members can append at the same time, also during a partition, and no record replaces another.
+ * Values are like those of a {@link SharedMap}.
+ */
+export class Log<T> {
+  constructor(
+    private readonly api: Api,
+    private readonly log: { namespace: string; scope: string },
+  ) {}
+
+  /** Adds a record, and resolves to its id of 8 random characters once it is durable. */
+  append(value: T, { ttlMs }: { ttlMs?: number } = {}): Promise<string> {
+    return this.api.append({ ...this.log, value, ttl_ms: ttlMs });
+  }
+
+  /** Resolves to the record with this id, or to `null` if there is none or it was removed. */
+  get(id: string): Promise<LogRecord<T> | null> {
+    return this.api.getRecord({ ...this.log, id }) as Promise<LogRecord<T> | null>;
+  }
+
+  /** Removes any member's record. Resolves to whether it existed. */
+  remove(id: string): Promise<boolean> {
+    return this.api.removeRecord({ ...this.log, id });
+  }
+
+  /** Resolves to a record that is chosen at random, or to `null` if the log is empty. */
+  random(): Promise<LogRecord<T> | null> {
+    return this.api.randomRecord(this.log) as Promise<LogRecord<T> | null>;
+  }
+
+  /** Yields the records in the order of time. It is not a snapshot. */
+  scan({ newestFirst }: { newestFirst?: boolean } = {}): AsyncGenerator<LogRecord<T>> {
+    const params = { ...this.log, newest_first: newestFirst };
+    return pages((cursor) => this.api.scanRecords({ ...params, cursor }));
+  }
+
+  /** Resolves to the number of records. */
+  len(): Promise<number> {
+    return this.api.countRecords(this.log);
+  }
+}
+
+/**
+ * A replicated set of strings, each like a key of a {@link SharedMap}.
+ *
+ * Changes of different elements never conflict. If one element is added and removed at the same
+ * time, the later change wins.
+ */
+export class SharedSet {
+  constructor(private readonly map: SharedMap<unknown>) {}
+
+  /** Adds an element, and resolves when that is durable. It expires after `ttlMs`. */
+  add(element: string, options?: { ttlMs?: number }): Promise<void> {
+    return this.map.put(element, true, options);
+  }
+
+  /** Removes an element. Resolves to whether it was in the set. */
+  remove(element: string): Promise<boolean> {
+    return this.map.delete(element);
+  }
+
+  /** Resolves to whether the element is in the set. */
+  async contains(element: string): Promise<boolean> {
+    return (await this.map.entry(element)) !== null;
+  }
+
+  /** Yields the elements that start with `prefix`, in order. */
+  async *scan(prefix = ""): AsyncGenerator<string> {
+    for await (const entry of this.map.scan(prefix)) yield entry.key;
+  }
+
+  /** Resolves to the number of elements that start with `prefix`. */
+  len(prefix = ""): Promise<number> {
+    return this.map.len(prefix);
   }
 }
 

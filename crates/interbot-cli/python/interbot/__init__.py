@@ -12,7 +12,7 @@ from . import blocking, errors, types
 from ._api import Api
 from ._bot import Bot, Claim, connect, open
 from ._commands import Command
-from ._handles import Counter, Endorsements, Map, PerAuthor, Topic
+from ._handles import Counter, Endorsements, Log, Map, PerAuthor, Set, Topic
 from ._subscription import Subscription
 from ._transport import program
 from .errors import *  # noqa: F403
@@ -24,8 +24,10 @@ __all__ = [
     "Command",
     "Counter",
     "Endorsements",
+    "Log",
     "Map",
     "PerAuthor",
+    "Set",
     "Subscription",
     "Topic",
     "blocking",

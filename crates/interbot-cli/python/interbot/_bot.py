@@ -16,7 +16,7 @@ from ._client import Client, establish
 from ._codec import Duration, decode, millis, optional_millis
 from ._commands import Allow, Command, Handler, allow_list
 from ._connection import Connection
-from ._handles import Counter, Endorsements, Map, PerAuthor, Topic
+from ._handles import Counter, Endorsements, Log, Map, PerAuthor, Set, Topic
 from ._launch import wait_for_data
 from ._subscription import GapHandler, Subscription, only
 from ._transport import Transport, dial, spawn
@@ -187,6 +187,17 @@ class Bot:
     def counter(self, name: str) -> Counter:
         """Returns the counters in the namespace `name`."""
         return Counter(self.api, name)
+
+    def log(self, name: str, scope: str = "") -> Log:
+        """Returns the log `name`. Each `scope`, such as a channel, has a separate one.
+
+        The records are stored in the map `name`, under the keys `id` or `scope/id`.
+        """
+        return Log(self.api, name, scope)
+
+    def set(self, name: str) -> Set:
+        """Returns the set `name`, whose elements are the keys of the map `name`."""
+        return Set(self.api, name)
 
     def endorsements(self, name: str, threshold: int) -> Endorsements:
         """Returns the values in `per_author(name)` that `threshold` current voters have written."""

@@ -65,6 +65,10 @@ class _Values(_Writable):
         """Yields the entries whose keys start with `prefix`, by key. It is not a snapshot."""
         return _pages(self._api.scan, namespace=self.name, kind=self._kind, prefix=prefix)
 
+    async def len(self, prefix: str = "") -> int:
+        """Returns the number of entries whose keys start with `prefix`."""
+        return await self._api.count(namespace=self.name, kind=self._kind, prefix=prefix)
+
     async def history(self, key: str) -> list[types.Revision]:
         """Returns the known writes and deletions of a key, most recent first."""
         return await self._api.history(namespace=self.name, kind=self._kind, key=key)
@@ -83,7 +87,8 @@ class _Values(_Writable):
 class Map(_Values):
     """A replicated map in which the last write to a key wins. Created by `Bot.map`.
 
-    Two bots that read, change and write a key can lose an update, so use a `Counter` to count.
+    Two bots that read, change and write a key can lose an update, because there is no
+    compare-and-set. Use a `Counter` to count, and a `Log` or a `Set` in place of a list.
     """
 
     _kind = "last_writer_wins"
@@ -147,7 +152,11 @@ class Endorsements(_Writable):
 
 
 class Counter(_Handle):
-    """Replicated counters, to which all members can add concurrently. See `Bot.counter`."""
+    """Replicated counters, to which all members can add concurrently. See `Bot.counter`.
+
+    A total is only what this bot has received so far, and nothing can keep it above zero. Counters
+    therefore do not suit balances, stock or unique numbers.
+    """
 
     async def add(self, key: str, amount: int = 1) -> int:
         """Adds `amount`, which may be negative. Returns the total once the change is durable."""
@@ -156,6 +165,23 @@ class Counter(_Handle):
     async def get(self, key: str) -> int:
         """Returns the total of a counter, which is 0 if it was never incremented."""
         return await self._api.get_counter(namespace=self.name, key=key)
+
+    async def delete(self, key: str) -> bool:
+        """Deletes a counter, which then starts from 0 again. Returns whether it existed."""
+        return await self._api.delete(namespace=self.name, kind="counter", key=key)
+
+    async def top(self, limit: int = 10, prefix: str = "") -> list[types.CounterEntry]:
+        """Returns the 1 to 1,000 highest counters whose keys start with `prefix`, highest first."""
+        return await self._api.top_counters(namespace=self.name, prefix=prefix, limit=limit)
+
+    async def bottom(self, limit: int = 10, prefix: str = "") -> list[types.CounterEntry]:
+        """Like `top`, for the lowest counters."""
+        top = self._api.top_counters
+        return await top(namespace=self.name, prefix=prefix, limit=limit, lowest=True)
+
+    async def len(self, prefix: str = "") -> int:
+        """Returns the number of counters whose keys start with `prefix`."""
+        return await self._api.count(namespace=self.name, kind="counter", prefix=prefix)
 
     def scan(self, prefix: str = "") -> AsyncIterator[types.CounterEntry]:
         """Yields the counters whose keys start with `prefix`, by key."""
@@ -167,6 +193,77 @@ class Counter(_Handle):
         """Subscribes to changes of the counters whose keys start with `prefix`."""
         events = self._api.watch(namespace=self.name, kind="counter", prefix=prefix)
         return only(events, types.CounterChangedEvent, on_gap)
+
+
+class Log(_Handle):
+    """A replicated list of records with short ids, such as quotes. Created by `Bot.log`.
+
+    All members can append at the same time, also during a partition, and no record replaces
+    another. Values are like those of `Map.put`.
+    """
+
+    def __init__(self, api: Api, name: str, scope: str) -> None:
+        super().__init__(api, name)
+        self.scope = scope
+
+    async def append(self, value: Any, *, ttl: Duration | None = None) -> str:
+        """Adds a record, and returns its id of 8 random characters once it is durable."""
+        return await self._api.append(
+            namespace=self.name, scope=self.scope, value=value, ttl_ms=optional_millis(ttl)
+        )
+
+    async def get(self, id: str) -> types.LogRecord | None:
+        """Returns the record with this id, or `None` if there is none or it was removed."""
+        return await self._api.get_record(namespace=self.name, scope=self.scope, id=id)
+
+    async def remove(self, id: str) -> bool:
+        """Removes any member's record. Returns whether it existed."""
+        return await self._api.remove_record(namespace=self.name, scope=self.scope, id=id)
+
+    async def random(self) -> types.LogRecord | None:
+        """Returns a record that is chosen at random, or `None` if the log is empty."""
+        return await self._api.random_record(namespace=self.name, scope=self.scope)
+
+    def scan(self, *, newest_first: bool = False) -> AsyncIterator[types.LogRecord]:
+        """Yields the records in the order of time. It is not a snapshot."""
+        scan = self._api.scan_records
+        return _pages(scan, namespace=self.name, scope=self.scope, newest_first=newest_first)
+
+    async def len(self) -> int:
+        """Returns the number of records."""
+        return await self._api.count_records(namespace=self.name, scope=self.scope)
+
+
+class Set(_Handle):
+    """A replicated set of strings, each like a key of a `Map`. Created by `Bot.set`.
+
+    Changes of different elements never conflict. If one element is added and removed at the same
+    time, the later change wins.
+    """
+
+    def __init__(self, api: Api, name: str) -> None:
+        super().__init__(api, name)
+        self._map = Map(api, name)
+
+    async def add(self, element: str, *, ttl: Duration | None = None) -> None:
+        """Adds an element, and returns when that is durable. It expires after `ttl` seconds."""
+        await self._map.put(element, True, ttl=ttl)
+
+    async def remove(self, element: str) -> bool:
+        """Removes an element. Returns whether it was in the set."""
+        return await self._map.delete(element)
+
+    async def contains(self, element: str) -> bool:
+        """Returns whether the element is in the set."""
+        return await self._map.entry(element) is not None
+
+    def scan(self, prefix: str = "") -> AsyncIterator[str]:
+        """Yields the elements that start with `prefix`, in order."""
+        return (entry.key async for entry in self._map.scan(prefix))
+
+    async def len(self, prefix: str = "") -> int:
+        """Returns the number of elements that start with `prefix`."""
+        return await self._map.len(prefix)
 
 
 class Topic(_Handle):

@@ -29,8 +29,10 @@ __all__ = [
     "Command",
     "Counter",
     "Endorsements",
+    "Log",
     "Map",
     "PerAuthor",
+    "Set",
     "Subscription",
     "Topic",
     "connect",
@@ -49,6 +51,7 @@ class _Values(Wrapper):
     put_many = blocking(_handles.Map.put_many)
     delete = blocking(_handles.Map.delete)
     scan = blocking_iterator(_handles.Map.scan)
+    len = blocking(_handles.Map.len)
     history = blocking(_handles.Map.history)
     watch = blocking_subscription(_handles.Map.watch)
 
@@ -82,8 +85,33 @@ class Counter(Wrapper):
 
     add = blocking(_handles.Counter.add)
     get = blocking(_handles.Counter.get)
+    delete = blocking(_handles.Counter.delete)
+    top = blocking(_handles.Counter.top)
+    bottom = blocking(_handles.Counter.bottom)
+    len = blocking(_handles.Counter.len)
     scan = blocking_iterator(_handles.Counter.scan)
     watch = blocking_subscription(_handles.Counter.watch)
+
+
+class Log(Wrapper):
+    """The blocking form of `interbot.Log`."""
+
+    append = blocking(_handles.Log.append)
+    get = blocking(_handles.Log.get)
+    remove = blocking(_handles.Log.remove)
+    random = blocking(_handles.Log.random)
+    scan = blocking_iterator(_handles.Log.scan)
+    len = blocking(_handles.Log.len)
+
+
+class Set(Wrapper):
+    """The blocking form of `interbot.Set`."""
+
+    add = blocking(_handles.Set.add)
+    remove = blocking(_handles.Set.remove)
+    contains = blocking(_handles.Set.contains)
+    scan = blocking_iterator(_handles.Set.scan)
+    len = blocking(_handles.Set.len)
 
 
 class Topic(Wrapper):
@@ -159,6 +187,14 @@ class Bot(Wrapper):
     def counter(self, name: str) -> Counter:
         """See `interbot.Bot.counter`."""
         return Counter(self._bot.counter(name))
+
+    def log(self, name: str, scope: str = "") -> Log:
+        """See `interbot.Bot.log`."""
+        return Log(self._bot.log(name, scope))
+
+    def set(self, name: str) -> Set:
+        """See `interbot.Bot.set`."""
+        return Set(self._bot.set(name))
 
     def endorsements(self, name: str, threshold: int) -> Endorsements:
         """See `interbot.Bot.endorsements`."""

@@ -5,7 +5,7 @@ import contextlib
 import shutil
 import tempfile
 import unittest
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Awaitable, Callable
 from pathlib import Path
 from typing import Any, TypeVar
 
@@ -24,6 +24,14 @@ def temporary_directory(test: unittest.TestCase) -> Path:
 
 async def first(events: AsyncIterator[T]) -> T:
     return await asyncio.wait_for(anext(events), DEADLINE)
+
+
+async def until(condition: Callable[[], Awaitable[object]]) -> None:
+    async def poll() -> None:
+        while not await condition():
+            await asyncio.sleep(0.05)
+
+    await asyncio.wait_for(poll(), DEADLINE)
 
 
 class BotTest(unittest.IsolatedAsyncioTestCase):
