@@ -19,6 +19,8 @@ from testbed import ROOT, TIMEOUT, require
 pytestmark = pytest.mark.xdist_group("packages")
 
 HERE = Path(__file__).resolve().parent
+# The two answers of a README's chat bot, which can come in either order.
+CHAT_OUTPUT = [r"PRIVMSG #tea :(tea = hot|Added quote \w{8}\.)"] * 2
 
 
 class Installation:
@@ -110,9 +112,13 @@ def test_bots_in_three_languages_vote_count_and_call_each_other(installation, ru
             "python",
             "python",
             "py",
-            [[r"\S+", "no member has that command", "teabot tea .*hot.*"], ["tea has 1 karma"]],
+            [
+                CHAT_OUTPUT,
+                [r"\S+", "no member has that command", "teabot tea .*hot.*"],
+                ["tea has 1 karma"],
+            ],
         ),
-        ("npm", "js", "mjs", [[r"\S+", "teabot tea .*hot.*"]]),
+        ("npm", "js", "mjs", [CHAT_OUTPUT, [r"\S+", "teabot tea .*hot.*"]]),
     ],
     ids=["python", "npm"],
 )

@@ -1,4 +1,5 @@
 import { Api } from "./api.js";
+import { Chat, type ChatSettings } from "./chat.js";
 import type { Client, RequestOptions } from "./client.js";
 import { serve, type Command, type CommandOptions, type Handler } from "./commands.js";
 import { Counter, Endorsements, Log, PerAuthor, SharedMap, SharedSet, Topic } from "./handles.js";
@@ -73,6 +74,20 @@ export class Bot {
   /** Subscribes to proposals, decisions, changes of members and links, and warnings. */
   events(): Subscription<types.Event> {
     return this.api.events();
+  }
+
+  /**
+   * Starts a session on a chat network. It has the commands for factoids, karma, bans and voting,
+   * and lets one bot answer.
+   *
+   * All bots on a network must give it the same name, or each answers. On IRC, use the server's
+   * `NETWORK`, or `irc` if it has none.
+   */
+  async chat(network: string, nick: string, settings: ChatSettings = {}): Promise<Chat> {
+    const config = { ...settings, network, nick };
+    const events = this.api.chatOpen({ config });
+    await events.opened;
+    return new Chat(this.#client, this.api, config, events);
   }
 
   /** Returns the map `name`. A name is 1 to 32 of `a-z 0-9 - _ . :`, the first not `_`. */
@@ -169,7 +184,8 @@ export class Bot {
 
   /**
    * Runs `task` on only one of the connected members that claim the same group and key, such as a
-   * channel and a message id. Resolves to whether this call has run it, and which member has.
+   * report and a date. Resolves to whether this call has run it, and which member has. For chat
+   * lines, which repeat, use {@link Chat.on} or {@link Chat.answer}.
    *
    * The other members wait until the task has completed. If it throws, the next one takes over at
    * once. During a partition each side may run it.

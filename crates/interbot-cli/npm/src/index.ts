@@ -8,6 +8,7 @@
 
 export type { Api } from "./api.js";
 export type { Bot, CallOptions, Claim, ClaimOptions, MemberRef } from "./bot.js";
+export type * from "./chat.js";
 export type { RequestOptions } from "./client.js";
 export type { Command, CommandOptions, Handler } from "./commands.js";
 export { InterbotError } from "./error.js";

@@ -11,6 +11,7 @@
 from . import blocking, errors, types
 from ._api import Api
 from ._bot import Bot, Claim, connect, open
+from ._chat import Chat
 from ._commands import Command
 from ._handles import Counter, Endorsements, Log, Map, PerAuthor, Set, Topic
 from ._subscription import Subscription
@@ -20,6 +21,7 @@ from .errors import *  # noqa: F403
 __all__ = [
     "Api",
     "Bot",
+    "Chat",
     "Claim",
     "Command",
     "Counter",

@@ -12,6 +12,7 @@ from typing import Any, TypeAlias, TypeVar
 
 from . import types
 from ._api import Api
+from ._chat import Chat
 from ._client import Client, establish
 from ._codec import Duration, decode, millis, optional_millis
 from ._commands import Allow, Command, Handler, allow_list
@@ -176,6 +177,19 @@ class Bot:
         """Subscribes to proposals, decisions, changes of members and links, and warnings."""
         return self.api.events()
 
+    def chat(self, network: str, nick: str, **settings: Any) -> Chat:
+        """Starts a session on a chat network. Use it with `async with` or `await`.
+
+        It has the commands for factoids, karma, bans and voting, and lets one bot answer.
+
+        Args:
+            network: The name of the network. All bots on it must use the same, or each answers. On
+                IRC, use the server's `NETWORK`, or `irc` if it has none.
+            nick: The bot's nickname.
+            settings: Further fields of `types.ChatConfig`, such as `prefix` or `separate_channels`.
+        """
+        return Chat(self._client, types.ChatConfig(network=network, nick=nick, **settings))
+
     def map(self, name: str) -> Map:
         """Returns the map `name`. A name is 1 to 32 of `a-z 0-9 - _ . :`, the first not `_`."""
         return Map(self.api, name)
@@ -279,11 +293,13 @@ class Bot:
 
     @contextlib.asynccontextmanager
     async def claim(self, group: str, key: str, *, lease: Duration = 10) -> AsyncIterator[Claim]:
-        """Asks for the exclusive right to handle a task, such as answering one chat message.
+        """Asks for the exclusive right to handle a task, such as a daily report.
 
-            async with bot.claim("#rust", message_id) as claim:
+            async with bot.claim("report", str(date.today())) as claim:
                 if claim:
-                    await answer()
+                    await send_report()
+
+        A key is done for ten minutes. For chat lines, which repeat, use `Chat.on` or `Chat.answer`.
 
         One of the connected members that ask gets a true claim. The others wait, and get a false
         one when its block has completed; `claim.winner` says who it was. If the block raises an

@@ -11,11 +11,12 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import functools
+import re
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any, ParamSpec, TypeVar
 
-from . import _bot, _commands, _handles, types
+from . import _bot, _chat, _commands, _handles, types
 from ._api import BlockingApi as Api
 from ._codec import Duration
 from ._commands import Allow, Handler
@@ -25,6 +26,7 @@ from ._threads import Wrapper, blocking, blocking_iterator, blocking_subscriptio
 __all__ = [
     "Api",
     "Bot",
+    "Chat",
     "Claim",
     "Command",
     "Counter",
@@ -41,8 +43,9 @@ __all__ = [
 
 P = ParamSpec("P")
 H = TypeVar("H", bound=Handler)
+C = TypeVar("C", bound=_chat.ChatHandler)
 
-# The number of command handlers of one bot that can run at the same time.
+# The number of command and chat handlers of one bot that can run at the same time.
 MAX_HANDLER_THREADS = 64
 
 
@@ -146,6 +149,51 @@ class Claim(Wrapper):
         return bool(self._inner)
 
 
+class Chat(Subscription[types.ChatEvent]):
+    """The blocking form of `interbot.Chat`, for `for` and `with`.
+
+    Its handlers run on the threads of a pool, and may block.
+    """
+
+    def __init__(self, inner: _chat.Chat, pool: ThreadPoolExecutor) -> None:
+        super().__init__(inner)
+        self._chat, self._pool = inner, pool
+
+    receive = blocking(_chat.Chat.receive)
+    configure = blocking(_chat.Chat.configure)
+    update_channel = blocking(_chat.Chat.update_channel)
+    leave_channel = blocking(_chat.Chat.leave_channel)
+    announce = blocking(_chat.Chat.announce)
+    fact = blocking(_chat.Chat.fact)
+    learn = blocking(_chat.Chat.learn)
+    forget = blocking(_chat.Chat.forget)
+    karma = blocking(_chat.Chat.karma)
+    bans = blocking(_chat.Chat.bans)
+    ban = blocking(_chat.Chat.ban)
+    unban = blocking(_chat.Chat.unban)
+
+    @property
+    def config(self) -> types.ChatConfig:
+        """The current settings."""
+        return self._chat.config
+
+    def on(self, pattern: str | re.Pattern[str]) -> Callable[[C], C]:
+        """See `interbot.Chat.on`."""
+
+        def decorate(handler: C) -> C:
+            call(lambda: self._chat.on(pattern)(_on_thread(self._pool, handler)))
+            return handler
+
+        return decorate
+
+    def answer(self, message: types.ChatMessage, handler: _chat.ChatHandler, *args: Any) -> bool:
+        """See `interbot.Chat.answer`."""
+        return run(lambda: self._chat.answer(message, _on_thread(self._pool, handler), *args))
+
+    def __enter__(self) -> Chat:
+        return self
+
+
 class Bot(Wrapper):
     """The blocking form of `interbot.Bot`. `with` closes it at the end of the block."""
 
@@ -175,6 +223,10 @@ class Bot(Wrapper):
     def pid(self) -> int | None:
         """The process id of the current child, or `None` after `connect`."""
         return self._bot.pid
+
+    def chat(self, network: str, nick: str, **settings: Any) -> Chat:
+        """See `interbot.Bot.chat`."""
+        return Chat(run(lambda: self._bot.chat(network, nick, **settings)), self._handlers)
 
     def map(self, name: str) -> Map:
         """See `interbot.Bot.map`."""
@@ -211,11 +263,7 @@ class Bot(Wrapper):
 
         A thread cannot be cancelled, so a handler that has started runs to its end.
         """
-
-        def on_thread(caller: types.NamedBot, arguments: Any) -> asyncio.Future[Any]:
-            loop = asyncio.get_running_loop()
-            return loop.run_in_executor(self._handlers, handler, caller, arguments)
-
+        on_thread = _on_thread(self._handlers, handler)
         return Command(run(lambda: self._bot.register(name, on_thread, help=help, allow=allow)))
 
     def command(self, name: str, *, help: str = "", allow: Allow = "members") -> Callable[[H], H]:
@@ -253,6 +301,12 @@ class Bot(Wrapper):
 
     def __exit__(self, *_: object) -> None:
         self.close()
+
+
+def _on_thread(
+    pool: ThreadPoolExecutor, handler: Callable[..., Any]
+) -> Callable[..., asyncio.Future[Any]]:
+    return lambda *args: asyncio.get_running_loop().run_in_executor(pool, handler, *args)
 
 
 def _opener(function: Callable[P, _bot.Opening]) -> Callable[P, Bot]:

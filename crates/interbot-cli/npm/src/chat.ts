@@ -1,0 +1,188 @@
+/** A session of the chat layer, and the application's own chat commands. */
+
+import type { Api } from "./api.js";
+import type { Client } from "./client.js";
+import { InvalidArgumentError, StoppedError } from "./errors.js";
+import type { Subscription } from "./subscription.js";
+import type * as types from "./types.js";
+
+/** The fields of a session's settings, other than its network. */
+export type ChatSettings = Partial<Omit<types.ChatConfig, "network">>;
+
+/** Takes a message and the groups of its pattern, and returns the answer or nothing. */
+export type ChatHandler = (
+  message: types.ChatMessage,
+  ...groups: string[]
+) => string | void | Promise<string | void>;
+
+export interface ChannelOptions {
+  /** Selects the data of one of the `separate_channels`. Defaults to the common data. */
+  channel?: string;
+}
+
+/**
+ * A bot's session on one chat network.
+ *
+ * Pass every message of another user to {@link receive}, and carry out the events that `for await`
+ * yields. A `say` event is a line to send, and is already wrapped and paced. The session ends with
+ * {@link close}, when a loop over it is left, or when the bot stops. After a restart of the program,
+ * iteration restores its settings and channels.
+ */
+export class Chat implements AsyncIterable<types.ChatEvent> {
+  readonly #client: Client;
+  readonly #api: Api;
+  readonly #events: Subscription<types.ChatEvent | types.LaggedEvent>;
+  readonly #network: string;
+  readonly #channels = new Map<string, types.ChatChannel>();
+  readonly #handlers: [RegExp, ChatHandler][] = [];
+  #config: types.ChatConfig;
+
+  /** @internal */
+  constructor(
+    client: Client,
+    api: Api,
+    config: types.ChatConfig,
+    events: Subscription<types.ChatEvent>,
+  ) {
+    [this.#client, this.#api, this.#events] = [client, api, events];
+    [this.#config, this.#network] = [config, config.network];
+  }
+
+  /** The current settings. */
+  get config(): Readonly<types.ChatConfig> {
+    return this.#config;
+  }
+
+  /** Ends the session, and passes its unanswered messages to the other bots. */
+  close(): void {
+    this.#events.close();
+  }
+
+  async *[Symbol.asyncIterator](): AsyncGenerator<types.ChatEvent> {
+    for await (const event of this.#events) {
+      // A failure means that the session has ended again.
+      if (event.type === "opened") await this.#restore().catch(() => {});
+      else if (event.type !== "lagged") yield event;
+    }
+  }
+
+  /**
+   * Adds a handler of the messages whose whole text matches `pattern`. It runs on only one bot, as
+   * in {@link answer}. The first pattern that matches applies, and takes precedence over this bot's
+   * built-in commands.
+   */
+  on(pattern: RegExp, handler: ChatHandler): void {
+    const flags = pattern.flags.replace(/[gmy]/g, "");
+    this.#handlers.push([new RegExp(`^(?:${pattern.source})$`, flags), handler]);
+  }
+
+  /** Handles a message, without waiting for its answer. Resolves to whether it is a command. */
+  async receive(message: types.ChatMessage): Promise<boolean> {
+    for (const [pattern, handler] of this.#handlers) {
+      const match = pattern.exec(message.text.trim());
+      if (!match) continue;
+      this.answer(message, () => handler(message, ...match.slice(1))).catch((error) => {
+        const text = JSON.stringify(message.text);
+        if (!(error instanceof StoppedError)) this.#client.warn(`cannot answer ${text}: ${error}`);
+      });
+      return true;
+    }
+    return this.#api.chatMessage({ network: this.#network, message });
+  }
+
+  /**
+   * Runs `handler` on one of the bots that call this for the message, and resolves to whether this
+   * bot has run it. The text that it returns comes back as `say` events. It may take as long as it
+   * needs. If it throws or its bot dies, the next bot takes over.
+   *
+   * Each repetition of a line is answered again. A message from a bot of the community is not
+   * answered at all. During a partition, one bot on each side answers.
+   */
+  async answer(message: types.ChatMessage, handler: ChatHandler): Promise<boolean> {
+    const claim = await this.#api.chatClaim({ network: this.#network, message });
+    if (claim === null) return false;
+    // The number of a claim means something else to a restarted program.
+    const { connection } = this.#client;
+    try {
+      const text = (await handler(message)) ?? "";
+      await connection.send("chat.reply", { claim, text }).response;
+    } catch (error) {
+      await connection.send("chat.release", { claim }).response.catch(() => {});
+      throw error;
+    }
+    return true;
+  }
+
+  /** Changes some settings, such as `nick`. */
+  async configure(changes: ChatSettings): Promise<void> {
+    const previous = this.#config;
+    this.#config = { ...previous, ...changes, network: this.#network };
+    try {
+      await this.#api.chatConfigure({ config: this.#config });
+    } catch (error) {
+      if (error instanceof InvalidArgumentError) this.#config = previous;
+      throw error;
+    }
+  }
+
+  /** Reports the state of a channel. Only shared bans need this. */
+  async updateChannel(channel: types.ChatChannel): Promise<void> {
+    this.#channels.set(channel.name.toLowerCase(), channel);
+    await this.#api.chatUpdateChannel({ network: this.#network, channel });
+  }
+
+  /** Reports that the bot has left a channel. */
+  async leaveChannel(channel: string): Promise<void> {
+    this.#channels.delete(channel.toLowerCase());
+    await this.#api.chatLeaveChannel({ network: this.#network, channel });
+  }
+
+  /** Queues a text for a channel, behind all answers. */
+  async announce(channel: string, text: string): Promise<void> {
+    await this.#api.chatAnnounce({ network: this.#network, channel, text });
+  }
+
+  /** Resolves to the factoid that `!what` would show, or to `null` if there is none. */
+  fact(key: string, options?: ChannelOptions): Promise<types.ChatFact | null> {
+    return this.#api.chatGetFact({ key, ...options });
+  }
+
+  /** Stores a factoid of the user `by` unless it is locked, and resolves to the one it replaces. */
+  learn(
+    key: string,
+    text: string,
+    options?: ChannelOptions & { by?: string },
+  ): Promise<types.ChatFact | null> {
+    return this.#api.chatLearn({ key, text, ...options });
+  }
+
+  /** Forgets a factoid unless it is locked, and resolves to it. */
+  forget(key: string, options?: ChannelOptions & { by?: string }): Promise<types.ChatFact> {
+    return this.#api.chatForget({ key, ...options });
+  }
+
+  /** Resolves to the score that `!karma` would show, after adding `add` to it. */
+  karma(key: string, { add, channel }: ChannelOptions & { add?: number } = {}): Promise<number> {
+    return this.#api.chatKarma({ key, amount: add, channel });
+  }
+
+  /** Resolves to all bans that a member has endorsed, oldest first. */
+  bans(): Promise<types.ChatBan[]> {
+    return this.#api.chatBans({ network: this.#network });
+  }
+
+  /** Endorses a ban, which is active once enough voters have. */
+  ban(ban: types.ChatBanRequest): Promise<types.ChatBan> {
+    return this.#api.chatBan({ network: this.#network, ban });
+  }
+
+  /** Withdraws this bot's endorsements of a mask, and resolves to the bans of it that remain. */
+  unban(mask: string): Promise<types.ChatBan[]> {
+    return this.#api.chatUnban({ network: this.#network, mask });
+  }
+
+  async #restore(): Promise<void> {
+    await this.#api.chatConfigure({ config: this.#config });
+    for (const channel of this.#channels.values()) await this.updateChannel(channel);
+  }
+}

@@ -1,0 +1,136 @@
+"""Chat sessions, and the plugins in `examples/plugins`."""
+
+import asyncio
+import os
+import runpy
+import signal
+import unittest
+from pathlib import Path
+from typing import Any
+
+from support import DEADLINE, BotTest, first, temporary_directory, until
+
+import interbot
+from interbot.types import ChatBanRequest, ChatChannel, ChatLimits, ChatMessage, SayChatEvent
+
+PLUGINS = Path(__file__).resolve().parents[4] / "examples/plugins"
+LIMITS = ChatLimits(line_interval_ms=0, ban_threshold=1)
+
+
+class TwoBots(BotTest):
+    async def asyncSetUp(self) -> None:
+        self.bots = await self.pair()
+        self.lines: asyncio.Queue[str] = asyncio.Queue()
+        self.chats = []
+        for bot, nick in zip(self.bots, ["teabot", "mugbot"], strict=True):
+            chat = await bot.chat("test", nick, limits=LIMITS, separate_channels=["#rust"])
+            self.addCleanup(asyncio.create_task(self.collect(chat)).cancel)
+            self.chats.append(chat)
+
+        async def know_each_other() -> bool:
+            return [await bot.per_author("chat-nicks").len() for bot in self.bots] == [2, 2]
+
+        await until(know_each_other)
+
+    async def collect(self, chat: interbot.Chat) -> None:
+        async for event in chat:
+            if isinstance(event, SayChatEvent):
+                # A line with the name of a built-in command, such as `karma`, is marked for bots.
+                self.lines.put_nowait(event.text.removeprefix("\u200b"))
+
+    async def ask(self, text: str, channel: str = "#tea", **fields: Any) -> str:
+        """Returns the next line. A second answer would be the result of the next question."""
+
+        async def have_same_data() -> bool:
+            return len({(await bot.status()).data.root for bot in self.bots}) == 1
+
+        await until(have_same_data)
+        for chat in self.chats:
+            await chat.receive(ChatMessage(channel=channel, nick="eve", text=text, **fields))
+        return await asyncio.wait_for(self.lines.get(), DEADLINE)
+
+    def install(self, name: str) -> None:
+        self.assertLess(len((PLUGINS / name).read_text().splitlines()), 40)
+        for bot, chat in zip(self.bots, self.chats, strict=True):
+            runpy.run_path(str(PLUGINS / name))["install"](bot, chat)
+
+    async def test_quote_plugin(self) -> None:
+        self.install("quotes.py")
+        id = (await self.ask("!addquote milk first")).split()[-1].rstrip(".")
+        shown = f"Quote {id}: milk first"
+        self.assertEqual(await self.ask(f"!quote {id}"), shown)
+        self.assertEqual(await self.ask("!quote", "#TEA"), shown)
+        self.assertEqual(await self.ask("!quotes"), f"1 in all. {shown}")
+        self.assertEqual(await self.ask("!quotes", "#rust"), "There are no quotes.")
+        self.assertIn("Only operators", await self.ask(f"!delquote {id}"))
+        self.assertEqual(await self.ask(f"!delquote {id}", role="trusted"), "Removed.")
+        self.assertEqual(await self.ask(f"!quote {id}"), "There is no such quote.")
+
+    async def test_karma_plugin_counts_each_repeated_line_once(self) -> None:
+        self.install("karma.py")
+        for total in (1, 2, 3):
+            self.assertEqual(await self.ask("oolong++"), f"oolong now has karma {total}.")
+        await self.ask("milk--")
+        self.assertEqual(await self.ask("!karma"), "Top of 2: oolong (3), milk (-1).")
+        self.assertEqual(await self.ask("!karma oolong", "#rust"), "oolong has karma 0.")
+        self.assertEqual(await self.ask("!clearkarma milk", role="trusted"), "Cleared.")
+        self.assertEqual(await self.ask("!karma"), "Top of 1: oolong (3).")
+
+    async def test_built_in_commands_share_data_with_the_methods(self) -> None:
+        chat = self.chats[0]
+        await chat.learn("crate", "a box")
+        await chat.learn("crate", "a library", channel="#rust")
+        await chat.karma("serde", 2, channel="#rust")
+        self.assertEqual(await self.ask("!what crate"), "crate = a box")
+        self.assertEqual(await self.ask("!what crate", "#rust"), "crate = a library")
+        self.assertEqual(await self.ask("serde++", "#rust"), "`serde` now has karma 3.")
+        self.assertEqual((await chat.forget("crate")).text, "a box")
+        self.assertIsNone(await chat.fact("crate"))
+
+    async def test_failed_handler_passes_the_message_on_and_bots_are_not_answered(self) -> None:
+        outcomes = iter([KeyError(), 7])
+
+        def handler(_: ChatMessage) -> object:
+            if isinstance(outcome := next(outcomes), Exception):
+                raise outcome
+            return outcome
+
+        message = ChatMessage(channel="#tea", nick="eve", text="hello")
+        answers = [chat.answer(message, handler) for chat in self.chats]
+        results = await asyncio.gather(*answers, return_exceptions=True)
+        self.assertEqual(set(map(type, results)), {KeyError, interbot.InvalidArgumentError})
+
+        message = ChatMessage(channel="#tea", nick="mugbot", text="hello")
+        self.assertFalse(await self.chats[0].answer(message, handler))
+
+
+class Restart(BotTest):
+    async def test_settings_and_channels_survive_a_restart(self) -> None:
+        bot = await self.open("ann")
+        chat = await bot.chat("test", "teabot", limits=LIMITS)
+        await chat.configure(hostmask="teabot!tea@bots.example")
+        await chat.update_channel(ChatChannel(name="#tea", apply_bans=True))
+        with self.assertRaises(interbot.InvalidArgumentError):
+            await chat.configure(limits=ChatLimits(line_burst=0))
+        await chat.ban(ChatBanRequest(mask="*!*@spam.example", reason="spam"))
+        self.assertIsInstance(await first(chat), interbot.types.BanChatEvent)
+        assert bot.pid
+        with self.assertLogs("interbot"):
+            os.kill(bot.pid, signal.SIGKILL)
+            # The new session sets the ban only if it knows the channel and the bot's hostmask.
+            while not isinstance(await first(chat), interbot.types.BanChatEvent):
+                pass
+        self.assertEqual(len(await chat.bans()), 1)
+        self.assertEqual(await chat.unban("*!*@spam.example"), [])
+
+
+class Blocking(unittest.TestCase):
+    def test_handler_may_block_and_use_the_bot(self) -> None:
+        directory = temporary_directory(self) / "state"
+        with interbot.blocking.open(directory, name="ann") as bot, bot.chat("n", "ann") as chat:
+            chat.on(r"thanks (\w+)")(lambda _, name: str(bot.counter("thanks").add(name)))
+            self.assertTrue(chat.receive(ChatMessage(nick="eve", text="thanks bob")))
+            self.assertFalse(chat.receive(ChatMessage(channel="#tea", nick="eve", text="thanks")))
+            line = chat.get(DEADLINE)
+            assert isinstance(line, SayChatEvent)
+            self.assertEqual((line.target, line.text), ("eve", "1"))
