@@ -1,4 +1,4 @@
-"""A real IRC server, scripted users, and the three kinds of IRC bot."""
+"""A real IRC server, scripted users, and the IRC bots."""
 
 import contextlib
 import os
@@ -7,6 +7,7 @@ import shutil
 import socket
 import subprocess
 import sys
+import textwrap
 import threading
 import time
 from typing import NamedTuple
@@ -210,6 +211,35 @@ class IrcServer:
         testbed.write(name, "conf/users.conf", users)
         supybot = os.path.join(os.path.dirname(sys.executable), "supybot")
         testbed.start(name, supybot, "--allow-root", "limnoria.conf")
+
+    def sopel(self, name):
+        testbed = self.testbed
+        testbed.write(
+            name, "plugins/community.py", (INTEGRATIONS / "sopel/community.py").read_text()
+        )
+        plugins = [path.stem for path in (testbed.root / name).glob("plugins/*.py")]
+        settings = f"""
+            [core]
+            nick = {name}
+            user = {name}
+            host = 127.0.0.1
+            port = {self.port}
+            use_ssl = false
+            owner = ann@127.0.0.1
+            channels = "{CHANNEL}"
+            prefix = !
+            help_prefix = !
+            enable = {",".join([*plugins, "reload"])}
+            [community]
+            listen = {testbed.address(name)}
+            """
+        testbed.write(name, "bot.cfg", textwrap.dedent(settings))
+        testbed.data_dir(name).mkdir(mode=0o700, parents=True, exist_ok=True)
+        (testbed.root / name / "bot.interbot").symlink_to(testbed.data_dir(name))
+        # Sopel's command refuses to run as root.
+        main = "import os, sopel.cli.run as cli; os.getuid = os.geteuid = lambda: 1; cli.main()"
+        config = testbed.root / name / "bot.cfg"
+        testbed.start(name, sys.executable, "-c", main, "start", "--config", config)
 
     def irc_bot(self, name, bans="announce"):
         self.testbed.write(

@@ -1,0 +1,54 @@
+"""The Sopel plugin."""
+
+import re
+
+import pytest
+
+from testbed import until
+
+from .deployment import INTEGRATIONS
+
+pytestmark = pytest.mark.integrations
+
+
+def test_two_sopels_join_share_data_and_answer_once(testbed, server):
+    readme = (INTEGRATIONS / "sopel/README.md").read_text()
+    [quotes] = re.findall("```python\n(.*?)```", readme, re.DOTALL)
+    for name in ("sop", "elp"):
+        testbed.write(name, "plugins/quotes.py", quotes)
+        server.sopel(name)
+    server.await_bots("sop", "elp")
+    ann = server.ann
+    ann.ask("sop", "learn tea = hot", "Learned")
+    invitation = ann.ask("sop", "invite learner", "ibot1")
+    ann.expect(ann.say("elp", f"join {invitation}"), "has moved", nick="elp")
+    ann.ask("elp", "what tea", "tea = hot")
+
+    assert ann.answers("!what tea") == ["ann: tea = hot"]
+    for total in (1, 2):
+        assert ann.answers("oolong++") == [f"ann: `oolong` now has karma {total}."]
+    [added] = ann.answers("!addquote milk first")
+    for name in ("sop", "elp"):
+        log = testbed.connect(name).log("quotes", "#tea")
+        assert added == f"ann: Added quote {until(log.random).id}." and log.len() == 1
+
+
+def test_sopel_and_limnoria_answer_once_and_other_plugins_keep_their_commands(testbed, server):
+    for bot in testbed.community("sop", "lim"):
+        bot.close()
+    local = "@plugin.command('search')\ndef search(bot, trigger): bot.say('local search')"
+    testbed.write("sop", "plugins/local.py", f"from sopel import plugin\n{local}")
+    server.sopel("sop")
+    server.limnoria("lim")
+    server.await_bots("sop", "lim")
+    ann = server.ann
+    until(lambda: "offline" not in ann.ask("sop", "members", '"lim"'))
+    nicks = testbed.connect("sop").per_author("chat-nicks")
+    until(lambda: nicks.len() == 2)
+    assert [entry.key for entry in nicks.scan()] == ["teanet", "teanet"]
+    assert ann.answers("!learn tea = hot") == ["ann: Learned `tea`."]
+    ann.ask("sop", "!search tea", "local search")
+    assert not ann.find(contains="Found")
+    assert ann.answers("sop: search tea") == ["ann: Found `tea`."]
+    ann.ask("sop", "!reload community", "done")
+    ann.ask("sop", "what tea", "tea = hot")
