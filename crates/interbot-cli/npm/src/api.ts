@@ -191,6 +191,73 @@ export class Api {
   }
 
   /**
+   * Returns the counters with the highest totals, highest first. Equal totals are ordered by
+   * key.
+   */
+  topCounters(params: types.TopCountersParams, options?: RequestOptions): Promise<Array<types.CounterEntry>> {
+    return this.#client.request("top_counters", params, options);
+  }
+
+  /**
+   * Returns the number of values or counters whose keys start with a prefix, which is the
+   * number of items that a scan would return.
+   */
+  count(params: types.CountParams, options?: RequestOptions): Promise<number> {
+    return this.#client.request("count", params, options);
+  }
+
+  /**
+   * Adds a record to a log, and responds with its id when it is durable on this bot.
+   *
+   * The id is 8 random digits and lower-case letters, such as `k3f9a2x1`, and differs from all
+   * that this bot knows. Two records that are appended without knowledge of each other get the
+   * same id with a probability of one in 2^40.
+   *
+   * A log is a view of the last-writer-wins namespace with its name. The key of a record is its
+   * id, or `SCOPE/ID` if the log has a scope.
+   */
+  append(params: types.AppendParams, options?: RequestOptions): Promise<string> {
+    return this.#client.request("append", params, options);
+  }
+
+  /** Reads a record of a log. The result is `null` if no record has the id, or it was removed. */
+  getRecord(params: types.GetRecordParams, options?: RequestOptions): Promise<types.LogRecord | null> {
+    return this.#client.request("get_record", params, options);
+  }
+
+  /**
+   * Removes any member's record from a log, and responds when that is durable. The result is
+   * `false` if no record has the id.
+   */
+  removeRecord(params: types.RemoveRecordParams, options?: RequestOptions): Promise<boolean> {
+    return this.#client.request("remove_record", params, options);
+  }
+
+  /**
+   * Reads one page of the records of a log, in the order of time.
+   *
+   * Members with the same records see the same order. A record comes after those that its
+   * author had received, unless a clock is wrong by more than 10 minutes. Records from the
+   * other side of a partition take their places between the others.
+   */
+  scanRecords(params: types.ScanRecordsParams, options?: RequestOptions): Promise<types.LogRecordPage> {
+    return this.#client.request("scan_records", params, options);
+  }
+
+  /**
+   * Reads a record of a log that is chosen uniformly at random. The result is `null` if the log
+   * is empty.
+   */
+  randomRecord(params: types.RandomRecordParams, options?: RequestOptions): Promise<types.LogRecord | null> {
+    return this.#client.request("random_record", params, options);
+  }
+
+  /** Returns the number of records in a log. */
+  countRecords(params: types.CountRecordsParams, options?: RequestOptions): Promise<number> {
+    return this.#client.request("count_records", params, options);
+  }
+
+  /**
    * Reads the value that enough voters have written under a key of a per-author namespace. If
    * several values qualify, the one with the most voters wins.
    */

@@ -939,7 +939,7 @@ export type MergeKind =
 
 /** One value in a `PutBatch`. */
 export interface BatchEntry {
-  /** The key: 1 to 128 bytes without control characters. */
+  /** The key: 1 to 512 bytes without control characters. */
   key: string;
   /** The value, at most 65,024 bytes when encoded. */
   value: unknown;
@@ -1018,6 +1018,31 @@ export interface CounterEntry {
 export interface CounterEntryPage {
   /** The items, in order. */
   items: Array<CounterEntry>;
+  /**
+   * The cursor with which the scan continues, or `null` if this is the last page. It stays
+   * valid if the data changes.
+   */
+  next: string | null;
+}
+
+/** A record of a log. */
+export interface LogRecord {
+  /** The id, which is unique within the log. */
+  id: string;
+  /** The value. */
+  value: unknown;
+  /** The member that appended the record. */
+  author: NamedBot;
+  /** When the record was appended, by its author's clock. */
+  written_at: UnixMillis;
+  /** When the record expires, or `null` if it does not. */
+  expires_at: UnixMillis | null;
+}
+
+/** A part of the result of a scan. */
+export interface LogRecordPage {
+  /** The items, in order. */
+  items: Array<LogRecord>;
   /**
    * The cursor with which the scan continues, or `null` if this is the last page. It stays
    * valid if the data changes.
@@ -1417,6 +1442,11 @@ export interface ChatConfig {
   public_commands?: Array<string>;
   /** The bot's IRC real name. Bans by real name are not set unless it is known. */
   real_name?: string | null;
+  /**
+   * The channels that have factoids and karma of their own, or `*` for all. Other channels and
+   * private messages use the common ones. The bots in a channel must agree on this.
+   */
+  separate_channels?: Array<string>;
 }
 
 /** The session has started, and knows no channels. Report the current settings and channels. */
@@ -1766,9 +1796,9 @@ export interface SleepParams {
 
 /** The parameters of `get`. */
 export interface GetParams {
-  /** The name of the namespace: 1 to 32 lower-case ASCII letters, digits and `-`. */
+  /** The namespace: 1 to 32 characters of `a-z 0-9 - _ . :`, the first not `_`. */
   namespace: string;
-  /** The key: 1 to 128 bytes without control characters. */
+  /** The key: 1 to 512 bytes without control characters. */
   key: string;
   /** The member whose value to read in a per-author namespace. Defaults to this bot. */
   author?: BotId | null;
@@ -1778,9 +1808,9 @@ export interface GetParams {
 
 /** The parameters of `put`. */
 export interface PutParams {
-  /** The name of the namespace: 1 to 32 lower-case ASCII letters, digits and `-`. */
+  /** The namespace: 1 to 32 characters of `a-z 0-9 - _ . :`, the first not `_`. */
   namespace: string;
-  /** The key: 1 to 128 bytes without control characters. */
+  /** The key: 1 to 512 bytes without control characters. */
   key: string;
   /** The value, at most 65,024 bytes when encoded. */
   value: unknown;
@@ -1794,7 +1824,7 @@ export interface PutParams {
 
 /** The parameters of `put_batch`. */
 export interface PutBatchParams {
-  /** The name of the namespace: 1 to 32 lower-case ASCII letters, digits and `-`. */
+  /** The namespace: 1 to 32 characters of `a-z 0-9 - _ . :`, the first not `_`. */
   namespace: string;
   /** The entries to write, in order. */
   entries: Array<BatchEntry>;
@@ -1811,9 +1841,9 @@ export interface PutBatchParams {
 
 /** The parameters of `delete`. */
 export interface DeleteParams {
-  /** The name of the namespace: 1 to 32 lower-case ASCII letters, digits and `-`. */
+  /** The namespace: 1 to 32 characters of `a-z 0-9 - _ . :`, the first not `_`. */
   namespace: string;
-  /** The key: 1 to 128 bytes without control characters. */
+  /** The key: 1 to 512 bytes without control characters. */
   key: string;
   /** How writes merge in the namespace. Defaults to last writer wins. */
   kind?: MergeKind;
@@ -1821,7 +1851,7 @@ export interface DeleteParams {
 
 /** The parameters of `scan`. */
 export interface ScanParams {
-  /** The name of the namespace: 1 to 32 lower-case ASCII letters, digits and `-`. */
+  /** The namespace: 1 to 32 characters of `a-z 0-9 - _ . :`, the first not `_`. */
   namespace: string;
   /** The `next` cursor of the previous page, or `null` to start at the first key. */
   cursor?: string | null;
@@ -1838,9 +1868,9 @@ export interface ScanParams {
 
 /** The parameters of `history`. */
 export interface HistoryParams {
-  /** The name of the namespace: 1 to 32 lower-case ASCII letters, digits and `-`. */
+  /** The namespace: 1 to 32 characters of `a-z 0-9 - _ . :`, the first not `_`. */
   namespace: string;
-  /** The key: 1 to 128 bytes without control characters. */
+  /** The key: 1 to 512 bytes without control characters. */
   key: string;
   /** If given, only this member's writes are returned. */
   author?: BotId | null;
@@ -1856,7 +1886,7 @@ export interface PurgeHistoryParams {
 
 /** The parameters of `watch`. */
 export interface WatchParams {
-  /** The name of the namespace: 1 to 32 lower-case ASCII letters, digits and `-`. */
+  /** The namespace: 1 to 32 characters of `a-z 0-9 - _ . :`, the first not `_`. */
   namespace: string;
   /** How writes merge in the namespace. Defaults to last writer wins. */
   kind?: MergeKind;
@@ -1866,9 +1896,9 @@ export interface WatchParams {
 
 /** The parameters of `increment`. */
 export interface IncrementParams {
-  /** The name of the namespace: 1 to 32 lower-case ASCII letters, digits and `-`. */
+  /** The namespace: 1 to 32 characters of `a-z 0-9 - _ . :`, the first not `_`. */
   namespace: string;
-  /** The key: 1 to 128 bytes without control characters. */
+  /** The key: 1 to 512 bytes without control characters. */
   key: string;
   /** The amount to add, which may be negative. */
   amount: number;
@@ -1876,15 +1906,15 @@ export interface IncrementParams {
 
 /** The parameters of `get_counter`. */
 export interface GetCounterParams {
-  /** The name of the namespace: 1 to 32 lower-case ASCII letters, digits and `-`. */
+  /** The namespace: 1 to 32 characters of `a-z 0-9 - _ . :`, the first not `_`. */
   namespace: string;
-  /** The key: 1 to 128 bytes without control characters. */
+  /** The key: 1 to 512 bytes without control characters. */
   key: string;
 }
 
 /** The parameters of `scan_counters`. */
 export interface ScanCountersParams {
-  /** The name of the namespace: 1 to 32 lower-case ASCII letters, digits and `-`. */
+  /** The namespace: 1 to 32 characters of `a-z 0-9 - _ . :`, the first not `_`. */
   namespace: string;
   /** The `next` cursor of the previous page, or `null` to start at the first key. */
   cursor?: string | null;
@@ -1897,11 +1927,116 @@ export interface ScanCountersParams {
   prefix?: string;
 }
 
+/** The parameters of `top_counters`. */
+export interface TopCountersParams {
+  /** The namespace: 1 to 32 characters of `a-z 0-9 - _ . :`, the first not `_`. */
+  namespace: string;
+  /** The maximum number of counters, 1 to 1,000. */
+  limit: number;
+  /** If `true`, those with the lowest totals are returned, lowest first. */
+  lowest?: boolean;
+  /** The prefix of the keys. Defaults to the empty prefix, which matches all keys. */
+  prefix?: string;
+}
+
+/** The parameters of `count`. */
+export interface CountParams {
+  /** The namespace: 1 to 32 characters of `a-z 0-9 - _ . :`, the first not `_`. */
+  namespace: string;
+  /** How writes merge in the namespace. Defaults to last writer wins. */
+  kind?: MergeKind;
+  /** The prefix of the keys. Defaults to the empty prefix, which matches all keys. */
+  prefix?: string;
+}
+
+/** The parameters of `append`. */
+export interface AppendParams {
+  /** The namespace: 1 to 32 characters of `a-z 0-9 - _ . :`, the first not `_`. */
+  namespace: string;
+  /** The value, at most 65,024 bytes when encoded. */
+  value: unknown;
+  /**
+   * Selects one of several logs in the namespace, such as that of a channel: at most 500 bytes
+   * without control characters. Defaults to the empty scope.
+   */
+  scope?: string;
+  /** The time after which the record expires, counted from now. By default it does not. */
+  ttl_ms?: number | null;
+}
+
+/** The parameters of `get_record`. */
+export interface GetRecordParams {
+  /** The namespace: 1 to 32 characters of `a-z 0-9 - _ . :`, the first not `_`. */
+  namespace: string;
+  /** The id of the record. It may be any text, such as what a user has typed. */
+  id: string;
+  /**
+   * Selects one of several logs in the namespace, such as that of a channel: at most 500 bytes
+   * without control characters. Defaults to the empty scope.
+   */
+  scope?: string;
+}
+
+/** The parameters of `remove_record`. */
+export interface RemoveRecordParams {
+  /** The namespace: 1 to 32 characters of `a-z 0-9 - _ . :`, the first not `_`. */
+  namespace: string;
+  /** The id of the record. It may be any text, such as what a user has typed. */
+  id: string;
+  /**
+   * Selects one of several logs in the namespace, such as that of a channel: at most 500 bytes
+   * without control characters. Defaults to the empty scope.
+   */
+  scope?: string;
+}
+
+/** The parameters of `scan_records`. */
+export interface ScanRecordsParams {
+  /** The namespace: 1 to 32 characters of `a-z 0-9 - _ . :`, the first not `_`. */
+  namespace: string;
+  /** The `next` cursor of the previous page, or `null` to start at the first record. */
+  cursor?: string | null;
+  /**
+   * The maximum number of items in the page, 1 to 1,000. Defaults to 1,000. A page also ends
+   * after about 1 MiB of values.
+   */
+  limit?: number | null;
+  /** If `true`, the scan starts with the newest record, and otherwise with the oldest. */
+  newest_first?: boolean;
+  /**
+   * Selects one of several logs in the namespace, such as that of a channel: at most 500 bytes
+   * without control characters. Defaults to the empty scope.
+   */
+  scope?: string;
+}
+
+/** The parameters of `random_record`. */
+export interface RandomRecordParams {
+  /** The namespace: 1 to 32 characters of `a-z 0-9 - _ . :`, the first not `_`. */
+  namespace: string;
+  /**
+   * Selects one of several logs in the namespace, such as that of a channel: at most 500 bytes
+   * without control characters. Defaults to the empty scope.
+   */
+  scope?: string;
+}
+
+/** The parameters of `count_records`. */
+export interface CountRecordsParams {
+  /** The namespace: 1 to 32 characters of `a-z 0-9 - _ . :`, the first not `_`. */
+  namespace: string;
+  /**
+   * Selects one of several logs in the namespace, such as that of a channel: at most 500 bytes
+   * without control characters. Defaults to the empty scope.
+   */
+  scope?: string;
+}
+
 /** The parameters of `get_endorsed`. */
 export interface GetEndorsedParams {
-  /** The name of the namespace: 1 to 32 lower-case ASCII letters, digits and `-`. */
+  /** The namespace: 1 to 32 characters of `a-z 0-9 - _ . :`, the first not `_`. */
   namespace: string;
-  /** The key: 1 to 128 bytes without control characters. */
+  /** The key: 1 to 512 bytes without control characters. */
   key: string;
   /** The number of current voters, at least 1, that must have written the same value. */
   threshold: number;
@@ -1909,7 +2044,7 @@ export interface GetEndorsedParams {
 
 /** The parameters of `scan_endorsed`. */
 export interface ScanEndorsedParams {
-  /** The name of the namespace: 1 to 32 lower-case ASCII letters, digits and `-`. */
+  /** The namespace: 1 to 32 characters of `a-z 0-9 - _ . :`, the first not `_`. */
   namespace: string;
   /** The number of current voters, at least 1, that must have written the same value. */
   threshold: number;
@@ -1926,7 +2061,7 @@ export interface ScanEndorsedParams {
 
 /** The parameters of `watch_endorsed`. */
 export interface WatchEndorsedParams {
-  /** The name of the namespace: 1 to 32 lower-case ASCII letters, digits and `-`. */
+  /** The namespace: 1 to 32 characters of `a-z 0-9 - _ . :`, the first not `_`. */
   namespace: string;
   /** The number of current voters, at least 1, that must have written the same value. */
   threshold: number;
@@ -2265,16 +2400,26 @@ export interface ChatShareBansParams {
 export interface ChatGetFactParams {
   /** The key, in any case. */
   key: string;
+  /**
+   * Selects the factoids or karma of this channel, which chat commands use if it is one of the
+   * `separate_channels`. Defaults to the common ones.
+   */
+  channel?: string | null;
 }
 
 /** The parameters of `chat.learn`. */
 export interface ChatLearnParams {
-  /** The key, at most 128 bytes. */
+  /** The key, at most 512 bytes. */
   key: string;
   /** One line of at most 4,000 bytes. */
   text: string;
   /** The chat user who wrote the text. */
   by?: string;
+  /**
+   * Selects the factoids or karma of this channel, which chat commands use if it is one of the
+   * `separate_channels`. Defaults to the common ones.
+   */
+  channel?: string | null;
 }
 
 /** The parameters of `chat.forget`. */
@@ -2283,18 +2428,33 @@ export interface ChatForgetParams {
   key: string;
   /** The chat user who asked for it. */
   by?: string;
+  /**
+   * Selects the factoids or karma of this channel, which chat commands use if it is one of the
+   * `separate_channels`. Defaults to the common ones.
+   */
+  channel?: string | null;
 }
 
 /** The parameters of `chat.fact_history`. */
 export interface ChatFactHistoryParams {
   /** The key, in any case. */
   key: string;
+  /**
+   * Selects the factoids or karma of this channel, which chat commands use if it is one of the
+   * `separate_channels`. Defaults to the common ones.
+   */
+  channel?: string | null;
 }
 
 /** The parameters of `chat.search_facts`. */
 export interface ChatSearchFactsParams {
   /** The text. If it is empty, all factoids match. */
   query: string;
+  /**
+   * Selects the factoids or karma of this channel, which chat commands use if it is one of the
+   * `separate_channels`. Defaults to the common ones.
+   */
+  channel?: string | null;
   /** The maximum number of results. Defaults to 20. */
   limit?: number | null;
 }
@@ -2303,6 +2463,11 @@ export interface ChatSearchFactsParams {
 export interface ChatImportFactsParams {
   /** The factoids. */
   facts: Array<ChatFact>;
+  /**
+   * Selects the factoids or karma of this channel, which chat commands use if it is one of the
+   * `separate_channels`. Defaults to the common ones.
+   */
+  channel?: string | null;
   /** Whether to overwrite, and whether to write at all. */
   options?: ChatImportOptions;
 }
@@ -2313,4 +2478,9 @@ export interface ChatKarmaParams {
   key: string;
   /** The amount to add, which may be negative. */
   amount?: number | null;
+  /**
+   * Selects the factoids or karma of this channel, which chat commands use if it is one of the
+   * `separate_channels`. Defaults to the common ones.
+   */
+  channel?: string | null;
 }

@@ -226,9 +226,9 @@ class Api:
         value.
 
         Args:
-            namespace: The name of the namespace: 1 to 32 lower-case ASCII letters, digits and
-                `-`.
-            key: The key: 1 to 128 bytes without control characters.
+            namespace: The namespace: 1 to 32 characters of `a-z 0-9 - _ . :`, the first not
+                `_`.
+            key: The key: 1 to 512 bytes without control characters.
             author: The member whose value to read in a per-author namespace. Defaults to this
                 bot.
             kind: How writes merge in the namespace. Defaults to last writer wins.
@@ -255,9 +255,9 @@ class Api:
         it a moment later, or when they are next connected.
 
         Args:
-            namespace: The name of the namespace: 1 to 32 lower-case ASCII letters, digits and
-                `-`.
-            key: The key: 1 to 128 bytes without control characters.
+            namespace: The namespace: 1 to 32 characters of `a-z 0-9 - _ . :`, the first not
+                `_`.
+            key: The key: 1 to 512 bytes without control characters.
             value: The value, at most 65,024 bytes when encoded.
             expires_at: The time at which the value expires. Excludes `ttl_ms`.
             kind: How writes merge in the namespace. Defaults to last writer wins.
@@ -291,8 +291,8 @@ class Api:
         addition.
 
         Args:
-            namespace: The name of the namespace: 1 to 32 lower-case ASCII letters, digits and
-                `-`.
+            namespace: The namespace: 1 to 32 characters of `a-z 0-9 - _ . :`, the first not
+                `_`.
             entries: The entries to write, in order.
             dry_run: If `true`, nothing is written, and the result reports what would happen,
                 except that the quota is not checked.
@@ -326,9 +326,9 @@ class Api:
         time.
 
         Args:
-            namespace: The name of the namespace: 1 to 32 lower-case ASCII letters, digits and
-                `-`.
-            key: The key: 1 to 128 bytes without control characters.
+            namespace: The namespace: 1 to 32 characters of `a-z 0-9 - _ . :`, the first not
+                `_`.
+            key: The key: 1 to 512 bytes without control characters.
             kind: How writes merge in the namespace. Defaults to last writer wins.
         """
         reply: bool = await self._client.request(
@@ -352,8 +352,8 @@ class Api:
         author.
 
         Args:
-            namespace: The name of the namespace: 1 to 32 lower-case ASCII letters, digits and
-                `-`.
+            namespace: The namespace: 1 to 32 characters of `a-z 0-9 - _ . :`, the first not
+                `_`.
             cursor: The `next` cursor of the previous page, or `None` to start at the first
                 key.
             kind: How writes merge in the namespace. Defaults to last writer wins.
@@ -384,9 +384,9 @@ class Api:
         time.
 
         Args:
-            namespace: The name of the namespace: 1 to 32 lower-case ASCII letters, digits and
-                `-`.
-            key: The key: 1 to 128 bytes without control characters.
+            namespace: The namespace: 1 to 32 characters of `a-z 0-9 - _ . :`, the first not
+                `_`.
+            key: The key: 1 to 512 bytes without control characters.
             author: If given, only this member's writes are returned.
             kind: How writes merge in the namespace. Defaults to last writer wins.
         """
@@ -433,8 +433,8 @@ class Api:
         The events are `changed`, or `counter_changed` in a namespace of counters.
 
         Args:
-            namespace: The name of the namespace: 1 to 32 lower-case ASCII letters, digits and
-                `-`.
+            namespace: The namespace: 1 to 32 characters of `a-z 0-9 - _ . :`, the first not
+                `_`.
             kind: How writes merge in the namespace. Defaults to last writer wins.
             prefix: The prefix of the keys. Defaults to the empty prefix, which matches all
                 keys.
@@ -458,9 +458,9 @@ class Api:
         is durable. Concurrent increments by different members all count.
 
         Args:
-            namespace: The name of the namespace: 1 to 32 lower-case ASCII letters, digits and
-                `-`.
-            key: The key: 1 to 128 bytes without control characters.
+            namespace: The namespace: 1 to 32 characters of `a-z 0-9 - _ . :`, the first not
+                `_`.
+            key: The key: 1 to 512 bytes without control characters.
             amount: The amount to add, which may be negative.
         """
         reply: int = await self._client.request(
@@ -480,9 +480,9 @@ class Api:
         """Reads the total of a counter, which is 0 if it does not exist.
 
         Args:
-            namespace: The name of the namespace: 1 to 32 lower-case ASCII letters, digits and
-                `-`.
-            key: The key: 1 to 128 bytes without control characters.
+            namespace: The namespace: 1 to 32 characters of `a-z 0-9 - _ . :`, the first not
+                `_`.
+            key: The key: 1 to 512 bytes without control characters.
         """
         reply: int = await self._client.request(
             "get_counter",
@@ -503,8 +503,8 @@ class Api:
         """Reads one page of counters, ordered by key.
 
         Args:
-            namespace: The name of the namespace: 1 to 32 lower-case ASCII letters, digits and
-                `-`.
+            namespace: The namespace: 1 to 32 characters of `a-z 0-9 - _ . :`, the first not
+                `_`.
             cursor: The `next` cursor of the previous page, or `None` to start at the first
                 key.
             limit: The maximum number of items in the page, 1 to 1,000. Defaults to 1,000. A
@@ -520,6 +520,222 @@ class Api:
         )
         return reply
 
+    async def top_counters(
+        self,
+        *,
+        namespace: str,
+        limit: int,
+        lowest: bool | None = None,
+        prefix: str | None = None,
+    ) -> list[types.CounterEntry]:
+        """Returns the counters with the highest totals, highest first. Equal totals are ordered
+        by key.
+
+        Args:
+            namespace: The namespace: 1 to 32 characters of `a-z 0-9 - _ . :`, the first not
+                `_`.
+            limit: The maximum number of counters, 1 to 1,000.
+            lowest: If `true`, those with the lowest totals are returned, lowest first.
+            prefix: The prefix of the keys. Defaults to the empty prefix, which matches all
+                keys.
+        """
+        reply: list[types.CounterEntry] = await self._client.request(
+            "top_counters",
+            {"namespace": namespace, "limit": limit},
+            {"lowest": lowest, "prefix": prefix},
+            list[types.CounterEntry],
+        )
+        return reply
+
+    async def count(
+        self,
+        *,
+        namespace: str,
+        kind: types.MergeKind | None = None,
+        prefix: str | None = None,
+    ) -> int:
+        """Returns the number of values or counters whose keys start with a prefix, which is the
+        number of items that a scan would return.
+
+        Args:
+            namespace: The namespace: 1 to 32 characters of `a-z 0-9 - _ . :`, the first not
+                `_`.
+            kind: How writes merge in the namespace. Defaults to last writer wins.
+            prefix: The prefix of the keys. Defaults to the empty prefix, which matches all
+                keys.
+        """
+        reply: int = await self._client.request(
+            "count",
+            {"namespace": namespace},
+            {"kind": kind, "prefix": prefix},
+            int,
+        )
+        return reply
+
+    async def append(
+        self,
+        *,
+        namespace: str,
+        value: Any,
+        scope: str | None = None,
+        ttl_ms: int | None = None,
+    ) -> str:
+        """Adds a record to a log, and responds with its id when it is durable on this bot.
+
+        The id is 8 random digits and lower-case letters, such as `k3f9a2x1`, and differs from
+        all that this bot knows. Two records that are appended without knowledge of each other
+        get the same id with a probability of one in 2^40.
+
+        A log is a view of the last-writer-wins namespace with its name. The key of a record
+        is its id, or `SCOPE/ID` if the log has a scope.
+
+        Args:
+            namespace: The namespace: 1 to 32 characters of `a-z 0-9 - _ . :`, the first not
+                `_`.
+            value: The value, at most 65,024 bytes when encoded.
+            scope: Selects one of several logs in the namespace, such as that of a channel: at
+                most 500 bytes without control characters. Defaults to the empty scope.
+            ttl_ms: The time after which the record expires, counted from now. By default it
+                does not.
+        """
+        reply: str = await self._client.request(
+            "append",
+            {"namespace": namespace, "value": value},
+            {"scope": scope, "ttl_ms": ttl_ms},
+            str,
+        )
+        return reply
+
+    async def get_record(
+        self,
+        *,
+        namespace: str,
+        id: str,
+        scope: str | None = None,
+    ) -> types.LogRecord | None:
+        """Reads a record of a log. The result is `None` if no record has the id, or it was
+        removed.
+
+        Args:
+            namespace: The namespace: 1 to 32 characters of `a-z 0-9 - _ . :`, the first not
+                `_`.
+            id: The id of the record. It may be any text, such as what a user has typed.
+            scope: Selects one of several logs in the namespace, such as that of a channel: at
+                most 500 bytes without control characters. Defaults to the empty scope.
+        """
+        reply: types.LogRecord | None = await self._client.request(
+            "get_record",
+            {"namespace": namespace, "id": id},
+            {"scope": scope},
+            types.LogRecord | None,
+        )
+        return reply
+
+    async def remove_record(
+        self,
+        *,
+        namespace: str,
+        id: str,
+        scope: str | None = None,
+    ) -> bool:
+        """Removes any member's record from a log, and responds when that is durable. The result
+        is `false` if no record has the id.
+
+        Args:
+            namespace: The namespace: 1 to 32 characters of `a-z 0-9 - _ . :`, the first not
+                `_`.
+            id: The id of the record. It may be any text, such as what a user has typed.
+            scope: Selects one of several logs in the namespace, such as that of a channel: at
+                most 500 bytes without control characters. Defaults to the empty scope.
+        """
+        reply: bool = await self._client.request(
+            "remove_record",
+            {"namespace": namespace, "id": id},
+            {"scope": scope},
+            bool,
+        )
+        return reply
+
+    async def scan_records(
+        self,
+        *,
+        namespace: str,
+        cursor: str | None = None,
+        limit: int | None = None,
+        newest_first: bool | None = None,
+        scope: str | None = None,
+    ) -> types.LogRecordPage:
+        """Reads one page of the records of a log, in the order of time.
+
+        Members with the same records see the same order. A record comes after those that its
+        author had received, unless a clock is wrong by more than 10 minutes. Records from the
+        other side of a partition take their places between the others.
+
+        Args:
+            namespace: The namespace: 1 to 32 characters of `a-z 0-9 - _ . :`, the first not
+                `_`.
+            cursor: The `next` cursor of the previous page, or `None` to start at the first
+                record.
+            limit: The maximum number of items in the page, 1 to 1,000. Defaults to 1,000. A
+                page also ends after about 1 MiB of values.
+            newest_first: If `true`, the scan starts with the newest record, and otherwise
+                with the oldest.
+            scope: Selects one of several logs in the namespace, such as that of a channel: at
+                most 500 bytes without control characters. Defaults to the empty scope.
+        """
+        reply: types.LogRecordPage = await self._client.request(
+            "scan_records",
+            {"namespace": namespace},
+            {"cursor": cursor, "limit": limit, "newest_first": newest_first, "scope": scope},
+            types.LogRecordPage,
+        )
+        return reply
+
+    async def random_record(
+        self,
+        *,
+        namespace: str,
+        scope: str | None = None,
+    ) -> types.LogRecord | None:
+        """Reads a record of a log that is chosen uniformly at random. The result is `None` if
+        the log is empty.
+
+        Args:
+            namespace: The namespace: 1 to 32 characters of `a-z 0-9 - _ . :`, the first not
+                `_`.
+            scope: Selects one of several logs in the namespace, such as that of a channel: at
+                most 500 bytes without control characters. Defaults to the empty scope.
+        """
+        reply: types.LogRecord | None = await self._client.request(
+            "random_record",
+            {"namespace": namespace},
+            {"scope": scope},
+            types.LogRecord | None,
+        )
+        return reply
+
+    async def count_records(
+        self,
+        *,
+        namespace: str,
+        scope: str | None = None,
+    ) -> int:
+        """Returns the number of records in a log.
+
+        Args:
+            namespace: The namespace: 1 to 32 characters of `a-z 0-9 - _ . :`, the first not
+                `_`.
+            scope: Selects one of several logs in the namespace, such as that of a channel: at
+                most 500 bytes without control characters. Defaults to the empty scope.
+        """
+        reply: int = await self._client.request(
+            "count_records",
+            {"namespace": namespace},
+            {"scope": scope},
+            int,
+        )
+        return reply
+
     async def get_endorsed(
         self,
         *,
@@ -531,9 +747,9 @@ class Api:
         If several values qualify, the one with the most voters wins.
 
         Args:
-            namespace: The name of the namespace: 1 to 32 lower-case ASCII letters, digits and
-                `-`.
-            key: The key: 1 to 128 bytes without control characters.
+            namespace: The namespace: 1 to 32 characters of `a-z 0-9 - _ . :`, the first not
+                `_`.
+            key: The key: 1 to 512 bytes without control characters.
             threshold: The number of current voters, at least 1, that must have written the
                 same value.
         """
@@ -557,8 +773,8 @@ class Api:
         """Reads one page of the endorsed values in a per-author namespace, ordered by key.
 
         Args:
-            namespace: The name of the namespace: 1 to 32 lower-case ASCII letters, digits and
-                `-`.
+            namespace: The namespace: 1 to 32 characters of `a-z 0-9 - _ . :`, the first not
+                `_`.
             threshold: The number of current voters, at least 1, that must have written the
                 same value.
             cursor: The `next` cursor of the previous page, or `None` to start at the first
@@ -587,8 +803,8 @@ class Api:
         those that result from a change of the voters. The events are `endorsement_changed`.
 
         Args:
-            namespace: The name of the namespace: 1 to 32 lower-case ASCII letters, digits and
-                `-`.
+            namespace: The namespace: 1 to 32 characters of `a-z 0-9 - _ . :`, the first not
+                `_`.
             threshold: The number of current voters, at least 1, that must have written the
                 same value.
             prefix: The prefix of the keys. Defaults to the empty prefix, which matches all
@@ -1735,16 +1951,19 @@ class Api:
         self,
         *,
         key: str,
+        channel: str | None = None,
     ) -> types.ChatFact | None:
         """Reads a factoid, following aliases. The result is `None` if there is none.
 
         Args:
             key: The key, in any case.
+            channel: Selects the factoids or karma of this channel, which chat commands use if
+                it is one of the `separate_channels`. Defaults to the common ones.
         """
         reply: types.ChatFact | None = await self._client.request(
             "chat.get_fact",
             {"key": key},
-            {},
+            {"channel": channel},
             types.ChatFact | None,
         )
         return reply
@@ -1755,18 +1974,21 @@ class Api:
         key: str,
         text: str,
         by: str | None = None,
+        channel: str | None = None,
     ) -> types.ChatFact | None:
         """Stores a factoid unless it is locked, and returns the one that it replaces.
 
         Args:
-            key: The key, at most 128 bytes.
+            key: The key, at most 512 bytes.
             text: One line of at most 4,000 bytes.
             by: The chat user who wrote the text.
+            channel: Selects the factoids or karma of this channel, which chat commands use if
+                it is one of the `separate_channels`. Defaults to the common ones.
         """
         reply: types.ChatFact | None = await self._client.request(
             "chat.learn",
             {"key": key, "text": text},
-            {"by": by},
+            {"by": by, "channel": channel},
             types.ChatFact | None,
         )
         return reply
@@ -1776,17 +1998,20 @@ class Api:
         *,
         key: str,
         by: str | None = None,
+        channel: str | None = None,
     ) -> types.ChatFact:
         """Forgets a factoid unless it is locked, and returns it.
 
         Args:
             key: The key, in any case.
             by: The chat user who asked for it.
+            channel: Selects the factoids or karma of this channel, which chat commands use if
+                it is one of the `separate_channels`. Defaults to the common ones.
         """
         reply: types.ChatFact = await self._client.request(
             "chat.forget",
             {"key": key},
-            {"by": by},
+            {"by": by, "channel": channel},
             types.ChatFact,
         )
         return reply
@@ -1795,16 +2020,19 @@ class Api:
         self,
         *,
         key: str,
+        channel: str | None = None,
     ) -> list[types.ChatFactVersion]:
         """Lists the versions of a factoid from the last 30 days, starting with the current one.
 
         Args:
             key: The key, in any case.
+            channel: Selects the factoids or karma of this channel, which chat commands use if
+                it is one of the `separate_channels`. Defaults to the common ones.
         """
         reply: list[types.ChatFactVersion] = await self._client.request(
             "chat.fact_history",
             {"key": key},
-            {},
+            {"channel": channel},
             list[types.ChatFactVersion],
         )
         return reply
@@ -1813,6 +2041,7 @@ class Api:
         self,
         *,
         query: str,
+        channel: str | None = None,
         limit: int | None = None,
     ) -> list[types.ChatFact]:
         """Lists the factoids whose key or text contains a text in any case, matches in the key
@@ -1820,12 +2049,14 @@ class Api:
 
         Args:
             query: The text. If it is empty, all factoids match.
+            channel: Selects the factoids or karma of this channel, which chat commands use if
+                it is one of the `separate_channels`. Defaults to the common ones.
             limit: The maximum number of results. Defaults to 20.
         """
         reply: list[types.ChatFact] = await self._client.request(
             "chat.search_facts",
             {"query": query},
-            {"limit": limit},
+            {"channel": channel, "limit": limit},
             list[types.ChatFact],
         )
         return reply
@@ -1834,18 +2065,21 @@ class Api:
         self,
         *,
         facts: list[types.ChatFact],
+        channel: str | None = None,
         options: types.ChatImportOptions | None = None,
     ) -> types.ChatImportReport:
         """Stores many factoids. By default it skips keys that exist or were forgotten.
 
         Args:
             facts: The factoids.
+            channel: Selects the factoids or karma of this channel, which chat commands use if
+                it is one of the `separate_channels`. Defaults to the common ones.
             options: Whether to overwrite, and whether to write at all.
         """
         reply: types.ChatImportReport = await self._client.request(
             "chat.import_facts",
             {"facts": facts},
-            {"options": options},
+            {"channel": channel, "options": options},
             types.ChatImportReport,
         )
         return reply
@@ -1855,17 +2089,20 @@ class Api:
         *,
         key: str,
         amount: int | None = None,
+        channel: str | None = None,
     ) -> int:
         """Returns a karma score, after changing it if an amount is given.
 
         Args:
             key: The name, in any case.
             amount: The amount to add, which may be negative.
+            channel: Selects the factoids or karma of this channel, which chat commands use if
+                it is one of the `separate_channels`. Defaults to the common ones.
         """
         reply: int = await self._client.request(
             "chat.karma",
             {"key": key},
-            {"amount": amount},
+            {"amount": amount, "channel": channel},
             int,
         )
         return reply
@@ -1897,6 +2134,14 @@ class BlockingApi(Wrapper):
     increment = blocking(Api.increment)
     get_counter = blocking(Api.get_counter)
     scan_counters = blocking(Api.scan_counters)
+    top_counters = blocking(Api.top_counters)
+    count = blocking(Api.count)
+    append = blocking(Api.append)
+    get_record = blocking(Api.get_record)
+    remove_record = blocking(Api.remove_record)
+    scan_records = blocking(Api.scan_records)
+    random_record = blocking(Api.random_record)
+    count_records = blocking(Api.count_records)
     get_endorsed = blocking(Api.get_endorsed)
     scan_endorsed = blocking(Api.scan_endorsed)
     watch_endorsed = blocking_subscription(Api.watch_endorsed)

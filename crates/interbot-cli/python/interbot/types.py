@@ -937,7 +937,7 @@ class BatchEntry:
     """One value in a `PutBatch`."""
 
     key: str
-    """The key: 1 to 128 bytes without control characters."""
+    """The key: 1 to 512 bytes without control characters."""
     value: Any
     """The value, at most 65,024 bytes when encoded."""
     expires_at: UnixMillis | None = None
@@ -1024,6 +1024,34 @@ class CounterEntryPage:
     """A part of the result of a scan."""
 
     items: list[CounterEntry]
+    """The items, in order."""
+    next: str | None = None
+    """The cursor with which the scan continues, or `None` if this is the last page. It stays
+    valid if the data changes.
+    """
+
+
+@dataclass(frozen=True, kw_only=True)
+class LogRecord:
+    """A record of a log."""
+
+    id: str
+    """The id, which is unique within the log."""
+    value: Any
+    """The value."""
+    author: NamedBot
+    """The member that appended the record."""
+    written_at: UnixMillis
+    """When the record was appended, by its author's clock."""
+    expires_at: UnixMillis | None = None
+    """When the record expires, or `None` if it does not."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class LogRecordPage:
+    """A part of the result of a scan."""
+
+    items: list[LogRecord]
     """The items, in order."""
     next: str | None = None
     """The cursor with which the scan continues, or `None` if this is the last page. It stays
@@ -1432,6 +1460,10 @@ class ChatConfig:
     """
     real_name: str | None = None
     """The bot's IRC real name. Bans by real name are not set unless it is known."""
+    separate_channels: list[str] | None = None
+    """The channels that have factoids and karma of their own, or `*` for all. Other channels and
+    private messages use the common ones. The bots in a channel must agree on this.
+    """
 
 
 @dataclass(frozen=True, kw_only=True)
