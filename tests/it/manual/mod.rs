@@ -1,6 +1,7 @@
 //! Tests that the protocol manual matches the implementation: its CDDL schema, its annotated wire
-//! trace, and the test names that it cites.
+//! trace, its worked examples, and the test names that it cites.
 
 mod cddl;
 mod cited;
+mod examples;
 mod trace;
