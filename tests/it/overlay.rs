@@ -207,6 +207,7 @@ fn learner_delays_nothing<const N: usize>(attack: Attack, duration: Duration) {
         let demotion = ProposedChange::SetRole {
             member: member.clone(),
             role,
+            cutoff_at: None,
         };
         pass(&sim, 1, demotion).await;
         sim.corrupt(&bots[0], attack);

@@ -9,7 +9,7 @@ use interbot::internal::protocol::membership::consensus::{
 };
 use interbot::internal::protocol::membership::{
     Block, BlockBody, GossipItem, MembershipMessage, MembershipViolation, QuorumSignatures,
-    Transaction,
+    Recovery, Transaction,
 };
 use interbot::membership::{Change, Choice, InvalidBlock, MemberRole, ProposalOutcome, Rules};
 
@@ -405,6 +405,8 @@ fn unauthentic_consensus_message_closes_the_link() {
         parent: state.tip(),
         body,
     };
+    let (maker, signer) = (community.id(3), &*community.bots[3].signer);
+    let recovery = Recovery::sign(state.tip(), vec![maker], maker, signer);
     let prevote = |bot| community.sign_vote(bot, &state, Prevote, 0, Some(block.id()));
     let polka = |leader, signers: &[(u16, usize)]| {
         let signatures = signers
@@ -459,12 +461,7 @@ fn unauthentic_consensus_message_closes_the_link() {
         (propose(3, 0, Some(0), &block), InvalidValidRound),
         (propose(3, 4, Some(5), &block), InvalidValidRound),
         (
-            propose(
-                3,
-                0,
-                None,
-                &with_body(BlockBody::Recover(vec![community.id(3)])),
-            ),
+            propose(3, 0, None, &with_body(BlockBody::Recover(recovery))),
             InvalidBlock::UntrustedRecovery.into(),
         ),
         (
