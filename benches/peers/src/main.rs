@@ -14,6 +14,7 @@ const USAGE: &str = "usage: cargo run --release -- COMPARISON
 
 comparisons:
   posts    posts, writes and calls among eleven bots, against NATS; needs nats-server
+  memory   the same without the database, which shows its share
   store    bulk write, cold sync and online replica, against iroh-docs
   sync     the same without iroh-docs
   restart  time and memory of a restart with a large store; needs 3 GB of disk space
@@ -22,7 +23,8 @@ comparisons:
 fn main() -> Result<ExitCode> {
     let args: Vec<String> = std::env::args().skip(1).collect();
     match args.iter().map(String::as_str).collect::<Vec<_>>()[..] {
-        ["posts"] => posts::compare(),
+        ["posts"] => posts::compare(posts::Backend::Redb),
+        ["memory"] => posts::compare(posts::Backend::Memory),
         ["store"] => store::compare(true)?,
         ["sync"] => store::compare(false)?,
         ["restart"] => {

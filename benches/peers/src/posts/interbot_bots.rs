@@ -3,12 +3,13 @@
 
 use std::time::{Duration, Instant};
 
+use interbot::Identity;
 use interbot::prelude::*;
-use interbot_host::Builder;
+use interbot_host::{Builder, MemoryStorage};
 use tempfile::TempDir;
 use tokio::sync::mpsc;
 
-use super::{Delivery, RECEIVERS, System, TIMEOUT, temp_dir};
+use super::{Backend, Delivery, RECEIVERS, SETTLE, System, TIMEOUT, temp_dir};
 
 const ECHO: Command<u64, u64> = Command::new("echo");
 const TOPIC: &str = "bench";
@@ -34,9 +35,18 @@ pub(super) struct Interbot {
 impl Interbot {
     /// Creates the benchmark's community, admits the receiving bots, and waits until the publishing
     /// bot's posts reach all of them.
-    pub(super) async fn start() -> Self {
+    pub(super) async fn start(backend: Backend) -> Self {
         let dir = temp_dir();
-        let builder = |name: &str| Builder::new(dir.path().join(name)).listen("127.0.0.1:0");
+        let builder = |name: &str| {
+            let builder = match backend {
+                Backend::Redb => Builder::new(dir.path().join(name)),
+                Backend::Memory => {
+                    let identity = Identity::from_seed(blake3::hash(name.as_bytes()).into());
+                    Builder::with_storage(identity, MemoryStorage::default())
+                }
+            };
+            builder.name(name).listen("127.0.0.1:0")
+        };
         let author = start(builder("author").create()).await;
         let (sender, deliveries) = mpsc::unbounded_channel();
         let mut receivers = Vec::new();
@@ -106,7 +116,7 @@ impl Interbot {
         let done = claim.expect("the task is new").done().await;
         done.expect("failed to complete a claim");
         // The floods that follow a claim must not overlap the next measurement.
-        tokio::time::sleep(Duration::from_millis(20)).await;
+        tokio::time::sleep(SETTLE).await;
         elapsed
     }
 

@@ -38,6 +38,18 @@ const CLAIMS: usize = 3;
 /// How long the benchmark waits for a post or value to reach a receiver before it panics.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
+/// How long the receivers get to finish one kind of work, so that it does not slow down the next.
+const SETTLE: Duration = Duration::from_millis(20);
+
+/// Where the bots keep their state.
+#[derive(Clone, Copy)]
+pub(crate) enum Backend {
+    /// In a data directory, as by default.
+    Redb,
+    /// In [`interbot_host::MemoryStorage`].
+    Memory,
+}
+
 /// A messaging system to benchmark (interbot or NATS), with one publisher and [`RECEIVERS`]
 /// receivers.
 trait System {
@@ -129,6 +141,8 @@ async fn measure(system: &mut impl System, round: usize) -> Timings {
         await_deliveries(system, Delivery::Value, 1).await;
         times.puts.push(micros(start));
     }
+    // Only the first receiver has been waited for. The others are still storing the values.
+    tokio::time::sleep(SETTLE).await;
     for call in 0..CALLS as u64 {
         let start = Instant::now();
         assert_eq!(system.call(call).await, call);
@@ -148,8 +162,8 @@ fn temp_dir() -> TempDir {
     TempDir::new_in("/dev/shm").expect("failed to create a directory in /dev/shm")
 }
 
-async fn run_rounds() -> Vec<Round> {
-    let (mut nats, mut interbot) = (Nats::start().await, Interbot::start().await);
+async fn run_rounds(backend: Backend) -> Vec<Round> {
+    let (mut nats, mut interbot) = (Nats::start().await, Interbot::start(backend).await);
     // Every claim of a bot takes the whole window during its first 15 s with a link.
     tokio::time::sleep(Duration::from_secs(15)).await;
     let (mut rounds, mut interval) = (Vec::new(), tokio::time::interval(MIN_ROUND_DURATION));
@@ -172,7 +186,7 @@ async fn run_rounds() -> Vec<Round> {
 }
 
 /// Runs the comparison and prints its results.
-pub(crate) fn compare() {
+pub(crate) fn compare(backend: Backend) {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
         .enable_all()
@@ -181,7 +195,7 @@ pub(crate) fn compare() {
     // Run in a task, like a real bot. `block_on` runs on a separate thread, which every delivery
     // would have to wake.
     let rounds = runtime
-        .block_on(runtime.spawn(run_rounds()))
+        .block_on(runtime.spawn(run_rounds(backend)))
         .expect("the benchmark task panicked");
     report(&rounds, "post", |times| median(&times.posts));
     report(&rounds, "burst_post", |times| times.burst);
