@@ -69,6 +69,10 @@ def test_unchanged_plugin_shares_its_data_and_errbot_keeps_its_own(errbot, frien
     assert errbot.exec_command("!note again", TIMEOUT) == "1 notes"
 
 
+def test_copied_shelf_is_older_than_every_write_of_the_community(errbot):
+    assert errbot.bot.storage_plugin.bot.map("errbot").entry("Notes/notes").written_at == 0
+
+
 def test_values_come_back_equal_or_are_refused(errbot, friend):
     notes = errbot.bot.plugin_manager.get_plugin_obj_by_name("Notes")
     now = datetime.datetime.now(datetime.timezone.utc)

@@ -51,13 +51,18 @@ class Writable<T> {
 }
 
 class Values<T> extends Writable<T> {
-  /** Writes any number of values, not atomically, and reports those that were not written. */
+  /**
+   * Writes any number of values, not atomically, and reports those that were not written.
+   *
+   * With a `mode` that skips keys, the values are dated to the time 0, so that they also lose to
+   * the writes of other members that this bot has not received yet.
+   */
   async putMany(
     entries: Iterable<[string, T]>,
-    { mode }: { mode?: types.WriteMode } = {},
+    { mode = "overwrite" }: { mode?: types.WriteMode } = {},
   ): Promise<types.BatchReport> {
     const total: types.BatchReport = { written: 0, skipped: [], rejected: [] };
-    for (const batch of batches(entries)) {
+    for (const batch of batches(entries, mode === "overwrite" ? null : 0)) {
       const report = await this.api.putBatch({ ...this.scope, entries: batch, mode });
       total.written += report.written;
       total.skipped.push(...report.skipped);
@@ -314,11 +319,15 @@ async function* pages<T>(
   } while (cursor !== null);
 }
 
-function* batches(entries: Iterable<[string, unknown]>): Generator<types.BatchEntry[]> {
+function* batches(
+  entries: Iterable<[string, unknown]>,
+  written_at: types.UnixMillis | null,
+): Generator<types.BatchEntry[]> {
   let [batch, size] = [[] as types.BatchEntry[], 0];
   for (const [key, value] of entries) {
-    batch.push({ key, value });
-    size += Buffer.byteLength(encode({ key, value }));
+    const entry = { key, value, written_at };
+    batch.push(entry);
+    size += Buffer.byteLength(encode(entry));
     if (batch.length === MAX_BATCH_ENTRIES || size >= MAX_BATCH_BYTES) {
       yield batch;
       [batch, size] = [[], 0];

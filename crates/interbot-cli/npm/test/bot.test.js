@@ -30,6 +30,14 @@ test("a bulk write and a scan span several requests", async (t) => {
   assert.deepEqual(scanned, entries);
 });
 
+test("a bulk write that skips existing keys is older than every other write", async (t) => {
+  const notes = (await openBot(t, "ann")).map("notes");
+  await notes.putMany([["milk", 1]], { mode: "skip_existing" });
+  await notes.putMany([["tea", 1]]);
+  const isOldest = (await collect(notes.scan())).map((entry) => entry.written_at === 0);
+  assert.deepEqual(isOldest, [true, false]);
+});
+
 test("a failure rejects with the class of its kind", async (t) => {
   const bot = await openBot(t, "ann");
   const facts = bot.map("facts");

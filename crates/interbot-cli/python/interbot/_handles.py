@@ -50,9 +50,13 @@ class _Values(_Writable):
     async def put_many(
         self, entries: Mapping[str, Any], *, mode: types.WriteMode = "overwrite"
     ) -> types.BatchReport:
-        """Writes any number of values, not atomically, and reports those that were not written."""
+        """Writes any number of values, not atomically, and reports those that were not written.
+
+        With a `mode` that skips keys, the values are dated to the time 0, so that they also lose to
+        the writes of other members that this bot has not received yet.
+        """
         total = types.BatchReport(written=0, skipped=[], rejected=[])
-        for batch in _batches(entries):
+        for batch in _batches(entries, written_at=None if mode == "overwrite" else 0):
             report = await self._api.put_batch(
                 namespace=self.name, kind=self._kind, entries=batch, mode=mode
             )
@@ -288,11 +292,13 @@ async def _pages(scan: Callable[..., Awaitable[Any]], **params: Any) -> AsyncIte
             return
 
 
-def _batches(entries: Mapping[str, Any]) -> Iterator[list[types.BatchEntry]]:
+def _batches(
+    entries: Mapping[str, Any], written_at: types.UnixMillis | None
+) -> Iterator[list[types.BatchEntry]]:
     batch: list[types.BatchEntry] = []
     size = 0
     for key, value in entries.items():
-        batch.append(types.BatchEntry(key=key, value=value))
+        batch.append(types.BatchEntry(key=key, value=value, written_at=written_at))
         size += len(encode(batch[-1]))
         if len(batch) == MAX_BATCH_ENTRIES or size >= MAX_BATCH_BYTES:
             yield batch

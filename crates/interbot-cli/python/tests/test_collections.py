@@ -1,6 +1,7 @@
 """Logs, sets and rankings."""
 
 import asyncio
+import socket
 import unittest
 
 from support import BotTest, temporary_directory, until
@@ -26,6 +27,38 @@ class Collections(BotTest):
         self.assertEqual(record and (record.value, record.author.name), ({"n": 1}, "bob"))
         self.assertEqual([await ann.remove(ids[1]), await ann.remove(ids[1])], [True, False])
         self.assertIsNone(await ann.get(ids[1]))
+
+    async def test_writes_during_a_partition_are_merged(self) -> None:
+        with socket.create_server(("127.0.0.1", 0)) as free:
+            address = f"127.0.0.1:{free.getsockname()[1]}"
+        ann = await self.open("ann", listen=address)
+        bob = await self.open("bob", invitation=await ann.invite())
+        await ann.close()
+        await bob.map("notes").put("tea", "bob's")
+
+        async def write_and_stop(bot: interbot.Bot, name: str) -> str:
+            await bot.set("names").add(name)
+            await bot.counter("karma").add("tea")
+            id = await bot.log("quotes").append(name)
+            await bot.close()
+            return id
+
+        records = [(await write_and_stop(bob, "bob"), "bob")]
+        ann = await self.open("ann", listen=address)
+        old = {"tea": "from an old database", "milk": "white"}
+        self.assertEqual((await ann.map("notes").put_many(old, mode="skip_existing")).written, 2)
+        records.append((await write_and_stop(ann, "ann"), "ann"))
+        ann, bob = await self.open("ann", listen=address), await self.open("bob")
+
+        async def have_same_data() -> bool:
+            return (await ann.status()).data.root == (await bob.status()).data.root
+
+        await until(have_same_data)
+        for bot in ann, bob:
+            self.assertEqual([(r.id, r.value) async for r in bot.log("quotes").scan()], records)
+            self.assertEqual([name async for name in bot.set("names").scan()], ["ann", "bob"])
+            self.assertEqual(await bot.counter("karma").get("tea"), 2)
+            self.assertEqual([e.value async for e in bot.map("notes").scan()], ["white", "bob's"])
 
 
 class BlockingCollections(unittest.TestCase):
