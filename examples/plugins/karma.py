@@ -1,4 +1,7 @@
-"""Karma with a ranking, separately for each channel. It replaces the built-in commands."""
+"""Karma with a ranking, separately for each channel.
+
+It replaces the built-in commands, so every bot in the channel must install it or disable `karma`.
+"""
 
 
 def install(bot, chat):

@@ -27,6 +27,7 @@ def test_two_sopels_join_share_data_and_answer_once(testbed, server):
     assert ann.answers("!what tea") == ["ann: tea = hot"]
     for total in (1, 2):
         assert ann.answers("oolong++") == [f"ann: `oolong` now has karma {total}."]
+    assert ann.answers("!addquote") == ["ann: Usage: addquote TEXT"]
     [added] = ann.answers("!addquote milk first")
     for name in ("sop", "elp"):
         log = testbed.connect(name).log("quotes", "#tea")

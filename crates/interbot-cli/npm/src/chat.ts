@@ -69,7 +69,8 @@ export class Chat implements AsyncIterable<types.ChatEvent> {
   /**
    * Adds a handler of the messages whose whole text matches `pattern`. It runs on only one bot, as
    * in {@link answer}. The first pattern that matches applies, and takes precedence over this bot's
-   * built-in commands.
+   * built-in commands. Another bot that has the built-in command answers too, unless that is one of
+   * its `disabled_commands`.
    */
   on(pattern: RegExp, handler: ChatHandler): void {
     const flags = pattern.flags.replace(/[gmy]/g, "");

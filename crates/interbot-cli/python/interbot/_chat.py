@@ -58,7 +58,8 @@ class Chat(Subscription[types.ChatEvent]):
                 return f"Hello, {name}!"
 
         The handler runs on only one bot, as in `answer`. The first pattern that matches applies,
-        and takes precedence over this bot's built-in commands.
+        and takes precedence over this bot's built-in commands. Another bot that has the built-in
+        command answers too, unless that is one of its `disabled_commands`.
         """
 
         def decorate(handler: H) -> H:

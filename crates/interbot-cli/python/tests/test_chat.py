@@ -76,6 +76,13 @@ class TwoBots(BotTest):
         self.assertEqual(await self.ask("!clearkarma milk", role="trusted"), "Cleared.")
         self.assertEqual(await self.ask("!karma"), "Top of 1: oolong (3).")
 
+    async def test_plugin_alone_answers_if_the_other_bot_disables_the_command(self) -> None:
+        runpy.run_path(str(PLUGINS / "karma.py"))["install"](self.bots[0], self.chats[0])
+        await self.chats[1].configure(disabled_commands=["karma"])
+        for total in (1, 2):
+            self.assertEqual(await self.ask("oolong++"), f"oolong now has karma {total}.")
+        self.assertEqual(await self.chats[1].karma("oolong"), 0)
+
     async def test_built_in_commands_share_data_with_the_methods(self) -> None:
         chat = self.chats[0]
         await chat.learn("crate", "a box")
