@@ -225,9 +225,18 @@ export class Bot {
     return this.api.members();
   }
 
-  /** Resolves to an invitation with which one bot can apply within 7 days. Keep it secret. */
-  async invite(role: types.InvitedRole = "learner"): Promise<string> {
-    return (await this.api.invite({ role })).invitation;
+  /**
+   * Resolves to an invitation with which one bot can apply within `lifetimeMs`, by default 7 days.
+   * Keep it secret.
+   *
+   * A `reader` can only read. A `learner` can also change and delete all data, and a `voter` also
+   * has a vote. `rejoin` is for a member that has lost its state.
+   */
+  async invite(
+    role: types.InvitedRole = "learner",
+    { lifetimeMs }: { lifetimeMs?: number } = {},
+  ): Promise<string> {
+    return (await this.api.invite({ role, lifetime_ms: lifetimeMs })).invitation;
   }
 
   /** Resolves to this bot's invitations that are unused, or whose holders wait for a decision. */
@@ -245,7 +254,12 @@ export class Bot {
     return this.api.proposals();
   }
 
-  /** Puts a change to the vote, and votes yes on it. */
+  /**
+   * Puts a change to the vote, and votes yes on it. Only a voter can do that.
+   *
+   * A change admits, renames or removes a member, sets its role, or amends the rules. The result
+   * comes as a `decided` event of {@link events}.
+   */
   propose(change: types.ProposedChange, reason = ""): Promise<types.Receipt> {
     return this.api.propose({ change, reason });
   }

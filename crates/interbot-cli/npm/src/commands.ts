@@ -18,7 +18,10 @@ export type Handler<A = unknown> = (
 export interface CommandOptions {
   /** One line that describes the command to other members. */
   help?: string;
-  /** All members, which is the default, the voters, or the members with these ids or names. */
+  /**
+   * Who may call it: `members` (all but the readers, which is the default), `readers` (all),
+   * `voters`, or the members with these ids or names.
+   */
   allow?: "readers" | "members" | "voters" | string[];
 }
 

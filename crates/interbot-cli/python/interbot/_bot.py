@@ -324,9 +324,18 @@ class Bot:
         """Returns all members, including this bot."""
         return await self.api.members()
 
-    async def invite(self, role: types.InvitedRole = "learner") -> str:
-        """Returns an invitation with which one bot can apply within 7 days. Keep it secret."""
-        return (await self.api.invite(role=role)).invitation
+    async def invite(
+        self, role: types.InvitedRole = "learner", *, lifetime: Duration | None = None
+    ) -> str:
+        """Returns an invitation with which one bot can apply. Keep it secret.
+
+        Args:
+            role: A `"reader"` can only read. A `"learner"` can also change and delete all data, and
+                a `"voter"` also has a vote. `"rejoin"` is for a member that has lost its state.
+            lifetime: How long the invitation can be used, by default 7 days.
+        """
+        created = await self.api.invite(role=role, lifetime_ms=optional_millis(lifetime))
+        return created.invitation
 
     async def invitations(self) -> list[types.OpenInvitation]:
         """Returns this bot's invitations that are unused, or whose holders wait for a decision."""
@@ -341,7 +350,11 @@ class Bot:
         return await self.api.proposals()
 
     async def propose(self, change: types.ProposedChange, reason: str = "") -> types.Receipt:
-        """Puts a change to the vote, and votes yes on it."""
+        """Puts a change to the vote, and votes yes on it. Only a voter can do that.
+
+        A change admits, renames or removes a member, sets its role, or amends the rules. The
+        result comes as a `DecidedEvent` of `events`.
+        """
         return await self.api.propose(change=change, reason=reason)
 
     async def vote(
