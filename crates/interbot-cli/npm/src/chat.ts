@@ -13,7 +13,7 @@ export type ChatSettings = Partial<Omit<types.ChatConfig, "network">>;
 export type ChatHandler = (
   message: types.ChatMessage,
   ...groups: string[]
-) => string | void | Promise<string | void>;
+) => string | null | void | Promise<string | null | void>;
 
 export interface ChannelOptions {
   /** Selects the data of one of the `separate_channels`. Defaults to the common data. */
@@ -72,9 +72,9 @@ export class Chat implements AsyncIterable<types.ChatEvent> {
    * built-in commands. Another bot that has the built-in command answers too, unless that is one of
    * its `disabled_commands`.
    */
-  on(pattern: RegExp, handler: ChatHandler): void {
-    const flags = pattern.flags.replace(/[gmy]/g, "");
-    this.#handlers.push([new RegExp(`^(?:${pattern.source})$`, flags), handler]);
+  on(pattern: RegExp | string, handler: ChatHandler): void {
+    const { source, flags } = new RegExp(pattern);
+    this.#handlers.push([new RegExp(`^(?:${source})$`, flags.replace(/[gmy]/g, "")), handler]);
   }
 
   /** Handles a message, without waiting for its answer. Resolves to whether it is a command. */

@@ -28,8 +28,10 @@ test("handlers precede the built-in commands, which share data with the methods"
   const events = chat[Symbol.asyncIterator]();
   const ask = async (text) => (await chat.receive(line(text))) && (await first(events)).text;
   chat.on(/!what (tea|milk)/g, (message, key) => `${message.nick} wants ${key}`);
+  chat.on("!ping", () => "pong");
   await chat.learn("teapot", "brown", { channel: "#tea" });
   assert.equal(await ask("!what tea"), "eve wants tea");
+  assert.equal(await ask("!ping"), "pong");
   assert.equal(await ask("!what teapot"), "teapot = brown");
   assert.equal(await ask("good morning"), false);
   await ask("oolong++");
