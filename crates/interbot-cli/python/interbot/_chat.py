@@ -101,7 +101,7 @@ class Chat(Subscription[types.ChatEvent]):
             raise
         return True
 
-    async def configure(self, **changes: Any) -> None:
+    async def configure(self, /, **changes: Any) -> None:
         """Changes some fields of `config`, such as `nick`. The network cannot be changed."""
         config = dataclasses.replace(self.config, **changes)
         if config.network != self._network:

@@ -74,8 +74,9 @@ class BlockingCollections(unittest.TestCase):
         self.assertEqual([ignored.contains("eve"), ignored.contains("dan")], [True, False])
         self.assertEqual((list(ignored.scan("e")), ignored.len()), (["eve"], 2))
         self.assertEqual(self.bot.map("ignored").len("e"), 1)
-        for method, argument in [(ignored.add, 7), (log.get, 7), (log.append, {7})]:
-            self.assertRaises(interbot.InvalidArgumentError, method, argument)
+        self.assertRaises(interbot.InvalidArgumentError, ignored.add, 7)
+        self.assertRaises(interbot.InvalidArgumentError, log.get, 7)
+        self.assertRaises(interbot.InvalidArgumentError, log.append, {7})
         self.assertIsNone(log.random())
 
     def test_counters_are_ranked_and_deleted(self) -> None:
