@@ -79,14 +79,19 @@ fn change(kind: u8, subject: u8) -> Change {
         role,
         name: "name".into(),
     };
-    match kind % 4 {
+    match kind % 6 {
         0 => set_role(MemberRole::Voter),
         1 => set_role(MemberRole::Learner),
         2 => Change::Remove {
             key,
             cutoff: UnixMillis(0),
         },
-        _ => Change::Amend(rules(subject)),
+        3 => Change::Amend(rules(subject)),
+        4 => set_role(MemberRole::Reader),
+        _ => Change::Restrict {
+            key,
+            cutoff: UnixMillis(1),
+        },
     }
 }
 
