@@ -528,8 +528,9 @@ impl Execution {
         if self.state.is_viable_without(&non_voters, &self.state.rules) {
             for key in non_voters {
                 self.state.last_sanction = self.height;
-                // A block has no date, so these members keep all their entries.
-                self.remove(key, UnixMillis(u64::MAX), StatusCause::FailureToVote);
+                // A block has no date, so they keep every entry that the decision has not voided.
+                let cutoff = self.state.cutoff(&key).unwrap_or(UnixMillis(u64::MAX));
+                self.remove(key, cutoff, StatusCause::FailureToVote);
             }
         }
     }

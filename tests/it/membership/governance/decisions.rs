@@ -382,6 +382,22 @@ fn admission_beyond_10_000_members_has_no_effect() {
 
 /// M-20
 #[test]
+fn non_voter_that_the_decision_makes_a_reader_keeps_its_cutoff() {
+    let mut chain = Chain::with_rules(4, Rules::simple_majority());
+    let (key, cutoff) = (key(3), CUTOFF);
+    let id = chain.propose(0, Change::Restrict { key, cutoff });
+    chain.vote(id, Yes, 0..2);
+    chain.vote(id, No, 2..3);
+    chain.end_period(id);
+    assert_eq!(chain.outcome(id), Some(Passed));
+    assert_eq!(
+        chain.former_members(),
+        [(3, CUTOFF, chain.ledger.tip().height)]
+    );
+}
+
+/// M-20
+#[test]
 fn non_voters_are_removed_whatever_the_outcome() {
     for (choice, outcome) in [(Yes, Passed), (No, Rejected)] {
         let mut chain = with_suspended(Rules::simple_majority(), 5, 4);

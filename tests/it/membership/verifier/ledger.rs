@@ -596,7 +596,7 @@ impl State {
         for keys in non_voters.chunks(batch).filter(|_| removes) {
             self.try_change(|state| {
                 for key in keys {
-                    state.remove(key, u64::MAX);
+                    state.remove(key, state.cutoff(key).unwrap_or(u64::MAX));
                     if reading.has(NonVoterCutoffOverridesDecision) {
                         state.apply_change(&Change::Remove {
                             key: *key,
