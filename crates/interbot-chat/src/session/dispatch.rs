@@ -75,15 +75,17 @@ impl Chat {
     /// five seconds. A private message needs no claim.
     ///
     /// Each repetition of a line is a new task, so call this once for each, on every bot. A message
-    /// from a bot of the community always yields `None`, which prevents loops.
+    /// from a bot of the community always yields `None`, which prevents loops. So does one from a
+    /// visitor who is flooding. The daily [limits](crate::Limits) do not apply.
     ///
     /// # Errors
     ///
     /// Returns an error if the bot has stopped or has too many claims.
     pub async fn claim(&self, message: Message) -> Result<Option<Responder>, Error> {
         let content = format!("custom {}", text::plain(&redecode(&message.text)));
-        let task = self.message_task(self.now().await?, &message, &content);
-        if is_own_or_marked(&message, &self.config()) || self.is_from_member(&message).await {
+        let now = self.now().await?;
+        let task = self.message_task(now, &message, &content);
+        if is_own_or_marked(&message, &self.config()) || self.is_ignored(now, &message).await {
             return Ok(None);
         }
         let claim = match task {
@@ -109,18 +111,7 @@ impl Chat {
         let task = (invocation.role < Role::Owner && is_shared)
             .then(|| self.message_task(now, &message, &content))
             .flatten();
-        // A member must not be able to silence an owner by recording the owner's nickname.
-        if invocation.role < Role::Owner && self.is_from_member(&message).await {
-            return Ok(());
-        }
-        let visitor = VisitorId::of(&message);
-        let is_flooding = || {
-            let mut state = self.state();
-            !state.visitors.admit_command(now, visitor)
-                || state.outbox.lines_for(visitor) >= MAX_PRIVATE_LINES
-        };
-        if message.role == Role::Visitor && is_flooding() {
-            tracing::debug!("ignoring a chat command: the sender is flooding");
+        if self.is_ignored(now, &message).await {
             return Ok(());
         }
         let mut command = invocation.parse(&message);
@@ -138,7 +129,7 @@ impl Chat {
             && message.role == Role::Visitor
         {
             let costs = self.costs(accepted, &message).await;
-            let limits = self.state().config.limits;
+            let (visitor, limits) = (VisitorId::of(&message), self.state().config.limits);
             if !self.state().visitors.charge(now, visitor, costs, limits) {
                 let error = Error::new(
                     ErrorKind::QuotaExceeded,
@@ -186,6 +177,24 @@ impl Chat {
         }
         .send(reply);
         Ok(())
+    }
+
+    /// Returns `true` if the sender is a bot of the community, or a visitor who is flooding.
+    /// Otherwise counts the message towards the visitor's rate limit.
+    async fn is_ignored(&self, now: Duration, message: &Message) -> bool {
+        // A member must not be able to silence an owner by recording the owner's nickname.
+        if message.role < Role::Owner && self.is_from_member(message).await {
+            tracing::debug!("ignoring a chat command: a member has recorded the sender as its own");
+            return true;
+        }
+        let (mut state, visitor) = (self.state(), VisitorId::of(message));
+        let is_flooding = message.role == Role::Visitor
+            && (!state.visitors.admit_command(now, visitor)
+                || state.outbox.lines_for(visitor) >= MAX_PRIVATE_LINES);
+        if is_flooding {
+            tracing::debug!("ignoring a chat command: the sender is flooding");
+        }
+        is_flooding
     }
 
     /// Returns `None` for a private message, which no other bot sees.
@@ -307,7 +316,13 @@ pub struct Responder {
 impl Responder {
     /// Queues the answer, which is wrapped into at most four lines in a channel and twelve in
     /// private. An empty text ends the claim without an answer.
-    pub fn reply(self, text: &str) {
+    ///
+    /// No other bot takes over from now on, even if the answer is never sent, because it would
+    /// repeat whatever the handler has written.
+    pub fn reply(mut self, text: &str) {
+        if let Some(claim) = self.claim.take() {
+            claim.complete();
+        }
         self.send(Reply::styled(ReplyStyle::Foreign, text.to_owned()));
     }
 

@@ -182,7 +182,7 @@ fn stopped_bot_delays_no_answer() {
 }
 
 #[test]
-fn closed_session_passes_unsent_answers_on() {
+fn handler_that_has_replied_is_not_repeated_even_if_its_answer_is_never_sent() {
     Sim::run(1, async |sim| {
         let [teabot, mugbot] = bots_that_know_tea(&sim, ["teabot", "mugbot"]).await;
         let (chat, events) = Chat::open(&teabot.bot, config("teabot")).unwrap();
@@ -193,13 +193,8 @@ fn closed_session_passes_unsent_answers_on() {
             .unwrap()
             .reply("never sent");
         drop(events);
-        assert!(
-            sim.timeout(seconds(2), mugbot.chat.claim(message))
-                .await
-                .unwrap()
-                .unwrap()
-                .is_some()
-        );
+        let repeated = sim.timeout(seconds(2), mugbot.chat.claim(message)).await;
+        assert!(matches!(repeated, Some(Ok(None))), "{repeated:?}");
     });
 }
 
@@ -366,6 +361,22 @@ fn each_repetition_of_a_claimed_line_gets_one_answer() {
 }
 
 #[test]
+fn flooding_visitor_does_not_reach_a_handler() {
+    Sim::run(1, async |sim| {
+        let [teabot] = community(&sim, ["teabot"]).await;
+        let mut handled = 0;
+        for number in 0..50 {
+            let message = Message::in_channel(CHANNEL, "eve", format!("!addquote {number}"));
+            if let Some(responder) = teabot.chat.claim(message).await.unwrap() {
+                responder.reply("");
+                handled += 1;
+            }
+        }
+        assert!((1..20).contains(&handled), "{handled}");
+    });
+}
+
+#[test]
 fn bots_do_not_answer_each_other() {
     Sim::run(1, async |sim| {
         let bots = bots_that_know_tea(&sim, ["teabot", "mugbot", "potbot"]).await;
@@ -390,5 +401,6 @@ fn member_that_records_an_owners_nickname_does_not_block_the_owners_commands() {
         mugbot.reconfigure(|config| config.nick = "olga".into());
         sim.settle().await;
         crate::support::assert_contains(teabot.command("remove mugbot").await, "mugbot");
+        crate::support::assert_contains(teabot.command("members").await, "teabot");
     });
 }
