@@ -34,7 +34,9 @@ impl Deliveries {
         counts.map_or(0, |counts| counts.accepted)
     }
 
-    /// Checks that the member has got past every typed handle that its values have reached.
+    /// Checks that the member has got past every typed handle that its values have reached. A
+    /// handle that none has reached is unknown here, so also check [`accepted`](Self::accepted) for
+    /// each type that the application reads only at certain times.
     ///
     /// # Panics
     ///

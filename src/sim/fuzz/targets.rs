@@ -97,6 +97,10 @@ impl RequestTargets {
                     *value = Value::Null;
                 }
                 ("key", Some(Value::Text(prefix)), Value::Text(key)) => {
+                    // The application may read only this very key.
+                    if !prefix.is_empty() && key.len().is_multiple_of(2) {
+                        key.clear();
+                    }
                     key.insert_str(0, prefix);
                     if key.is_empty() {
                         key.push('k');
