@@ -59,7 +59,7 @@ request_types! {
     /// Reads one page of the records of a log, in the order of time.
     ///
     /// Members with the same records see the same order. A record comes after those that its author
-    /// had received, unless a clock is wrong by more than 10 minutes. Records from the other side
+    /// had received, unless a clock is wrong by more than 5 minutes. Records from the other side
     /// of a partition take their places between the others.
     #[derive(Default)]
     pub struct ScanRecords {
