@@ -12,6 +12,7 @@ mod nodes;
 mod owners;
 mod restarts;
 mod rounds;
+mod scale;
 mod tendermint;
 mod twins;
 mod vectors;
