@@ -55,7 +55,7 @@ request_types! {
     /// Creates an invitation with which one bot can apply, and responds when it is durable.
     ///
     /// This bot proposes the first bot that presents the invitation, so it must be online then. It
-    /// also votes yes, unless a member has been removed or demoted in the meantime, or that bot is
+    /// also votes yes, unless a member has since left or been removed or demoted, or that bot is
     /// a former member. A name that another bot has or had is not proposed.
     #[derive(Default)]
     pub struct Invite {

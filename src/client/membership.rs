@@ -38,7 +38,7 @@ impl Bot {
     /// [`invite_as`](Self::invite_as), and for other lifetimes, send an [`api::Invite`].
     ///
     /// When the invited bot connects, this bot proposes its admission and votes yes, unless a
-    /// member has been removed or demoted in the meantime, or that bot is a former member.
+    /// member has since left or been removed or demoted, or that bot is a former member.
     ///
     /// If this bot has only private addresses, the invitation works only within its network, and
     /// [`NewInvitation::warning`] has a text to show to the owner.

@@ -480,6 +480,8 @@ impl Execution {
                 // M-13: a reader cannot make its void entries valid by leaving.
                 let limit = self.state.cutoff(&author).unwrap_or(*cutoff);
                 self.remove(author, limit.min(*cutoff), StatusCause::OwnRequest);
+                // M-61: a member can forestall its removal by leaving.
+                self.state.last_sanction = self.height;
             }
             Operation::Activate { .. } => {
                 self.set_status(author, MemberStatus::Validator, StatusCause::OwnRequest);

@@ -206,7 +206,7 @@ pub struct MembershipState {
     pub(super) proposals: BTreeMap<u64, Proposal>,
     pub(super) last_proposal_number: u64,
     pub(super) last_stamp: u64,
-    /// The height of the latest block that removed or demoted a member against its will, or 0. It
+    /// The height of the latest block in which a member left, or was removed or demoted, or 0. It
     /// has no bearing on the validity of blocks (M-61).
     pub(super) last_sanction: u64,
     /// The validators in key order, derived from `members`.

@@ -117,14 +117,18 @@ fn removed_member_does_not_return_with_a_spare_invitation() {
 }
 
 #[test]
-fn invitation_keeps_its_vote_when_a_member_leaves_but_not_when_one_is_demoted() {
+fn invitation_loses_its_vote_when_a_member_leaves_or_is_demoted() {
     Sim::run(1, async |sim| {
         let [ann, bob, cleo] = sim.community(["ann", "bob", "cleo"]).await;
         invite(&ann, InvitedRole::Learner).await;
         cleo.leave().await.unwrap();
         sim.sleep(10 * SECOND).await;
-        assert!(ann.invitations().await.unwrap()[0].includes_vote);
+        let spare = ann.invitations().await.unwrap().remove(0);
+        assert!(!spare.includes_vote);
+        ann.revoke_invitation(spare.id).await.unwrap();
 
+        invite(&ann, InvitedRole::Learner).await;
+        assert!(ann.invitations().await.unwrap()[0].includes_vote);
         for voter in [&ann, &bob] {
             propose(&sim, voter, set_role(&bob, MemberRole::Learner)).await;
         }
