@@ -626,8 +626,8 @@ impl fmt::Display for Notice {
             ),
             Self::UnknownGrantee(name) => write!(
                 f,
-                "No single member is called {name:?}, so that name in a command's allow list \
-                 grants nothing. Use the bot's id."
+                "No single member was called {name:?} when that name first appeared in a command's \
+                 allow list, so it grants nothing. Use the bot's id."
             ),
             Self::FormerGrantee(name, bot) => write!(
                 f,

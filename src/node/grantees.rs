@@ -2,7 +2,7 @@
 //!
 //! An application registers its commands at every start, so the keys must outlast a run.
 
-use alloc::collections::BTreeMap;
+use alloc::collections::btree_map::{BTreeMap, Entry};
 use alloc::string::String;
 
 use bytes::Bytes;
@@ -16,9 +16,9 @@ use crate::wire::Codec;
 
 const STORAGE_KEY: &[u8] = b"node/grantees";
 
-/// The first key that each name has denoted, by its case-folded form.
+/// The key that each name denoted when it was first granted, if any, by its case-folded form.
 #[derive(Default)]
-pub(super) struct Grantees(BTreeMap<String, BotId>);
+pub(super) struct Grantees(BTreeMap<String, Option<BotId>>);
 
 impl Grantees {
     /// A corrupted item is reported, and treated as missing.
@@ -35,12 +35,22 @@ impl Grantees {
     }
 
     pub(super) fn get(&self, name: &str) -> Option<BotId> {
-        self.0.get(&fold_case(name)).copied()
+        self.0.get(&fold_case(name)).copied().flatten()
     }
 
-    pub(super) fn insert(&mut self, name: &str, key: BotId, local: &BotId, outbox: &mut Outbox) {
-        self.0.insert(fold_case(name), key);
-        let value = storage::encode_item(local, STORAGE_KEY, &self.0.encoded());
-        outbox.persist(Bytes::from_static(STORAGE_KEY), value);
+    /// Binds `name` to `key` for good, unless it has been granted before. A name without a key is
+    /// stored too, because anyone could take it later.
+    pub(super) fn bind(
+        &mut self,
+        name: &str,
+        key: Option<BotId>,
+        local: &BotId,
+        outbox: &mut Outbox,
+    ) {
+        if let Entry::Vacant(entry) = self.0.entry(fold_case(name)) {
+            entry.insert(key);
+            let value = storage::encode_item(local, STORAGE_KEY, &self.0.encoded());
+            outbox.persist(Bytes::from_static(STORAGE_KEY), value);
+        }
     }
 }

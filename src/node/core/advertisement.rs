@@ -74,9 +74,9 @@ impl Core {
         {
             let (local, holder) = (self.id(), self.members().find(&name).ok());
             let grantees = &mut self.advertisement.grantees;
+            grantees.bind(&name, holder, &local, &mut self.outbox);
             match (grantees.get(&name), holder) {
-                (None, Some(holder)) => grantees.insert(&name, holder, &local, &mut self.outbox),
-                (None, None) => notices.push(Notice::UnknownGrantee(name)),
+                (None, _) => notices.push(Notice::UnknownGrantee(name)),
                 (Some(stored), Some(holder)) if stored != holder => {
                     notices.push(Notice::FormerGrantee(name, self.members().named(stored)));
                 }

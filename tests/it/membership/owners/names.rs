@@ -76,6 +76,9 @@ fn name_is_looked_up_at_the_admission_and_grants_nothing_to_a_later_member() {
         assert!(warning.contains("\"eve\""), "{warning}");
 
         let eve = admit(&sim, &ann, "eve", InvitedRole::Learner).await;
+        let bob = sim.restart(&bob).await;
+        serve(&bob, OP.allow(["ann", "eve"])).await;
+        sim.settle().await;
         ann.call(OP, ()).on(bob.id()).await.unwrap();
         assert_eq!(
             kind(eve.call(OP, ()).on(bob.id()).await),
