@@ -291,7 +291,19 @@ fn with_warnings(message: String, ledger: &Ledger, change: &Change) -> String {
 
 pub(super) fn check(cx: &RequestContext<'_>, params: api::CheckProposal) -> Result<Reply, Error> {
     let (change, _) = resolve_change(cx, params.change)?;
-    let warnings = warnings(cx.ledger()?, &change);
+    let ledger = cx.ledger()?;
+    let mut warnings = warnings(ledger, &change);
+    let membership = cx.core.machines().membership.as_ref();
+    let same = membership.and_then(|membership| membership.find_same(cx.core.now(), &change));
+    if let Some(open) = same.and_then(|id| ledger.state().proposal(id.number))
+        && open.change != change
+    {
+        warnings.push(format!(
+            "This is a yes vote on proposal {}: {}.",
+            open.id.number,
+            describe_change(ledger, &open.change)
+        ));
+    }
     Ok(Reply::Now(Response::CheckProposal(warnings)))
 }
 

@@ -37,8 +37,12 @@ enum_codec!(Consent { 0 => None, 1 => Exact, 2 => AnyDefaultCutoff });
 impl Consent {
     /// Returns the oldest open proposal that asks for the same as `wanted` (M-63).
     pub(super) fn find_open(self, ledger: &Ledger, wanted: &Change) -> Option<ProposalId> {
-        let mut open = ledger.state().proposals();
-        let found = open.find(|proposal| self.covers(ledger, wanted, &proposal.change))?;
+        let found = ledger.state().proposals().find(|open| {
+            // The subject could collect the votes for its own removal, and then withdraw it.
+            let is_by_subject = open.change.subject() == Some(open.author);
+            !(is_by_subject && open.change.cutoff().is_some())
+                && self.covers(ledger, wanted, &open.change)
+        })?;
         Some(found.id)
     }
 

@@ -87,6 +87,20 @@ fn default_cutoffs_are_not_compared_but_others_are() {
 }
 
 #[test]
+fn member_does_not_collect_the_votes_for_its_own_removal() {
+    Sim::run(1, async |sim| {
+        let [ann, bob, _, dan] = sim.community(["ann", "bob", "cleo", "dan"]).await;
+        propose(&sim, &dan, removal(&dan, None)).await;
+        let receipt = propose(&sim, &ann, removal(&dan, None)).await;
+        assert_eq!(receipt.proposal, Some(2));
+
+        let change = removal(&dan, None);
+        let warnings = bob.request(api::CheckProposal { change }).await.unwrap();
+        assert!(warnings[0].contains("vote on proposal 2"), "{warnings:?}");
+    });
+}
+
+#[test]
 fn removed_member_changes_nothing_with_a_write_that_is_dated_ahead() {
     Sim::run(1, async |sim| {
         let ann = sim.create("ann").await;
