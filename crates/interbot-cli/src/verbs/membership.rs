@@ -149,9 +149,9 @@ pub(crate) enum Change {
     Admit {
         /// The bot's id, or a file with an Ed25519 public key in PEM format
         bot: String,
-        /// The role that it is to have
-        #[arg(long, value_enum, default_value_t = Role::Learner)]
-        role: Role,
+        /// The role that it is to have [default: reader if it was invited as one, or else learner]
+        #[arg(long, value_enum)]
+        role: Option<Role>,
         /// Its name [default: the name in its join request]
         #[arg(long)]
         name: Option<String>,
@@ -370,20 +370,28 @@ impl MembershipVerb {
 impl Change {
     async fn resolve(self, session: &Session) -> Result<ProposedChange> {
         Ok(match self {
-            Self::Admit { bot, role, name } => ProposedChange::Admit {
-                bot: read_public_key(&bot)?,
-                role: role.into(),
-                name: name.unwrap_or_default(),
-            },
+            Self::Admit { bot, role, name } => {
+                let bot = read_public_key(&bot)?;
+                let requests = session.request(api::ListJoinRequests {}).await?;
+                let request = requests.iter().find(|request| request.applicant.id == bot);
+                // A learner can invite for any role, so only `--role voter` gives a vote.
+                let requested = request.map_or(MemberRole::Learner, |request| request.role);
+                ProposedChange::Admit {
+                    bot,
+                    role: role.map_or(requested.min(MemberRole::Learner), Into::into),
+                    name: name.unwrap_or_default(),
+                }
+            }
             Self::Promote { member, role } => {
-                let request = api::GetMember {
-                    member: member.clone(),
-                };
-                let role = match (role, session.request(request).await?.status) {
+                let present = present_role(session, &member).await?;
+                let role = match (role, present) {
                     (Some(role), _) => role.into(),
-                    (None, Some(MemberStatus::Reader)) => MemberRole::Learner,
+                    (None, Some(MemberRole::Reader)) => MemberRole::Learner,
                     (None, _) => MemberRole::Voter,
                 };
+                if present > Some(role) {
+                    return Err(invalid(format!("{member} has a higher role; use `demote`")));
+                }
                 ProposedChange::SetRole {
                     member,
                     role,
@@ -394,11 +402,17 @@ impl Change {
                 member,
                 role,
                 cutoff,
-            } => ProposedChange::SetRole {
-                member,
-                role: role.into(),
-                cutoff_at: cutoff,
-            },
+            } => {
+                let (role, present) = (role.into(), present_role(session, &member).await?);
+                if present.is_some_and(|present| present < role) {
+                    return Err(invalid(format!("{member} has a lower role; use `promote`")));
+                }
+                ProposedChange::SetRole {
+                    member,
+                    role,
+                    cutoff_at: cutoff,
+                }
+            }
             Self::Remove { member, cutoff } => ProposedChange::Remove {
                 member,
                 cutoff_at: cutoff,
@@ -411,6 +425,13 @@ impl Change {
             }
         })
     }
+}
+
+/// Returns the role of `member`, or `None` in a community with a fixed member list.
+async fn present_role(session: &Session, member: &str) -> Result<Option<MemberRole>> {
+    let member = member.to_owned();
+    let status = session.request(api::GetMember { member }).await?.status;
+    Ok(status.map(MemberStatus::role))
 }
 
 /// Lets a person at a terminal reconsider after `warnings`. A script finds them in the receipt.
