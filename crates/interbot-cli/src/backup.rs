@@ -92,7 +92,8 @@ pub(crate) fn restore(data_dir: &Path, args: &RestoreArgs, output: Output) -> Re
     })?;
     output.note(
         "Make sure that it runs nowhere else, and start it with `interbot run`. Let it catch up \
-         with another member before you invite, propose or vote.",
+         with another member before you invite, propose or vote. Invitations that were used or \
+         revoked since the backup are valid again: check `interbot invitations` at once.",
     );
     Ok(())
 }
