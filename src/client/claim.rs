@@ -67,10 +67,14 @@ impl Bot {
             lease_ms: millis(lease),
         };
         let (result, losses) =
-            self.open(request.into(), output::<api::Claim>, |event| match event {
-                Event::ClaimLost { winner } => Some(Ok(winner)),
-                _ => None,
-            });
+            self.open(
+                request.into(),
+                output::<api::Claim>,
+                |_, event| match event {
+                    Event::ClaimLost { winner } => Some(Ok(winner)),
+                    _ => None,
+                },
+            );
         let result = result.await?;
         if !result.is_won {
             return Ok(ClaimOutcome::DoneBy(result.winner));

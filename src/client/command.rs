@@ -13,7 +13,7 @@ use futures_util::stream::{self, BoxStream, Stream, StreamExt};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::decoding::decode;
+use super::decoding::ValueDecoder;
 use super::request::output;
 use super::{Bot, MemberRef, Pending, millis};
 use crate::api::{self, Allow, CallReply, Error, ErrorKind, Event, Invocation, Json, NamedBot};
@@ -160,7 +160,7 @@ impl Bot {
         let (registered, mut invocations) = bot.open(
             request,
             output::<api::RegisterCommand>,
-            |event| match event {
+            |_, event| match event {
                 Event::Invocation(invocation) => Some(Ok(invocation)),
                 _ => None,
             },
@@ -168,10 +168,10 @@ impl Bot {
         self.spawn(async move {
             while let Some(Ok(invocation)) = invocations.next().await {
                 let (handler, caller) = (handler.clone(), invocation.caller.clone());
-                let arguments = invocation.arguments.clone();
+                let (decoder, arguments) = (bot.decoder.clone(), invocation.arguments.clone());
                 let work = async move {
                     let invalid = |error: Error| error.context("invalid arguments");
-                    let running = handler(caller, decode(&arguments).map_err(invalid)?);
+                    let running = handler(caller, decoder.decode(&arguments).map_err(invalid)?);
                     Ok(Json::encode(&running.await?)?)
                 };
                 bot.spawn(serve(bot.clone(), invocation, Box::pin(work)));
@@ -257,8 +257,14 @@ fn panic_message(panic: &(dyn Any + Send)) -> &str {
         .unwrap_or("no message")
 }
 
-fn decode_result<R: DeserializeOwned>(from: &NamedBot, result: &Json) -> Result<R, Error> {
-    decode(result).map_err(|error| error.context(format!("invalid result from {from}")))
+fn decode_result<R: DeserializeOwned>(
+    decoder: &ValueDecoder,
+    from: &NamedBot,
+    result: &Json,
+) -> Result<R, Error> {
+    decoder
+        .decode(result)
+        .map_err(|error| error.context(format!("invalid result from {from}")))
 }
 
 /// A call of one member, which starts when it is awaited. Created by [`Bot::call`].
@@ -295,7 +301,7 @@ impl<R: DeserializeOwned> CallBuilder<R> {
     pub async fn reply(self) -> Result<CallReply<R>, Error> {
         let CallReply { from, result } = self.bot.request(self.request?).await?;
         Ok(CallReply {
-            result: decode_result(&from, &result)?,
+            result: decode_result(&self.bot.decoder, &from, &result)?,
             from,
         })
     }
@@ -351,6 +357,7 @@ impl<R: DeserializeOwned + Send + 'static> CallAllBuilder<R> {
 }
 
 fn decode_member_result<R: DeserializeOwned>(
+    decoder: &ValueDecoder,
     event: Event,
 ) -> Option<Result<MemberResult<R>, Error>> {
     let Event::CallResult {
@@ -361,7 +368,7 @@ fn decode_member_result<R: DeserializeOwned>(
     else {
         return None;
     };
-    let result = error.map_or_else(|| decode_result(&from, &result), Err);
+    let result = error.map_or_else(|| decode_result(decoder, &from, &result), Err);
     Some(Ok((from, result)))
 }
 

@@ -1,22 +1,32 @@
 //! Decodes values for the typed handles, and lets a fuzz harness see the outcome.
 
+#[cfg(feature = "arbitrary")]
+use futures_channel::mpsc::UnboundedSender;
 use serde::de::DeserializeOwned;
 
 use crate::api::{Error, Json};
 
-pub(super) fn decode<T: DeserializeOwned>(value: &Json) -> Result<T, Error> {
-    let result = value.decode();
+/// Shared by a [`Bot`](super::Bot) and all handles that are derived from it.
+#[derive(Clone, Default)]
+pub(super) struct ValueDecoder {
     #[cfg(feature = "arbitrary")]
-    RECORDED.with_borrow_mut(|recorded| {
-        if let Some(recorded) = recorded {
-            recorded.push(Decoding {
+    observer: Option<UnboundedSender<Decoding>>,
+}
+
+impl ValueDecoder {
+    pub(super) fn decode<T: DeserializeOwned>(&self, value: &Json) -> Result<T, Error> {
+        let result = value.decode();
+        #[cfg(feature = "arbitrary")]
+        if let Some(observer) = &self.observer {
+            // An error means that the harness has ended.
+            let _ = observer.unbounded_send(Decoding {
                 value: value.clone(),
                 type_name: core::any::type_name::<T>(),
                 is_accepted: result.is_ok(),
             });
         }
-    });
-    result
+        result
+    }
 }
 
 /// One attempt of a typed handle to decode a value.
@@ -28,16 +38,11 @@ pub(crate) struct Decoding {
 }
 
 #[cfg(feature = "arbitrary")]
-std::thread_local! {
-    /// `None` outside of [`record_decodings`].
-    static RECORDED: core::cell::RefCell<Option<Vec<Decoding>>> =
-        const { core::cell::RefCell::new(None) };
-}
-
-/// Calls `run`, and also returns what the typed handles have decoded on this thread meanwhile.
-#[cfg(feature = "arbitrary")]
-pub(crate) fn record_decodings<T>(run: impl FnOnce() -> T) -> (T, Vec<Decoding>) {
-    let outer = RECORDED.replace(Some(Vec::new()));
-    let result = run();
-    (result, RECORDED.replace(outer).unwrap_or_default())
+impl super::Bot {
+    /// Returns a handle to the same bot that reports each of its decodings to `observer`.
+    pub(crate) fn observed_by(&self, observer: UnboundedSender<Decoding>) -> Self {
+        let mut bot = self.clone();
+        bot.decoder.observer = Some(observer);
+        bot
+    }
 }

@@ -8,7 +8,6 @@ use futures_util::future::BoxFuture;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::decoding::decode;
 use super::{Bot, MemberRef, Pending, Subscription, millis};
 use crate::api::{self, Error, ErrorKind, Event, Json, Message, Post};
 
@@ -54,7 +53,7 @@ impl Bot {
     /// the wrong type is reported as an error, and stays unacknowledged. To receive messages of any
     /// type, use [`Json`] as `T`.
     pub fn inbox<T: DeserializeOwned>(&self) -> Subscription<Message<T>> {
-        self.stream(api::Inbox {}, |event| {
+        self.stream(api::Inbox {}, |decoder, event| {
             let Event::Message(Message {
                 id,
                 from,
@@ -64,7 +63,7 @@ impl Bot {
             else {
                 return None;
             };
-            Some(match decode(&body) {
+            Some(match decoder.decode(&body) {
                 Ok(body) => Ok(Message {
                     id,
                     from,
@@ -120,14 +119,14 @@ impl<T: DeserializeOwned> Topic<T> {
             api::Subscribe {
                 topic: self.name.clone(),
             },
-            |event| match event {
+            |decoder, event| match event {
                 Event::Post(Post {
                     id,
                     from,
                     topic,
                     body,
                     sent_at,
-                }) => Some(match decode(&body) {
+                }) => Some(match decoder.decode(&body) {
                     Ok(body) => Ok(Post {
                         id,
                         from,

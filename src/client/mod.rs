@@ -80,7 +80,7 @@ pub use claim::{ClaimGuard, ClaimOutcome};
 pub use command::{CallAllBuilder, CallBuilder, Command, HandlerError};
 pub use data::{Counter, Endorsements, Log, Map, PerAuthor, PutBuilder, ScanStream, Set};
 #[cfg(feature = "arbitrary")]
-pub(crate) use decoding::record_decodings;
+pub(crate) use decoding::Decoding;
 pub use driver::{Driver, Task};
 /// The `futures` trait that subscriptions and scans implement.
 pub use futures_core::Stream;
@@ -93,6 +93,7 @@ use crate::api::{self, Error, ErrorKind, Method};
 use crate::identity::BotId;
 use crate::node::Node;
 use crate::time::Now;
+use decoding::ValueDecoder;
 use driver::DriverMessage;
 
 /// Creates a handle to `node`, and the [`Driver`] through which the host serves it.
@@ -103,6 +104,7 @@ pub fn channel(node: &Node) -> (Bot, Driver) {
     let bot = Bot {
         outcome: outcome.shared(),
         id: node.id(),
+        decoder: ValueDecoder::default(),
         _keep_alive: Some(Arc::new(StopOnDrop(sender.clone()))),
         sender,
     };
@@ -116,6 +118,7 @@ pub fn channel(node: &Node) -> (Bot, Driver) {
 #[derive(Clone)]
 pub struct Bot {
     id: BotId,
+    decoder: ValueDecoder,
     sender: UnboundedSender<DriverMessage>,
     /// Resolves when the host has closed the driver.
     outcome: Shared<oneshot::Receiver<Result<(), Error>>>,
@@ -171,7 +174,7 @@ impl Bot {
         &self,
         request: impl Into<api::Request>,
     ) -> (Pending<api::Response>, Subscription<api::Event>) {
-        self.open(request.into(), Ok, |event| Some(Ok(event)))
+        self.open(request.into(), Ok, |_, event| Some(Ok(event)))
     }
 
     /// Waits until this bot is a member and has the community's data.
@@ -226,7 +229,7 @@ impl Bot {
 
     /// Subscribes to proposals, decisions, changes of members and links, and warnings.
     pub fn events(&self) -> Subscription<api::Event> {
-        self.stream(api::Events {}, |event| Some(Ok(event)))
+        self.stream(api::Events {}, |_, event| Some(Ok(event)))
     }
 
     /// Returns the time on the bot's clocks, which is virtual in the simulator.

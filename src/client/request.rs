@@ -107,7 +107,10 @@ impl Bot {
     ) -> (Pending<R>, Subscription<T>) {
         let queue = Arc::new(EventQueue::default());
         let (pending, cancel) = self.enqueue(request, Some(&queue), extract);
-        (pending, Subscription::new(queue, cancel, decode))
+        (
+            pending,
+            Subscription::new(queue, cancel, decode, self.decoder.clone()),
+        )
     }
 
     /// Opens a subscription that reports a failed request, and dropped events, as errors.

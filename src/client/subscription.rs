@@ -10,6 +10,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use futures_core::stream::{FusedStream, Stream};
 
+use super::decoding::ValueDecoder;
 use super::request::{CancelOnDrop, Pending};
 use crate::api::{Error, ErrorKind, Event, Json};
 
@@ -19,7 +20,7 @@ const MAX_QUEUED_BYTES: usize = 16 << 20;
 const EVENT_OVERHEAD: usize = 512;
 
 /// Converts an event into an item of a stream, or returns `None` to skip it.
-pub(super) type Decoder<T> = fn(Event) -> Option<Result<T, Error>>;
+pub(super) type Decoder<T> = fn(&ValueDecoder, Event) -> Option<Result<T, Error>>;
 
 /// The events of one subscription that its subscriber has not read yet.
 #[derive(Default)]
@@ -124,6 +125,7 @@ pub struct Subscription<T> {
     queue: Arc<EventQueue>,
     cancel: CancelOnDrop,
     decode: Decoder<T>,
+    values: ValueDecoder,
     /// The response to the request, until the stream has checked it.
     opened: Option<Pending<()>>,
     /// `true` if [`Event::Lagged`] becomes an error instead of going to the decoder.
@@ -132,11 +134,17 @@ pub struct Subscription<T> {
 }
 
 impl<T> Subscription<T> {
-    pub(super) fn new(queue: Arc<EventQueue>, cancel: CancelOnDrop, decode: Decoder<T>) -> Self {
+    pub(super) fn new(
+        queue: Arc<EventQueue>,
+        cancel: CancelOnDrop,
+        decode: Decoder<T>,
+        values: ValueDecoder,
+    ) -> Self {
         Self {
             queue,
             cancel,
             decode,
+            values,
             opened: None,
             reports_errors: false,
             is_terminated: false,
@@ -176,7 +184,7 @@ impl<T> Stream for Subscription<T> {
                     let message = format!("{count} events were dropped because they were not read");
                     Some(Err(Error::new(ErrorKind::Lagged, message)))
                 }
-                event => (self.decode)(event),
+                event => (self.decode)(&self.values, event),
             };
             if item.is_some() {
                 return Poll::Ready(item);

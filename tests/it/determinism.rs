@@ -158,8 +158,6 @@ const STD_ALLOWLIST: &[(&str, &[&str])] = &[
         "src/client/subscription.rs",
         &["use std::sync::{Mutex, MutexGuard, PoisonError};"],
     ),
-    // Only for the report of a fuzz harness. It never affects a result.
-    ("src/client/decoding.rs", &["std::thread_local! {"]),
     // Monitors and task spawners must be `Send`.
     ("src/sim/app/world.rs", &["use std::sync::mpsc;"]),
     ("src/sim/network.rs", &["use std::sync::mpsc;"]),

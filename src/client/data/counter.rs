@@ -73,7 +73,7 @@ impl Counter {
                 cursor,
                 ..first.clone()
             },
-            Ok,
+            |_, entry| Ok(entry),
         )
     }
 
@@ -119,7 +119,7 @@ impl Counter {
                 kind,
                 prefix: prefix.into(),
             },
-            |event| match event {
+            |_, event| match event {
                 Event::CounterChanged(change) => Some(Ok(change)),
                 _ => None,
             },

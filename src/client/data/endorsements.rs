@@ -7,7 +7,7 @@ use serde::de::DeserializeOwned;
 
 use super::{PerAuthor, PutBuilder, ScanStream, Values};
 use crate::api::{self, EndorsedEntry, EndorsementChange, Error, Event, MergeKind};
-use crate::client::decoding::decode;
+use crate::client::decoding::ValueDecoder;
 use crate::client::{Bot, Pending, Subscription};
 
 impl Bot {
@@ -73,7 +73,7 @@ impl<T: DeserializeOwned + 'static> Endorsements<T> {
             .bot
             .request(request)
             .await?
-            .map(decode_endorsed)
+            .map(|entry| decode_endorsed(&self.values.bot.decoder, entry))
             .transpose()
     }
 
@@ -100,11 +100,13 @@ impl<T: DeserializeOwned + 'static> Endorsements<T> {
             threshold,
             prefix: prefix.into(),
         };
-        self.values.bot.stream(request, |event| {
+        self.values.bot.stream(request, |decoder, event| {
             let Event::EndorsementChanged(EndorsementChange { key, entry }) = event else {
                 return None;
             };
-            let entry = entry.map(decode_endorsed).transpose();
+            let entry = entry
+                .map(|entry| decode_endorsed(decoder, entry))
+                .transpose();
             Some(entry.map(|entry| EndorsementChange { key, entry }))
         })
     }
@@ -128,13 +130,16 @@ impl<T> fmt::Debug for Endorsements<T> {
     }
 }
 
-fn decode_endorsed<T: DeserializeOwned>(entry: EndorsedEntry) -> Result<EndorsedEntry<T>, Error> {
+fn decode_endorsed<T: DeserializeOwned>(
+    decoder: &ValueDecoder,
+    entry: EndorsedEntry,
+) -> Result<EndorsedEntry<T>, Error> {
     let EndorsedEntry {
         key,
         value,
         endorsers,
     } = entry;
-    let value = decode(&value).map_err(|error| {
+    let value = decoder.decode(&value).map_err(|error| {
         let authors: Vec<String> = endorsers.iter().map(ToString::to_string).collect();
         error.context(format!(
             "invalid value of {key:?} by {}",

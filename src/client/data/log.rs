@@ -9,7 +9,7 @@ use serde::de::DeserializeOwned;
 
 use super::ScanStream;
 use crate::api::{self, Error, Json, LogRecord};
-use crate::client::decoding::decode;
+use crate::client::decoding::ValueDecoder;
 use crate::client::{Bot, Pending, millis};
 
 impl Bot {
@@ -132,7 +132,7 @@ impl<T: DeserializeOwned + 'static> Log<T> {
         self.bot
             .request(request)
             .await?
-            .map(decode_record)
+            .map(|record| decode_record(&self.bot.decoder, record))
             .transpose()
     }
 
@@ -149,7 +149,7 @@ impl<T: DeserializeOwned + 'static> Log<T> {
         self.bot
             .request(request)
             .await?
-            .map(decode_record)
+            .map(|record| decode_record(&self.bot.decoder, record))
             .transpose()
     }
 
@@ -191,11 +191,14 @@ impl<T> fmt::Debug for Log<T> {
     }
 }
 
-fn decode_record<T: DeserializeOwned>(record: LogRecord) -> Result<LogRecord<T>, Error> {
+fn decode_record<T: DeserializeOwned>(
+    decoder: &ValueDecoder,
+    record: LogRecord,
+) -> Result<LogRecord<T>, Error> {
     let (id, author) = (record.id, record.author);
     let context = |error: Error| error.context(format!("invalid record {id:?} by {author}"));
     Ok(LogRecord {
-        value: decode(&record.value).map_err(context)?,
+        value: decoder.decode(&record.value).map_err(context)?,
         id,
         author,
         written_at: record.written_at,

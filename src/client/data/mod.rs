@@ -22,7 +22,8 @@ pub use log::Log;
 pub use scan::ScanStream;
 pub use set::Set;
 
-use super::{Bot, Pending, Subscription, decoding, millis};
+use super::decoding::ValueDecoder;
+use super::{Bot, Pending, Subscription, millis};
 use crate::api::{self, BatchReport, Entry, Error, Event, Json, MergeKind, Revision, ValueChange};
 use crate::identity::BotId;
 use crate::time::UnixMillis;
@@ -149,12 +150,18 @@ impl<T: Serialize> Values<T> {
 impl<T: DeserializeOwned + 'static> Values<T> {
     async fn entry(&self, author: Option<BotId>, key: &str) -> Result<Option<Entry<T>>, Error> {
         let entry = self.raw_entry(author, key).await?;
-        entry.map(decode_entry).transpose()
+        entry
+            .map(|entry| decode_entry(&self.bot.decoder, entry))
+            .transpose()
     }
 
     fn scan(&self, prefix: &str) -> ScanStream<Entry<T>> {
-        let entries = self.raw_scan(prefix);
-        ScanStream(entries.map(|entry| entry.and_then(decode_entry)).boxed())
+        let (entries, decoder) = (self.raw_scan(prefix), self.bot.decoder.clone());
+        ScanStream(
+            entries
+                .map(move |entry| decode_entry(&decoder, entry?))
+                .boxed(),
+        )
     }
 
     fn watch(&self, prefix: &str) -> Subscription<ValueChange<T>> {
@@ -165,7 +172,7 @@ impl<T: DeserializeOwned + 'static> Values<T> {
                 kind,
                 prefix: prefix.into(),
             },
-            |event| {
+            |decoder, event| {
                 let Event::Changed(ValueChange {
                     key,
                     entry,
@@ -176,7 +183,7 @@ impl<T: DeserializeOwned + 'static> Values<T> {
                 else {
                     return None;
                 };
-                let entry = entry.map(decode_entry).transpose();
+                let entry = entry.map(|entry| decode_entry(decoder, entry)).transpose();
                 Some(entry.map(|entry| ValueChange {
                     key,
                     entry,
@@ -201,10 +208,11 @@ impl<T: DeserializeOwned + 'static> Values<T> {
                           written_at,
                           entry,
                       }| {
+            let entry = entry.map(|entry| decode_entry(&self.bot.decoder, entry));
             Ok(Revision {
                 author,
                 written_at,
-                entry: entry.map(decode_entry).transpose()?,
+                entry: entry.transpose()?,
             })
         };
         Ok(self
@@ -223,7 +231,10 @@ impl<T> Clone for Values<T> {
     }
 }
 
-fn decode_entry<T: DeserializeOwned>(entry: Entry) -> Result<Entry<T>, Error> {
+fn decode_entry<T: DeserializeOwned>(
+    decoder: &ValueDecoder,
+    entry: Entry,
+) -> Result<Entry<T>, Error> {
     let Entry {
         key,
         value,
@@ -232,7 +243,7 @@ fn decode_entry<T: DeserializeOwned>(entry: Entry) -> Result<Entry<T>, Error> {
         expires_at,
     } = entry;
     let context = |error: Error| error.context(format!("invalid value of {key:?} by {author}"));
-    let value = decoding::decode(&value).map_err(context)?;
+    let value = decoder.decode(&value).map_err(context)?;
     Ok(Entry {
         key,
         value,
@@ -404,7 +415,12 @@ impl<T: DeserializeOwned + 'static> PerAuthor<T> {
         let entries = entries.take_while(move |entry| {
             core::future::ready(!matches!(entry, Ok(entry) if entry.key != key))
         });
-        ScanStream(entries.map(|entry| entry.and_then(decode_entry)).boxed())
+        let decoder = self.0.bot.decoder.clone();
+        ScanStream(
+            entries
+                .map(move |entry| decode_entry(&decoder, entry?))
+                .boxed(),
+        )
     }
 }
 

@@ -8,6 +8,7 @@ use futures_util::stream::{self, BoxStream, Stream, StreamExt};
 
 use crate::api::{self, Error, Method, Page};
 use crate::client::Bot;
+use crate::client::decoding::ValueDecoder;
 
 /// Returns the items of all pages of a scan. `request` returns the request for a cursor.
 pub(super) fn pages<M, I>(
@@ -47,11 +48,12 @@ impl<T: 'static> ScanStream<T> {
     pub(super) fn new<M: Method<Output = Page<I>>, I: Send + 'static>(
         bot: &Bot,
         request: impl Fn(Option<String>) -> M + Send + 'static,
-        decode: fn(I) -> Result<T, Error>,
+        decode: fn(&ValueDecoder, I) -> Result<T, Error>,
     ) -> Self {
+        let decoder = bot.decoder.clone();
         Self(
             pages(bot, request)
-                .map(move |item| item.and_then(decode))
+                .map(move |item| decode(&decoder, item?))
                 .boxed(),
         )
     }

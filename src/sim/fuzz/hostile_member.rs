@@ -6,13 +6,14 @@ use core::cell::RefCell;
 use core::time::Duration;
 
 use arbitrary::{Arbitrary, Unstructured};
+use futures_channel::mpsc::{UnboundedSender, unbounded};
 use serde::Serialize;
 
 use super::Deliveries;
 use super::shapes::{ValueSeed, ValueShape};
 use super::targets::RequestTargets;
 use crate::api::{self, Error, ErrorKind, Json, Request};
-use crate::client::{Bot, record_decodings};
+use crate::client::{Bot, Decoding};
 use crate::crypto::Random;
 use crate::sim::{Sim, SimFailure};
 
@@ -162,8 +163,8 @@ impl HostileMember {
         F: Future<Output = Result<(), Error>> + 'static,
     {
         let sent = RefCell::new(Vec::new());
-        let (result, decodings) = record_decodings(|| self.attack(application, &sent));
-        result?;
+        let (observer, mut decodings) = unbounded();
+        self.attack(application, &sent, observer)?;
         let sent = sent.into_inner();
         let mut deliveries = Deliveries {
             sent: sent.len() as u64,
@@ -171,7 +172,7 @@ impl HostileMember {
         };
         // The application also decodes its own values.
         let sent: BTreeSet<Json> = sent.into_iter().map(Json::normalised).collect();
-        for decoding in decodings {
+        while let Ok(decoding) = decodings.try_recv() {
             if sent.contains(&decoding.value.normalised()) {
                 let counts = deliveries.by_type.entry(decoding.type_name).or_default();
                 counts.accepted += u64::from(decoding.is_accepted);
@@ -186,6 +187,7 @@ impl HostileMember {
         &self,
         application: impl FnOnce(Bot) -> F,
         sent: &RefCell<Vec<Json>>,
+        observer: UnboundedSender<Decoding>,
     ) -> Result<(), SimFailure>
     where
         F: Future<Output = Result<(), Error>> + 'static,
@@ -194,7 +196,7 @@ impl HostileMember {
             let [victim, mut member] = sim.fixed_community([VICTIM, "attacker"]).await;
             sim.distrust(&member);
             let targets = RequestTargets::observe(&sim);
-            sim.launch(&victim, application(victim.clone()));
+            sim.launch(&victim, application(victim.observed_by(observer)));
             sim.sleep(STEP_INTERVAL).await;
 
             // Dropping a request or subscription would cancel it.
