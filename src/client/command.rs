@@ -48,7 +48,7 @@ pub struct Command<A, R> {
 }
 
 impl<A, R> Command<A, R> {
-    /// Declares a command that every member may call. The name is checked when it is used.
+    /// Declares a command that learners and voters may call. The name is checked when it is used.
     #[must_use]
     pub const fn new(name: &'static str) -> Self {
         let (name, help) = (Cow::Borrowed(name), Cow::Borrowed(""));

@@ -27,7 +27,7 @@ impl Bot {
 
 /// A replicated list of records with short ids, such as quotes or notes. Created by [`Bot::log`].
 ///
-/// All members can append at the same time, also during a partition, and no record replaces
+/// Members can append at the same time, also during a partition, and no record replaces
 /// another. Every operation fails if the name or the scope is invalid.
 ///
 /// # Examples
@@ -84,8 +84,8 @@ impl<T: Serialize> Log<T> {
     ///
     /// # Errors
     ///
-    /// Returns an error if the value exceeds 65,024 bytes of JSON, this bot is not a member, or its
-    /// quota is used up.
+    /// Returns an error if the value exceeds 65,024 bytes of JSON, this bot is a reader or no
+    /// member, or its quota is used up.
     pub fn append(&self, value: &T) -> impl Future<Output = Result<String, Error>> + Send + use<T> {
         self.append_with(value, None)
     }

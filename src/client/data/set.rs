@@ -27,7 +27,7 @@ impl Set {
     ///
     /// # Errors
     ///
-    /// Returns an error if this bot is not a member, or its quota is used up.
+    /// Returns an error if this bot is a reader or no member, or its quota is used up.
     pub fn add(&self, element: &str) -> PutBuilder {
         self.0.put(element, &true)
     }
