@@ -52,12 +52,8 @@ impl Interbot {
         let mut receivers = Vec::new();
         for index in 0..RECEIVERS {
             // Learners are admitted by the author's vote alone.
-            let invite = api::Invite {
-                role: api::InvitedRole::Learner,
-                ..api::Invite::default()
-            };
             let invitation = author
-                .request(invite)
+                .invite()
                 .await
                 .expect("failed to create an invitation");
             let builder = builder(&index.to_string()).command(ECHO, async |_, number| Ok(number));

@@ -110,7 +110,7 @@ fn quick_starts_form_one_community() {
         "{}",
         script.0.stdout()
     );
-    let invitation = || home.run("-d ann invite --role learner");
+    let invitation = || home.run("-d ann invite");
 
     let printed = stdout(run_snippet("bot", &dir).env("INVITATION", invitation()));
     assert!(
