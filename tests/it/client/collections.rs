@@ -115,9 +115,13 @@ fn pages_of_a_log_continue_in_both_directions_after_a_removal() {
             let appends = texts.iter().map(|text| log.append(text));
             let ids = try_join_all(appends).await.expect("appended");
             let mut expected = Vec::from_iter(ids.into_iter().zip(texts));
+            let mut records = log.scan();
             if newest_first {
                 expected.reverse();
+                records = log.scan_newest_first();
             }
+            let first = records.next().await.expect("a record").expect("a text");
+            assert_eq!(first.id, expected[0].0);
             let mut request = api::ScanRecords {
                 namespace: "quotes".into(),
                 scope: scope.into(),
