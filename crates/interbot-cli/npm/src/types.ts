@@ -224,6 +224,11 @@ export interface Status {
   /** The id of the community, in hexadecimal. */
   community: string;
   /**
+   * The founders' description of the community. It is empty if they gave none, or if this bot
+   * has no ledger.
+   */
+  description: string;
+  /**
    * The other branches that members say they are on. This bot exchanges no data with those
    * members, so show this before anything else.
    */
@@ -1197,8 +1202,8 @@ export interface NewInvitation {
   /** When the invitation expires. */
   expires_at: UnixMillis;
   /**
-   * A text to show to the owner if all addresses are private, so that only bots in the same
-   * network can use the invitation, or if it would make the second voter. Otherwise `null`.
+   * A text to show to the owner if no address is public, so that not every bot can use the
+   * invitation, or if it would make the second voter. Otherwise `null`.
    */
   warning: string | null;
 }
@@ -1248,6 +1253,15 @@ export interface SetRoleProposedChange {
   cutoff_at?: UnixMillis | null;
 }
 
+/** Gives a member another name. Its role stays as it is now. */
+export interface RenameProposedChange {
+  type: "rename";
+  /** The member. */
+  member: string;
+  /** The name that it is to have: 1 to 32 bytes. */
+  name: string;
+}
+
 /** Removes a member, or changes the cutoff of a former member. */
 export interface RemoveProposedChange {
   type: "remove";
@@ -1273,6 +1287,7 @@ export interface AmendProposedChange {
 export type ProposedChange =
   | AdmitProposedChange
   | SetRoleProposedChange
+  | RenameProposedChange
   | RemoveProposedChange
   | AmendProposedChange;
 
@@ -1304,14 +1319,37 @@ export interface ProofFile {
   checkpoint: Checkpoint;
 }
 
+/** An event, and its time. */
+export interface PastEvent {
+  /** When the event last occurred. */
+  occurred_at: UnixMillis;
+  /** The event. */
+  event: Event;
+}
+
 /** The result of dialling one of the bot's own addresses. */
 export interface AddressCheck {
   /** The advertised address. */
   address: string;
-  /** `false` for the address of a relay, and for an onion address if the bot has no proxy. */
+  /**
+   * `false` for the address of a transport that is not built in, such as a relay, and for an
+   * onion address if the bot has no proxy.
+   */
   is_dialled: boolean;
   /** Why the dial failed, or `null` if it succeeded or was not made. */
   error: string | null;
+}
+
+/** A bot's network settings, and the results of dialling its own addresses. */
+export interface Reachability {
+  /** The addresses on which the bot was told to listen. */
+  listeners: Array<string>;
+  /** One result for each advertised address. */
+  addresses: Array<AddressCheck>;
+  /** The URL of the bot's proxy without its credentials, or `null` if the bot dials directly. */
+  proxy: string | null;
+  /** Why the bot cannot connect to its proxy, or `null` if it can or has none. */
+  proxy_error: string | null;
 }
 
 /** The condition of a relay that the bot runs, uses or has failed to use. */
@@ -1327,23 +1365,6 @@ export interface RelayCheck {
    * cannot reach the advertised address.
    */
   error: string | null;
-}
-
-/** A bot's network settings, and the results of dialling its own addresses. */
-export interface Reachability {
-  /** The addresses on which the bot was told to listen. */
-  listeners: Array<string>;
-  /** One result for each advertised address. */
-  addresses: Array<AddressCheck>;
-  /**
-   * The relays that the bot runs, uses or has failed to use. If there are none, a relay that
-   * another member advertises takes their place.
-   */
-  relays: Array<RelayCheck>;
-  /** The URL of the bot's proxy without its credentials, or `null` if the bot dials directly. */
-  proxy: string | null;
-  /** Why the bot cannot connect to its proxy, or `null` if it can or has none. */
-  proxy_error: string | null;
 }
 
 /**
@@ -2278,6 +2299,12 @@ export interface FetchCheckpointParams {
 export interface ConfirmCheckpointParams {
   /** The checkpoint in the preview that the owner accepted. */
   checkpoint: Checkpoint;
+}
+
+/** The parameters of `backup`. */
+export interface BackupParams {
+  /** A new file, absolute or relative to the data directory. Only its owner can read it. */
+  file: string;
 }
 
 /** The parameters of `migrate`. */

@@ -222,6 +222,10 @@ class Status:
     """This bot."""
     community: str
     """The id of the community, in hexadecimal."""
+    description: str
+    """The founders' description of the community. It is empty if they gave none, or if this bot
+    has no ledger.
+    """
     other_branches: list[OtherBranch]
     """The other branches that members say they are on. This bot exchanges no data with those
     members, so show this before anything else.
@@ -1217,8 +1221,8 @@ class NewInvitation:
     expires_at: UnixMillis
     """When the invitation expires."""
     warning: str | None = None
-    """A text to show to the owner if all addresses are private, so that only bots in the same
-    network can use the invitation, or if it would make the second voter. Otherwise `None`.
+    """A text to show to the owner if no address is public, so that not every bot can use the
+    invitation, or if it would make the second voter. Otherwise `None`.
     """
 
 
@@ -1271,6 +1275,17 @@ class SetRoleProposedChange:
 
 
 @dataclass(frozen=True, kw_only=True)
+class RenameProposedChange:
+    """Gives a member another name. Its role stays as it is now."""
+
+    type: Literal["rename"] = "rename"
+    member: str
+    """The member."""
+    name: str
+    """The name that it is to have: 1 to 32 bytes."""
+
+
+@dataclass(frozen=True, kw_only=True)
 class RemoveProposedChange:
     """Removes a member, or changes the cutoff of a former member."""
 
@@ -1294,7 +1309,7 @@ class AmendProposedChange:
     """The complete new rules."""
 
 
-ProposedChange: TypeAlias = AdmitProposedChange | SetRoleProposedChange | RemoveProposedChange | AmendProposedChange
+ProposedChange: TypeAlias = AdmitProposedChange | SetRoleProposedChange | RenameProposedChange | RemoveProposedChange | AmendProposedChange
 """A change that a member can propose. Members are given by id, name, or a prefix of an id."""
 
 
@@ -1329,15 +1344,41 @@ class ProofFile:
 
 
 @dataclass(frozen=True, kw_only=True)
+class PastEvent:
+    """An event, and its time."""
+
+    occurred_at: UnixMillis
+    """When the event last occurred."""
+    event: Event
+    """The event."""
+
+
+@dataclass(frozen=True, kw_only=True)
 class AddressCheck:
     """The result of dialling one of the bot's own addresses."""
 
     address: str
     """The advertised address."""
     is_dialled: bool
-    """`false` for the address of a relay, and for an onion address if the bot has no proxy."""
+    """`false` for the address of a transport that is not built in, such as a relay, and for an
+    onion address if the bot has no proxy.
+    """
     error: str | None = None
     """Why the dial failed, or `None` if it succeeded or was not made."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class Reachability:
+    """A bot's network settings, and the results of dialling its own addresses."""
+
+    listeners: list[str]
+    """The addresses on which the bot was told to listen."""
+    addresses: list[AddressCheck]
+    """One result for each advertised address."""
+    proxy: str | None = None
+    """The URL of the bot's proxy without its credentials, or `None` if the bot dials directly."""
+    proxy_error: str | None = None
+    """Why the bot cannot connect to its proxy, or `None` if it can or has none."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -1354,24 +1395,6 @@ class RelayCheck:
     """Why the bot is not connected to the relay, or `None` if it is. For its own relay: why it
     cannot reach the advertised address.
     """
-
-
-@dataclass(frozen=True, kw_only=True)
-class Reachability:
-    """A bot's network settings, and the results of dialling its own addresses."""
-
-    listeners: list[str]
-    """The addresses on which the bot was told to listen."""
-    addresses: list[AddressCheck]
-    """One result for each advertised address."""
-    relays: list[RelayCheck]
-    """The relays that the bot runs, uses or has failed to use. If there are none, a relay that
-    another member advertises takes their place.
-    """
-    proxy: str | None = None
-    """The URL of the bot's proxy without its credentials, or `None` if the bot dials directly."""
-    proxy_error: str | None = None
-    """Why the bot cannot connect to its proxy, or `None` if it can or has none."""
 
 
 ChatCaseMapping: TypeAlias = Literal["ascii", "rfc1459", "strict-rfc1459", "rfc8265"]
