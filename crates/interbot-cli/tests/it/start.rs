@@ -17,7 +17,7 @@ fn run_without_a_bot_creates_nothing() {
     bot.fails(
         "run --no-listen",
         2,
-        "holds no bot\nhint: run `interbot create`",
+        "holds no bot\nhint: if this bot has lost its state",
     );
     fs::create_dir(bot.path("bot")).unwrap();
     bot.write("members", TestBot::new().run("keygen"));

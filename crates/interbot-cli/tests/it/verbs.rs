@@ -166,7 +166,8 @@ fn bot_that_only_dials_can_be_given_a_new_address() {
 #[test]
 fn mistakes_are_explained_with_their_exit_status() {
     let ann = TestBot::create("ann");
-    let _twin = ann.admit("ann", "learner");
+    let _twin = ann.admit("twin", "learner");
+    ann.run("rename --member twin ann");
     for (line, status, expected) in [
         ("send ann hello", 2, "ann"),
         ("send bot1 hello", 4, "bot1"),
@@ -186,7 +187,7 @@ fn mistakes_are_explained_with_their_exit_status() {
         (
             "propose remove ann --cutoff soon",
             2,
-            "expected `all`, `now` or a duration",
+            "expected `all`, `none` or a duration",
         ),
         (
             "propose admit missing.pem",

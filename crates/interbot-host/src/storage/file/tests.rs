@@ -271,7 +271,8 @@ fn pages_damaged_while_open_fail_the_write_and_are_repaired_at_the_next_start() 
 fn damage_that_a_backup_meets_is_not_repaired_behind_the_node() {
     let dir = populated();
     let mut storage = open(dir.path());
-    storage.load().unwrap();
+    // A real load would leave the pages in the cache, where the damage does not reach them.
+    storage.is_loaded = true;
     overflow_cache(&mut storage);
     // The first byte of a page is its type.
     modify(dir.path().join(ITEMS), |bytes| {
