@@ -24,7 +24,10 @@ fn id_of(token: &TokenHash) -> String {
 
 pub(super) fn invite(cx: &mut RequestContext<'_>, params: &api::Invite) -> Result<Reply, Error> {
     cx.ledger()?;
-    cx.require_writer()?;
+    // An invitation to rejoin admits nobody, and a reader may be the only member that is left.
+    if params.role != InvitedRole::Rejoin {
+        cx.require_writer()?;
+    }
     let is_reachable = !cx.core.links().is_client_only();
     let advertised = cx.core.addresses().iter().filter(|_| is_reachable);
     let list: AddressList = advertised.collect();

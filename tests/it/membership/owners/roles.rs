@@ -42,6 +42,8 @@ fn reader_receives_everything_and_is_refused_every_write() {
             assert_eq!(error.kind, ErrorKind::PermissionDenied);
             assert!(error.message.contains("is a reader"), "{error}");
         }
+        // This kind admits nobody.
+        invite(&rita, InvitedRole::Rejoin).await;
         let outcome = ann.claim("tasks", "one", MINUTE).await.unwrap();
         assert!(outcome.won().is_some());
     });
