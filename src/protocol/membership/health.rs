@@ -85,33 +85,21 @@ impl Health {
             self.reachable.len()
         )?;
         match self.next_step {
-            // These validators are running, and another recovery would only add a branch.
-            NextStep::StartValidators(missing)
-                if self
-                    .unreachable
-                    .iter()
-                    .any(|key| self.diverged.contains(key)) =>
-            {
-                write!(
-                    f,
-                    " Nothing can be decided until {missing} more can be reached."
-                )?;
-            }
+            // The report cannot tell voters that are gone from those that run without this bot. A
+            // recovery would fork the community in the second case, so it is not suggested.
             NextStep::StartValidators(missing) => write!(
                 f,
-                " Nothing can be decided until {missing} more can be reached. Ask their owners to \
-                 start them. If they are gone for good, recover the community."
+                " Nothing can be decided until {missing} more can be reached, and nothing is lost \
+                 meanwhile. Ask their owners what has happened."
             )?,
             NextStep::WaitForStartup => f.write_str(" Decisions are possible in a few seconds.")?,
             NextStep::None | NextStep::Rejoin => f.write_str(" Decisions are possible.")?,
         }
-        write_list(f, "Unreachable", &self.unreachable, name)?;
+        let mut absent = self.unreachable.clone();
+        absent.retain(|key| !self.diverged.contains(key));
+        write_list(f, "Unreachable", &absent, name)?;
         write_list(f, "Suspended", &self.suspended, name)?;
-        write_list(f, "On a different membership history", &self.diverged, name)?;
-        if !self.diverged.is_empty() {
-            f.write_str(" Ask their owners what has happened.")?;
-        }
-        Ok(())
+        write_list(f, "On a different membership history", &self.diverged, name)
     }
 }
 
