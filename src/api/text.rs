@@ -187,6 +187,7 @@ pub(crate) fn warnings(ledger: &Ledger, change: &Change) -> Vec<String> {
         warnings.extend(key_history(ledger, key));
     }
     let state = ledger.state();
+    warnings.extend(superseded_removals(ledger, change));
     let (key, new_role) = match change {
         Change::SetRole { key, role, .. } => (key, Some(*role)),
         Change::Restrict { key, .. } => (key, Some(MemberRole::Reader)),
@@ -211,6 +212,26 @@ pub(crate) fn warnings(ledger: &Ledger, change: &Change) -> Vec<String> {
     warnings
 }
 
+/// Describes the open removals that `change` would void without being a removal itself (M-19). A
+/// harmless change, such as a new name, could otherwise end one unnoticed.
+fn superseded_removals(ledger: &Ledger, change: &Change) -> impl Iterator<Item = String> {
+    let is_removal = |change: &Change| matches!(change, Change::Remove { .. });
+    let subject = change.subject();
+    let is_superseded = move |open: &&Proposal| {
+        is_removal(&open.change)
+            && !is_removal(change)
+            && (subject.is_none() || subject == open.change.subject())
+    };
+    let superseded = ledger.state().proposals().filter(is_superseded);
+    superseded.map(move |open| {
+        format!(
+            "If this passes first, it ends proposal {}, to {}.",
+            open.id.number,
+            describe_change(ledger, &open.change)
+        )
+    })
+}
+
 /// Describes how the membership of `key` ended, or returns `None` unless it is a former member's.
 fn key_history(ledger: &Ledger, key: BotId) -> Option<String> {
     let former = ledger.state().former_member(&key)?;
@@ -230,11 +251,14 @@ fn describe_removal(ledger: &Ledger, decision: &Decision) -> String {
     let Decision {
         proposal, tally, ..
     } = decision;
+    let reason = match proposal.reason.as_str() {
+        "" => String::new(),
+        reason => format!(": {reason:?}"),
+    };
     format!(
-        "was removed by proposal {} of {}: {:?} ({} yes, {} no)",
+        "was removed by proposal {} of {}{reason} ({} yes, {} no)",
         proposal.id.number,
         label(&named(ledger, proposal.author)),
-        proposal.reason,
         tally.yes,
         tally.no
     )

@@ -143,3 +143,24 @@ fn cutoff_keeps_the_increments_of_shards_that_are_not_touched_after_it() {
         });
     }
 }
+
+#[test]
+fn rename_warns_that_it_would_end_an_open_removal() {
+    Sim::run(1, async |sim| {
+        let [ann, bob, cleo] = sim.community(["ann", "bob", "cleo"]).await;
+        let rename = |member: &str| ProposedChange::Rename {
+            member: member.into(),
+            name: "new".into(),
+        };
+        propose(&sim, &ann, removal(&cleo, None)).await;
+        propose(&sim, &cleo, rename("cleo")).await;
+        let warnings = bob.proposal(2).await.unwrap().warnings;
+        assert!(warnings[0].contains("ends proposal 1"), "{warnings:?}");
+        let change = rename("ann");
+        assert_eq!(bob.request(api::CheckProposal { change }).await, Ok(vec![]));
+
+        propose(&sim, &bob, rename("cleo")).await;
+        let outcome = ann.proposal(1).await.unwrap().outcome;
+        assert_eq!(outcome, Some(api::ProposalOutcome::Superseded));
+    });
+}
