@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from bots import Bot, admit, execute, invite
+from bots import Bot, admit, execute, invite, printed_command
 from testbed import require, until
 
 from .chromium import Browser
@@ -134,6 +134,7 @@ def test_owner_browses_invites_and_votes(program, testbed, browser):
     browser.click("#invite button")
     Bot(testbed, "guest", "join", until(lambda: browser.text("#invitation code")))
     browser.wait_for("#proposals", "guest")
+    until(lambda: "Vote yes" not in browser.text("#proposals article"))  # Inviting is a yes.
     invite(cleo, "applicant")
     browser.wait_for("#requests tbody", "applicant")
     check_layouts(browser, "busy")
@@ -153,13 +154,13 @@ def test_owner_browses_invites_and_votes(program, testbed, browser):
     browser.wait_for("#decisions", 'make "newsbot"')
     browser.wait_for("#events", f"Proposal {promotion} passed")
 
-    # A lost quorum leads the page, with its cause and the next step.
+    # The cause of a lost quorum leads the page, with the next step.
     bob.expect_status(cleo, "validator")
     ann.kill()
     cleo.kill()
     browser.wait_for("#problem", "No member is reachable")
     assert "Next step" in browser.text("#problem")
-    browser.wait_for("#checks", "nothing can be decided")
+    browser.wait_for("#problem", "nothing can be decided")
     check_layouts(browser, "problem")
 
     bob.kill()
@@ -200,6 +201,7 @@ def test_owner_edits_data_and_proposes(program, testbed, browser):
     browser.press("#entries", "tea")
     browser.press("dialog", "Edit")
     browser.wait_for("#dialog-title", "Edit")
+    check_layouts(browser, "edit")
     submit(browser, text="hot")
     browser.wait_for("#entries", "hot")
     browser.press("#entries", "tea")
@@ -222,8 +224,10 @@ def test_owner_edits_data_and_proposes(program, testbed, browser):
     submit(browser, name="<b>egg</b>", reason="shorter")
     browser.press("#members", "<b>egg</b>")
     browser.press("dialog", "Remove")
-    submit(browser, cutoff="all")
-    ann.expect("decided", proposal={"change": {"type": "remove", "cutoff_at": 0}})
+    submit(browser, cutoff="none")
+    browser.wait_for("#receipt", "remove")
+    [removal] = ann.json("proposals --all")[-1:]
+    assert removal["change"]["cutoff_at"] >= 2**53 - 1
     until(lambda: not browser.text("dialog[open]"))
     browser.click("#amend")
     check_layouts(browser, "rules")
@@ -231,14 +235,76 @@ def test_owner_edits_data_and_proposes(program, testbed, browser):
     browser.wait_for("#receipt", "voting-period 7d -> 3d")
     browser.click("#admit")
     submit(browser, bot=bob.id, name="eggbot")
+    browser.wait_for("#dialog-warnings", "has been a member before")
+    check_layouts(browser, "warning")
+    assert bob.id not in ann.members()
+    browser.press("dialog", "Propose anyway")
+    browser.press("#members", "eggbot")
+    browser.press("dialog", "Change role")
+    assert "Its data" not in browser.text("dialog")
+    browser.fill("dialog [name=role]", "reader")
+    browser.wait_for("dialog", "Its data")
+    check_layouts(browser, "role")
+    submit(browser, cutoff="all")
+    ann.expect_status(bob, "reader")
+    browser.wait_for("#members", "reader")
     browser.press("#members", "eggbot")
     browser.press("dialog", "Change role")
     submit(browser, role="voter")
-    until(lambda: ann.members()[bob.id] != "learner")
+    browser.wait_for("#dialog-warnings", "two voters")
+    browser.click("#close")
+    assert ann.members()[bob.id] == "reader"
 
-    until(lambda: not browser.text("dialog[open]"))
+    browser.click("#invite button")
+    [invitation] = until(lambda: ann.json("invitations"))
+    browser.wait_for("#invitations", invitation["id"])
+    check_layouts(browser, "invitation")
+    browser.press("#invitations", invitation["id"])
+    submit(browser)
+    browser.wait_for("#invitations", "no open invitations")
+    assert not browser.text("#invitation")
+
     open_dashboard(browser, ann, "--read-only")
     browser.press("#entries", "big")
     for word in "Add a value", "Edit", "Delete", "Admit a key", "Create invitation":
         assert word not in browser.text("body")
+    assert not browser.errors, browser.errors
+
+
+def test_lost_quorum_leads_the_page(program, testbed, browser):
+    ann = Bot(testbed, "teabot", "create")
+    admit([ann], "newsbot", role="learner")
+    bob = admit([ann], "eggbot")
+    ann.expect_status(bob, "validator")
+    open_dashboard(browser, ann)
+    bob.kill()
+    browser.wait_for("#problem", "Nothing can be decided")
+    assert "missing: eggbot" in browser.text("#problem")
+    assert "Next step: Wait" in browser.text("#problem")
+    check_layouts(browser, "quorum")
+
+
+def test_another_branch_leads_the_page(program, testbed, browser):
+    ann = Bot(testbed, "teabot", "create")
+    bob = admit([ann], "eggbot", role="reader")
+    mallory = admit([ann], "newsbot", role="learner")
+    ann.run("put facts tea hot")
+    open_dashboard(browser, bob)
+    browser.wait_for("#entries", "hot")
+    assert "Add a value" not in browser.text("body"), "a reader cannot write"
+
+    ann.run(printed_command(ann.run("recover teabot")))
+    browser.wait_for("#problem", "It was signed by")
+    assert "interbot follow" not in browser.text("body")
+    status = bob.json("status")
+    assert status["community"] in browser.text("#status")
+    assert status["branch"]["id"] in browser.text("#status")
+    check_layouts(browser, "branch")
+
+    open_dashboard(browser, ann)
+    for bot in bob, mallory:
+        browser.wait_for("#problem", bot.name)
+    assert "interbot follow" in browser.text("#problem")
+    assert browser.text("#members").count("other branch") == 2
+    check_layouts(browser, "behind")
     assert not browser.errors, browser.errors

@@ -1,8 +1,9 @@
 //! What an owner can do in a dashboard.
 
-use futures_util::TryFutureExt;
-use interbot::UnixMillis;
-use interbot::api::{self, Choice, InvitedRole, Json, MergeKind, ProposalId, ProposedChange};
+use interbot::api::{
+    self, Choice, InvitedRole, Json, MemberRole, MergeKind, ProposalId, ProposedChange,
+};
+use interbot::{BotId, UnixMillis};
 use interbot_host::control::Client;
 use serde::{Deserialize, Serialize};
 
@@ -35,20 +36,15 @@ pub(super) enum Action {
     Invite {
         role: InvitedRole,
     },
+    Revoke {
+        invitation: String,
+    },
+    /// Makes a proposal, unless there is a warning about it that is not in `seen`.
     Propose {
-        change: ProposedChange,
+        change: Change,
         reason: String,
-    },
-    /// Proposes a removal. `cutoff` is as on the command line.
-    Remove {
-        member: String,
-        cutoff: Option<String>,
-        reason: String,
-    },
-    /// Proposes to change rules, each given as `NAME=VALUE`.
-    Amend {
-        rules: Vec<String>,
-        reason: String,
+        #[serde(default)]
+        seen: Vec<String>,
     },
     Withdraw {
         proposal: ProposalId,
@@ -80,6 +76,64 @@ pub(super) enum Action {
     },
 }
 
+/// The subject of a proposal. Cutoffs and rules are written as on the command line.
+#[derive(Clone, Debug, PartialEq, Deserialize)]
+#[serde(tag = "type", rename_all = "snake_case", deny_unknown_fields)]
+pub(super) enum Change {
+    Admit {
+        bot: BotId,
+        role: MemberRole,
+        #[serde(default)]
+        name: String,
+    },
+    SetRole {
+        member: String,
+        role: MemberRole,
+        cutoff: Option<String>,
+    },
+    Rename {
+        member: String,
+        name: String,
+    },
+    Remove {
+        member: String,
+        cutoff: Option<String>,
+    },
+    /// Changes only these rules, each given as `NAME=VALUE`.
+    Amend {
+        rules: Vec<String>,
+    },
+}
+
+impl Change {
+    async fn resolve(self, client: &Client) -> Result<ProposedChange> {
+        let parse = |cutoff: Option<String>| {
+            let cutoff_at = cutoff.as_deref().map(parse_cutoff);
+            cutoff_at.transpose().map_err(invalid)
+        };
+        Ok(match self {
+            Self::Admit { bot, role, name } => ProposedChange::Admit { bot, role, name },
+            Self::SetRole {
+                member,
+                role,
+                cutoff,
+            } => ProposedChange::SetRole {
+                member,
+                role,
+                cutoff_at: parse(cutoff)?,
+            },
+            Self::Rename { member, name } => ProposedChange::Rename { member, name },
+            Self::Remove { member, cutoff } => ProposedChange::Remove {
+                member,
+                cutoff_at: parse(cutoff)?,
+            },
+            Self::Amend { rules } => ProposedChange::Amend {
+                rules: apply_rules(client.request(api::GetRules {}).await?, &rules)?,
+            },
+        })
+    }
+}
+
 #[derive(Clone, Debug, Serialize)]
 #[serde(tag = "type", rename_all = "snake_case")]
 pub(super) enum Outcome {
@@ -102,6 +156,10 @@ pub(super) enum Outcome {
     Receipt {
         message: String,
     },
+    /// Nothing was proposed. The owner can repeat the action with these warnings as `seen`.
+    Warnings {
+        warnings: Vec<String>,
+    },
     Invitation {
         invitation: String,
         message: String,
@@ -120,11 +178,6 @@ impl Action {
     pub(super) async fn perform(self, client: &Client) -> Result<Outcome> {
         let limit = Some(PAGE_LEN);
         let receipt = |receipt: api::Receipt| confirmation(&receipt.message);
-        let propose = |change, reason| {
-            client
-                .request(api::Propose { change, reason })
-                .map_ok(receipt)
-        };
         Ok(match self {
             Self::Browse {
                 namespace,
@@ -193,19 +246,21 @@ impl Action {
                     })
                     .await?,
             ),
-            Self::Propose { change, reason } => propose(change, reason).await?,
-            Self::Remove {
-                member,
-                cutoff,
+            Self::Propose {
+                change,
                 reason,
+                seen,
             } => {
-                let cutoff_at = cutoff.as_deref().map(parse_cutoff).transpose();
-                let cutoff_at = cutoff_at.map_err(invalid)?;
-                propose(ProposedChange::Remove { member, cutoff_at }, reason).await?
-            }
-            Self::Amend { rules, reason } => {
-                let rules = apply_rules(client.request(api::GetRules {}).await?, &rules)?;
-                propose(ProposedChange::Amend { rules }, reason).await?
+                let change = change.resolve(client).await?;
+                let check = api::CheckProposal {
+                    change: change.clone(),
+                };
+                let warnings = client.request(check).await?;
+                let warnings: Vec<_> = warnings.iter().map(|text| escape(text)).collect();
+                if warnings.iter().any(|warning| !seen.contains(warning)) {
+                    return Ok(Outcome::Warnings { warnings });
+                }
+                receipt(client.request(api::Propose { change, reason }).await?)
             }
             Self::Withdraw { proposal } => {
                 let proposal = proposal.to_string();
@@ -275,6 +330,10 @@ impl Action {
                 };
                 let total = client.request(request).await?;
                 confirmation(&format!("{key} is now {total}."))
+            }
+            Self::Revoke { invitation } => {
+                client.request(api::RevokeInvitation { invitation }).await?;
+                confirmation("The invitation is revoked.")
             }
             Self::Invite { role } => {
                 let created = client

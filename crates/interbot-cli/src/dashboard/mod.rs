@@ -10,7 +10,7 @@ mod snapshot;
 mod terminal;
 mod web;
 
-use self::action::{Action, Outcome};
+use self::action::{Action, Change, Outcome};
 use self::monitor::Monitor;
 use self::snapshot::Snapshot;
 pub(crate) use self::terminal::terminal;

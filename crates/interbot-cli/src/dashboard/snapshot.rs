@@ -3,7 +3,10 @@
 use std::path::Path;
 
 use interbot::BotId;
-use interbot::api::{self, Event, JoinRequest, Member, NamespaceInfo, Presence, ProposalId};
+use interbot::api::{
+    self, Event, JoinRequest, Member, MemberStatus, NamespaceInfo, OpenInvitation, Presence,
+    ProposalId,
+};
 use interbot_host::control::{Client, PastEvent};
 use serde::Serialize;
 
@@ -28,6 +31,8 @@ pub(super) struct Snapshot {
     pub(super) status: Table,
     /// `true` if the bot can propose and vote.
     pub(super) is_voter: bool,
+    /// `true` if the bot can change the shared data.
+    pub(super) is_writer: bool,
     /// The name and value of each rule. Empty if the bot has no ledger.
     pub(super) rules: Vec<(&'static str, String)>,
     pub(super) members: Table,
@@ -38,6 +43,9 @@ pub(super) struct Snapshot {
     pub(super) proposals: Table,
     /// The details of each row of `proposals`.
     pub(super) proposal_details: Vec<ProposalDetails>,
+    pub(super) invitations: Table,
+    /// The source of each row of `invitations`. Its text is not escaped.
+    pub(super) invitation_details: Vec<OpenInvitation>,
     pub(super) requests: Table,
     /// The source of each row of `requests`. Its text is not escaped.
     pub(super) request_details: Vec<JoinRequest>,
@@ -54,8 +62,7 @@ pub(super) struct ProposalDetails {
     pub(super) id: ProposalId,
     pub(super) is_open: bool,
     pub(super) can_vote: bool,
-    /// `true` if the proposal waits for this bot's vote.
-    pub(super) is_due: bool,
+    pub(super) own_vote: Option<api::Choice>,
     pub(super) can_withdraw: bool,
     pub(super) table: Table,
 }
@@ -76,6 +83,8 @@ enum Route {
     Direct,
     /// The member is online, and other members relay its messages.
     Indirect,
+    /// The member is on another branch, and exchanges no data with this bot.
+    Diverged,
     Absent,
 }
 
@@ -106,7 +115,7 @@ impl Snapshot {
                 id: proposal.id,
                 is_open,
                 can_vote: is_voter && is_open,
-                is_due: is_voter && is_open && proposal.own_vote.is_none(),
+                own_vote: proposal.own_vote,
                 can_withdraw: is_open && proposal.author.id == local,
                 table: views::proposal(proposal),
             }
@@ -119,12 +128,15 @@ impl Snapshot {
             checks,
             status: views::status(status, facts.health.as_ref()),
             is_voter,
+            is_writer: status.is_member && status.status != Some(MemberStatus::Reader),
             rules: rules.iter().flat_map(api::Rules::values).collect(),
-            members: views::members(&facts.members, local, id_prefix),
-            member_details: members.map(|one| member_details(one, local)).collect(),
+            members: views::members(&facts.members, status, id_prefix),
+            member_details: members.map(|one| member_details(one, status)).collect(),
             peers: views::peers(&facts.peers),
             proposals: views::proposals(&proposals),
             proposal_details: details.collect(),
+            invitations: views::invitations(&facts.invitations),
+            invitation_details: facts.invitations,
             requests: views::join_requests(&requests),
             request_details: requests,
             namespaces: views::namespaces(&namespaces),
@@ -134,9 +146,10 @@ impl Snapshot {
     }
 }
 
-fn member_details(member: &Member, local: BotId) -> MemberDetails {
+fn member_details(member: &Member, status: &api::Status) -> MemberDetails {
     let route = match member.presence {
-        _ if member.id == local => Route::Local,
+        _ if member.id == status.bot.id => Route::Local,
+        _ if views::is_on_other_branch(member, status) => Route::Diverged,
         _ if member.is_linked => Route::Direct,
         Presence::Online => Route::Indirect,
         _ => Route::Absent,

@@ -2,8 +2,8 @@
 
 use indicatif::BinaryBytes;
 use interbot::api::{
-    self, Event, Health, LinkState, Member, NamedBot, Peer, Presence, Proposal, ProposalOutcome,
-    Status, SyncPhase, WarningKind,
+    self, Event, Health, LinkState, Member, MemberStatus, NamedBot, OpenInvitation, OtherBranch,
+    Peer, Presence, Proposal, ProposalOutcome, Status, SyncPhase, WarningKind,
 };
 use interbot::{BotId, UnixMillis};
 use interbot_host::control::{Client, PastEvent};
@@ -35,6 +35,7 @@ pub(crate) struct Facts {
     pub(crate) health: Option<Health>,
     /// Open and closed ones, ordered by number.
     pub(crate) proposals: Vec<Proposal>,
+    pub(crate) invitations: Vec<OpenInvitation>,
     /// Newest first.
     pub(crate) events: Vec<PastEvent>,
 }
@@ -46,13 +47,15 @@ impl Facts {
         let all = api::ListProposals {
             include_closed: true,
         };
+        let invitations = client.request(api::ListInvitations {}).await;
         Ok(Self {
             status: client.request(api::GetStatus {}).await?,
             members,
             peers: client.request(api::ListPeers {}).await?,
-            // These two fail on a bot without a ledger.
+            // These three fail on a bot without a ledger.
             health: client.request(api::GetHealth {}).await.ok(),
             proposals: client.request(all).await.unwrap_or_default(),
+            invitations: invitations.unwrap_or_default(),
             events: client.call("recent_events", json!({})).await?,
         })
     }
@@ -68,23 +71,31 @@ impl Facts {
         let causes = [
             ("key", self.duplicate_key()),
             ("membership", Some(self.membership())),
-            ("history", self.history()),
             ("proxy", proxy),
         ];
         let has_cause = (causes.iter().flat_map(|(_, finding)| finding))
             .any(|finding| finding.outcome == Outcome::Failed);
         let is_member = self.status.is_member;
         let health = self.health.as_ref().filter(|_| is_member);
+        // A member with another ledger has answered, so the network is not at fault.
+        let is_explained = has_cause || !self.diverged().is_empty();
         let effects = [
-            ("links", is_member.then(|| self.connectivity(has_cause))),
+            ("links", is_member.then(|| self.connectivity(is_explained))),
             ("quorum", health.map(|one| self.quorum(one, has_cause))),
             ("votes", health.and_then(|one| self.ignored_proposal(one))),
             ("clock", Some(clock(self.status.clock_offset_s))),
             ("quota", Some(quota(&self.status.quota))),
+            ("invitations", self.unused_invitations()),
         ];
-        let findings = causes.into_iter().chain(effects);
+        let branches = self.status.other_branches.iter();
+        let findings = branches
+            .map(|other| ("branch", Some(self.other_branch(other))))
+            .chain([("history", self.fork())])
+            .chain(causes)
+            .chain(effects);
         findings
             .filter_map(|(check, finding)| Some((check, finding?)))
+            .chain(self.risky_proposals().map(|finding| ("proposal", finding)))
             .chain(self.warnings().map(|finding| ("warning", finding)))
             .chain([("data", self.data())])
             .collect()
@@ -114,15 +125,40 @@ impl Facts {
             Tone::Warning => Outcome::Warning,
             _ => Outcome::Ok,
         };
-        Finding::new(outcome, cell.text)
+        match self.status.status {
+            Some(MemberStatus::Reader) => Finding::ok("reader, so this bot cannot write or post"),
+            _ => Finding::new(outcome, cell.text),
+        }
     }
 
-    fn history(&self) -> Option<Finding> {
-        let diverged = &self.health.as_ref()?.diverged;
-        (!diverged.is_empty()).then(|| {
+    /// Reports members on another branch. Any member can make one, so the advice is never to
+    /// follow it (M-66).
+    fn other_branch(&self, other: &OtherBranch) -> Finding {
+        let finding = Finding::failed(&other.message);
+        match &self.health {
+            Some(health) if other.is_behind => finding.advise(format_args!(
+                "send their owners `{}`",
+                views::follow_command(&self.status, health.checkpoint)
+            )),
+            _ => finding.advise(
+                "change nothing until you know who has done this, and why; no data is lost meanwhile",
+            ),
+        }
+    }
+
+    fn diverged(&self) -> &[NamedBot] {
+        self.health.as_ref().map_or(&[], |health| &health.diverged)
+    }
+
+    /// Reports members whose ledgers conflict with this bot's, although they are on its branch.
+    fn fork(&self) -> Option<Finding> {
+        let branches = &self.status.other_branches;
+        let is_forked = |bot: &&NamedBot| !branches.iter().any(|one| one.members.contains(bot));
+        let forked: Vec<_> = self.diverged().iter().filter(is_forked).collect();
+        (!forked.is_empty()).then(|| {
             let message = format!(
                 "running, but with another membership history than this bot: {}",
-                list(diverged.iter().map(ToString::to_string))
+                list(forked.iter().map(ToString::to_string))
             );
             Finding::failed(message).advise("agree with their owners on one checkpoint")
         })
@@ -195,6 +231,11 @@ impl Facts {
         let finding = Finding::failed(format_args!(
             "nothing can be decided: {counts}; missing: {absent}{waiting}"
         ));
+        let is_diverged = |bot| health.diverged.contains(bot);
+        let has_missed_recovery = (self.status.other_branches.iter()).any(|one| !one.is_behind);
+        if has_missed_recovery || health.unreachable.iter().any(is_diverged) {
+            return finding.advise("first agree with the other owners on one membership history");
+        }
         // Recovery replaces voters that are gone. It cannot be right while enough of them run.
         let running = health.unreachable.iter().filter(|bot| self.is_running(bot));
         if health.reachable.len() + running.count() >= quorum {
@@ -221,6 +262,7 @@ impl Facts {
     fn absence(&self, bot: &NamedBot) -> String {
         let member = self.members.iter().find(|member| member.id == bot.id);
         match member.and_then(|member| member.last_seen) {
+            _ if self.diverged().contains(bot) => format!("{bot} (with another history)"),
             _ if self.is_running(bot) => format!("{bot} (running, but not taking part)"),
             Some(at) => format!("{bot} (last seen {} ago)", duration(age_ms(at))),
             None => bot.to_string(),
@@ -246,6 +288,32 @@ impl Facts {
                  good, agree with the others on `{}`",
                 self.recover_command(active)
             ))
+        })
+    }
+
+    /// Repeats the warnings about the proposals that wait for this bot's vote.
+    fn risky_proposals(&self) -> impl Iterator<Item = Finding> {
+        let is_voter = views::is_voter(&self.status);
+        let is_risky =
+            move |one: &&Proposal| is_voter && one.own_vote.is_none() && !one.warnings.is_empty();
+        self.proposals.iter().filter(is_risky).map(|proposal| {
+            let (number, warnings) = (proposal.number, proposal.warnings.join(" "));
+            let summary = &proposal.summary;
+            Finding::warning(format_args!(
+                "proposal {number} is to {summary}. {warnings}"
+            ))
+            .advise(format_args!(
+                "read it with `interbot explain {number}` before you vote"
+            ))
+        })
+    }
+
+    fn unused_invitations(&self) -> Option<Finding> {
+        let is_unused = |one: &&OpenInvitation| one.applicant.is_none();
+        let unused = self.invitations.iter().filter(is_unused).count() as u64;
+        (unused > 0).then(|| {
+            Finding::ok(format_args!("{unused} unused"))
+                .advise("`interbot invitations` lists them, and `interbot revoke` takes one back")
         })
     }
 
@@ -277,7 +345,8 @@ impl Facts {
             };
             let has_check = matches!(
                 (warning.kind, &warning.member),
-                (WarningKind::DuplicateIdentity, _) | (WarningKind::ClockSkew, None)
+                (WarningKind::DuplicateIdentity | WarningKind::OtherBranch, _)
+                    | (WarningKind::ClockSkew, None)
             );
             let age = age_ms(past.occurred_at);
             (age < WARNING_LIFETIME_MS && !has_check).then(|| {

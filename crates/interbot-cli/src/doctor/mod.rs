@@ -127,7 +127,7 @@ pub(crate) async fn run(data_dir: &Path, output: Output) -> Result<()> {
     }
 }
 
-fn table(checks: &[Check]) -> Table {
+pub(crate) fn table(checks: &[Check]) -> Table {
     let mut rows = Vec::new();
     for Check { check, finding } in checks {
         let tone = match finding.outcome {

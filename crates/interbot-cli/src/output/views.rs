@@ -2,9 +2,9 @@
 
 use indicatif::DecimalBytes;
 use interbot::api::{
-    Branch, CounterEntry, Entry, Health, JoinRequest, LinkState, LogRecord, Member, MemberStatus,
-    MergeKind, NamespaceInfo, OpenInvitation, Peer, Presence, Proposal, ProposalOutcome,
-    ProposalSubject, Revision, Status, SyncPhase,
+    Branch, Checkpoint, CounterEntry, Entry, Health, JoinRequest, LinkState, LogRecord, Member,
+    MemberStatus, MergeKind, NamespaceInfo, OpenInvitation, Peer, Presence, Proposal,
+    ProposalOutcome, ProposalSubject, Revision, Status, SyncPhase,
 };
 use interbot::{BotId, UnixMillis};
 
@@ -58,15 +58,12 @@ pub(crate) fn status(status: &Status, health: Option<&Health>) -> Table {
         ),
     ]);
     if let Some(health) = health {
-        rows.push((
-            "Voting",
-            if health.can_decide {
-                Tone::Good
-            } else {
-                Tone::Bad
-            }
-            .cell(&health.summary),
-        ));
+        let summary = &health.summary;
+        let voting = match health.can_decide {
+            true => Tone::Good.cell(summary),
+            false => Tone::Bad.cell(format!("{summary} `interbot doctor` has the next step.")),
+        };
+        rows.push(("Voting", voting));
     }
     rows.push(("Uptime", duration(status.uptime_ms).into()));
     Table::properties(rows)
@@ -80,6 +77,14 @@ pub(crate) fn branch(
     match signer {
         None => format!("{id}, never recovered").into(),
         Some(signer) => format!("{id}, recovered at height {height} by {}", label(signer)).into(),
+    }
+}
+
+/// Returns the command with which another bot fetches `checkpoint` from this one.
+pub(crate) fn follow_command(status: &Status, checkpoint: Checkpoint) -> String {
+    match status.addresses.first() {
+        Some(address) => format!("interbot follow {checkpoint} {}@{address}", status.bot.id),
+        None => format!("interbot follow {checkpoint}"),
     }
 }
 
@@ -110,13 +115,24 @@ fn role(status: Option<MemberStatus>) -> Cell {
     }
 }
 
+/// Returns `true` if `member` has said that it is on another branch than the bot with `status`.
+pub(crate) fn is_on_other_branch(member: &Member, status: &Status) -> bool {
+    let mut others = status.other_branches.iter().flat_map(|it| &it.members);
+    others.any(|other| other.id == member.id)
+}
+
 /// Lists members. `format_id` determines how much of each id is shown.
-pub(crate) fn members(members: &[Member], local: BotId, format_id: fn(&BotId) -> String) -> Table {
+pub(crate) fn members(
+    members: &[Member],
+    status: &Status,
+    format_id: fn(&BotId) -> String,
+) -> Table {
     let mut members: Vec<&Member> = members.iter().collect();
     members.sort_by_key(|member| &member.name);
     let row = |member: &Member| {
         let presence = match member.presence {
-            _ if member.id == local => Tone::Good.cell("this bot"),
+            _ if member.id == status.bot.id => Tone::Good.cell("this bot"),
+            _ if is_on_other_branch(member, status) => Tone::Bad.cell("other branch"),
             Presence::Online => Tone::Good.cell("online"),
             Presence::Offline => Tone::Bad.cell("offline"),
             other => Tone::Warning.cell(token(&other)),
@@ -265,9 +281,9 @@ pub(crate) fn invitations(invitations: &[OpenInvitation]) -> Table {
         vec![
             invitation.id.as_str().into(),
             token(&invitation.role).into(),
-            time(invitation.expires_at).into(),
+            optional_time(Some(invitation.expires_at)),
             if invitation.includes_vote {
-                "yes"
+                "included"
             } else {
                 "not included"
             }

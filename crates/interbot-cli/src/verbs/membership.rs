@@ -232,7 +232,7 @@ impl MembershipVerb {
     pub(crate) async fn execute(self, session: &Session) -> Result<()> {
         match self {
             Self::Members { full_ids } => {
-                let local = session.request(api::GetStatus {}).await?.bot.id;
+                let status = session.request(api::GetStatus {}).await?;
                 let format_id = if full_ids {
                     BotId::to_string
                 } else {
@@ -240,7 +240,7 @@ impl MembershipVerb {
                 };
                 session
                     .show(api::ListMembers {}, |members| {
-                        views::members(members, local, format_id).to_string()
+                        views::members(members, &status, format_id).to_string()
                     })
                     .await
             }

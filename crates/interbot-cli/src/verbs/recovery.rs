@@ -5,7 +5,7 @@ use clap::Subcommand;
 use interbot::api::{self, Checkpoint, RecoveryPreview};
 
 use crate::error::Result;
-use crate::output::escape_lines;
+use crate::output::{escape_lines, views};
 use crate::session::Session;
 
 #[derive(Subcommand)]
@@ -53,13 +53,10 @@ impl RecoveryVerb {
             }
             Self::Confirm { checkpoint } => {
                 let status = session.request(api::GetStatus {}).await?;
-                let source = status
-                    .addresses
-                    .first()
-                    .map(|address| format!(" {}@{address}", status.bot.id));
                 let text = format!(
-                    "This bot follows the checkpoint. It exchanges no data with the other members until their owners run:\n\n    interbot follow {checkpoint}{}",
-                    source.unwrap_or_default()
+                    "This bot follows the checkpoint. It exchanges no data with the other members \
+                     until their owners run:\n\n    {}",
+                    views::follow_command(&status, checkpoint)
                 );
                 session
                     .show(api::ConfirmCheckpoint { checkpoint }, |()| text)

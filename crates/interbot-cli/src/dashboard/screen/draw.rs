@@ -11,23 +11,20 @@ use super::{Screen, Snapshot, TABS, Tab};
 use crate::doctor::Outcome;
 use crate::output::{Cell, Table, Tone, escape};
 
-/// The rows of the status that the header shows. The others are in `interbot status`.
+/// The rows of the status that the header shows. The key `d` shows all.
 const HEADER_ROWS: [&str; 4] = ["Membership", "Members", "Data", "Voting"];
-/// Maximum number of lines that the layout reserves for one row of the header.
-const MAX_HEADER_ROW_HEIGHT: usize = 3;
 const COLUMN_SPACING: u16 = 2;
 
 impl Screen {
     pub(in super::super) fn draw(&mut self, frame: &mut Frame<'_>, snapshot: &Snapshot) {
         let header = header(snapshot);
         let width = usize::from(frame.area().width).max(1);
-        let header_height = header
-            .iter()
-            .map(|line| line.width().div_ceil(width).clamp(1, MAX_HEADER_ROW_HEIGHT))
-            .sum();
+        let heights = header.iter().map(|line| line.width().div_ceil(width));
+        // The problem comes first, so a header that is too long loses only its last properties.
+        let header_height = cells(heights.sum()).min(frame.area().height / 2);
         let footer_height = if self.notice.is_some() { 2 } else { 1 };
         let [top, tabs, body, bottom] = Layout::vertical([
-            Constraint::Length(cells(header_height) + 1),
+            Constraint::Length(header_height + 1),
             Constraint::Length(1),
             Constraint::Fill(1),
             Constraint::Length(footer_height),
@@ -117,8 +114,9 @@ impl Screen {
                 "Space reload   Enter history   / search   Esc back   q quit"
             }
             (_, Tab::Invitations, _) => {
-                "v invite a voter   l invite a learner   Enter propose   ←→ tab   q quit"
+                "r/l/v invite a reader/learner/voter   x revoke   ←→ tab   q quit"
             }
+            (_, Tab::Requests, _) => "Enter propose   ↑↓ select   ←→ tab   q quit",
             _ => "Enter details   ↑↓ select   ←→ tab   q quit",
         };
         keys.dim().into()
@@ -127,6 +125,7 @@ impl Screen {
 
 fn header(snapshot: &Snapshot) -> Vec<Line<'static>> {
     let mut title = Line::from(snapshot.title.clone().bold());
+    title.push_span("  d checks and status".dim());
     title.extend(
         snapshot
             .problem
@@ -146,7 +145,7 @@ fn header(snapshot: &Snapshot) -> Vec<Line<'static>> {
         });
     let failure = (snapshot.checks.first())
         .filter(|check| check.finding.outcome == Outcome::Failed)
-        .map(|check| Line::from(check.finding.to_string().red()));
+        .map(|check| Line::from(check.finding.message.clone().red()));
     let lines = std::iter::once(title).chain(failure);
     lines.chain(properties).collect()
 }

@@ -2,11 +2,12 @@
 
 mod draw;
 
-use interbot::api::{Choice, InvitedRole, MergeKind, ProposedChange};
+use interbot::api::{Choice, InvitedRole, MergeKind};
 use ratatui::crossterm::event::KeyCode;
 use ratatui::widgets::TableState;
 
-use super::{Action, Outcome, Snapshot};
+use super::{Action, Change, Outcome, Snapshot};
+use crate::doctor;
 use crate::error::Result;
 use crate::output::{Cell, Table, Tone, token};
 
@@ -18,15 +19,17 @@ enum Tab {
     Peers,
     Data,
     Invitations,
+    Requests,
     Events,
 }
 
-const TABS: [Tab; 6] = [
+const TABS: [Tab; 7] = [
     Tab::Members,
     Tab::Proposals,
     Tab::Peers,
     Tab::Data,
     Tab::Invitations,
+    Tab::Requests,
     Tab::Events,
 ];
 
@@ -91,9 +94,14 @@ impl Screen {
         let tab = self.tab as usize;
         match key {
             KeyCode::Char('q') => return Some(Effect::Quit),
+            KeyCode::Char('d') => {
+                let tables = [&doctor::table(&snapshot.checks), &snapshot.status];
+                let lines = tables.map(lines).join(&String::new());
+                self.open_dialog("Checks and status", lines, None);
+            }
             KeyCode::Tab | KeyCode::Right => self.open_tab(tab + 1),
             KeyCode::BackTab | KeyCode::Left => self.open_tab(tab + TABS.len() - 1),
-            KeyCode::Char(digit @ '1'..='6') => self.open_tab(digit as usize - '1' as usize),
+            KeyCode::Char(digit @ '1'..='7') => self.open_tab(digit as usize - '1' as usize),
             KeyCode::Up | KeyCode::Char('k') => self.selection.select_previous(),
             KeyCode::Down | KeyCode::Char('j') => self.selection.select_next(),
             KeyCode::Esc => self.open_tab(tab),
@@ -163,23 +171,32 @@ impl Screen {
             (Tab::Data, KeyCode::Char(' '), Some(page)) => {
                 return Some(page.browse(page.prefix.clone(), page.next.clone()));
             }
-            (Tab::Invitations, KeyCode::Char(letter @ ('v' | 'l')), _) => {
-                let role = if letter == 'v' {
-                    InvitedRole::Voter
-                } else {
-                    InvitedRole::Learner
+            (Tab::Invitations, KeyCode::Char(letter @ ('r' | 'l' | 'v')), _) => {
+                let role = match letter {
+                    'r' => InvitedRole::Reader,
+                    'l' => InvitedRole::Learner,
+                    _ => InvitedRole::Voter,
                 };
                 return Some(Effect::Perform(Action::Invite { role }));
             }
-            (Tab::Invitations, KeyCode::Enter, _) => {
+            (Tab::Invitations, KeyCode::Char('x'), _) => {
+                let invitation = snapshot.invitation_details.get(row)?.id.clone();
+                let details = single_row(&snapshot.invitations, row)?;
+                let action = Action::Revoke { invitation };
+                self.show("Revoke this invitation?", &details, Some(action));
+            }
+            (Tab::Requests, KeyCode::Enter, _) => {
                 let request = snapshot.request_details.get(row)?;
-                let change = ProposedChange::Admit {
+                let change = Change::Admit {
                     bot: request.applicant.id,
                     role: request.role,
                     name: String::new(),
                 };
-                let reason = String::new();
-                let action = Action::Propose { change, reason };
+                let action = Action::Propose {
+                    change,
+                    reason: String::new(),
+                    seen: Vec::new(),
+                };
                 self.show(
                     "Propose to admit this bot?",
                     &single_row(&snapshot.requests, row)?,
@@ -231,12 +248,16 @@ impl Screen {
                 }),
             ) => {
                 let lines = vec![message, String::new(), invitation];
-                self.dialog = Some(Dialog {
-                    title: "Invitation".into(),
-                    lines,
-                    scroll: 0,
-                    action: None,
-                });
+                self.open_dialog("Invitation", lines, None);
+            }
+            (Action::Propose { change, reason, .. }, Ok(Outcome::Warnings { warnings })) => {
+                let seen = warnings.clone();
+                let action = Action::Propose {
+                    change,
+                    reason,
+                    seen,
+                };
+                self.open_dialog("Propose it despite this?", warnings, Some(action));
             }
             (
                 Action::Browse {
@@ -257,13 +278,15 @@ impl Screen {
                 });
                 self.selection = TableState::default();
             }
-            (_, Ok(Outcome::Page { .. } | Outcome::Value { .. })) => {}
+            (_, Ok(Outcome::Page { .. } | Outcome::Value { .. } | Outcome::Warnings { .. })) => {}
         }
     }
 
     fn show(&mut self, title: &str, table: &Table, action: Option<Action>) {
-        let text = anstream::adapter::strip_str(&table.to_string()).to_string();
-        let lines = text.lines().map(String::from).collect();
+        self.open_dialog(title, lines(table), action);
+    }
+
+    fn open_dialog(&mut self, title: &str, lines: Vec<String>, action: Option<Action>) {
         self.dialog = Some(Dialog {
             title: title.into(),
             lines,
@@ -282,10 +305,16 @@ impl Screen {
                 .page
                 .as_ref()
                 .map_or(&snapshot.namespaces, |page| &page.table),
-            Tab::Invitations => &snapshot.requests,
+            Tab::Invitations => &snapshot.invitations,
+            Tab::Requests => &snapshot.requests,
             Tab::Events => &snapshot.events,
         }
     }
+}
+
+fn lines(table: &Table) -> Vec<String> {
+    let text = anstream::adapter::strip_str(&table.to_string()).to_string();
+    text.lines().map(String::from).collect()
 }
 
 /// Returns one row of `table` as a list of properties.

@@ -16,7 +16,7 @@ fn snapshot() -> Snapshot {
         id: proposal_id(number),
         is_open,
         can_vote: is_open,
-        is_due: is_open,
+        own_vote: None,
         can_withdraw: false,
         table: Table::properties([("Change", format!("change {number}").into())]),
     };
@@ -81,6 +81,45 @@ fn vote_on_closed_proposal_is_refused() {
 }
 
 #[test]
+fn invitation_is_revoked_after_a_confirmation() {
+    let invitations = json!([
+        { "id": "ab12", "role": "reader", "expires_at": 0, "includes_vote": true },
+    ]);
+    let (mut screen, mut snapshot) = (Screen::default(), snapshot());
+    snapshot.invitation_details = serde_json::from_value(invitations).unwrap();
+    snapshot.invitations = crate::output::views::invitations(&snapshot.invitation_details);
+    assert_eq!(press(&mut screen, &snapshot, "5x"), []);
+    assert!(render(&mut screen, &snapshot, 80, 24).contains("ab12"));
+    let revoke = Action::Revoke {
+        invitation: "ab12".into(),
+    };
+    assert_eq!(
+        press(&mut screen, &snapshot, "\n"),
+        [Effect::Perform(revoke)]
+    );
+}
+
+#[test]
+fn proposal_with_a_warning_needs_another_confirmation() {
+    let (mut screen, snapshot) = (Screen::default(), snapshot());
+    let propose = |seen| Action::Propose {
+        change: Change::Amend { rules: Vec::new() },
+        reason: String::new(),
+        seen,
+    };
+    let warnings = vec!["The name is taken.".to_owned()];
+    let outcome = Outcome::Warnings {
+        warnings: warnings.clone(),
+    };
+    screen.handle_outcome(propose(Vec::new()), Ok(outcome));
+    assert!(render(&mut screen, &snapshot, 80, 24).contains(&warnings[0]));
+    assert_eq!(
+        press(&mut screen, &snapshot, "\n"),
+        [Effect::Perform(propose(warnings))]
+    );
+}
+
+#[test]
 fn data_tab_pages_searches_and_opens_history() {
     let (mut screen, snapshot) = (Screen::default(), snapshot());
     let (namespace, kind) = (|| "facts".to_owned(), MergeKind::PerAuthor);
@@ -127,7 +166,7 @@ fn text_that_does_not_fit_ends_with_an_ellipsis() {
 fn every_tab_renders_at_any_size() {
     for snapshot in [snapshot(), Snapshot::default()] {
         let mut screen = Screen::default();
-        for key in "1\n\n2\n\n3\n4\n5\n6".chars() {
+        for key in "1\n\n2\n\n3\n4\n5\n6\n7d".chars() {
             press(&mut screen, &snapshot, &key.to_string());
             for (width, height) in [(1, 1), (7, 3), (20, 9)] {
                 render(&mut screen, &snapshot, width, height);

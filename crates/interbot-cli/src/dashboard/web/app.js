@@ -1,7 +1,7 @@
 // The web dashboard. The server formats all tables; the scripts display them and send actions.
 
 import { showNamespaces } from "./data.js";
-import { showMembers, showProposals, showRequests } from "./members.js";
+import { showInvitations, showMembers, showProposals, showRequests } from "./members.js";
 import { button, byId, element, paragraph, prose, request, show, table, without } from "./ui.js";
 
 const REFRESH_INTERVAL_MS = 1000;
@@ -17,9 +17,19 @@ addEventListener("hashchange", () => location.reload());
 const capitalised = (text) => text.charAt(0).toUpperCase() + text.slice(1);
 const scrollButton = (text, id) => button(text, () => byId(id).scrollIntoView());
 
-function banner(tone, message, advice, action) {
-  const step = advice && paragraph("", element("b", {}, "Next step: "), prose(capitalised(advice)));
-  const text = element("div", {}, paragraph(`lead ${tone}`, prose(message)), step);
+/** Splits a message after its first clause, which names the problem. */
+const headline = (message) => message.match(/^(.*?)(?:[:.] (.*))?$/s).slice(1);
+
+function banner(tone, message, advice, action, also) {
+  const [lead, details] = headline(message);
+  const text = element(
+    "div",
+    {},
+    paragraph(`lead ${tone}`, prose(lead)),
+    details && paragraph("", prose(details)),
+    also && paragraph("", element("b", {}, "Also: "), also),
+    advice && paragraph("", element("b", {}, "Next step: "), prose(capitalised(advice))),
+  );
   return element("div", { class: `banner is-${tone}` }, text, action);
 }
 
@@ -31,12 +41,15 @@ function showProblem({ problem, checks }) {
   }
   const [first, ...others] = checks.filter(({ outcome }) => outcome !== "ok");
   if (!first) return show("problem", banner("good", "All checks pass."));
-  const more = others.length > 0 && scrollButton(`${others.length} more`, "health");
-  show("problem", banner(TONES[first.outcome], capitalised(first.message), first.advice, more));
+  const failures = others.filter(({ outcome }) => outcome === "failed");
+  const also = failures.map(({ message }) => headline(message)[0]).join("; ");
+  const more = others.length > 0 && scrollButton("See the checks", "health");
+  const { outcome, message, advice } = first;
+  show("problem", banner(TONES[outcome], capitalised(message), advice, more, also));
 }
 
 function showDue({ proposal_details, is_read_only }) {
-  const due = proposal_details.filter((proposal) => proposal.is_due).length;
+  const due = proposal_details.filter(({ can_vote, own_vote }) => can_vote && !own_vote).length;
   const message = `${due === 1 ? "A proposal waits" : `${due} proposals wait`} for your vote.`;
   const action = scrollButton(is_read_only ? "Read" : "Vote", "voting");
   show("due", due > 0 && banner("accent", message, null, action));
@@ -64,6 +77,7 @@ function showSnapshot(snapshot) {
   document.title = `${name ?? snapshot.title} - interbot`;
   document.body.classList.toggle("read-only", snapshot.is_read_only);
   document.body.classList.toggle("no-vote", !snapshot.is_voter);
+  document.body.classList.toggle("no-write", !snapshot.is_writer);
   show("title", name ?? snapshot.title);
   show("description", snapshot.description);
   showProblem(snapshot);
@@ -71,13 +85,14 @@ function showSnapshot(snapshot) {
   showChecks(snapshot);
   showMembers(snapshot);
   showProposals(snapshot);
+  showInvitations(snapshot);
   showRequests(snapshot);
   showNamespaces(snapshot);
   show("events", table(snapshot.events, { isProse: true }));
   const columns = ["Peer", "State", "Path", "Address", "Age", "RTT", "Sent", "Received"];
   show("peers", table(snapshot.peers, { columns }));
   // The checks say the same in the owner's terms.
-  show("status", table(without(snapshot.status, "Description", "Voting")));
+  show("status", table(without(snapshot.status, "Problem", "Description", "Voting")));
   document.querySelector("main").hidden = false;
 }
 

@@ -9,7 +9,16 @@ import {
 const MAX_NAMED = 14;
 const ROLES = {
   learner: "learner: writes, but has no vote",
+  reader: "reader: cannot write",
   voter: "voter: also proposes and votes",
+};
+
+const CUTOFFS = {
+  "": "Void what it writes from now on",
+  none: "Void nothing",
+  "1d": "Void its last day",
+  "7d": "Void its last week",
+  all: "Void all that it has written",
 };
 
 /** Draws this bot in the middle, and the other members around it. */
@@ -50,33 +59,31 @@ function picture(members, onSelect) {
 }
 
 /** Opens a dialog for a proposal with these fields, and one for the reason. */
-function propose(title, fields, toAction) {
+function propose(title, fields, toChange) {
   const reason = field("Reason, for the other voters", "input", { name: "reason" });
   const note = paragraph("muted", "Proposing counts as this bot's yes vote.");
-  openDialog(title, [...fields, reason, note], { verb: "Propose", toAction });
+  openDialog(title, [...fields, reason, note], {
+    verb: "Propose",
+    toAction: ({ reason, ...values }, seen) =>
+      ({ type: "propose", change: toChange(values), reason, seen }),
+  });
 }
-
-const proposeChange = (title, fields, toChange) =>
-  propose(title, fields, ({ reason, ...values }) => ({
-    type: "propose",
-    change: toChange(values),
-    reason,
-  }));
 
 function openMember({ members, member_details, is_voter, is_read_only }, row) {
   const { id: member, name } = member_details[row];
   const subject = () => paragraph("id", member);
+  const cutoffs = () => choice("Its data", "cutoff", CUTOFFS);
   const setRole = () =>
-    proposeChange(`Change the role of ${name}`, [subject(), choice("Role", "role", ROLES)],
-      ({ role }) => ({ type: "set_role", member, role }));
+    propose(`Change the role of ${name}`, [subject(), choice("Role", "role", ROLES), cutoffs()],
+      ({ role, cutoff }) =>
+        ({ type: "set_role", member, role, cutoff: (role === "reader" && cutoff) || null }));
   const rename = () =>
-    proposeChange(`Rename ${name}`,
+    propose(`Rename ${name}`,
       [subject(), field("New name", "input", { name: "name", required: "" })],
       ({ name }) => ({ type: "rename", member, name }));
-  const cutoffs = { "": "Keep what it has written until now", all: "Void all that it has written" };
   const remove = () =>
-    propose(`Remove ${name}`, [subject(), choice("Its data", "cutoff", cutoffs)],
-      ({ cutoff, reason }) => ({ type: "remove", member, cutoff: cutoff || null, reason }));
+    propose(`Remove ${name}`, [subject(), cutoffs()],
+      ({ cutoff }) => ({ type: "remove", member, cutoff: cutoff || null }));
   const actions = [button("Change role", setRole), button("Rename", rename), button("Remove", remove)];
   openDialog(name, [properties(members, row), is_voter && !is_read_only && buttons(actions)]);
 }
@@ -84,11 +91,12 @@ function openMember({ members, member_details, is_voter, is_read_only }, row) {
 export function showMembers(snapshot) {
   const onSelect = (row) => openMember(snapshot, row);
   const columns = ["Name", "Presence", "Role", "Last seen"];
+  byId("diverged").hidden = !snapshot.member_details.some(({ route }) => route === "diverged");
   show("picture", picture(snapshot.member_details, onSelect));
   show("members", table(snapshot.members, { columns, onSelect }));
 }
 
-function openProposal({ id, table: details, can_vote, can_withdraw }, isReadOnly) {
+function openProposal({ id, table: details, can_vote, own_vote, can_withdraw }, isReadOnly) {
   // The dialog repeats the proposal, because the list may have changed under the pointer.
   const confirm = (text, action) =>
     button(text, () =>
@@ -102,8 +110,9 @@ function openProposal({ id, table: details, can_vote, can_withdraw }, isReadOnly
     table(without(details, "Subject", "Height"), { isProse: true }),
     !isReadOnly &&
       buttons(
-        can_vote && confirm("Vote yes", { type: "vote", choice: "yes" }),
-        can_vote && confirm("Vote no", { type: "vote", choice: "no" }),
+        ["yes", "no"]
+          .filter((choice) => can_vote && choice !== own_vote)
+          .map((choice) => confirm(`Vote ${choice}`, { type: "vote", choice })),
         can_withdraw && confirm("Withdraw", { type: "withdraw" }),
       ),
   );
@@ -128,14 +137,28 @@ export function showProposals({ proposals, proposal_details: details, rules, is_
         rules: rules
           .filter(([name, value]) => values[name] !== value)
           .map(([name]) => `${name}=${values[name]}`),
-        reason: values.reason,
       }));
+}
+
+export function showInvitations({ invitations, invitation_details, is_read_only }) {
+  const revoke = (row) =>
+    openDialog("Revoke this invitation?", properties(invitations, row), {
+      verb: "Revoke",
+      toAction: () => ({ type: "revoke", invitation: invitation_details[row].id }),
+      onDone: () => show("invitation"),
+    });
+  const canRevoke = !is_read_only && invitation_details.some(({ applicant }) => !applicant);
+  show(
+    "invitations",
+    canRevoke && paragraph("muted", "To revoke an unused invitation, select its id."),
+    table(invitations, { onSelect: canRevoke ? revoke : undefined }),
+  );
 }
 
 export function showRequests({ requests, request_details, is_voter, is_read_only }) {
   const admit = (row) => {
     const { applicant, role } = request_details[row];
-    proposeChange("Admit this bot", [properties(requests, row)],
+    propose("Admit this bot", [properties(requests, row)],
       () => ({ type: "admit", bot: applicant.id, role }));
   };
   const canAdmit = is_voter && !is_read_only;
@@ -149,7 +172,7 @@ export function showRequests({ requests, request_details, is_voter, is_read_only
 }
 
 byId("admit").onclick = () =>
-  proposeChange(
+  propose(
     "Admit a key",
     [
       field("Id, as printed by interbot id", "input", { name: "bot", required: "" }),

@@ -40,9 +40,10 @@ export const paragraph = (tone, ...children) => element("p", { class: tone }, ..
 export const namesFirst = (text) =>
   text.replace(/(bot1[a-z0-9]{16}) \(("(?:[^"\\]|\\.)*")\)/g, "$2 ($1)");
 
-/** Returns the nodes for a message in which commands are between backticks. */
+/** Returns the nodes for a message. Hashes, and commands between backticks, are set as code. */
 export const prose = (text) =>
   namesFirst(text)
+    .replace(/\b[0-9a-f]{64}(?=[.,] )/g, "`$&`")
     .split("`")
     .map((part, index) => (index % 2 ? element("code", {}, part) : part));
 
@@ -145,23 +146,37 @@ byId("receipt").onclick = () => show("receipt");
  * Shows `content` in the dialog.
  *
  * If `toAction` is given, the owner can confirm with the button `verb`. The function gets the
- * values of the dialog's fields by their names. The dialog stays open if the action fails, and
- * `onDone` is called if it succeeds.
+ * values of the dialog's fields by their names, and the warnings that the dialog shows. The dialog
+ * stays open if the action fails or has new warnings, and `onDone` is called if it succeeds.
  */
 export function openDialog(title, content, { verb = "Confirm", toAction, onDone } = {}) {
+  show("receipt");
   show("dialog-title", title);
   show("dialog-error");
   byId("dialog-body").replaceChildren(element("div", {}, content));
-  const confirm = Object.assign(byId("confirm"), { hidden: !toAction, textContent: verb });
+  const confirm = Object.assign(byId("confirm"), { hidden: !toAction });
+  let seen;
+  const warn = (warnings) => {
+    seen = warnings;
+    show("dialog-warnings", seen.map((text) => paragraph("banner is-warning", namesFirst(text))));
+    confirm.textContent = seen.length > 0 ? `${verb} anyway` : verb;
+  };
+  warn([]);
+  dialog.onchange = () => warn([]);
   dialog.firstElementChild.onsubmit = async (event) => {
     event.preventDefault();
     const values = Object.fromEntries(new FormData(event.target));
     confirm.disabled = true;
     try {
-      const { message } = await request("action", toAction(values));
-      dialog.close();
-      showReceipt(message);
-      onDone?.(values);
+      const { message, warnings } = await request("action", toAction(values, seen));
+      show("dialog-error");
+      if (warnings) {
+        warn(warnings);
+      } else {
+        dialog.close();
+        showReceipt(message);
+        onDone?.(values);
+      }
     } catch (error) {
       show("dialog-error", error.message);
     }
