@@ -86,8 +86,8 @@ def keep_only_key(bot):
     Path(bot.name, "key").write_bytes(key)
 
 
-def star(testbed, size):
-    """Returns one voter that listens, and learners that only dial."""
+def star(testbed, size, role):
+    """Returns one voter that listens, and members with this role that only dial."""
     hub = Bot(testbed, "hub", "create", address=f"127.0.0.1:{testbed.port('hub')}")
     hub.run("put facts tea hot")
     options = "--no-listen", "--transports", "tcp,ws"
@@ -96,7 +96,7 @@ def star(testbed, size):
             testbed,
             f"home{n}",
             "join",
-            hub.json("invite --role learner")["invitation"],
+            hub.json(f"invite --role {role}")["invitation"],
             *options,
             address=None,
         )
@@ -126,6 +126,52 @@ def test_community_is_founded_and_restarted(testbed, size):
     for bot in bots:
         assert "Bots of #tea" in bot.run("status")
         until(lambda bot=bot: all(check["outcome"] == "ok" for check in checks(bot)))
+
+
+@recipe("take an invitation back")
+def test_revoked_invitation_admits_nobody(bots):
+    inviter = bots[-1]
+    kept, revoked = inviter.json("invite --role reader"), inviter.json("invite")
+    assert revoked["id"] in inviter.run("invitations")
+    assert "2 unused" in inviter.run("doctor")
+    inviter.run(f"revoke {revoked['id']}")
+    assert [one["id"] for one in inviter.json("invitations")] == [kept["id"]]
+    refusal = execute("guest", f"join {revoked['invitation']} --no-listen", status=5)
+    assert "revoked" in refusal.stderr
+    assert inviter.json("proposals") == []
+
+
+@recipe("change a role")
+def test_reader_is_promoted_and_demoted(testbed, size):
+    voters = community(testbed, size - 1)
+    guest = admit(voters, "guest", role="reader")
+    assert "is a reader" in execute(guest.name, "put facts coffee black", status=5).stderr
+    assert "cannot write" in guest.run("doctor")
+
+    decide(voters, "promote guest")
+    guest.expect_status(guest, "learner")
+    guest.run("put facts coffee black")
+    expect_value(voters, "coffee", "black")
+    decide(voters, "promote guest")
+    voters[0].expect_status(guest, "validator")
+    decide([*voters, guest], "demote guest")
+    voters[0].expect_status(guest, "learner")
+
+    decide(voters, "demote guest --role reader --cutoff all")
+    expect_value([*voters, guest], "coffee", None)
+    decide(voters, "promote guest")
+    expect_value([*voters, guest], "coffee", "black")
+
+
+@recipe("Which data a removal keeps")
+def test_cutoff_is_changed_after_a_removal(testbed, size):
+    voters = community(testbed, size - 1)
+    guest = admit(voters, "guest", role="learner")
+    guest.run("put facts coffee black")
+    expect_value(voters, "coffee", "black")
+    for cutoff, value in ("3d", None), ("none", "black"), ("all", None):
+        decide(voters, f"remove {guest.id} --cutoff {cutoff}")
+        expect_value(voters, "coffee", value)
 
 
 @recipe("rename a bot")
@@ -192,11 +238,61 @@ def test_lost_quorum_is_recovered(bots):
 
     # An owner who returns has missed a recovery, and must not be sent to make another.
     back = lost[0].restart()
-    report = diagnosis(back, "history")
+    report = diagnosis(back, "branch") + back.run("status")
     assert not re.search("interbot recover|start them|no member is reachable", report), report
     back.run(printed_command(back.run(follow)))
     ann.expect_status(back, "learner")
     expect_value([back], "probe", "written")
+
+
+@recipe("Members are on another branch")
+def test_members_that_missed_a_recovery_are_named_first(testbed, size):
+    ann = Bot(testbed, "ann", "create")
+    learners = [admit([ann], name, role="learner") for name in ["bob", "cleo"][: size - 1]]
+    recover([ann])
+    for bot in learners:
+        bot.run(f"put facts {bot.name} meanwhile")
+        until(lambda bot=bot: bot.name in diagnosis(ann, "branch").splitlines()[0])
+        assert "have not followed" in ann.run("status").splitlines()[0]
+
+        # The other side is told who has signed the recovery, and is not told to follow it.
+        until(lambda bot=bot: re.search('signed by .*"ann".*voter', diagnosis(bot, "branch")))
+        report = diagnosis(bot, "branch") + bot.run("status")
+        assert not re.search("interbot (follow|confirm|recover)", report), report
+        assert bot.json("status")["branch"] != ann.json("status")["branch"]
+
+    follow = re.search("`interbot (follow .*)`", diagnosis(ann, "branch"))[1]
+    for bot in learners:
+        bot.run(printed_command(bot.run(follow)))
+        expect_value([ann], bot.name, "meanwhile")
+        assert ann.json("status")["branch"]["id"] in bot.run("status")
+    for bot in ann, *learners:
+        until(lambda bot=bot: all(check["outcome"] == "ok" for check in checks(bot)))
+
+
+def test_newcomer_can_tell_the_branch_of_a_removed_member(testbed, size):
+    voters = community(testbed, size - 1)
+    mallory = admit(voters, "mallory", role="learner")
+    height = voters[0].json("status")["height"]
+    decide(voters, "remove mallory --cutoff all")
+    mallory.expect("member_removed", member={"id": mallory.id})
+    recover([mallory], f"--height {height}")
+    until(lambda: "Decisions are possible." in mallory.run("status"))
+    newcomer = admit([mallory], "newcomer", role="learner")
+    assert re.search("Branch .* recovered at height .* by mallory", newcomer.run("status"))
+    assert re.search("Branch .* never recovered", voters[0].run("status"))
+
+
+def test_owners_that_have_recovered_differently_agree_on_one_branch(bots):
+    first, *others = bots
+    follow = recover([first])
+    for bot in others:
+        recover([bot])
+    diagnosis(first, "branch")
+    for bot in others:
+        bot.run(printed_command(bot.run(follow)))
+    expect_working([first])
+    expect_value(others, "probe", "written")
 
 
 def test_owners_that_do_not_vote_are_replaced(bots):
@@ -231,7 +327,7 @@ def test_takeover_is_undone(bots):
 
 @recipe("back up", "The disk failed")
 def test_only_reachable_bot_is_restored_from_its_backup(testbed, size):
-    hub, spokes = star(testbed, size)
+    hub, spokes = star(testbed, size, "learner")
     hub.run("backup hub.backup")
     hub.run("put facts later kept")
     expect_value(spokes, "later", "kept")
@@ -247,8 +343,9 @@ def test_only_reachable_bot_is_restored_from_its_backup(testbed, size):
     expect_value(spokes, "probe", "written")
 
 
-def test_only_reachable_bot_is_restored_from_its_key(testbed, size):
-    hub, spokes = star(testbed, size)
+@pytest.mark.parametrize("role", ["learner", "reader"])
+def test_only_reachable_bot_is_restored_from_its_key(testbed, size, role):
+    hub, spokes = star(testbed, size, role)
     keep_only_key(hub)
     invitation = spokes[-1].json("invite --role rejoin")["invitation"]
     restored = Bot(testbed, "hub", "join", invitation, address=hub.address)
@@ -261,6 +358,19 @@ def test_voter_rejoins_with_its_key(bots):
     *others, bot = bots
     keep_only_key(bot)
     back = invite(others[0], bot.name, role="rejoin")
+    expect_value([back], "tea", "hot")
+    expect_working([*others, back])
+
+
+def test_voter_that_rejoins_after_a_recovery_confirms_the_branch(bots):
+    *others, bot = bots
+    recover(bots)
+    keep_only_key(bot)
+    back = invite(others[0], bot.name, role="rejoin")
+    back.expect("join_progress", phase="confirmation_required")
+    report = diagnosis(back, "membership")
+    assert others[0].json("status")["branch"]["id"] in report
+    back.run(re.search("`interbot (confirm .*)`", report)[1])
     expect_value([back], "tea", "hot")
     expect_working([*others, back])
 
@@ -320,7 +430,8 @@ def test_absent_bot_catches_up(testbed, size):
     back = invite(voters[0], "absent", role="learner")
     subject = {"type": "set_role", "bot": {"id": back.id}}
     proposed = voters[0].expect("proposed", since, proposal={"change": subject})
-    vote(voters[1:], proposed["proposal"]["number"])
+    assert "has been a member before" in diagnosis(voters[0], "proposal")
+    vote(voters, proposed["proposal"]["number"])
     voters[0].expect_status(back, "learner")
 
 

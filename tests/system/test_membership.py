@@ -1,6 +1,7 @@
 """Joining, voting and owners' mishaps: lost keys, restored backups and long absences."""
 
 import os
+import re
 import shutil
 import signal
 import time
@@ -262,7 +263,7 @@ def test_seven_bots_lose_quorum_and_recover(testbed):
 
     def confirm(bot, preview):
         """Checks the voters and the demoted members in a preview, and confirms it."""
-        voters, demoted = preview.splitlines()[:2]
+        voters, demoted = (re.search(f"{words}: .*", preview)[0] for words in ("community", "vote"))
         assert all(member.name in voters for member in survivors), preview
         assert all(member.name in demoted for member in lost), preview
         return bot.run(printed_command(preview))
