@@ -96,8 +96,8 @@ export class Chat implements AsyncIterable<types.ChatEvent> {
    * bot has run it. The text that it returns comes back as `say` events. It may take as long as it
    * needs. If it throws or its bot dies, the next bot takes over.
    *
-   * Each repetition of a line is answered again. A message from a bot of the community is not
-   * answered at all. During a partition, one bot on each side answers.
+   * Each repetition of a line is answered again. A bot of the community, or a visitor who is
+   * flooding, is not answered at all. During a partition, one bot on each side answers.
    */
   async answer(message: types.ChatMessage, handler: ChatHandler): Promise<boolean> {
     const claim = await this.#api.chatClaim({ network: this.#network, message });

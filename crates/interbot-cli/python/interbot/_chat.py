@@ -83,8 +83,8 @@ class Chat(Subscription[types.ChatEvent]):
         returns comes back as `SayChatEvent`s. If it raises an exception or its bot dies, the next
         bot takes over. Returns whether this bot has run it.
 
-        Each repetition of a line is answered again. A message from a bot of the community is not
-        answered at all. During a partition, one bot on each side answers.
+        Each repetition of a line is answered again. A bot of the community, or a visitor who is
+        flooding, is not answered at all. During a partition, one bot on each side answers.
         """
         claim = await self._api.chat_claim(network=self._network, message=message)
         if claim is None:
