@@ -174,6 +174,22 @@ def test_learner_invites_and_key_is_admitted(testbed):
     }
 
 
+def test_no_default_raises_a_role(testbed):
+    """`propose admit` gives an applicant the role of its invitation, but never a vote. `promote`
+    and `demote` each go one way."""
+    ann = Bot(testbed, "ann", "create")
+    sponsor = admit([ann], "sponsor", role="learner")
+    until(lambda: sponsor.health()["can_decide"])
+    for name, invited, admitted in ("rita", "reader", "reader"), ("vic", "voter", "learner"):
+        guest = invite(sponsor, name, invited)
+        ann.expect("join_requested", applicant={"id": guest.id})
+        ann.expect_outcome(ann.propose(f"admit {guest.id}"))
+        assert ann.members()[guest.id] == admitted
+    assert "use `promote`" in execute("ann", "propose demote rita", status=2).stderr
+    assert "use `demote`" in execute("ann", "propose promote vic --role reader", status=2).stderr
+    assert len(ann.json("proposals --all")) == 3
+
+
 def test_member_removed_while_offline_rejoins(testbed):
     """A member is removed while its bot is offline. It joins again with its old stored state."""
     *voters, offline = community(testbed, 4)

@@ -39,6 +39,13 @@ def test_owner_votes_and_browses_data_and_the_terminal_is_restored(program, test
     press("2y\r", "voting-period")
     ann.expect_outcome(number)
     press("4\r", "oolong")
-    press("q", "\x1b[?1049l")
+    press("5r", "ibot1")
+    [invitation] = bob.json("invitations")
+    assert invitation["role"] == "reader"
+    press("\r", invitation["id"])
+    press("x\r", "revoked")
+    assert bob.json("invitations") == []
+    press("d", "permissions")
+    press("\rq", "\x1b[?1049l")
     assert dashboard.wait() == 0
     assert termios.tcgetattr(terminal) == settings
