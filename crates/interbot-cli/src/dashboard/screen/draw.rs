@@ -17,10 +17,12 @@ const COLUMN_SPACING: u16 = 2;
 
 impl Screen {
     pub(in super::super) fn draw(&mut self, frame: &mut Frame<'_>, snapshot: &Snapshot) {
-        let header = header(snapshot);
+        let mut header = header(snapshot);
+        if self.dialog.is_some() {
+            header.truncate(1);
+        }
         let width = usize::from(frame.area().width).max(1);
-        let heights = header.iter().map(|line| line.width().div_ceil(width));
-        // The problem comes first, so a header that is too long loses only its last properties.
+        let heights = header.iter().map(|line| wrapped_height(line, width));
         let header_height = cells(heights.sum()).min(frame.area().height / 2);
         let footer_height = if self.notice.is_some() { 2 } else { 1 };
         let [top, tabs, body, bottom] = Layout::vertical([
@@ -145,9 +147,21 @@ fn header(snapshot: &Snapshot) -> Vec<Line<'static>> {
         });
     let failure = (snapshot.checks.first())
         .filter(|check| check.finding.outcome == Outcome::Failed)
-        .map(|check| Line::from(check.finding.message.clone().red()));
-    let lines = std::iter::once(title).chain(failure);
-    lines.chain(properties).collect()
+        .map(|check| &check.finding);
+    // A failed check takes the room of the properties, and explains them better.
+    match failure {
+        Some(finding) => {
+            let advice = finding.advice.iter().map(|it| format!("-> {it}").into());
+            let problem = [title, finding.message.clone().red().into()];
+            problem.into_iter().chain(advice).collect()
+        }
+        None => std::iter::once(title).chain(properties).collect(),
+    }
+}
+
+/// Returns the height of `line`, with one row to spare if it wraps, because that keeps words whole.
+fn wrapped_height(line: &Line<'_>, width: usize) -> usize {
+    line.width().div_ceil(width) + usize::from(line.width() > width)
 }
 
 /// Returns column widths that fit into `available` cells, by narrowing the widest columns first.
