@@ -233,7 +233,8 @@ fn member_removed_while_offline_rejoins_by_invitation() {
     );
     assert_eq!(community.status(3, 3), None);
 
-    community.vote(&[1], proposal, Choice::Yes);
+    // M-61: an invitation is no vote for a former member.
+    community.vote(&[0, 1], proposal, Choice::Yes);
     community.wait_for_status(15 * SECOND, &[0, 3], 3, VALIDATOR);
     community.assert_connected(3, 2);
 }

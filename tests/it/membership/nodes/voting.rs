@@ -170,9 +170,10 @@ fn dead_member_of_four_is_proposed_for_removal_after_four_periods() {
     let proposals: Vec<_> = community.state(0).proposals().collect();
     assert!(!proposals.is_empty());
     for proposal in proposals {
-        // If the member returns during the vote, what it writes must not become void.
+        // M-42: the cutoff is the time of the proposal.
+        let now = community.wall_clock().0;
         assert!(matches!(proposal.change, Change::Remove { key, cutoff }
-            if key == id(3) && cutoff > community.wall_clock()));
+            if key == id(3) && (now - DAY.as_millis() as u64..=now).contains(&cutoff.0)));
         assert!(proposal.votes.is_empty());
     }
     let proposal = community.proposal_about(0, 3);
