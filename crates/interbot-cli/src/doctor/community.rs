@@ -141,7 +141,8 @@ impl Facts {
                 views::follow_command(&self.status, health.checkpoint)
             )),
             _ => finding.advise(
-                "change nothing until you know who has done this, and why; no data is lost meanwhile",
+                "change nothing until you know who has done this, and why; no data is lost meanwhile. \
+                 If you then agree, that owner can send you the command that changes the branch",
             ),
         }
     }

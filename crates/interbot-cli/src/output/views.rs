@@ -17,12 +17,17 @@ use super::{
 pub(crate) fn status(status: &Status, health: Option<&Health>) -> Table {
     let data = &status.data;
     let is_synchronised = data.phase == SyncPhase::Synchronised;
-    let members = format!(
+    let mut members = format!(
         "{} of {} online, {}",
         status.online_members,
         status.members,
         count(status.links, "link", "links")
     );
+    let branches = status.other_branches.iter();
+    let elsewhere: usize = branches.map(|other| other.members.len()).sum();
+    if elsewhere > 0 {
+        members += &format!("; {elsewhere} on another branch");
+    }
     let entries = format!(
         "{}, {}",
         count(data.entries, "entry", "entries"),

@@ -54,8 +54,9 @@ impl RecoveryVerb {
             Self::Confirm { checkpoint } => {
                 let status = session.request(api::GetStatus {}).await?;
                 let text = format!(
-                    "This bot follows the checkpoint. It exchanges no data with the other members \
-                     until their owners run:\n\n    {}",
+                    "This bot follows the checkpoint. Back it up again, because an older backup \
+                     would undo this. It exchanges no data with members that are still on the old \
+                     branch until their owners run:\n\n    {}",
                     views::follow_command(&status, checkpoint)
                 );
                 session
