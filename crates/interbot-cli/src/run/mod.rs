@@ -242,6 +242,13 @@ fn warn_of_unsaved_options(stored: &Settings, used: &Settings, output: Output) {
             "the configuration file has no `proxy`, so a start without this option dials directly",
         );
     }
+    let listens = |settings: &Settings| settings.listen().is_ok_and(|all| !all.is_empty());
+    if listens(used) && !listens(stored) {
+        output.warning(
+            "--listen applies to this start only; to keep it, set `listen` in config.toml, and \
+             remove `no-listen`",
+        );
+    }
     for (name, differs) in [
         ("advertise", used.advertise != stored.advertise),
         ("serve-relay", used.serve_relay != stored.serve_relay),
