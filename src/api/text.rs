@@ -479,7 +479,7 @@ pub(crate) fn describe_other_branch(ledger: &Ledger, other: &OtherBranch) -> sup
 pub(crate) fn inviter_unreachable(cause: &str) -> String {
     format!(
         "The inviter cannot be reached ({cause}). This bot keeps trying. Ask the inviter's owner \
-         whether it is running and reachable at that address."
+         whether it is running, reachable at that address and still a member."
     )
 }
 

@@ -39,7 +39,7 @@ impl RequestContext<'_> {
             return Ok(());
         }
         let message =
-            "this bot is a reader, and cannot write, post, claim, invite or offer commands";
+            "this bot is a reader, and cannot write, post, send, claim, invite or offer commands";
         Err(Error::new(ErrorKind::PermissionDenied, message)
             .with_hint("ask a voter to propose that it becomes a learner"))
     }
