@@ -92,16 +92,19 @@ pub(crate) fn create_private_dir(path: &Path) -> io::Result<()> {
 
 /// Gives a file that root has created to the owner of its directory, so that a service's user can
 /// still open the files after root has run the bot.
+#[cfg(unix)]
 fn inherit_owner(path: &Path) -> io::Result<()> {
-    #[cfg(unix)]
-    {
-        use std::os::unix::fs::{MetadataExt, lchown};
-        let dir = parent(path).metadata()?;
-        if path.symlink_metadata()?.uid() == 0 && dir.uid() != 0 {
-            // Some file systems and containers do not permit this. The file is usable regardless.
-            let _ = lchown(path, Some(dir.uid()), Some(dir.gid()));
-        }
+    use std::os::unix::fs::{MetadataExt, lchown};
+    let dir = parent(path).metadata()?;
+    if path.symlink_metadata()?.uid() == 0 && dir.uid() != 0 {
+        // Some file systems and containers do not permit this. The file is usable regardless.
+        let _ = lchown(path, Some(dir.uid()), Some(dir.gid()));
     }
+    Ok(())
+}
+
+#[cfg(not(unix))]
+fn inherit_owner(_: &Path) -> io::Result<()> {
     Ok(())
 }
 
