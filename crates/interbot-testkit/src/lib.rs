@@ -5,5 +5,6 @@
 
 pub mod citations;
 pub mod network;
+#[cfg(unix)]
 pub mod timing;
 pub mod vectors;
