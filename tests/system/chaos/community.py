@@ -4,14 +4,19 @@ import asyncio
 import contextlib
 import itertools
 import random
+import subprocess
 from typing import Any
 
 from interbot import Error
 
-from .bot import NAMESPACE, Bot, Environment
-from .history import Record, digest, wait_until
+from .bot import Bot, Environment
+from .history import Record, wait_until
 
-MIN_MEMBERS, MAX_MEMBERS, MAX_BOTS = 5, 7, 20
+MIN_VOTERS, MIN_MEMBERS, MAX_MEMBERS, MAX_BOTS = 4, 6, 8, 20
+# The status that a member with each role ends up with.
+STATUSES = {"voter": "validator", "learner": "learner", "reader": "reader"}
+# A removal with this cutoff voids no entry.
+NO_CUTOFF = 2**53 - 1
 # In seconds.
 OBSERVATION_INTERVAL, DECISION_TIMEOUT, SETUP_TIMEOUT = 2, 60, 300
 
@@ -28,7 +33,7 @@ class Community:
         self.members: list[Bot] = []
         # The latest view of each bot that has been a member.
         self.views: dict[Bot, Record] = {}
-        self._amendments = itertools.count(100_001)
+        self._amendments = itertools.count(1)
         self._observers: list[asyncio.Task[None]] = []
 
     def running_members(self) -> list[Bot]:
@@ -39,18 +44,18 @@ class Community:
         view = max(self.views.values(), key=lambda view: view["height"])
         return [bot for bot in self.bots if bot.id in view["members"]]
 
-    async def create(self, size: int, rules: list[str]) -> None:
-        """Starts `size` bots, and waits until all are validators."""
+    async def create(self, roles: list[str], rules: list[str]) -> None:
+        """Starts a founder and a bot for each of `roles`, and waits until all have their role."""
 
-        def all_are_validators() -> bool:
-            statuses = [list(view["members"].values()) for view in self.views.values()]
-            return statuses == [["validator"] * len(self.bots)] * len(self.bots)
+        def is_complete() -> bool:
+            members = {bot.id: STATUSES[bot.role] for bot in self.bots}
+            return [view["members"] for view in self.views.values()] == [members] * len(members)
 
-        founder = await self._start_bot("create", *(f"--rule={rule}" for rule in rules))
-        for _ in range(size - 1):
-            await self._start_bot("join", (await founder.request("invite", role="voter"))["invitation"])
-            if not await wait_until(all_are_validators, SETUP_TIMEOUT):
-                raise SetupError(f"member {len(self.bots)} did not become a validator")
+        founder = await self._start_bot("voter", "create", *(f"--rule={rule}" for rule in rules))
+        for role in roles:
+            await self._admit(founder, role)
+            if not await wait_until(is_complete, SETUP_TIMEOUT):
+                raise SetupError(f"member {len(self.bots)} did not become a {role}")
 
     async def close(self) -> None:
         for observer in self._observers:
@@ -63,22 +68,26 @@ class Community:
         """Changes the members and the rules at random, until it is cancelled."""
         while True:
             await asyncio.sleep(rng.uniform(2, 8))
-            candidates = [b for b in self.running_members() if b in self.views and not b.may_exit]
-            if len(candidates) < 2:
+            candidates = [b for b in self.running_members() if b in self.views and not b.is_victim]
+            voters = [bot for bot in candidates if bot.role == "voter"]
+            if len(voters) < 2:
                 continue
-            proposer, subject = rng.sample(candidates, 2)
+            proposer = rng.choice(voters)
+            subject = rng.choice([bot for bot in candidates if bot is not proposer])
             action = rng.choice(["amend", "amend", "join", "remove", "leave"])
             with contextlib.suppress(Error):
                 if action == "join" and len(self.members) < MAX_MEMBERS:
-                    await self._admit(proposer)
-                elif action in ("remove", "leave") and len(self.members) > MIN_MEMBERS:
+                    # A cancellation must not leave a process that the history does not know.
+                    await asyncio.shield(self._admit(proposer, rng.choice(["voter", *STATUSES])))
+                elif action in ("remove", "leave") and self._is_dispensable(subject):
                     await self._expel(proposer, subject, action)
                 else:
                     await self.amend(proposer, DECISION_TIMEOUT)
 
     async def amend(self, proposer: Bot, timeout: float) -> str | None:
         """Proposes a harmless change of the rules. Returns its outcome, if there is one in time."""
-        rules = await proposer.request("rules") | {"max_entries": next(self._amendments)}
+        rules = await proposer.request("rules")
+        rules["voting_period_ms"] += next(self._amendments)
         return await self._decide(proposer, {"type": "amend", "rules": rules}, timeout)
 
     async def has_converged(self) -> bool:
@@ -91,32 +100,40 @@ class Community:
     async def record_final_state(self, bot: Bot) -> None:
         keys = sorted({write["key"] for write in self.history["put"]})
         values = dict(zip(keys, await asyncio.gather(*map(bot.read, keys)), strict=True))
-        scanned = {}
-        page: dict[str, Any] = {"next": None}
-        while True:
-            page = await bot.request("scan", namespace=NAMESPACE, cursor=page["next"])
-            scanned |= {entry["key"]: digest(entry["value"]) for entry in page["items"]}
-            if page["next"] is None:
-                break
-        total = await bot.request("get_counter", namespace=NAMESPACE, key="total")
         status = await bot.request("status")
-        self.history.add(
-            "final", bot=bot.name, values=values, scanned=scanned, total=total, status=status
-        )
+        self.history.add("final", bot=bot.name, values=values, status=status, **await bot.scan())
 
-    async def _start_bot(self, *verb: str) -> Bot:
-        bot = Bot(self.environment, f"n{len(self.bots)}")
+    async def verify_latest_decision(self, bot: Bot) -> None:
+        """Verifies a proof from `bot` in a process that has no network and no data directory."""
+        decision = self.views[bot]["decisions"][-1]
+        proof = await bot.request("proof", proposal=decision["id"])
+        path = self.environment.directory / "proof"
+        path.write_bytes(bytes.fromhex(proof["hex"]))
+        command = [self.environment.program, "verify", "--community", proof["community"], path]
+        result = subprocess.run(command, capture_output=True, text=True)
+        self.history.add("proof", status=result.returncode, output=result.stdout + result.stderr)
+
+    def _is_dispensable(self, subject: Bot) -> bool:
+        others = [bot for bot in self.members if bot is not subject and bot in self.views]
+        voters = sum(bot.role == "voter" for bot in others)
+        return len(others) >= MIN_MEMBERS and voters >= MIN_VOTERS
+
+    async def _start_bot(self, role: str, *verb: str) -> Bot:
+        bot = Bot(self.environment, f"n{len(self.bots)}", role)
         self.bots.append(bot)
         await bot.start(*verb)
         self.members.append(bot)
-        self._observers.append(asyncio.create_task(self._repeat(lambda: self._observe(bot))))
-        self._observers.append(asyncio.create_task(self._repeat(bot.vote_for_open_proposals)))
+        self.history.add("member", bot=bot.name, id=bot.id, role=role)
+        actions = [lambda: self._observe(bot), bot.record_usage]
+        actions += [bot.vote_for_open_proposals] if role == "voter" else []
+        self._observers += [asyncio.create_task(self._repeat(action)) for action in actions]
         return bot
 
-    async def _admit(self, sponsor: Bot) -> None:
+    async def _admit(self, sponsor: Bot, role: str) -> None:
         if len(self.bots) < MAX_BOTS:
-            invitation, invited_at = await sponsor.request("invite", role="voter"), self.history.now()
-            bot = await self._start_bot("join", invitation["invitation"])
+            invited_at = self.history.now()
+            invitation = await sponsor.request("invite", role=role)
+            bot = await self._start_bot(role, "join", invitation["invitation"])
             self.history.add("join", time=invited_at, bot=bot.name, sponsor=sponsor.name)
             await wait_until(lambda: bot in self.views, DECISION_TIMEOUT)
 
@@ -126,7 +143,8 @@ class Community:
         if action == "leave":
             await subject.perform("leave", {})
         else:
-            await self._decide(proposer, {"type": "remove", "member": subject.id}, DECISION_TIMEOUT)
+            change = {"type": "remove", "member": subject.id, "cutoff_at": NO_CUTOFF}
+            await self._decide(proposer, change, DECISION_TIMEOUT)
 
     async def _decide(self, proposer: Bot, change: dict[str, Any], timeout: float) -> str | None:
         reason = f"at {self.history.now()}"

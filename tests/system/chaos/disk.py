@@ -4,6 +4,7 @@ import contextlib
 import enum
 import mmap
 import random
+import shutil
 import struct
 import subprocess
 from collections.abc import Iterator
@@ -39,9 +40,10 @@ def build_shim(directory: Path) -> Path:
 
 
 class Disk:
-    """A tmpfs at `path`, which is subject to faults for processes that have `environment`."""
+    """A tmpfs at `path`, which is subject to faults in processes that preload the shim and have
+    `environment`."""
 
-    def __init__(self, directory: Path, shim: Path) -> None:
+    def __init__(self, directory: Path) -> None:
         self.path, self._state = directory / "disk", directory / "shim"
         self.path.mkdir(parents=True)
         self._state.mkdir()
@@ -49,11 +51,14 @@ class Disk:
         with open(self._state / "control", "w+b") as file:
             file.truncate(2 * CONTROL_FIELD.size)
             self._control = mmap.mmap(file.fileno(), 0)
-        self.environment = {
-            "LD_PRELOAD": str(shim),
-            "SHIM_DISK": str(self.path),
-            "SHIM_STATE": str(self._state),
-        }
+        self.environment = {"SHIM_DISK": str(self.path), "SHIM_STATE": str(self._state)}
+
+    def used_bytes(self) -> int:
+        return shutil.disk_usage(self.path).used
+
+    def contains(self, text: str) -> bool:
+        files = (path for path in self.path.rglob("*") if path.is_file())
+        return any(text.encode() in path.read_bytes() for path in files)
 
     def set_sync_delay(self, seconds: float) -> None:
         CONTROL_FIELD.pack_into(self._control, 0, round(seconds * 1e6))

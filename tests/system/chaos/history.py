@@ -10,17 +10,23 @@ from pathlib import Path
 from typing import Any
 
 Record = dict[str, Any]
+PADDING = "x"
 
 
 class History:
     """Records by kind. Times are in seconds since the start of the run."""
 
     def __init__(self) -> None:
-        self._start = time.monotonic()
+        self._start, self._unix_start = time.monotonic(), time.time()
         self._records: dict[str, list[Record]] = collections.defaultdict(list)
 
     def now(self) -> float:
-        return round(time.monotonic() - self._start, 4)
+        # The resolution keeps the records of two consecutive events in their order.
+        return round(time.monotonic() - self._start, 7)
+
+    def unix_millis(self, seconds: float) -> int:
+        """Returns what a correct wall clock shows at a time of the run."""
+        return round((self._unix_start + seconds) * 1000)
 
     def add(self, kind: str, **fields: Any) -> Record:
         record = {"time": self.now(), "kind": kind, **fields}
@@ -43,7 +49,7 @@ class History:
 
 
 def make_value(tag: str, size: int) -> str:
-    return f"{tag}|".ljust(size, "x")
+    return f"{tag}|".ljust(size, PADDING)
 
 
 def digest(value: str | None) -> list[Any] | None:
@@ -51,7 +57,7 @@ def digest(value: str | None) -> list[Any] | None:
     if value is None:
         return None
     tag, _, padding = value.partition("|")
-    return [tag, len(value), not padding.strip("x")]
+    return [tag, len(value), not padding.strip(PADDING)]
 
 
 async def wait_until(condition: Callable[[], Any], timeout: float, step: float = 0.25) -> bool:

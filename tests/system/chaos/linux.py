@@ -3,6 +3,7 @@
 import contextlib
 import ctypes
 import os
+import re
 import signal
 from collections.abc import Iterator
 from pathlib import Path
@@ -49,6 +50,14 @@ def enter_network_namespace(descriptor: int) -> None:
 
 def die_with_parent() -> None:
     _check(_libc.prctl(PR_SET_PDEATHSIG, signal.SIGKILL))
+
+
+def anonymous_memory(pid: int) -> int:
+    """Returns the resident bytes of a process that no file backs, or 0 if it has ended."""
+    with contextlib.suppress(OSError):
+        if match := re.search(r"RssAnon:\s*(\d+) kB", Path(f"/proc/{pid}/status").read_text()):
+            return int(match[1]) << 10
+    return 0
 
 
 def mount_tmpfs(path: Path, size: int | None = None) -> None:

@@ -16,11 +16,13 @@ import struct
 from collections.abc import Iterable
 
 from . import linux
+from .history import PADDING
 
 SUBNET = ipaddress.IPv4Network("10.77.0.0/16")
 DEVICE = b"tun0"
 # Limits the time for which one busy host occupies the event loop.
 MAX_PACKETS_PER_WAKEUP = 128
+PLAINTEXT = PADDING.encode() * 32
 
 # From <linux/if_tun.h>, <linux/sockios.h> and <net/if.h>.
 TUNSETIFF, IFF_TUN, IFF_NO_PI = 0x400454CA, 0x0001, 0x1000
@@ -59,6 +61,8 @@ class Switch:
     def __init__(self, seed: int) -> None:
         self.loss = 0.0  # The probability that a packet is dropped.
         self.latency = 0.0  # In seconds, each way.
+        self.plaintext_packets = 0  # The number of packets with a part of a value.
+        self.unplugged: set[Host] = set()  # The hosts that neither send nor receive.
         self._blocked: set[tuple[Host, Host]] = set()
         self._routes: dict[bytes, Host] = {}
         self._unused_addresses = SUBNET.hosts()
@@ -95,9 +99,12 @@ class Switch:
                 packet = os.read(sender.tun, 2048)
             except BlockingIOError:
                 return
+            self.plaintext_packets += PLAINTEXT in packet
             is_ipv4 = packet[0] >> 4 == 4
             receiver = self._routes.get(packet[16:20]) if is_ipv4 else None
             if not receiver or (sender, receiver) in self._blocked:
+                continue
+            if sender in self.unplugged or receiver in self.unplugged:
                 continue
             if self._rng.random() < self.loss:
                 continue

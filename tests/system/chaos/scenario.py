@@ -10,18 +10,22 @@ import contextlib
 import random
 import shutil
 import tempfile
+from collections.abc import Awaitable, Coroutine
 from pathlib import Path
+from typing import Any
 
 from . import linux
 from .bot import Environment
-from .community import MIN_MEMBERS, Community
+from .community import MIN_VOTERS, Community
 from .disk import build_shim
-from .faults import NETWORK_FAULTS, PROCESS_FAULTS, Nemesis
+from .faults import ABSENCES, NETWORK_FAULTS, PROCESS_FAULTS, Nemesis
 from .history import History, wait_until
 from .network import Switch
-from .workload import Workload
+from .workload import SECRET, Workload
 
-ALL_FAULTS = NETWORK_FAULTS + PROCESS_FAULTS
+ALL_FAULTS = NETWORK_FAULTS + PROCESS_FAULTS + ABSENCES
+# In seconds. A link that a fault has broken unnoticed is replaced within this time.
+RECOVERY_TIME = 45
 
 
 def parse_arguments() -> argparse.Namespace:
@@ -32,42 +36,87 @@ def parse_arguments() -> argparse.Namespace:
     add("output", type=Path, help="a directory for the history and the bots' logs")
     add("--seconds", type=float, default=300, help="the least duration of the faults")
     add("--faults", nargs="*", choices=ALL_FAULTS, default=ALL_FAULTS, metavar="FAULT")
-    add("--rate", type=float, default=20, help="operations per second")
+    add("--rate", type=float, default=15, help="operations per second")
     add("--settle", type=float, default=300, help="seconds to converge, and to decide afterwards")
+    add("--max-entries", type=int, default=300, help="each member's quota of entries")
+    add("--max-bytes", type=int, default=1 << 20, help="each member's quota of bytes")
     add("--rule", action="append", default=[], help="as for `interbot create`")
     return parser.parse_args()
 
 
-async def exercise(community: Community, arguments: argparse.Namespace) -> None:
-    history, rng = community.history, random.Random(arguments.seed)
-    await community.create(MIN_MEMBERS + arguments.seed % 3, arguments.rule)
-
-    workload = Workload(community, random.Random(rng.random()))
-    background = asyncio.gather(
-        workload.run(arguments.rate), community.govern(random.Random(rng.random()))
-    )
-    await Nemesis(community, rng, arguments.seconds).run(arguments.faults)
+async def during(phase: Awaitable[None], *activities: Coroutine[Any, Any, None]) -> None:
+    """Runs endless activities until `phase` has ended."""
+    background = asyncio.gather(*activities)
+    await phase
     background.cancel()
     with contextlib.suppress(asyncio.CancelledError):
         await background
-    history.add("healed")
-    await asyncio.gather(*workload.operations)
+
+
+async def record_stalls(history: History) -> None:
+    """Records when this process is late. It forwards all packets, so those are late too."""
+    while True:
+        start = history.now()
+        await asyncio.sleep(0.05)
+        if history.now() - start > 0.2:
+            history.add("stall", time=start, end=history.now())
+
+
+async def probe(community: Community, rng: random.Random, timeout: float) -> None:
+    """Has the community decide something, and verifies the proof."""
+    # An earlier proposal may supersede the probe, or remove its author.
+    for _ in range(3):
+        members = [bot for bot in community.ledger_members() if bot in community.members]
+        proposer = rng.choice([bot for bot in members if bot.role == "voter"])
+        outcome = await community.amend(proposer, timeout)
+        if community.history.add("probe", outcome=outcome)["outcome"] == "passed":
+            return await community.verify_latest_decision(proposer)
+
+
+async def exercise(community: Community, arguments: argparse.Namespace) -> None:
+    history, rng = community.history, random.Random(arguments.seed)
+    quota = history.add("quota", entries=arguments.max_entries, bytes=arguments.max_bytes)
+    rules = [f"max-entries={quota['entries']}", f"max-bytes={quota['bytes']}", *arguments.rule]
+    voters = ["voter"] * (MIN_VOTERS - 1 + arguments.seed % 2)
+    await community.create([*voters, "learner", "reader"], rules)
+    workload = Workload(community, random.Random(rng.random()))
+    nemesis = Nemesis(community, random.Random(rng.random()), arguments.faults)
 
     async def converge() -> bool:
+        await asyncio.gather(*workload.operations)
         is_reached = await wait_until(community.has_converged, arguments.settle, step=1)
         return bool(history.add("convergence", is_reached=is_reached)["is_reached"])
 
+    governance = community.govern(random.Random(rng.random()))
+    await during(nemesis.storm(arguments.seconds), workload.run(arguments.rate), governance)
+    healed = history.add("healed")
     if await converge():
-        # An earlier proposal may supersede the probe, or remove its author.
-        for _ in range(3):
-            proposer = rng.choice([b for b in community.ledger_members() if b in community.members])
-            outcome = await community.amend(proposer, arguments.settle)
-            if history.add("probe", outcome=outcome)["outcome"] == "passed":
-                break
+        await probe(community, rng, arguments.settle)
+        await asyncio.sleep(healed["time"] + RECOVERY_TIME - history.now())
+        community.members = [b for b in community.ledger_members() if b in community.members]
+        calm = history.add("calm", bots=[bot.name for bot in community.members])
+        await during(nemesis.calm(), workload.run(arguments.rate), record_stalls(history))
+        calm["end"] = history.now()
         await converge()
-    for bot in community.ledger_members():
-        if bot.is_up:
-            await community.record_final_state(bot)
+    await inspect(community)
+
+
+async def inspect(community: Community) -> None:
+    """Records the final state of the members."""
+    history, bots = community.history, [bot for bot in community.ledger_members() if bot.is_up]
+    for bot in bots:
+        await bot.reopen_inbox()
+    # No value may expire while it is being read.
+    expiries = [put["expires"] or 0 for put in history["put"]]
+    await asyncio.sleep(max([t - history.now() for t in expiries if t < history.now() + 60]) + 1)
+    await asyncio.sleep(3)
+    for bot in bots:
+        await community.record_final_state(bot)
+    history.add(
+        "plaintext",
+        packets=community.environment.switch.plaintext_packets,
+        disks=[bot.name for bot in community.bots if bot.disk.contains(SECRET)],
+    )
 
 
 async def run(arguments: argparse.Namespace, directory: Path, history: History) -> None:
@@ -79,13 +128,15 @@ async def run(arguments: argparse.Namespace, directory: Path, history: History) 
     finally:
         await community.close()
         history.save(arguments.output / "history.jsonl")
-        for bot in community.bots:
-            shutil.copy(bot.log_path, arguments.output / f"{bot.name}.log")
+        for log in directory.glob("*/stderr"):
+            shutil.copy(log, arguments.output / f"{log.parent.name}.log")
 
 
 def main() -> None:
     arguments = parse_arguments()
     linux.isolate()
+    # libfaketime leaves files there when its process is killed.
+    linux.mount_tmpfs(Path("/dev/shm"))
     with tempfile.TemporaryDirectory(prefix="interbot-chaos-") as name:
         linux.mount_tmpfs(Path(name))
         try:

@@ -1,0 +1,256 @@
+"""Shared data: values, expiry, counters, watches and the quota.
+
+A write is *binding* if it was confirmed, and its bot or another has kept it to the end. Any other
+write may have lost its only copy.
+"""
+
+import collections
+import json
+import math
+
+from ..history import History, Record
+from .facts import (
+    Violations,
+    attempted,
+    clock_offsets,
+    confirmed,
+    faults,
+    has_lost_state,
+    is_kept,
+    of,
+    overlapping,
+)
+
+# In seconds. Versions and expiry times have a resolution of one millisecond.
+CLOCK_TOLERANCE = 0.005
+# Other members adopt the version of an entry that is at most this many seconds ahead (E-5).
+MAX_ADOPTED_OFFSET = 600
+# A bound on the counter shards and acknowledgements of one bot.
+INTERNAL_ENTRIES = 25
+
+
+def writes_by_key(history: History) -> dict[str, list[Record]]:
+    writes = collections.defaultdict(list)
+    for write in attempted(history["put"] + history["delete"]):
+        writes[write["key"]].append(write)
+    return writes
+
+
+def is_effective(write: Record) -> bool:
+    """Returns whether a write certainly had an effect. Deleting an absent key need not."""
+    return write["outcome"] == "ok" and write["result"] is not False
+
+
+def expiry(write: Record) -> float:
+    return write.get("expires") or math.inf
+
+
+def earliest_version(history: History, write: Record) -> float:
+    offset = min(clock_offsets(history, write["bot"], write["time"], write["end"]))
+    return float(write["time"] + offset)
+
+
+def latest_version(history: History, write: Record) -> float:
+    times = [write["end"] if write["outcome"] == "ok" else math.inf]
+    for clock in history["clock"]:
+        if 0 < clock["offset"] <= MAX_ADOPTED_OFFSET and clock["time"] <= write["end"]:
+            times.append(min(write["end"], clock["end"]) + clock["offset"])
+        elif clock["bot"] == write["bot"] and overlapping([clock], write["time"], write["end"]):
+            # A bot dates its future entries anew when its clock is corrected (E-7).
+            times.append(clock["end"])
+    return float(max(times) + CLOCK_TOLERANCE)
+
+
+def is_forgotten(history: History, write: Record) -> bool:
+    """Returns whether a restored bot may have met only members that lacked this write of its own.
+
+    It can then lose the write even though another member has it.
+    """
+    partitions = [fault for fault in history["fault"] if "bots" not in fault]
+    return any(
+        max(loss["since"], partition["time"] - 1) <= write["end"] and write["time"] <= loss["time"]
+        for loss in of(write["bot"], history["state_lost"])
+        for partition in overlapping(partitions, loss["time"] - 30, loss["time"] + 30)
+    )
+
+
+def may_be_dropped(history: History, deletion: Record, value: list[object]) -> bool:
+    """Returns whether a bot may have dropped a deletion to make room before `value` reached it."""
+    bot, time = deletion["bot"], deletion["time"]
+    if any(r["value"] == value and r["time"] < time for r in of(bot, history["changed"])):
+        return False
+    writes = attempted(of(bot, history["put"] + history["delete"] + history["send"]))
+    added = len(overlapping(writes, time, math.inf))
+    added += sum(r.get("written", 0) for r in of(bot, history["put_batch"]) if r["time"] > time)
+    return bool(added >= history["quota"][0]["entries"] / 2)
+
+
+def final_values(history: History) -> Violations:
+    if not history["final"]:
+        return
+    for final in history["final"]:
+        if final["scanned"] != {key: value for key, value in final["values"].items() if value}:
+            yield "scan_matches_get", final["bot"]
+    holders = collections.defaultdict(set)
+    for change in history["changed"]:
+        if change["value"] and is_kept(history, change):
+            holders[change["value"][0]].add(change["bot"])
+
+    def is_binding(write: Record) -> bool:
+        is_replicated = "value" in write and holders[write["value"][0]] - {write["bot"]}
+        return is_kept(history, write) or bool(is_replicated and not is_forgotten(history, write))
+
+    for key, writes in writes_by_key(history).items():
+        values = {json.dumps(final["values"].get(key)) for final in history["final"]}
+        if len(values) != 1:
+            yield "replicas_agree", {key: sorted(values)}
+            continue
+        value = json.loads(values.pop())
+        if any(expiry(write) < history["final"][0]["time"] for write in writes):
+            if value:
+                yield "expired_value_is_gone", key
+            continue
+        binding = filter(is_binding, filter(is_effective, writes))
+        last = max(binding, key=lambda write: earliest_version(history, write), default=None)
+        since = earliest_version(history, last) if last else -math.inf
+        possible = [w.get("value") for w in writes if latest_version(history, w) >= since]
+        evidence = {"final": value, "last": last}
+        if value in possible:
+            continue
+        if not value:
+            if last:
+                yield "confirmed_put_survives", evidence
+        elif value not in [write.get("value") for write in writes]:
+            yield "reads_return_written_values", evidence
+        elif last and last["kind"] == "put":
+            yield "last_write_wins", evidence
+        elif last and not may_be_dropped(history, last, value):
+            yield "deleted_stays_deleted", evidence
+
+
+def reads(history: History) -> Violations:
+    """Checks the reads, which are all of keys that are written once."""
+    writes_of = writes_by_key(history)
+    for read in confirmed(history["get"]):
+        writes = writes_of[read["key"]]
+        own = {
+            write["kind"]
+            for write in filter(is_effective, writes)
+            if write["bot"] == read["bot"] and write["end"] < read["time"]
+            if not has_lost_state(history, read["bot"], write["time"], read["end"])
+            if min(clock_offsets(history, read["bot"], write["time"], write["end"])) == 0
+            or write["kind"] == "put"
+        }
+        offsets = clock_offsets(history, read["bot"], read["time"], read["end"])
+        expires = min(map(expiry, writes), default=math.inf)
+        may_be_expired = read["end"] + max(offsets) + CLOCK_TOLERANCE > expires
+        may_be_deleted = any(w["kind"] == "delete" and w["time"] < read["end"] for w in writes)
+        if not read["result"]:
+            if own and not may_be_deleted and not may_be_expired:
+                yield "read_your_writes", read
+        elif read["result"] not in [write.get("value") for write in writes]:
+            yield "reads_return_written_values", read
+        elif "delete" in own:
+            yield "deleted_stays_deleted", read
+        elif read["time"] + min(offsets) - CLOCK_TOLERANCE > expires:
+            yield "expired_value_is_gone", read
+
+
+def counter(history: History) -> Violations:
+    increments = attempted(history["increment"])
+    kept = [increment for increment in confirmed(increments) if is_kept(history, increment)]
+    forgotten = sum(is_forgotten(history, increment) for increment in increments)
+    # A total that was confirmed and kept includes increments whose own bots have lost them or left.
+    seen = [r["result"] - forgotten + sum(later["time"] > r["end"] for later in kept) for r in kept]
+    least, totals = max([len(kept), *seen]), [final["total"] for final in history["final"]]
+    if len(set(totals)) > 1:
+        yield "counters_agree", totals
+    elif totals and totals[0] < least:
+        yield "confirmed_increments_count", {"total": totals[0], "least": least}
+    elif totals and totals[0] > len(increments):
+        yield "increments_count_once", {"total": totals[0], "most": len(increments)}
+
+
+def watches(history: History) -> Violations:
+    """Checks that the events since a bot's last start lead to its final state."""
+    writes_of = writes_by_key(history)
+    for change in history["changed"]:
+        if change["value"] not in [None, *(w.get("value") for w in writes_of[change["key"]])]:
+            yield "watch_reports_written_values", change
+    for final in history["final"]:
+        start = of(final["bot"], history["up"])[-1]["time"]
+
+        def events(kind: str, bot: str = final["bot"], start: float = start) -> list[Record]:
+            return overlapping(of(bot, history[kind]), start, math.inf)
+
+        [snapshot] = events("snapshot") or [{"scanned": {}, "total": 0}]
+        values = snapshot["scanned"] | {event["key"]: event["value"] for event in events("changed")}
+        for key in values.keys() | final["scanned"].keys():
+            if values.get(key) != final["scanned"].get(key):
+                yield "watch_reports_every_change", [final["bot"], key, values.get(key)]
+        total = [snapshot, *events("counter_changed")][-1]["total"]
+        if total != final["total"]:
+            yield "watch_reports_counter", [final["bot"], total, final["total"]]
+
+
+def max_counted_entries(history: History, request: Record) -> int:
+    """Returns the most entries that the workload can have added to the quota before `request`."""
+    bot, time = request["bot"], request["end"]
+    writes = overlapping(attempted(of(bot, history["put"] + history["delete"])), 0, time)
+    keys = {write["key"] for write in writes if expiry(write) + 1 > request["time"]}
+    return len(keys) + len(overlapping(of(bot, history["send"]), 0, time)) + INTERNAL_ENTRIES
+
+
+def quota(history: History) -> Violations:
+    limit = history["quota"][0]["entries"]
+    for flood in confirmed(history["put_batch"]):
+        if flood["written"] > limit or flood["errors"] != ["quota_exceeded"]:
+            yield "quota_is_enforced", flood
+        elif flood["written"] + max_counted_entries(history, flood) < limit:
+            yield "garbage_uses_no_quota", flood
+    for usage in history["usage"]:
+        used = usage["quota"]
+        shares = used["entries"] / used["max_entries"], used["bytes"] / used["max_bytes"]
+        if (max(shares) >= 0.8) != bool(used["warning"]):
+            yield "full_quota_is_reported", usage
+    # Each author has at most twice its quota and a GC marker in the tree (E-4.2).
+    authors = sum(member["role"] != "reader" for member in history["member"])
+    for final in history["final"]:
+        if final["status"]["data"]["entries"] > authors * (2 * limit + 1):
+            yield "garbage_is_collected", final["status"]["data"]
+
+
+def local_requests(history: History) -> Violations:
+    """Checks that a healthy member reads and writes, whatever happens to the others."""
+    readers = {member["bot"] for member in history["member"] if member["role"] == "reader"}
+    for kind in "put", "delete", "increment", "send", "publish", "claim":
+        for request in filter(is_effective, history[kind]):
+            if request["bot"] in readers:
+                yield "reader_changes_nothing", request
+    for kind in "get", "put", "delete", "increment", "send":
+        for request in (r for r in history[kind] if r["outcome"] != "ok"):
+            bot, time, end = request["bot"], request["time"], request["end"]
+            match request["error"].partition(":")[0]:
+                case "permission_denied":
+                    is_explained = bot in readers
+                case "invalid_argument":
+                    is_explained = expiry(request) <= end
+                case "not_found":
+                    is_explained = kind == "send"
+                case "not_a_member":
+                    is_explained = (
+                        not overlapping(of(bot, history["view"]), 0, time)
+                        or has_lost_state(history, bot, time - 120, time)
+                        or bool(overlapping(of(bot, history["expel"]), 0, end))
+                    )
+                case "quota_exceeded":
+                    limit = history["quota"][0]["entries"]
+                    is_explained = max_counted_entries(history, request) >= limit
+                case _:
+                    is_explained = False
+            has_exited = overlapping(of(bot, history["application_failed"]), 0, end)
+            if not (is_explained or has_exited or faults(history, bot, time, end)):
+                yield "local_request_succeeds", request
+
+
+CHECKS = [final_values, reads, counter, watches, quota, local_requests]

@@ -1,0 +1,96 @@
+"""Exits, warnings, memory and file size, and whether the run has tested anything."""
+
+from ..history import History, Record
+from .facts import (
+    Violations,
+    confirmed,
+    faults,
+    has_lost_state,
+    is_calm,
+    names,
+    overlapping,
+)
+
+OPERATIONS = ["put", "delete", "get", "increment", "publish", "send", "call", "claim"]
+# The warning that must follow each fault, if the network works.
+WARNINGS = {
+    "older_backup": "rollback",
+    "wrong_clock": "clock_skew",
+    "copied_key": "duplicate_identity",
+}
+# The seconds after the end of a fault within which its warning must appear.
+WARNING_TIME = 30
+# In bytes: what a bot may need besides the entries that the quota allows.
+BASE_MEMORY, BASE_FILES = 24 << 20, 8 << 20
+
+
+def processes(history: History) -> Violations:
+    for record in history["down"]:
+        # A panic exits with 101, and an abort or a crash with a signal other than SIGKILL.
+        if not record["is_expected"] or not (0 <= record["status"] < 100 or record["status"] == -9):
+            yield "no_unprovoked_exit", record
+    for record in history["failed_start"]:
+        yield "restarts_after_fault", record
+    for record in history["convergence"]:
+        if not record["is_reached"]:
+            yield "converges_after_healing", {r["bot"]: r["status"] for r in history["final"]}
+
+
+def owner(record: Record) -> str:
+    """Returns the member whose key the record's process has. Copies are named like `n1-copy1`."""
+    return str(record["bot"].partition("-")[0])
+
+
+def warnings(history: History) -> Violations:
+    for record in history["warning"]:
+        bot, time = owner(record), record["time"]
+        subject = names(history).get(record["about"], bot)
+        match record["warning"]:
+            case "rollback":
+                is_copied = faults(history, bot, 0, time, "copied_key")
+                is_true = bool(is_copied) or has_lost_state(history, bot, 0, time)
+            case "storage_corrupted":
+                is_true = bool(faults(history, bot, 0, time, "bit_flip"))
+            case "duplicate_identity":
+                is_true = bool(faults(history, bot, 0, time, "copied_key"))
+            case "misbehaviour":
+                is_true = bool(faults(history, subject, 0, time, "copied_key"))
+            case "clock_skew":
+                is_true = bool(overlapping(history["clock"], 0, time))
+            case _:
+                is_true = False
+        if not is_true:
+            yield "no_false_warning", record
+    for calm in history["calm"]:
+        for fault in overlapping(history["fault"], calm["time"], calm["end"]):
+            given = overlapping(history["warning"], fault["time"], fault["end"] + WARNING_TIME)
+            kinds = [record["warning"] for record in given if owner(record) in fault["bots"]]
+            if fault["fault"] in WARNINGS and WARNINGS[fault["fault"]] not in kinds:
+                yield "fault_is_reported", fault
+
+
+def resources(history: History) -> Violations:
+    """Checks that memory and files are bounded by the quota, and not by all that was written."""
+    authors = sum(member["role"] != "reader" for member in history["member"])
+    allowance = authors * history["quota"][0]["bytes"]
+    for usage in history["usage"]:
+        if usage["memory"] > BASE_MEMORY + allowance:
+            yield "memory_is_bounded", usage
+        if (usage["files"] or 0) > BASE_FILES + allowance:
+            yield "files_are_bounded", usage
+
+
+def coverage(history: History) -> Violations:
+    """Checks that the other checks had something to judge, in the storm and in the calm."""
+    for kind in OPERATIONS:
+        requests = confirmed(history[kind])
+        if not any(r["end"] < healed["time"] for r in requests for healed in history["healed"]):
+            yield "run_is_not_vacuous", f"no {kind} has succeeded in the storm"
+        if not any(is_calm(history, [r["bot"]], r["time"], r["end"]) for r in requests):
+            yield "run_is_not_vacuous", f"no {kind} has succeeded in the calm"
+    for kind in "final", "usage", "plaintext":
+        if not history[kind]:
+            yield "run_is_not_vacuous", f"there is no record `{kind}`"
+
+
+CHECKS = [processes, warnings, resources, coverage]

@@ -1,0 +1,203 @@
+"""Posts, direct messages, calls and claims."""
+
+import collections
+import itertools
+import math
+
+from ..history import History, Record
+from .facts import (
+    RECONNECTION_TIME,
+    Violations,
+    attempted,
+    confirmed,
+    crashes,
+    faults,
+    has_lost_state,
+    is_calm,
+    is_kept,
+    is_overloaded,
+    names,
+    of,
+    overlapping,
+)
+
+# In seconds: the two minutes for which posts are kept, less the time to reconnect and fetch them.
+CATCH_UP_TIME = 110
+# The seconds for which a post or message may be on its way between two connected bots.
+TRANSIT_TIME = 5
+
+
+def number(record: Record) -> int:
+    """Returns the position of a post in the workload."""
+    return int(record["body"][0])
+
+
+def feeds(history: History) -> dict[tuple[str, int, str], list[Record]]:
+    """Returns the deliveries and gaps in their order, by receiver, epoch and author.
+
+    A bot that has lost stored state can receive posts again, so each loss starts a new epoch.
+    """
+    found, authors = collections.defaultdict(list), names(history)
+    for event in sorted(history["gap"] + history["delivered"], key=lambda event: event["time"]):
+        epoch = len(overlapping(of(event["bot"], history["state_lost"]), 0, event["time"]))
+        found[event["bot"], epoch, authors[event["author"]]].append(event)
+    return found
+
+
+def posts(history: History) -> Violations:
+    """Checks each feed, and that its gaps account for the posts between two deliveries."""
+    for (_, _, author), events in feeds(history).items():
+        published = {number(post): post for post in attempted(of(author, history["publish"]))}
+        delivered, previous, reported = set(), None, 0
+        for event in events:
+            if event["kind"] == "gap":
+                reported += event["count"]
+                continue
+            if event["body"] != published.get(number(event), {}).get("body"):
+                yield "only_published_posts", event
+            elif number(event) in delivered:
+                yield "post_at_most_once", event
+            elif previous and number(event) < number(previous):
+                yield "posts_in_author_order", event
+            else:
+                after = number(previous) if previous else -1
+                skipped = [post for n, post in published.items() if after < n < number(event)]
+                if reported > len(skipped):
+                    yield "no_false_gap", [event, reported, len(skipped)]
+                elif previous:
+                    span = published[after], published[number(event)]
+                    if reported < least_gap(history, skipped, span, (previous, event)):
+                        yield "gap_is_reported", [event, reported, len(skipped)]
+                previous, reported = event, 0
+            delivered.add(number(event))
+
+
+def least_gap(
+    history: History,
+    skipped: list[Record],
+    span: tuple[Record, Record],
+    deliveries: tuple[Record, Record],
+) -> int:
+    """Returns how many of the posts between two delivered ones must have been reported."""
+    if not skipped:
+        return 0
+    author, since, until = span[0]["bot"], span[0]["time"], span[1]["end"]
+    if faults(history, author, since, until, "copied_key"):
+        return 0
+    # An author repeats sequence numbers after a crash, so only the posts of its last run count.
+    excuses = []
+    if crashes(history, author, since, until):
+        excuses = overlapping(of(author, history["up"]), since, until)
+    # A receiver can crash between storing its cursor and delivering.
+    excuses += crashes(history, deliveries[0]["bot"], deliveries[0]["time"], deliveries[1]["time"])
+    excused_until = max((excuse["time"] for excuse in excuses), default=0)
+    return sum(post["time"] > excused_until for post in confirmed(skipped))
+
+
+def post_delivery(history: History) -> Violations:
+    """Checks that connected members get every post, and that a bot catches up after an absence."""
+    delivered = {(delivery["bot"], number(delivery)) for delivery in history["delivered"]}
+    for post, calm in itertools.product(confirmed(history["publish"]), history["calm"]):
+        author, since, until = post["bot"], post["time"], post["end"] + TRANSIT_TIME
+        if not is_calm(history, [author], since, until):
+            continue
+        for bot in calm["bots"]:
+            if bot == author or (bot, number(post)) in delivered:
+                continue
+            if is_calm(history, [bot], since, until):
+                yield "post_is_delivered", [bot, post]
+            for absence in faults(history, bot, since, since, "short_absence", "long_absence"):
+                back = absence["end"] + RECONNECTION_TIME
+                if (
+                    absence["time"] + 1 < since > absence["end"] - CATCH_UP_TIME
+                    and not crashes(history, author, since, back)
+                    and not faults(history, author, since, back, "copied_key")
+                    and faults(history, bot, since, back) == [absence]
+                ):
+                    yield "absent_bot_catches_up", [bot, post]
+
+
+def messages(history: History) -> Violations:
+    sent = {message["body"][0]: message for message in attempted(history["send"])}
+    senders, acknowledgements = names(history), collections.defaultdict(list)
+    for acknowledgement in history["acknowledge"]:
+        acknowledgements[acknowledgement["body"][0]].append(acknowledgement)
+    for receipt in history["received"]:
+        bot, time, message = receipt["bot"], receipt["time"], sent.get(receipt["body"][0])
+        expected = message and (message["bot"], message["to"], message["body"])
+        if not message or expected != (senders[receipt["author"]], bot, receipt["body"]):
+            yield "only_sent_messages", receipt
+            continue
+        # A sender also follows the clocks of other members (X-5.3).
+        has_wrong_clock = overlapping(history["clock"], message["time"] - TRANSIT_TIME, time)
+        is_late = time > message["end"] + message["lifetime"] + TRANSIT_TIME
+        if is_late and not has_wrong_clock and not faults(history, bot, time - TRANSIT_TIME, time):
+            yield "expired_message_is_gone", receipt
+        for done in confirmed(acknowledgements[receipt["body"][0]])[-1:]:
+            if (
+                done["end"] < time
+                and not has_lost_state(history, bot, done["time"], time)
+                and not overlapping(of(bot, history["clock"]), done["time"], time)
+            ):
+                yield "acknowledged_message_is_gone", receipt
+    # The recipients leave some messages unacknowledged at first, which must then come again.
+    for message in confirmed(history["send"]):
+        for final in of(message["to"], history["final"]):
+            is_due = message["time"] + message["lifetime"] > final["time"]
+            if is_due and is_kept(history, message) and not acknowledgements[message["body"][0]]:
+                yield "message_at_least_once", message
+
+
+def calls(history: History) -> Violations:
+    runs_of = collections.defaultdict(list)
+    for run in history["ran"]:
+        runs_of[run["tag"]].append(run)
+    everybody = [bot for calm in history["calm"] for bot in calm["bots"]]
+    for call in history["call"]:
+        runs, since, until = runs_of[call["tag"]], call["time"], call["end"]
+        if len(runs) > 1:
+            first, last = runs[0], runs[-1]
+            has_forgotten = has_lost_state(history, first["bot"], first["time"], last["time"])
+            if len(runs) > 2 or first["bot"] != last["bot"] or not has_forgotten:
+                yield "call_at_most_once", runs
+        if runs and (call["outcome"] == "failed" or call["callee"] not in (None, runs[0]["bot"])):
+            yield "call_runs_only_where_asked", call
+        results = [[run["bot"], call["tag"]] for run in runs]
+        if call["outcome"] == "ok" and call["result"]["result"] not in results:
+            yield "call_result_is_its_own", call
+        bots = [call["bot"], call["callee"]] if call["callee"] else everybody
+        if call["outcome"] != "ok" and is_calm(history, bots, since, until):
+            yield "call_succeeds", call
+
+
+def claims(history: History) -> Violations:
+    claims_of, owners = collections.defaultdict(list), names(history)
+    readers = {member["bot"] for member in history["member"] if member["role"] == "reader"}
+    for claim in history["claim"]:
+        if claim["bot"] not in readers:
+            claims_of[claim["task"]].append(claim)
+    for rivals in claims_of.values():
+        winners = [claim["bot"] for claim in confirmed(rivals) if claim["result"]["is_won"]]
+        if any(owners[c["result"]["winner"]["id"]] not in winners for c in confirmed(rivals)):
+            yield "losers_learn_the_winner", rivals
+        since, until = min(c["time"] for c in rivals), max(c["end"] for c in rivals)
+        if is_calm(history, [claim["bot"] for claim in rivals], since, until):
+            if confirmed(rivals) != rivals:
+                yield "claim_is_decided", rivals
+            elif len(winners) > 1 and not is_overloaded(history, since, until):
+                yield "one_winner", rivals
+    won = [claim for claim in confirmed(history["claim"]) if claim["result"]["is_won"]]
+    # Without agreement, a claim takes the whole bidding window of 0.6 s.
+    if min((claim["end"] - claim["time"] for claim in won), default=math.inf) >= 0.6:
+        yield "claim_takes_one_round_trip", len(won)
+
+
+def encryption(history: History) -> Violations:
+    for record in history["plaintext"]:
+        if record["packets"]:
+            yield "traffic_is_encrypted", record
+        if record["disks"]:
+            yield "messages_are_encrypted", record
+
+
+CHECKS = [posts, post_delivery, messages, calls, claims, encryption]
