@@ -668,7 +668,7 @@ class Api:
         """Reads one page of the records of a log, in the order of time.
 
         Members with the same records see the same order. A record comes after those that its
-        author had received, unless a clock is wrong by more than 10 minutes. Records from the
+        author had received, unless a clock is wrong by more than 5 minutes. Records from the
         other side of a partition take their places between the others.
 
         Args:
@@ -1252,8 +1252,8 @@ class Api:
         """Creates an invitation with which one bot can apply, and responds when it is durable.
 
         This bot proposes the first bot that presents the invitation, so it must be online
-        then. It also votes yes, unless a member has been removed or demoted in the meantime,
-        or that bot is a former member. A name that another bot has or had is not proposed.
+        then. It also votes yes, unless a member has since left or been removed or demoted, or
+        that bot is a former member. A name that another bot has or had is not proposed.
 
         Args:
             lifetime_ms: How long the invitation can be used. Defaults to 7 days.
