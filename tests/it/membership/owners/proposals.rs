@@ -150,7 +150,7 @@ fn rename_warns_that_it_would_end_an_open_removal() {
         let [ann, bob, cleo] = sim.community(["ann", "bob", "cleo"]).await;
         let rename = |member: &str| ProposedChange::Rename {
             member: member.into(),
-            name: "new".into(),
+            name: format!("new {member}"),
         };
         propose(&sim, &ann, removal(&cleo, None)).await;
         propose(&sim, &cleo, rename("cleo")).await;
