@@ -36,7 +36,7 @@ const BATCH_LEN: usize = 4 << 20;
 /// ```
 /// use interbot_host::{Backup, DataDir};
 ///
-/// # let temp = tempfile::tempdir()?;
+/// # let temp = tempfile::tempdir().unwrap();
 /// # let [old, new, file] = ["old", "new", "teabot.backup"].map(|name| temp.path().join(name));
 /// DataDir::open_or_create(old)?.back_up(&file)?;
 ///
