@@ -105,7 +105,7 @@ pub(super) enum Reconciliation {
 /// A write on which the engine is waiting.
 enum PendingWrite {
     /// A log entry with a message that this bot has signed for the current height.
-    Signed(ConsensusMessage),
+    Signed(Box<ConsensusMessage>),
     /// The local state, with all submissions up to this id.
     Local(SubmissionId),
 }
@@ -502,7 +502,7 @@ impl Engine {
     pub(super) fn handle_persisted(&mut self, now: Instant, durable: u64) {
         while let Some(write) = self.writes.pop(durable) {
             match write {
-                PendingWrite::Signed(message) => self.driver.insert(now, message),
+                PendingWrite::Signed(message) => self.driver.insert(now, *message),
                 PendingWrite::Local(id) => self.durable_submission = id,
             }
         }
@@ -726,7 +726,8 @@ impl Engine {
             .expect("the range is unbounded");
         let write = out.persist(&key, &(self.ledger.tip().id, messages));
         self.log_keys.push(key);
-        self.writes.push(write, PendingWrite::Signed(signed));
+        self.writes
+            .push(write, PendingWrite::Signed(Box::new(signed)));
     }
 
     /// Persists the local state, as of the block `tip`.

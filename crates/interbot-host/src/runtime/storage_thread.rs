@@ -15,9 +15,11 @@ use super::io_error;
 use crate::files::{DirLock, storage_error};
 use crate::{Storage, StorageBatch};
 
+type StorageOperation = Box<dyn FnOnce(&mut dyn Storage) + Send>;
+
 enum Job {
     Batch(StorageBatch),
-    Other(Box<dyn FnOnce(&mut dyn Storage) + Send>),
+    Other(StorageOperation),
 }
 
 /// Access to the storage of a running bot. It does not keep the storage open.
