@@ -27,6 +27,8 @@ jobs:
           - nat
           - integrations
           - chaos
+          - windows arm macos
+          - msrv
           - peers
           - release image
     steps:
