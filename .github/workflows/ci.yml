@@ -42,21 +42,15 @@ jobs:
     runs-on: ubuntu-latest
     steps:
       - uses: actions/checkout@v4
-      - uses: dtolnay/rust-toolchain@master
+      - uses: ./.github/actions/steps
         with:
-          toolchain: "1.90" # Keep equal to rust-version in Cargo.toml.
-      - run: >-
-          cargo check --locked --all-features --workspace
-          --exclude interbot-cli --exclude interbot-iroh --exclude irc_bot
-      - run: cargo check --locked -p interbot-cli
-      - uses: dtolnay/rust-toolchain@master
-        with:
-          toolchain: "1.91" # Keep equal to rust-version in crates/interbot-iroh/Cargo.toml.
-      - run: cargo check --locked --all-features -p interbot-cli
+          script: long
+          steps: msrv
 
   platforms:
-    name: Build, without tests, on ${{ matrix.os }}
+    name: Tests on ${{ matrix.os }}
     runs-on: ${{ matrix.os }}
+    timeout-minutes: 90
     strategy:
       fail-fast: false
       matrix:
@@ -64,6 +58,8 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - uses: dtolnay/rust-toolchain@stable
+      - run: cargo test --locked --no-fail-fast -p interbot -p interbot-chat -p interbot-host -p interbot-cli
+      - run: cargo run --locked -p interbot-cli -- demo
       - run: cargo build --locked --all-features -p interbot -p interbot-host -p interbot-cli
       - run: >-
           cargo build --locked --lib --no-default-features
