@@ -31,6 +31,7 @@ jobs:
         include:
           - { os: ubuntu-24.04, target: x86_64-unknown-linux-musl }
           - { os: ubuntu-24.04-arm, target: aarch64-unknown-linux-musl }
+          - { os: ubuntu-24.04-arm, target: armv7-unknown-linux-musleabihf, emulator: qemu-arm }
           - { os: macos-15-intel, target: x86_64-apple-darwin }
           - { os: macos-15, target: aarch64-apple-darwin }
           - { os: windows-2025, target: x86_64-pc-windows-msvc }
@@ -51,21 +52,34 @@ jobs:
       - uses: actions/setup-node@v4
         with:
           node-version: 22
-      - if: runner.os == 'Linux'
+      - if: endsWith(matrix.target, '-musl')
         run: |
           sudo apt-get update
           sudo apt-get install -y --no-install-recommends musl-tools
           echo "CC_${TARGET//-/_}=musl-gcc" >>"$GITHUB_ENV"
+      - if: endsWith(matrix.target, '-musleabihf')
+        run: |
+          sudo dpkg --add-architecture armhf
+          sudo apt-get update
+          sudo apt-get install -y --no-install-recommends gcc-arm-linux-gnueabihf musl-dev:armhf qemu-user
+          echo "CC_${TARGET//-/_}=arm-linux-musleabihf-gcc" >>"$GITHUB_ENV"
+          echo CARGO_TARGET_ARMV7_UNKNOWN_LINUX_MUSLEABIHF_LINKER=arm-linux-gnueabihf-gcc >>"$GITHUB_ENV"
       - run: pip install -r crates/interbot-cli/python/requirements-dev.txt -r tests/system/requirements.txt
       - name: Build the program with iroh, and package it
         run: bash .ci/package --target "$TARGET" dist
       - name: Run a Python, a Node.js and a Rust bot from the packages
+        if: ${{ !matrix.emulator }}
         env:
           INTERBOT_PACKAGES: dist
           POLYGLOT_BOT_PROGRAM: target/${{ matrix.target }}/release/examples/polyglot_bot${{ runner.os == 'Windows' && '.exe' || '' }}
         run: |
           cargo build --locked --release --target "$TARGET" -p interbot-cli --example polyglot_bot
           python -m pytest tests/system/packages
+      - name: Run the program in an emulator, with a native bot
+        if: matrix.emulator
+        env:
+          FOREIGN_COMMAND: ${{ matrix.emulator }} ${{ github.workspace }}/target/${{ matrix.target }}/release/interbot
+        run: python -m pytest tests/system -m foreign
       - uses: actions/upload-artifact@v4
         with:
           name: ${{ matrix.target }}

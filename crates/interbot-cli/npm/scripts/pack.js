@@ -11,6 +11,7 @@ import { basename, join } from "node:path";
 const PLATFORMS = [
   { target: "x86_64-unknown-linux-", os: "linux", cpu: "x64" },
   { target: "aarch64-unknown-linux-", os: "linux", cpu: "arm64" },
+  { target: "armv7-unknown-linux-", os: "linux", cpu: "arm" },
   { target: "x86_64-apple-darwin", os: "darwin", cpu: "x64" },
   { target: "aarch64-apple-darwin", os: "darwin", cpu: "arm64" },
   { target: "x86_64-pc-windows-", os: "win32", cpu: "x64" },
