@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use interbot::api::{self, ErrorKind, Json};
 use interbot::internal::node::Event;
-use interbot::sim::{BotRef, Network, PathConfig};
+use interbot::sim::{BotRef, Latency, Network, PathConfig};
 use interbot::{Action, MAX_TOPIC_LEN, Monitor, Output, Start};
 
 use crate::unadvertised;
@@ -398,4 +398,25 @@ fn slow_and_frozen_neighbours_do_not_stall_an_author() {
     let (delivered, skipped) = delivered_and_skipped(&net, slow);
     assert!(delivered > 50 && skipped > 0, "{delivered} delivered");
     assert_eq!(delivered as u64 + skipped, 1_550);
+}
+
+#[test]
+fn bot_catches_up_over_a_slow_path_while_new_posts_arrive() {
+    let (mut net, [author, reader]) = star(1);
+    publish(&mut net, author, 1, 10);
+    net.stop(reader);
+    publish(&mut net, author, 20, 10);
+
+    let mut path = PathConfig::default();
+    path.latency = Latency::Fixed { ms: 1_000 };
+    net.set_path(author, reader, path);
+    net.set_path(reader, author, path);
+    net.restart(reader);
+    net.dial(reader, author);
+    for _ in 0..80 {
+        net.publish(author, b"1");
+        net.run_for(SECOND / 4);
+    }
+    net.run_for(20 * SECOND);
+    assert_eq!(delivered_and_skipped(&net, reader), (101, 0));
 }

@@ -150,8 +150,9 @@ impl ReorderBuffer {
     /// How long an out-of-order post waits for its author's earlier posts. The wait restarts
     /// whenever one of those arrives (P-7).
     ///
-    /// This allows for one GRAFT that times out and a retry with another neighbour.
-    pub(crate) const REORDER_TIMEOUT: Duration = Duration::from_secs(3);
+    /// On a slow path, the first GRAFT is sent after 2 s, and each can take 3 s to time out. This
+    /// allows for two of them.
+    pub(crate) const REORDER_TIMEOUT: Duration = Duration::from_secs(10);
 
     pub(super) fn new(cursors: DeliveryCursors) -> Self {
         Self {

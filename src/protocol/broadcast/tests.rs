@@ -379,23 +379,23 @@ fn out_of_order_post_is_buffered_until_reorder_timeout() {
     }
     assert_eq!(delivered(&mut bob), body(&[1]));
     // Each post that narrows the gap restarts the reorder timeout.
-    bob.reorder.handle_timeout(at(4));
+    bob.reorder.handle_timeout(at(11));
     assert_eq!(
         (delivered(&mut bob), bob.reorder.wake_at()),
-        (body(&[]), Some(at(5)))
+        (body(&[]), Some(at(12)))
     );
-    receive(&mut bob, 4, &posts[1]);
+    receive(&mut bob, 11, &posts[1]);
     assert_eq!(
         (delivered(&mut bob), bob.reorder.wake_at()),
-        (body(&[2, 3, 4]), Some(at(7)))
+        (body(&[2, 3, 4]), Some(at(21)))
     );
-    bob.reorder.handle_timeout(at(7));
+    bob.reorder.handle_timeout(at(21));
     assert_eq!(
         (delivered(&mut bob), bob.reorder.wake_at()),
         (body(&[6]), None)
     );
     assert_eq!(bob.classify(&posts[4]), PostVerdict::Duplicate);
-    receive(&mut bob, 8, &posts[6]);
+    receive(&mut bob, 22, &posts[6]);
     assert_eq!(delivered(&mut bob), body(&[7]));
 }
 
@@ -422,7 +422,7 @@ fn missing_and_skipped_posts_are_reported_as_gaps_in_order() {
     for index in [2, 3, 8] {
         receive(&mut bob, 0, &posts[index]);
     }
-    bob.reorder.handle_timeout(at(3));
+    bob.reorder.handle_timeout(at(10));
     assert_eq!(posts_and_gaps(&mut bob), [-2, 3, 4, -4, 9]);
 }
 
@@ -435,7 +435,7 @@ fn gap_is_reported_although_restored_author_repeats_sequence_numbers() {
     ann.counter.next_seq = 2;
     ann.raise_incarnation(9);
     receive(&mut bob, 0, &publish_many(&mut ann, 3)[2]);
-    bob.reorder.handle_timeout(at(3));
+    bob.reorder.handle_timeout(at(10));
     assert_eq!(posts_and_gaps(&mut bob), [1, 2, 3, -2, 4]);
 }
 
@@ -464,7 +464,7 @@ fn gap_sizes_saturate_for_extreme_sequence_numbers() {
         eve.counter.next_seq = next_seq;
         bob.reorder.skip(at(0), eve.sign(TIME, "", b""));
     }
-    bob.reorder.handle_timeout(at(3));
+    bob.reorder.handle_timeout(at(10));
     assert_eq!(posts_and_gaps(&mut bob), [-i128::from(u64::MAX)]);
 }
 

@@ -212,9 +212,9 @@ fn gap_is_kept_for_a_subscription_just_after_the_start() {
     hosts.ok(ANN, publish("old", json("missed")));
     hosts.run(400 * SECOND);
     hosts.start(BOB, Start::Resume);
-    hosts.run(20 * SECOND);
+    hosts.run(13 * SECOND);
     hosts.ok(ANN, publish("old", json("ignored")));
-    hosts.run(5 * SECOND);
+    hosts.run(12 * SECOND);
     let subscription = subscribe(&mut hosts, "new");
     let (from, count) = (named(ANN), 1);
     assert_eq!(
