@@ -55,14 +55,12 @@ fn next_incarnation(wall: UnixMillis, previous: u64, random: &mut Random) -> u64
 pub(super) struct StoredHead {
     pub(super) version: HeadVersion,
     pub(super) unknown_ranges: Vec<Range<HeadVersion>>,
-    pub(super) rollback_detected: bool,
     pub(super) last_seen: BTreeMap<BotId, UnixMillis>,
 }
 
 struct_codec!(StoredHead {
     version,
     unknown_ranges,
-    rollback_detected,
     last_seen
 });
 struct_codec!(Range<HeadVersion> { start, end });
@@ -84,8 +82,6 @@ pub(super) struct LocalHead {
     /// When this bot stops checking for a rollback of its stored state, or `None` if no neighbour
     /// has sent a message yet.
     detection_ends_at: Option<Instant>,
-    /// `true` if a rollback was detected in this run or shortly before it.
-    pub(super) rollback_detected: bool,
     /// `true` if this bot's status has changed in a way that requires publishing a new HEAD
     /// (H-3.1).
     pub(super) is_changed: bool,
@@ -107,7 +103,6 @@ impl LocalHead {
         let previous = stored.as_ref().map(|stored| stored.version);
         let StoredHead {
             mut unknown_ranges,
-            rollback_detected,
             last_seen,
             ..
         } = stored.unwrap_or_default();
@@ -133,7 +128,6 @@ impl LocalHead {
             started_at: now.instant,
             unknown_ranges,
             detection_ends_at: None,
-            rollback_detected,
             is_changed: true,
             publish_at: now.instant,
             rate_limited_until: now.instant,
@@ -176,7 +170,6 @@ impl Heads {
         let stored = StoredHead {
             version: self.local.version,
             unknown_ranges: self.local.unknown_ranges.clone(),
-            rollback_detected: self.local.rollback_detected,
             last_seen: self.local.last_seen.clone(),
         };
         let value = storage::encode_item(&self.local_id, Self::STORAGE_KEY, &stored.encoded());
@@ -242,7 +235,6 @@ impl Heads {
             .get_or_insert(now + ROLLBACK_DETECTION_PERIOD);
         if ends_at <= now {
             self.local.unknown_ranges.clear();
-            self.local.rollback_detected = false;
             self.persist_version();
         }
     }
@@ -264,7 +256,7 @@ impl Heads {
             .unknown_ranges
             .iter()
             .any(|range| range.contains(&raw.version()));
-        if self.local.rollback_detected || !is_unknown {
+        if !is_unknown {
             return Ok(());
         }
         let head = raw.into_head();
@@ -273,7 +265,8 @@ impl Heads {
             return Err(ForgedHead);
         }
         warn!(?head, "stored state was rolled back or lost");
-        self.local.rollback_detected = true;
+        // One report covers all that the bot has forgotten so far.
+        self.local.unknown_ranges.clear();
         self.persist_version();
         self.notify(HeadEvent::RollbackDetected { head: head.into() });
         Ok(())

@@ -460,13 +460,38 @@ fn storage_rollback_is_still_detected_after_an_offline_run_and_restart() {
         drain(&mut heads).1,
         [HeadEvent::RollbackDetected { head: sent.into() }]
     );
-    // After the detection period, the same HEAD no longer indicates a rollback.
-    receive(&mut heads, 240_000, 1, &[sent]).expect("valid signature");
+    // Once it has been reported, the same HEAD indicates no rollback in a later run.
+    let mut heads = begin(60_000, Some(&alone));
+    heads.handle_link_up(now(60_000), LinkId(1), id(1));
+    receive(&mut heads, 60_010, 1, &[sent]).expect("valid signature");
     let known = stored(&mut heads);
     let mut heads = begin(300_000, Some(&known));
     heads.handle_link_up(now(300_000), LinkId(1), id(1));
     receive(&mut heads, 300_010, 1, &[sent]).expect("valid signature");
     assert_eq!(drain(&mut heads).1, []);
+}
+
+#[test]
+fn restore_of_a_backup_from_just_after_a_rollback_is_detected_too() {
+    let mut backup = None;
+    for (ms, forgotten) in [(0, INCARNATION - 100), (600_000, (START + 300_000) << 22)] {
+        let (crypto, stored) = (Arc::new(CountingCrypto::default()), backup.take());
+        let (local, seed) = (identity(0), [1; 32]);
+        let mut heads = Heads::new(crypto, &local, community(), seed, now(ms), stored.as_ref());
+        heads.set_members(now(ms), Epoch::of_list(members(0..8).iter()), members(0..8));
+        heads.handle_link_up(now(ms), LinkId(1), id(1));
+        let sent = head(0, (forgotten, 1), &default_state(), START);
+        receive(&mut heads, ms + 10, 1, &[sent]).expect("valid signature");
+        let mut reports = 0;
+        while let Some(action) = heads.poll() {
+            match action {
+                HeadAction::Persist { value, .. } => backup = Some(value),
+                HeadAction::Notify(HeadEvent::RollbackDetected { .. }) => reports += 1,
+                _ => {}
+            }
+        }
+        assert_eq!(reports, 1, "at {ms} ms");
+    }
 }
 
 #[test]
