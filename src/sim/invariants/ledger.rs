@@ -221,6 +221,10 @@ fn asks_for(change: &ProposedChange, subject: &ProposalSubject) -> bool {
             },
             ProposalSubject::SetRole { bot, role, .. },
         ) => denotes(member, bot) && wanted == role,
+        // The subject already has the new name, so the old one cannot be compared.
+        (ProposedChange::Rename { name, .. }, ProposalSubject::SetRole { bot, .. }) => {
+            *name == bot.name
+        }
         (ProposedChange::Remove { member, .. }, ProposalSubject::Remove { bot, .. }) => {
             denotes(member, bot)
         }
