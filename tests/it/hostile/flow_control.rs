@@ -84,9 +84,9 @@ fn rate_limiting_one_author_does_not_affect_other_authors() {
     assert_eq!(node.stats().broadcast.rate_limited, 3);
     // The next post waits in the reorder buffer for those that were dropped.
     assert_eq!(send_posts(&mut node, at(10_000), &mut sender, 1), 0);
-    node.input(at(13_000), Input::Timeout);
+    node.input(at(20_000), Input::Timeout);
     assert!(matches!(
-        node.drain(at(13_000)).events[..],
+        node.drain(at(20_000)).events[..],
         [Event::PostGap { count: 3, .. }, Event::Post { .. }]
     ));
 }
