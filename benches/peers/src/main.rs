@@ -16,22 +16,15 @@ comparisons:
   posts    posts, writes and calls among eleven bots, against NATS; needs nats-server
   memory   the same without the database, which shows its share
   store    bulk write, cold sync and online replica, against iroh-docs
-  sync     the same without iroh-docs
-  restart  time and memory of a restart with a large store; needs 3 GB of disk space
-  history  the same, but only with and without a long history";
+  restart  time and memory of a restart with a large store; needs 3 GB of disk space";
 
 fn main() -> Result<ExitCode> {
     let args: Vec<String> = std::env::args().skip(1).collect();
     match args.iter().map(String::as_str).collect::<Vec<_>>()[..] {
         ["posts"] => posts::compare(posts::Backend::Redb),
         ["memory"] => posts::compare(posts::Backend::Memory),
-        ["store"] => store::compare(true)?,
-        ["sync"] => store::compare(false)?,
-        ["restart"] => {
-            restart::measure_history()?;
-            restart::measure_large()?;
-        }
-        ["history"] => restart::measure_history()?,
+        ["store"] => store::compare()?,
+        ["restart"] => restart::measure_all()?,
         [restart::CHILD_ARGUMENT, dir] => restart::child(dir)?,
         _ => {
             eprintln!("{USAGE}");

@@ -165,15 +165,11 @@ fn measure(workload: &Workload) -> Result<(f64, f64)> {
 }
 
 /// Compares the restart of a store whose keys have a long history with that of one without.
-pub(crate) fn measure_history() -> Result {
+pub(crate) fn measure_all() -> Result {
     let (time_once, memory_once) = measure(&WRITTEN_ONCE)?;
     let (time, memory) = measure(&REWRITTEN)?;
     print_ratio("restart_time_rewritten_vs_once", time / time_once);
     print_ratio("restart_memory_rewritten_vs_once", memory / memory_once);
-    Ok(())
-}
-
-pub(crate) fn measure_large() -> Result {
     for workload in &LARGE {
         measure(workload)?;
     }

@@ -114,12 +114,9 @@ fn print_timing(name: &str, timing: Timing) {
     print_figure(&format!("{name}_cpu_s"), timing.cpu);
 }
 
-/// Runs the comparison and prints its results. `with_baseline` adds iroh-docs.
+/// Runs the comparison and prints its results.
 #[tokio::main]
-pub(crate) async fn compare(with_baseline: bool) -> Result {
-    if with_baseline && !cfg!(feature = "iroh-docs") {
-        return Err("this build has no iroh-docs; run `sync` instead".into());
-    }
+pub(crate) async fn compare() -> Result {
     // Alternate the measurements, so that a change in the machine's speed affects all.
     let (mut rounds, mut online) = (Vec::new(), Vec::new());
     for round in 0..ROUNDS {
@@ -148,7 +145,7 @@ pub(crate) async fn compare(with_baseline: bool) -> Result {
     print_ratio("slowest_online_replica_vs_cold_sync", online[ROUNDS - 1].0);
 
     #[cfg(feature = "iroh-docs")]
-    if with_baseline {
+    {
         let (iroh_write, iroh_sync) = iroh_pair::write_and_sync(WORKLOAD).await?;
         print_timing("bulk_write_iroh_docs", iroh_write);
         print_timing("cold_sync_iroh_docs", iroh_sync);
