@@ -10,7 +10,6 @@ mod timeline;
 
 use std::io::{ErrorKind, Write};
 use std::net::SocketAddr;
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
@@ -123,13 +122,13 @@ fn read_key(path: &Path) -> Result<BlogKey, Failure> {
     })
 }
 
-/// Creates a file that only its owner can read, and syncs it to disk.
+/// Creates a file that, on Unix, only its owner can read, and syncs it to disk.
 fn write_secret(path: &Path, bytes: &[u8]) -> Result<(), Failure> {
-    let file = std::fs::OpenOptions::new()
-        .write(true)
-        .create_new(true)
-        .mode(0o600)
-        .open(path);
+    let mut options = std::fs::File::options();
+    options.write(true).create_new(true);
+    #[cfg(unix)]
+    std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
+    let file = options.open(path);
     let written = file.and_then(|mut file| file.write_all(bytes).and_then(|()| file.sync_all()));
     Ok(written.map_err(|error| format!("{}: {error}", path.display()))?)
 }
