@@ -143,6 +143,23 @@ fn restart_behind_a_dead_link_is_no_second_process() {
     assert_eq!(duplicate_reports(&mut net, copy), (vec![], false));
 }
 
+#[test]
+fn late_message_of_the_previous_run_is_no_second_process() {
+    let (mut net, bots) = line(2);
+    let copy = net.copy_bot(bots[1]);
+    // The post arrives while the old link is being probed.
+    net.set_latency(SECOND);
+    net.publish(bots[1], b"\"last words\"");
+    net.run_for(SECOND / 10);
+    net.set_latency(SECOND / 100);
+    net.pause(bots[1], 60 * MINUTE);
+    net.restart(copy);
+    net.dial(copy, bots[0]);
+    net.run_for(MINUTE);
+    assert_eq!(net.peers(copy), [net.id(bots[0])]);
+    assert_eq!(duplicate_reports(&mut net, copy), (vec![], false));
+}
+
 /// Adds up the bytes that all bots put on the wire.
 #[derive(Debug, Default)]
 struct WireBytes(AtomicU64);

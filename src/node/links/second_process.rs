@@ -34,7 +34,8 @@ impl Links {
     /// Returns the link with a process that has the key of the client of `id`, and is alive.
     pub(super) fn link_of_first_process(&self, id: LinkId) -> Option<LinkId> {
         let old = self.link_of_other_run(id)?;
-        let is_alive = self.table.get(old)?.link()?.has_answered_probe();
+        // Any other record may have been sent before the process ended.
+        let is_alive = self.table.get(old)?.link()?.has_echoed_all_pings();
         is_alive.then_some(old)
     }
 

@@ -131,8 +131,8 @@ impl Keepalive {
         true
     }
 
-    pub(super) const fn is_probing(&self) -> bool {
-        self.probe_deadline.is_some()
+    pub(super) fn is_awaiting_echo(&self) -> bool {
+        !self.outstanding.is_empty()
     }
 
     /// Checks that an ECHO matches the oldest outstanding PING (rule L-46).

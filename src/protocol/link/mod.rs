@@ -454,9 +454,9 @@ impl Link {
         }
     }
 
-    /// Returns `true` if the link is open, and the peer has answered every [probe](Self::probe).
-    pub(crate) fn has_answered_probe(&self) -> bool {
-        matches!(&self.state, State::Open(open) if !open.keepalive.is_probing())
+    /// Returns `true` if the link is open, and the peer has echoed every PING.
+    pub(crate) fn has_echoed_all_pings(&self) -> bool {
+        matches!(&self.state, State::Open(open) if !open.keepalive.is_awaiting_echo())
     }
 
     /// Suspends or resumes the keepalive timeouts of an open link (rule L-49).
