@@ -607,7 +607,8 @@ impl fmt::Display for Notice {
             Self::Diverged(bot) => write!(
                 f,
                 "The shared data of {} has differed from this bot's for five minutes. Check the \
-                 clocks and member lists of both bots.",
+                 clocks and member lists of both bots, and whether their link is too slow for the \
+                 writes.",
                 label(bot)
             ),
             Self::Mismatch(bot, setting) => write!(

@@ -42,8 +42,8 @@ const MIN_SESSION_INTERVAL: Duration = Duration::from_secs(5);
 /// [`MAX_SESSION_BACKOFF`].
 const SESSION_BACKOFF: Duration = Duration::from_secs(20);
 const MAX_SESSION_BACKOFF: Duration = Duration::from_secs(3_600);
-/// Time for which a neighbour's Merkle root must differ from the local one before
-/// [`DataEvent::Diverged`] is emitted.
+/// Time for which a neighbour's Merkle root must differ from the local one, without a productive
+/// session, before [`DataEvent::Diverged`] is emitted.
 const DIVERGENCE_REPORT_DELAY: Duration = Duration::from_secs(300);
 /// Time without sync traffic after which a neighbour is assumed to have finished its session.
 const SESSION_IDLE_TIME: Duration = Duration::from_secs(2);
@@ -65,6 +65,7 @@ struct DataNeighbour {
     last_session_at: Option<Instant>,
     /// When the neighbour last showed that it is running, or about to run, a session with this bot.
     served_at: Option<Instant>,
+    /// When the roots began to differ or, if that is later, a session was last productive.
     diverged_since: Option<Instant>,
     is_divergence_reported: bool,
     has_other_quota: bool,
@@ -448,7 +449,13 @@ impl DataNeighbours {
         }
     }
 
-    pub(super) fn on_session_ended(&mut self, link: LinkId, outcome: SyncOutcome, accepted: u64) {
+    pub(super) fn on_session_ended(
+        &mut self,
+        now: Instant,
+        link: LinkId,
+        outcome: SyncOutcome,
+        accepted: u64,
+    ) {
         let Some(neighbour) = self.links.get_mut(&link) else {
             return;
         };
@@ -460,6 +467,9 @@ impl DataNeighbours {
             }
         };
         let was_unproductive = accepted == 0 && outcome != SyncOutcome::Converged;
+        if !was_unproductive && let Some(since) = &mut neighbour.diverged_since {
+            *since = now;
+        }
         neighbour.unproductive_sessions = streak(neighbour.unproductive_sessions, was_unproductive);
         neighbour.aborted_sessions =
             streak(neighbour.aborted_sessions, outcome == SyncOutcome::Aborted);
@@ -470,5 +480,39 @@ impl DataNeighbours {
 impl DataNeighbours {
     pub(super) fn aborted_sessions(&self, link: LinkId) -> u32 {
         self.links[&link].aborted_sessions
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::identity::Identity;
+
+    #[test]
+    fn productive_session_restarts_the_delay_of_the_divergence_report() {
+        let minute = |count: u64| Instant::from_millis(count * 60_000);
+        let id = |seed| Identity::from_seed([seed; 32]).id();
+        let (link, newest) = (LinkId(1), EntryVersion(1));
+        let summary = RootSummary {
+            cutoff: newest,
+            root: Some(Root([1; 32])),
+            entries: 1,
+            newest,
+            is_synchronised: true,
+            has_newer_entries: false,
+        };
+        for (outcome, accepted) in [(SyncOutcome::Converged, 0), (SyncOutcome::Aborted, 1)] {
+            let mut neighbours = DataNeighbours::new(minute(0), id(1));
+            neighbours.insert(link, id(2));
+            let local = LocalExtent { entries: 1, newest };
+            neighbours.handle_mismatch(minute(0), link, summary, false, false, local);
+            neighbours.on_session_ended(minute(4), link, outcome, accepted);
+            for _ in 0..2 {
+                neighbours.on_session_ended(minute(5), link, SyncOutcome::Aborted, 0);
+            }
+            let mut is_reported = |at| neighbours.pop_divergence(at, || Root([2; 32])).is_some();
+            assert!(!is_reported(minute(8)), "{outcome:?}");
+            assert!(is_reported(minute(9)), "{outcome:?}");
+        }
     }
 }

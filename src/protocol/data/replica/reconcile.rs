@@ -448,7 +448,8 @@ impl Replica {
         let (link, accepted) = (session.link(), session.accepted());
         debug!(?link, ?outcome, accepted, "sync session ended");
         self.round.set_outcome(session.peer(), outcome);
-        self.neighbours.on_session_ended(link, outcome, accepted);
+        self.neighbours
+            .on_session_ended(self.now.instant, link, outcome, accepted);
         if accepted > 0 {
             // Entries from a session are not in flight, so the cutoff can include them at once.
             self.watermark.reset(self.store.newest());
