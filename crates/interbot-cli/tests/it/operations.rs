@@ -12,7 +12,8 @@ fn monitoring_endpoints_respond_despite_idle_connections() {
     let mut bot = TestBot::new();
     let started = bot.start("create --no-listen --metrics 127.0.0.1:0");
     let address = started["metrics"].as_str().unwrap();
-    let _idle: Vec<_> = (0..300)
+    // More than the server keeps, and fewer than macOS allows a process by default.
+    let _idle: Vec<_> = (0..150)
         .map(|_| TcpStream::connect(address).unwrap())
         .collect();
     let status = |request| http(address, request, "", "").0;

@@ -35,9 +35,10 @@ async fn certificate_names_neither_the_software_nor_the_bot() {
     );
 }
 
+#[cfg(target_os = "linux")]
 #[tokio::test]
 async fn applicant_reports_an_unreachable_inviter_with_its_address() {
-    // A socket that is bound but not listening refuses connections.
+    // On Linux, a socket that is bound but not listening refuses connections.
     let (dirs, closed) = (Dirs::new(), TcpSocket::new_v4().unwrap());
     closed.bind(LOOPBACK.parse().unwrap()).unwrap();
     let address = closed.local_addr().unwrap().to_string();

@@ -65,6 +65,7 @@ fn copy_dir(from: &Path, to: &Path) {
 }
 
 #[test]
+#[cfg_attr(windows, ignore = "Windows locks an open database against the test")]
 fn tokio_and_mio_hosts_keep_the_contract_in_both_roles() {
     for mio_slot in [0, 1] {
         let listeners = [(); 5].map(|()| TcpListener::bind(LOOPBACK).unwrap());

@@ -54,7 +54,7 @@ async fn migration_carries_all_values_in_effect_and_reports_the_rest() {
     friend.counter("karma").add("rust", 10).await.unwrap();
 
     let report = migrate(&dirs, "ann", &ann, &invite(&friend).await).await;
-    let previous = dirs.path("ann/state.previous-1");
+    let previous = dirs.path("ann").join("state.previous-1");
     assert_eq!(
         report.to_string(),
         format!(

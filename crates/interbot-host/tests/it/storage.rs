@@ -83,6 +83,7 @@ async fn damaged_values_or_a_destroyed_database_are_fetched_again() {
 }
 
 #[tokio::test]
+#[cfg_attr(windows, ignore = "Windows locks an open database against the test")]
 async fn values_damaged_while_the_bot_runs_are_reported_and_fetched_again() {
     let dirs = Dirs::new();
     let [ann, bob] = dirs.pair().await;

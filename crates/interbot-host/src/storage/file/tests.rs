@@ -174,6 +174,7 @@ fn check_bit_flips(flips_per_file: usize) {
 }
 
 #[test]
+#[cfg_attr(windows, ignore = "Windows locks an open database against the test")]
 fn flipped_bit_loses_no_essential_item_and_nothing_silently() {
     check_bit_flips(8);
 }
@@ -230,6 +231,7 @@ fn overflow_cache(storage: &mut FileStorage) -> Vec<StorageItem> {
 }
 
 #[test]
+#[cfg_attr(windows, ignore = "Windows locks an open database against the test")]
 fn blob_damaged_while_open_reads_as_missing() {
     let dir = tempfile::tempdir().unwrap();
     let mut storage = open(dir.path());
@@ -247,6 +249,7 @@ fn blob_damaged_while_open_reads_as_missing() {
 }
 
 #[test]
+#[cfg_attr(windows, ignore = "Windows locks an open database against the test")]
 fn pages_damaged_while_open_fail_the_write_and_are_repaired_at_the_next_start() {
     let dir = populated();
     let mut storage = open(dir.path());
@@ -268,6 +271,7 @@ fn pages_damaged_while_open_fail_the_write_and_are_repaired_at_the_next_start() 
 }
 
 #[test]
+#[cfg_attr(windows, ignore = "Windows locks an open database against the test")]
 fn damage_that_a_backup_meets_is_not_repaired_behind_the_node() {
     let dir = populated();
     let mut storage = open(dir.path());
