@@ -26,6 +26,9 @@ from .workload import SECRET, Workload
 ALL_FAULTS = NETWORK_FAULTS + PROCESS_FAULTS + ABSENCES
 # In seconds. A link that a fault has broken unnoticed is replaced within this time.
 RECOVERY_TIME = 45
+# The seconds in which the members must converge, and then decide a proposal.
+SETTLE_TIME = 300
+MAX_ENTRIES, MAX_BYTES = 300, 1 << 20
 
 
 def parse_arguments() -> argparse.Namespace:
@@ -36,11 +39,6 @@ def parse_arguments() -> argparse.Namespace:
     add("output", type=Path, help="a directory for the history and the bots' logs")
     add("--seconds", type=float, default=300, help="the least duration of the faults")
     add("--faults", nargs="*", choices=ALL_FAULTS, default=ALL_FAULTS, metavar="FAULT")
-    add("--rate", type=float, default=15, help="operations per second")
-    add("--settle", type=float, default=300, help="seconds to converge, and to decide afterwards")
-    add("--max-entries", type=int, default=300, help="each member's quota of entries")
-    add("--max-bytes", type=int, default=1 << 20, help="each member's quota of bytes")
-    add("--rule", action="append", default=[], help="as for `interbot create`")
     return parser.parse_args()
 
 
@@ -62,21 +60,21 @@ async def record_stalls(history: History) -> None:
             history.add("stall", time=start, end=history.now())
 
 
-async def probe(community: Community, rng: random.Random, timeout: float) -> None:
+async def probe(community: Community, rng: random.Random) -> None:
     """Has the community decide something, and verifies the proof."""
     # An earlier proposal may supersede the probe, or remove its author.
     for _ in range(3):
         members = [bot for bot in community.ledger_members() if bot in community.members]
         proposer = rng.choice([bot for bot in members if bot.role == "voter"])
-        outcome = await community.amend(proposer, timeout)
+        outcome = await community.amend(proposer, SETTLE_TIME)
         if community.history.add("probe", outcome=outcome)["outcome"] == "passed":
             return await community.verify_latest_decision(proposer)
 
 
 async def exercise(community: Community, arguments: argparse.Namespace) -> None:
     history, rng = community.history, random.Random(arguments.seed)
-    quota = history.add("quota", entries=arguments.max_entries, bytes=arguments.max_bytes)
-    rules = [f"max-entries={quota['entries']}", f"max-bytes={quota['bytes']}", *arguments.rule]
+    history.add("quota", entries=MAX_ENTRIES, bytes=MAX_BYTES)
+    rules = [f"max-entries={MAX_ENTRIES}", f"max-bytes={MAX_BYTES}"]
     voters = ["voter"] * (MIN_VOTERS - 1 + arguments.seed % 2)
     await community.create([*voters, "learner", "reader"], rules)
     workload = Workload(community, random.Random(rng.random()))
@@ -84,18 +82,18 @@ async def exercise(community: Community, arguments: argparse.Namespace) -> None:
 
     async def converge() -> bool:
         await asyncio.gather(*workload.operations)
-        is_reached = await wait_until(community.has_converged, arguments.settle, step=1)
+        is_reached = await wait_until(community.has_converged, SETTLE_TIME, step=1)
         return bool(history.add("convergence", is_reached=is_reached)["is_reached"])
 
     governance = community.govern(random.Random(rng.random()))
-    await during(nemesis.storm(arguments.seconds), workload.run(arguments.rate), governance)
+    await during(nemesis.storm(arguments.seconds), workload.run(), governance)
     healed = history.add("healed")
     if await converge():
-        await probe(community, rng, arguments.settle)
+        await probe(community, rng)
         await asyncio.sleep(healed["time"] + RECOVERY_TIME - history.now())
         community.members = [b for b in community.ledger_members() if b in community.members]
         calm = history.add("calm", bots=[bot.name for bot in community.members])
-        await during(nemesis.calm(), workload.run(arguments.rate), record_stalls(history))
+        await during(nemesis.calm(), workload.run(), record_stalls(history))
         calm["end"] = history.now()
         await converge()
     await inspect(community)

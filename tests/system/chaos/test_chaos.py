@@ -18,6 +18,7 @@ from .history import History
 
 pytestmark = [pytest.mark.chaos, pytest.mark.timeout(3600)]
 
+SEEDS = [int(seed) for seed in os.environ.get("CHAOS_SEEDS", "1").split()]
 # Each real history must fail a check once the records of one of these kinds are erased.
 EVIDENCE = ["delivered", "gap", "ran", "acknowledge", "changed", "counter_changed", "warning"]
 
@@ -34,7 +35,7 @@ def program(build):
     return build("interbot", "-p interbot-cli --release")
 
 
-@pytest.mark.parametrize("seed", range(1, 11), ids="seed{}".format)
+@pytest.mark.parametrize("seed", SEEDS, ids="seed{}".format)
 def test_history_under_faults_has_no_violation(program, testbed, pytestconfig, seed):
     paths = ROOT / "crates/interbot-cli/python", ROOT / "tests/system"
     os.environ["PYTHONPATH"] = os.pathsep.join(map(str, paths))

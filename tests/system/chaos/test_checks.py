@@ -109,11 +109,14 @@ VALID = {
     **operations("storm", 20),
     "flood": request("put_batch", 40, written=90, errors=["quota_exceeded"]),
     "usage": event("usage", 50, memory=10 << 20, files=1 << 20, quota=QUOTA),
+    "propose": request("propose", 60),
     "healed": {"kind": "healed", "time": 100},
     "probe": {"kind": "probe", "time": 110, "outcome": "passed"},
     "proof": {"kind": "proof", "time": 111, "status": 0},
     "calm": {"kind": "calm", "time": 200, "end": 700, "bots": ["a", "b"]},
     **operations("calm", 220),
+    "later_won": claim(250, "a", "a"),
+    "later_lost": claim(250, "b", "a"),
     "plaintext": {"kind": "plaintext", "time": 900, "packets": 0, "disks": []},
     "restart_a": event("up", 799, "a"),
     "restart_b": event("up", 799, "b"),
@@ -209,6 +212,12 @@ PLANTED = [
     ("local_request_succeeds", added(refused("increment", 50, "busy"), fault("halves", 40, 60))),
     ("local_request_succeeds", added(refused("increment", 50, "permission_denied"))),
     ("local_request_succeeds", added(refused("increment", 50, "not_a_member"))),
+    (
+        "local_request_succeeds",
+        added(refused("increment", 50, "busy"), fault("clock_jump", 40, 60, "a")),
+    ),
+    ("local_request_succeeds", added(refused("publish", 50, "busy", body=value(50)))),
+    ("local_request_succeeds", added(refused("send", 300, "not_found", to="b", body=value(300)))),
     ("reader_changes_nothing", added(request("increment", 50, "r", result=1))),
     ("memory_is_bounded", changed("usage", memory=100 << 20)),
     ("files_are_bounded", changed("usage", files=40 << 20)),
@@ -223,7 +232,9 @@ PLANTED = [
     ("gap_is_reported", LOST_POST | exited("b", 40, -9)),
     ("gap_is_reported", LOST_POST | exited("a", 40, -9)),
     ("gap_is_reported", LOST_POST | exited("a", 60, 0)),
+    ("gap_is_reported", LOST_POST | exited("a", 90, -9)),
     ("no_false_gap", LOST_POST | gap(2)),
+    ("no_false_gap", added(event("gap", 600, "b", author="A", count=1))),
     ("post_is_delivered", removed("calm_delivered")),
     ("post_is_delivered", removed("storm_delivered", "calm_delivered")),
     ("absent_bot_catches_up", absent(until=400)),
@@ -231,6 +242,11 @@ PLANTED = [
     ("only_sent_messages", added(received(31) | {"bot": "r"})),
     ("message_at_least_once", removed("storm_received", "storm_acknowledge")),
     ("message_at_least_once", removed("storm_acknowledge")),
+    (
+        "message_is_delivered",
+        changed("calm_received", time=899) | changed("calm_acknowledge", time=899, end=900),
+    ),
+    ("message_can_be_acknowledged", changed("calm_acknowledge", outcome="failed")),
     ("acknowledged_message_is_gone", added(received(50))),
     (
         "expired_message_is_gone",
@@ -240,6 +256,7 @@ PLANTED = [
     ("traffic_is_encrypted", changed("plaintext", packets=1)),
     # Calls and claims.
     ("call_at_most_once", added(event("ran", 50, "b", tag=25))),
+    ("call_at_most_once", added(event("ran", 70, "b", tag=25)) | restored("b", since=50)),
     ("call_runs_only_where_asked", changed("storm_call", callee="r")),
     ("call_result_is_its_own", changed("storm_call", result={"result": ["b", 26]})),
     ("call_succeeds", added(refused("call", 300, "timeout", tag=300, callee="b"))),
@@ -247,7 +264,12 @@ PLANTED = [
     ("one_winner", TWO_WINNERS),
     ("claim_is_decided", changed("calm_lost", outcome="unknown")),
     ("losers_learn_the_winner", {"storm_lost": claim(26, "b", "r")}),
-    ("claim_takes_one_round_trip", changed("storm_won", end=27) | changed("calm_won", end=227)),
+    ("claim_is_decided", changed("calm_lost", end=230)),
+    ("claim_can_be_completed", added(refused("complete_claim", 227, "not_found"))),
+    (
+        "claim_takes_one_round_trip",
+        changed("storm_won", end=27) | changed("calm_won", end=227) | changed("later_won", end=251),
+    ),
     # Membership.
     ("same_members_at_each_height", added(event("view", 50, height=1, members={}, decisions=[]))),
     ("same_decisions", added(event("decided", 50, number=1, outcome="rejected"))),
@@ -272,11 +294,16 @@ PLANTED = [
             "storage_corrupted",
         )
     ),
+    ("no_false_warning", added(warning("clock_skew", 600)) | clock(30, 50, 70)),
     *(
         ("fault_is_reported", added(fault(kind, 300, 320, "a")))
         for kind in ("older_backup", "wrong_clock", "copied_key")
     ),
     ("run_is_not_vacuous", changed("storm_call", outcome="unknown")),
+    ("run_is_not_vacuous", added(event("stall", 200, end=700))),
+    ("run_is_not_vacuous", added(event("sectors_lost", 50, count=0))),
+    ("run_is_not_vacuous", added(fault("kill", 50, 51) | {"bots": []})),
+    ("run_is_not_vacuous", removed("propose")),
     ("run_is_not_vacuous", removed("calm")),
     ("run_is_not_vacuous", removed("final_a", "final_b")),
 ]
@@ -307,6 +334,7 @@ ALLOWED = {
     "bot is away for more than two minutes": absent(until=450),
     "restored bot receives a post again": added(delivered(24, 70)) | restored("b"),
     "restored bot receives a message again": added(received(70)) | restored("b"),
+    "restored bot runs a call again": added(event("ran", 70, "b", tag=25)) | restored("b"),
     "message expires unread": (
         changed("storm_send", lifetime=5) | removed("storm_received", "storm_acknowledge")
     ),

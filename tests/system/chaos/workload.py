@@ -18,7 +18,7 @@ MESSAGE_LIFETIMES = [5, 86_400, 86_400]
 SECRET = "confidential"
 # Sizes in bytes, and their weights. The largest fills a value together with its quotes.
 VALUE_SIZES = {10: 60, 200: 35, 2_000: 3, 20_000: 1.5, 65_022: 0.5}
-MAX_OPEN_OPERATIONS = 500
+OPERATIONS_PER_SECOND, MAX_OPEN_OPERATIONS = 15, 500
 
 
 class Workload:
@@ -29,8 +29,8 @@ class Workload:
         self._deletable: list[str] = []
         self.operations: set[asyncio.Task[None]] = set()
 
-    async def run(self, rate: float) -> None:
-        """Starts `rate` operations per second on average, until it is cancelled.
+    async def run(self) -> None:
+        """Starts operations at random times, until it is cancelled.
 
         A reader attempts the same operations as the other members.
         """
@@ -47,7 +47,7 @@ class Workload:
             self._claim: 5,
         }
         for number in self._numbers:
-            await asyncio.sleep(self._rng.expovariate(rate))
+            await asyncio.sleep(self._rng.expovariate(OPERATIONS_PER_SECOND))
             bots = self._community.running_members()
             if bots and len(self.operations) < MAX_OPEN_OPERATIONS:
                 (operation,) = self._rng.choices(list(weights), list(weights.values()))

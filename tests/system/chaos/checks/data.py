@@ -12,13 +12,16 @@ from ..history import History, Record
 from .facts import (
     Violations,
     attempted,
+    author_count,
     clock_offsets,
     confirmed,
     faults,
     has_lost_state,
+    is_calm,
     is_kept,
     of,
     overlapping,
+    readers,
 )
 
 # In seconds. Versions and expiry times have a resolution of one millisecond.
@@ -27,6 +30,8 @@ CLOCK_TOLERANCE = 0.005
 MAX_ADOPTED_OFFSET = 600
 # A bound on the counter shards and acknowledgements of one bot.
 INTERNAL_ENTRIES = 25
+# The faults that do not end a bot's process, and so must not make its requests fail.
+FAULTS_WITHOUT_EXIT = {"churn", "clock_jump", "full_quota_all", "pause", "slow_fsync"}
 
 
 def writes_by_key(history: History) -> dict[str, list[Record]]:
@@ -214,29 +219,29 @@ def quota(history: History) -> Violations:
         if (max(shares) >= 0.8) != bool(used["warning"]):
             yield "full_quota_is_reported", usage
     # Each author has at most twice its quota and a GC marker in the tree (E-4.2).
-    authors = sum(member["role"] != "reader" for member in history["member"])
     for final in history["final"]:
-        if final["status"]["data"]["entries"] > authors * (2 * limit + 1):
+        if final["status"]["data"]["entries"] > author_count(history) * (2 * limit + 1):
             yield "garbage_is_collected", final["status"]["data"]
 
 
 def local_requests(history: History) -> Violations:
     """Checks that a healthy member reads and writes, whatever happens to the others."""
-    readers = {member["bot"] for member in history["member"] if member["role"] == "reader"}
     for kind in "put", "delete", "increment", "send", "publish", "claim":
         for request in filter(is_effective, history[kind]):
-            if request["bot"] in readers:
+            if request["bot"] in readers(history):
                 yield "reader_changes_nothing", request
-    for kind in "get", "put", "delete", "increment", "send":
+    for kind in "get", "put", "delete", "increment", "send", "publish":
         for request in (r for r in history[kind] if r["outcome"] != "ok"):
             bot, time, end = request["bot"], request["time"], request["end"]
             match request["error"].partition(":")[0]:
                 case "permission_denied":
-                    is_explained = bot in readers
+                    is_explained = bot in readers(history)
                 case "invalid_argument":
-                    is_explained = expiry(request) <= end
+                    is_explained = expiry(request) <= end + max(
+                        clock_offsets(history, bot, time, end)
+                    )
                 case "not_found":
-                    is_explained = kind == "send"
+                    is_explained = kind == "send" and not is_calm(history, [bot], time, end)
                 case "not_a_member":
                     is_explained = (
                         not overlapping(of(bot, history["view"]), 0, time)
@@ -245,11 +250,13 @@ def local_requests(history: History) -> Violations:
                     )
                 case "quota_exceeded":
                     limit = history["quota"][0]["entries"]
-                    is_explained = max_counted_entries(history, request) >= limit
+                    is_flooded = bool(faults(history, bot, time, end, "full_quota_all"))
+                    is_explained = is_flooded or max_counted_entries(history, request) >= limit
                 case _:
                     is_explained = False
             has_exited = overlapping(of(bot, history["application_failed"]), 0, end)
-            if not (is_explained or has_exited or faults(history, bot, time, end)):
+            kinds = {fault["fault"] for fault in faults(history, bot, time, end)}
+            if not (is_explained or has_exited or kinds - FAULTS_WITHOUT_EXIT):
                 yield "local_request_succeeds", request
 
 

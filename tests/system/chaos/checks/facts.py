@@ -32,6 +32,14 @@ def names(history: History) -> dict[str, str]:
     return {member["id"]: member["bot"] for member in history["member"]}
 
 
+def readers(history: History) -> set[str]:
+    return {member["bot"] for member in history["member"] if member["role"] == "reader"}
+
+
+def author_count(history: History) -> int:
+    return len(history["member"]) - len(readers(history))
+
+
 def faults(history: History, bot: str, since: float, until: float, *kinds: str) -> list[Record]:
     """Returns the faults of a bot's process, disk or clock, of the given kinds or of all."""
     found = [f for f in overlapping(history["fault"], since, until) if bot in f.get("bots", [])]
@@ -51,11 +59,15 @@ def has_lost_state(history: History, bot: str, since: float = 0, until: float = 
     return bool(overlapping(of(bot, history["state_lost"]), since, until))
 
 
+def has_forgotten(history: History, record: Record, until: float = math.inf) -> bool:
+    """Returns whether the record's bot has gone back to a state from before the record."""
+    losses = overlapping(of(record["bot"], history["state_lost"]), record["time"], until)
+    return any(loss["since"] <= record.get("end", record["time"]) for loss in losses)
+
+
 def is_kept(history: History, record: Record) -> bool:
     """Returns whether the record's bot is a member at the end, with what it had stored then."""
-    losses = overlapping(of(record["bot"], history["state_lost"]), record["time"], math.inf)
-    is_lost = any(loss["since"] <= record.get("end", record["time"]) for loss in losses)
-    return bool(of(record["bot"], history["final"])) and not is_lost
+    return bool(of(record["bot"], history["final"])) and not has_forgotten(history, record)
 
 
 def is_overloaded(history: History, since: float, until: float) -> bool:

@@ -3,6 +3,7 @@
 from ..history import History, Record
 from .facts import (
     Violations,
+    author_count,
     confirmed,
     faults,
     has_lost_state,
@@ -56,7 +57,7 @@ def warnings(history: History) -> Violations:
             case "misbehaviour":
                 is_true = bool(faults(history, subject, 0, time, "copied_key"))
             case "clock_skew":
-                is_true = bool(overlapping(history["clock"], 0, time))
+                is_true = bool(overlapping(history["clock"], time - WARNING_TIME, time))
             case _:
                 is_true = False
         if not is_true:
@@ -71,8 +72,7 @@ def warnings(history: History) -> Violations:
 
 def resources(history: History) -> Violations:
     """Checks that memory and files are bounded by the quota, and not by all that was written."""
-    authors = sum(member["role"] != "reader" for member in history["member"])
-    allowance = authors * history["quota"][0]["bytes"]
+    allowance = author_count(history) * history["quota"][0]["bytes"]
     for usage in history["usage"]:
         if usage["memory"] > BASE_MEMORY + allowance:
             yield "memory_is_bounded", usage
@@ -88,6 +88,13 @@ def coverage(history: History) -> Violations:
             yield "run_is_not_vacuous", f"no {kind} has succeeded in the storm"
         if not any(is_calm(history, [r["bot"]], r["time"], r["end"]) for r in requests):
             yield "run_is_not_vacuous", f"no {kind} has succeeded in the calm"
+    if not confirmed(overlapping(history["propose"], 0, history["healed"][0]["time"])):
+        yield "run_is_not_vacuous", "nothing was proposed in the storm"
+    if history["sectors_lost"] and not any(loss["count"] for loss in history["sectors_lost"]):
+        yield "run_is_not_vacuous", "no power loss has reverted a write"
+    hits = [fault for fault in history["fault"] if "bots" in fault]
+    for kind in {f["fault"] for f in hits} - {f["fault"] for f in hits if f["bots"]}:
+        yield "run_is_not_vacuous", f"no {kind} has hit a bot"
     for kind in "final", "usage", "plaintext":
         if not history[kind]:
             yield "run_is_not_vacuous", f"there is no record `{kind}`"

@@ -12,6 +12,7 @@ from .facts import (
     confirmed,
     crashes,
     faults,
+    has_forgotten,
     has_lost_state,
     is_calm,
     is_kept,
@@ -19,12 +20,17 @@ from .facts import (
     names,
     of,
     overlapping,
+    readers,
 )
 
 # In seconds: the two minutes for which posts are kept, less the time to reconnect and fetch them.
 CATCH_UP_TIME = 110
 # The seconds for which a post or message may be on its way between two connected bots.
 TRANSIT_TIME = 5
+# The seconds within which an author stores the sequence number of a post (P-3.3).
+STORAGE_TIME = 30
+# In seconds. Without agreement, a claim takes the whole bidding window.
+BIDDING_WINDOW, MAX_CLAIM_TIME = 0.6, 2
 
 
 def number(record: Record) -> int:
@@ -70,6 +76,8 @@ def posts(history: History) -> Violations:
                         yield "gap_is_reported", [event, reported, len(skipped)]
                 previous, reported = event, 0
             delivered.add(number(event))
+        if reported > sum(n > max(delivered, default=-1) for n in published):
+            yield "no_false_gap", [events[-1], reported]
 
 
 def least_gap(
@@ -84,14 +92,21 @@ def least_gap(
     author, since, until = span[0]["bot"], span[0]["time"], span[1]["end"]
     if faults(history, author, since, until, "copied_key"):
         return 0
-    # An author repeats sequence numbers after a crash, so only the posts of its last run count.
-    excuses = []
-    if crashes(history, author, since, until):
-        excuses = overlapping(of(author, history["up"]), since, until)
     # A receiver can crash between storing its cursor and delivering.
-    excuses += crashes(history, deliveries[0]["bot"], deliveries[0]["time"], deliveries[1]["time"])
-    excused_until = max((excuse["time"] for excuse in excuses), default=0)
-    return sum(post["time"] > excused_until for post in confirmed(skipped))
+    lapses = crashes(history, deliveries[0]["bot"], deliveries[0]["time"], deliveries[1]["time"])
+    # An author repeats the sequence numbers that it had not stored, or that its backup lacks.
+    return sum(
+        not overlapping(lapses, post["time"], math.inf)
+        and not crashes(history, author, post["time"], min(until, stored_at(history, post)))
+        and not has_forgotten(history, post, until)
+        for post in confirmed(skipped)
+    )
+
+
+def stored_at(history: History, post: Record) -> float:
+    """Returns when the author has stored the sequence number at the latest. A fault delays that."""
+    due = post["end"] + STORAGE_TIME
+    return max([due, *(fault["end"] for fault in faults(history, post["bot"], post["time"], due))])
 
 
 def post_delivery(history: History) -> Violations:
@@ -148,6 +163,19 @@ def messages(history: History) -> Violations:
                 yield "message_at_least_once", message
 
 
+def message_delivery(history: History) -> Violations:
+    """Checks that a message between connected members arrives at once, and can be acknowledged."""
+    arrivals = {receipt["body"][0]: receipt["time"] for receipt in reversed(history["received"])}
+    for message in confirmed(history["send"]):
+        bots, due = [message["bot"], message["to"]], message["end"] + TRANSIT_TIME
+        is_late = arrivals.get(message["body"][0], math.inf) > due
+        if is_late and is_calm(history, bots, message["time"], due):
+            yield "message_is_delivered", message
+    for done in history["acknowledge"]:
+        if done["outcome"] != "ok" and is_calm(history, [done["bot"]], done["time"], done["end"]):
+            yield "message_can_be_acknowledged", done
+
+
 def calls(history: History) -> Violations:
     runs_of = collections.defaultdict(list)
     for run in history["ran"]:
@@ -157,8 +185,8 @@ def calls(history: History) -> Violations:
         runs, since, until = runs_of[call["tag"]], call["time"], call["end"]
         if len(runs) > 1:
             first, last = runs[0], runs[-1]
-            has_forgotten = has_lost_state(history, first["bot"], first["time"], last["time"])
-            if len(runs) > 2 or first["bot"] != last["bot"] or not has_forgotten:
+            is_forgotten = has_forgotten(history, first, last["time"])
+            if len(runs) > 2 or first["bot"] != last["bot"] or not is_forgotten:
                 yield "call_at_most_once", runs
         if runs and (call["outcome"] == "failed" or call["callee"] not in (None, runs[0]["bot"])):
             yield "call_runs_only_where_asked", call
@@ -172,23 +200,34 @@ def calls(history: History) -> Violations:
 
 def claims(history: History) -> Violations:
     claims_of, owners = collections.defaultdict(list), names(history)
-    readers = {member["bot"] for member in history["member"] if member["role"] == "reader"}
     for claim in history["claim"]:
-        if claim["bot"] not in readers:
+        if claim["bot"] not in readers(history):
             claims_of[claim["task"]].append(claim)
+    judged = excused = 0
     for rivals in claims_of.values():
         winners = [claim["bot"] for claim in confirmed(rivals) if claim["result"]["is_won"]]
         if any(owners[c["result"]["winner"]["id"]] not in winners for c in confirmed(rivals)):
             yield "losers_learn_the_winner", rivals
         since, until = min(c["time"] for c in rivals), max(c["end"] for c in rivals)
-        if is_calm(history, [claim["bot"] for claim in rivals], since, until):
-            if confirmed(rivals) != rivals:
-                yield "claim_is_decided", rivals
-            elif len(winners) > 1 and not is_overloaded(history, since, until):
+        if not is_calm(history, [claim["bot"] for claim in rivals], since, until):
+            continue
+        if confirmed(rivals) != rivals:
+            yield "claim_is_decided", rivals
+        elif is_overloaded(history, since, until):
+            excused += 1
+        else:
+            judged += 1
+            if len(winners) > 1:
                 yield "one_winner", rivals
+            if until - since > MAX_CLAIM_TIME:
+                yield "claim_is_decided", rivals
+    if excused > judged:
+        yield "run_is_not_vacuous", f"the computer was overloaded during {excused} claims"
+    for done in history["complete_claim"]:
+        if done["outcome"] != "ok" and is_calm(history, [done["bot"]], done["time"], done["end"]):
+            yield "claim_can_be_completed", done
     won = [claim for claim in confirmed(history["claim"]) if claim["result"]["is_won"]]
-    # Without agreement, a claim takes the whole bidding window of 0.6 s.
-    if min((claim["end"] - claim["time"] for claim in won), default=math.inf) >= 0.6:
+    if min((claim["end"] - claim["time"] for claim in won), default=math.inf) >= BIDDING_WINDOW:
         yield "claim_takes_one_round_trip", len(won)
 
 
@@ -200,4 +239,4 @@ def encryption(history: History) -> Violations:
             yield "messages_are_encrypted", record
 
 
-CHECKS = [posts, post_delivery, messages, calls, claims, encryption]
+CHECKS = [posts, post_delivery, messages, message_delivery, calls, claims, encryption]
