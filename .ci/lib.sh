@@ -71,6 +71,10 @@ run_steps() {
         # The status alone does not mean a skip: libFuzzer reports a crash with 77.
         reason=''
         ((status != 77)) || reason=$(sed -n '$s/^skipped: //p' "$log")
+        # Cargo succeeds if a filter selects no test.
+        if ((!passed)) && grep -q '^test result: ' "$log"; then
+            status=1
+        fi
         if ((failed)) || [[ $status != 0 && -z $reason ]]; then
             result=FAILED failed=$((failed ? failed : 1))
         elif [ -n "$reason" ]; then
