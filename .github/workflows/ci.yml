@@ -61,9 +61,8 @@ jobs:
       - run: cargo test --locked --no-fail-fast -p interbot -p interbot-chat -p interbot-host -p interbot-cli
       - run: cargo run --locked -p interbot-cli -- demo
       - run: cargo build --locked --all-features -p interbot -p interbot-host -p interbot-cli
-      - run: >-
-          cargo build --locked --lib --no-default-features
-          -p interbot-cluster -p interbot-microblog -p interbot-ptpchat -p interbot-ws2p
+      # The rest of the README's `cargo test` must at least compile.
+      - run: cargo test --locked --no-run
 
   advisories:
     name: Security advisories

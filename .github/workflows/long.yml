@@ -16,7 +16,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        # Together, these are all steps of .ci/long.
+        # Together, these are all steps of .ci/long but `msrv` and `macos`, which ci.yml covers.
         steps:
           - features
           - ignored
@@ -27,8 +27,7 @@ jobs:
           - nat
           - integrations
           - chaos
-          - windows arm macos
-          - msrv
+          - windows arm
           - peers
           - release image
     steps:

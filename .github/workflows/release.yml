@@ -1,6 +1,6 @@
 # Publishes a release when a tag such as v0.1.0 is pushed. A manual run only builds the packages.
 # crates.io, PyPI and npm must list this workflow and the environment `release` as a trusted
-# publisher. `bash .ci/long release image` runs the Linux steps locally.
+# publisher. `bash .ci/long release image` runs the steps for the local Linux computer.
 name: Release
 
 on:
