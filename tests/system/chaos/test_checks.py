@@ -216,6 +216,10 @@ PLANTED = [
         "local_request_succeeds",
         added(refused("increment", 50, "busy"), fault("clock_jump", 40, 60, "a")),
     ),
+    (
+        "local_request_succeeds",
+        added(refused("increment", 65, "quota_exceeded"), fault("full_quota_all", 40, 50, "a")),
+    ),
     ("local_request_succeeds", added(refused("publish", 50, "busy", body=value(50)))),
     ("local_request_succeeds", added(refused("send", 300, "not_found", to="b", body=value(300)))),
     ("reader_changes_nothing", added(request("increment", 50, "r", result=1))),
@@ -326,6 +330,10 @@ ALLOWED = {
     ),
     "write is refused while the quota is full": added(
         refused("increment", 45, "quota_exceeded"), fault("full_quota_all", 40, 50, "a")
+    ),
+    "expired values use the quota while the clock is behind": (
+        added(refused("increment", 65, "quota_exceeded"), fault("full_quota_all", 40, 50, "a"))
+        | clock(-30, 60, 70)
     ),
     "reader is refused": added(refused("increment", 50, "permission_denied", "r")),
     "lost post is reported": LOST_POST | gap(1),

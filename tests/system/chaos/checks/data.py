@@ -198,11 +198,18 @@ def watches(history: History) -> Violations:
             yield "watch_reports_counter", [final["bot"], total, final["total"]]
 
 
+def earliest_clock(history: History, request: Record) -> float:
+    """Returns the least that the bot's clock showed. Values that expire later use its quota."""
+    time = float(request["time"])
+    return time + min(clock_offsets(history, request["bot"], time, request["end"]))
+
+
 def max_counted_entries(history: History, request: Record) -> int:
     """Returns the most entries that the workload can have added to the quota before `request`."""
     bot, time = request["bot"], request["end"]
     writes = overlapping(attempted(of(bot, history["put"] + history["delete"])), 0, time)
-    keys = {write["key"] for write in writes if expiry(write) + 1 > request["time"]}
+    now = earliest_clock(history, request)
+    keys = {write["key"] for write in writes if expiry(write) + 1 > now}
     return len(keys) + len(overlapping(of(bot, history["send"]), 0, time)) + INTERNAL_ENTRIES
 
 
@@ -250,7 +257,8 @@ def local_requests(history: History) -> Violations:
                     )
                 case "quota_exceeded":
                     limit = history["quota"][0]["entries"]
-                    is_flooded = bool(faults(history, bot, time, end, "full_quota_all"))
+                    since = earliest_clock(history, request)
+                    is_flooded = bool(faults(history, bot, since, end, "full_quota_all"))
                     is_explained = is_flooded or max_counted_entries(history, request) >= limit
                 case _:
                     is_explained = False
