@@ -59,7 +59,7 @@ impl DeferredEntries {
     ///
     /// This omits entries that this bot wrote and has since overwritten. Those do not count towards
     /// the per-author limit, because there is at most one per key.
-    fn releasable(&self, author: &BotId) -> impl Iterator<Item = &DeferredId> {
+    pub(super) fn releasable(&self, author: &BotId) -> impl Iterator<Item = &DeferredId> {
         let author = *author;
         let all = self
             .0

@@ -43,7 +43,7 @@ pub(crate) use events::{
 use self::blob_refs::BlobRefs;
 use self::changes::PendingChange;
 use self::counter::ShardIds;
-use self::deferred::{DeferredEntries, DeferredEntry, deferred_id};
+use self::deferred::{DeferredEntries, DeferredEntry, DeferredId, deferred_id};
 use self::gc::{GcSchedule, Marker};
 use self::history::History;
 pub(crate) use self::index::QuotaUsage;
@@ -80,6 +80,8 @@ enum Removal {
     By(EntryVersion),
     /// The community's policy no longer admits it.
     Excluded,
+    /// It is dated in the future, and its author's clock seems to have been corrected (E-7.5).
+    Future,
     /// It is unusable, and so is not kept in the history.
     Discarded,
 }
@@ -166,13 +168,14 @@ impl EntryStore {
         let entry = self.tree_entry(signed);
         match self.admit(now, signed, &entry) {
             Ok(Admission::Insert) => true,
+            Ok(Admission::Superseded) | Err(RejectReason::OverQuota) => {
+                self.shows_corrected_clock(now, signed, &entry)
+            }
             Ok(Admission::Defer) => {
                 let id = deferred_id(signed, entry.hash);
                 !self.deferred.contains(&id) && self.deferred.has_room(&id)
             }
-            Ok(Admission::Duplicate | Admission::Superseded | Admission::Retracted) | Err(_) => {
-                false
-            }
+            Ok(Admission::Duplicate | Admission::Retracted) | Err(_) => false,
         }
     }
 
@@ -218,6 +221,17 @@ impl EntryStore {
     pub fn merge(&mut self, now: UnixMillis, signed: &SignedEntry) -> MergeOutcome {
         self.set_clock(now);
         let entry = self.tree_entry(signed);
+        if self.shows_corrected_clock(now, signed, &entry) {
+            if !self.verify(signed) {
+                return MergeOutcome::InvalidSignature;
+            }
+            self.drop_future_entries(now, &signed.author());
+        }
+        self.apply(now, signed, entry)
+    }
+
+    /// Does with an entry what [`admit`](Self::admit) decides.
+    fn apply(&mut self, now: UnixMillis, signed: &SignedEntry, entry: TreeEntry) -> MergeOutcome {
         match self.admit(now, signed, &entry) {
             Err(reason) => MergeOutcome::Rejected(reason),
             Ok(Admission::Duplicate) => MergeOutcome::Duplicate,
@@ -260,9 +274,7 @@ impl EntryStore {
             .collect();
         due.sort_unstable_by_key(|(_, version, hash)| (*version, *hash));
         for id in due {
-            if let Some(deferred) = self.remove_deferred(&id) {
-                self.release(now, &deferred);
-            }
+            self.release(now, &id);
         }
         self.collect_garbage(now);
         self.prune_history(now);
@@ -501,7 +513,7 @@ impl EntryStore {
             Removal::By(version) => self.log.append(version, *tree_key, old),
             // The logged changes would bring the entry back into past roots.
             Removal::Excluded => self.log.truncate(),
-            Removal::Discarded => {}
+            Removal::Future | Removal::Discarded => {}
         }
         if removal != Removal::Discarded {
             self.retire(*tree_key, stored.clone(), removal);
@@ -539,16 +551,15 @@ impl EntryStore {
 
     /// Merges a future-dated entry that has become due. If this bot has since overwritten it,
     /// rewrites the key with a higher version instead.
-    fn release(&mut self, now: UnixMillis, deferred: &DeferredEntry) {
-        if deferred.is_superseded {
-            self.supersede(now, &deferred.signed);
+    fn release(&mut self, now: UnixMillis, id: &DeferredId) {
+        let Some(deferred) = self.remove_deferred(id) else {
             return;
-        }
-        if matches!(
-            self.merge(now, &deferred.signed),
-            MergeOutcome::New | MergeOutcome::Replaced
-        ) {
-            self.notify(StoreEvent::Released(deferred.signed.clone()));
+        };
+        let (signed, entry) = (&deferred.signed, self.tree_entry(&deferred.signed));
+        if deferred.is_superseded {
+            self.supersede(now, signed);
+        } else if let MergeOutcome::New | MergeOutcome::Replaced = self.apply(now, signed, entry) {
+            self.notify(StoreEvent::Released(deferred.signed));
         }
     }
 }

@@ -63,12 +63,17 @@ impl EntryStore {
             .collect()
     }
 
-    fn recompute_newest(&mut self) {
+    pub(super) fn recompute_newest(&mut self) {
         self.newest = [EntryVersion::default(); 2];
         for author in self.index.authors() {
-            let newest = self.index.newest_version(&author);
-            self.observe(&author, newest.max(self.marker_version(&author)));
+            self.observe(&author, self.newest_of(&author));
         }
+    }
+
+    /// Returns the newest version of `author` in the tree, which may be that of its marker.
+    pub(super) fn newest_of(&self, author: &BotId) -> EntryVersion {
+        let newest = self.index.newest_version(author);
+        newest.max(self.marker_version(author))
     }
 
     /// Adds an entry that is leaving the tree to the history. `removal` is why it leaves.
@@ -80,7 +85,8 @@ impl EntryStore {
             signed: stored.signed,
         };
         let level = match removal {
-            Removal::Excluded => EXCLUDED,
+            // If it is the local clock that is wrong, a future entry must not expire by it.
+            Removal::Excluded | Removal::Future => EXCLUDED,
             _ => retired.level(),
         };
         self.shelve(level, tree_key, retired);

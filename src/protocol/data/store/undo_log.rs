@@ -38,6 +38,12 @@ impl UndoLog {
         }
     }
 
+    /// Keeps only the changes for whose version and key `keep` returns `true`.
+    pub(super) fn retain(&mut self, keep: impl Fn(EntryVersion, &TreeKey) -> bool) {
+        self.previous
+            .retain(|(version, key), _| keep(*version, key));
+    }
+
     /// Empties the log, so that no root from before its newest change can be computed.
     pub(super) fn truncate(&mut self) {
         if let Some(((version, _), _)) = core::mem::take(&mut self.previous).pop_last() {

@@ -5,12 +5,14 @@ use alloc::vec::Vec;
 use super::deferred::{DeferredEntry, DeferredId, deferred_id};
 use super::gc::{MARKER_KEY, Marker};
 use super::index::{QuotaUsage, key_path};
-use super::{ChangeCause, EntryStore, StoreAction, WriteError};
+use super::{ChangeCause, EntryStore, Removal, StoreAction, WriteError};
+use crate::identity::BotId;
 use crate::protocol::data::clock::{is_adoptable, is_future, next_version};
 use crate::protocol::data::entry::{
     CounterShard, MAX_INLINE_LEN, MAX_VALUE_LEN, SignedEntry, UnsignedEntry, Value, entry_size,
     is_valid_key,
 };
+use crate::protocol::data::tree::TreeEntry;
 use crate::protocol::data::{EntryVersion, MergeKind, Namespace, TreeKey};
 use crate::time::UnixMillis;
 use crate::wire::Codec;
@@ -378,7 +380,67 @@ impl EntryStore {
                 self.sign_and_insert(now, &LocalWrite::renewal(&signed));
             }
         }
+        self.unlog_retracted_changes(now);
         self.report_changes(ChangeCause::Repair);
+    }
+
+    /// Returns `true` if the store has future entries of another author, and `signed` shows that
+    /// the author's clock has been corrected since (E-7.5). Does not verify the signature.
+    pub(super) fn shows_corrected_clock(
+        &self,
+        now: UnixMillis,
+        signed: &SignedEntry,
+        entry: &TreeEntry,
+    ) -> bool {
+        let author = signed.author();
+        let is_ahead = |version| is_future(now, version);
+        let has_future_entries = self.deferred.releasable(&author).next().is_some()
+            || is_ahead(self.newest[1]) && is_ahead(self.newest_of(&author));
+        // Only a future entry or a future floor may rule out `signed`.
+        let is_news = || {
+            let old = self.tree.get(&entry.key);
+            old.is_none_or(|old| old.version < entry.version || is_ahead(old.version))
+                && (!self.is_below_floor(signed) || is_ahead(self.index.floor(&author)))
+                && !self.deferred.contains(&deferred_id(signed, entry.hash))
+        };
+        has_future_entries
+            && author != self.local_id
+            && !is_ahead(entry.version)
+            && self.policy.authorise(signed).is_ok()
+            && is_news()
+            && !self.is_clock_behind(now)
+    }
+
+    /// Drops the future entries of another author (E-7.5). A sync session delivers those again that
+    /// the author has not rewritten.
+    pub(super) fn drop_future_entries(&mut self, now: UnixMillis, author: &BotId) {
+        for id in Vec::from_iter(self.deferred.releasable(author).copied()) {
+            self.remove_deferred(&id);
+        }
+        if !is_future(now, self.newest_of(author)) {
+            return;
+        }
+        let marker = self.index.find(&self.marker_key(author));
+        let future: Vec<TreeKey> = (self.index.by_author(author).chain(marker))
+            .filter(|signed| is_future(now, signed.version()))
+            .map(|signed| self.index.hasher.tree_key_of(signed))
+            .collect();
+        for tree_key in &future {
+            self.remove(tree_key, Removal::Future);
+        }
+        self.recompute_newest();
+        self.review_all();
+        self.unlog_retracted_changes(now);
+        self.report_changes(ChangeCause::Repair);
+    }
+
+    /// Forgets the changes of the future entries that have left the tree. Every past root would
+    /// otherwise revert their keys.
+    fn unlog_retracted_changes(&mut self, now: UnixMillis) {
+        self.log.retain(|version, key| {
+            let current = self.tree.get(key);
+            !is_future(now, version) || current.is_some_and(|entry| is_future(now, entry.version))
+        });
     }
 
     /// Returns `true` if most other authors have entries that appear future-dated, which indicates

@@ -323,6 +323,44 @@ fn bot_with_wrong_clock_does_not_report_synced() {
     }
 }
 
+/// Sets the clocks of `bots` a day ahead while `write` runs, and then corrects them.
+fn with_fast_clocks(sim: &mut ReplicaSim, bots: &[usize], write: impl Fn(&mut ReplicaSim)) {
+    for offset_ms in [24 * 3_600 * 1000, 0] {
+        for bot in bots {
+            sim.net.set_clock_offset_ms(*bot, offset_ms);
+        }
+        sim.run_for(70 * SECOND);
+        if offset_ms > 0 {
+            write(sim);
+            sim.run_for(20 * SECOND);
+        }
+    }
+}
+
+#[test]
+fn replicas_converge_after_two_clocks_were_fast() {
+    for is_simultaneous in [false, true] {
+        let mut sim = ReplicaSim::new(4, 1);
+        sim.connect_tree(0..4, 3);
+        for bot in 0..4 {
+            sim.put(bot, "name", format!("bot {bot}"));
+        }
+        sim.run_until_synced(&sim.all_bots(), SYNC_TIMEOUT);
+        let write = |sim: &mut ReplicaSim| {
+            sim.put(1, "short", "text");
+            sim.put(1, "long", "text".repeat(1_000));
+        };
+        if is_simultaneous {
+            with_fast_clocks(&mut sim, &[0, 1], write);
+        } else {
+            with_fast_clocks(&mut sim, &[1], write);
+            with_fast_clocks(&mut sim, &[0], |_| {});
+        }
+        sim.run_until_synced(&sim.all_bots(), 10 * SYNC_TIMEOUT);
+        assert_eq!(sim.replica(0).status().entries, 6);
+    }
+}
+
 /// Tests that replicas report being synchronised while a new member is added to a fixed list, and
 /// only two bots know of it so far.
 #[test]

@@ -391,3 +391,74 @@ fn order_of_counter_shards_and_tombstones_survives_clock_rollback() {
     assert_eq!(store.counter(KARMA, "deleted"), 0);
     assert_consistent(&store);
 }
+
+#[test]
+fn deferred_entries_are_dropped_once_their_author_writes_with_a_correct_clock() {
+    let mut store = store(1);
+    let [first, second, third] =
+        [1, 2, 3].map(|days| signed_at(2, after(days * DAY), NOTES, "key", &some_inline("x")));
+    for signed in [&first, &second, &third] {
+        assert_eq!(store.merge(T0, signed), MergeOutcome::Deferred);
+    }
+    // Neither a forgery nor an entry that becomes due shows that the clock has been corrected.
+    let current = signed_at(2, after(DAY), NOTES, "other", &some_inline("x"));
+    let outcome = store.merge(after(DAY), &forged(&current));
+    assert_eq!(outcome, MergeOutcome::InvalidSignature);
+    store.handle_timeout(after(DAY));
+    assert_eq!(store.merge(after(2 * DAY), &second), MergeOutcome::Replaced);
+    assert!(store.deferred().any(|signed| *signed == third));
+
+    assert_eq!(store.merge(after(2 * DAY), &current), MergeOutcome::New);
+    assert!(store.deferred().all(|signed| *signed != third));
+    assert_consistent(&store);
+}
+
+#[test]
+fn future_entries_in_the_tree_give_way_unless_the_local_clock_seems_slow() {
+    for is_slow in [false, true] {
+        let mut store = store(1);
+        let (ahead, value) = (after(DAY), some_inline("x"));
+        let other = signed_at(3, if is_slow { ahead } else { T0 }, NOTES, "key", &value);
+        let marker = floor_at(2, ahead, EntryVersion::at(after(DAY / 2)));
+        let future = signed_at(2, ahead, NOTES, "collected", &value);
+        merge_at(&mut store, ahead, &[other.clone(), marker, future]);
+
+        let current = signed_at(2, T0, NOTES, "key", &value);
+        let outcome = store.merge(T0, &current);
+        if is_slow {
+            assert_eq!((outcome, store.len()), (MergeOutcome::Superseded, 3));
+        } else {
+            let mut expected = super::store(1);
+            merge_at(&mut expected, T0, &[other, current]);
+            assert_eq!(store.root(), expected.root());
+        }
+        assert_consistent(&store);
+    }
+}
+
+#[test]
+fn root_at_a_cutoff_includes_the_entries_that_were_rewritten_after_a_fast_clock() {
+    let mut store = store(1);
+    put(&mut store, after(DAY), NOTES, "key", "value");
+    store.handle_timeout(T0);
+    let root = store.root();
+    put(&mut store, after(2 * MINUTE), NOTES, "later", "value");
+    assert_eq!(store.root_at(EntryVersion::at(after(MINUTE))), Some(root));
+}
+
+#[test]
+fn blob_is_fetched_for_an_entry_that_fits_once_the_future_entries_are_dropped() {
+    let (mut store, value) = (store(1), some_inline("x"));
+    let quota = Quota {
+        max_entries: 1,
+        ..Quota::default()
+    };
+    set_quota(&mut store, quota);
+    let future = ["a", "b"].map(|key| signed_at(2, after(DAY), NOTES, key, &value));
+    merge_at(&mut store, T0, &[signed_at(3, T0, NOTES, "key", &value)]);
+    merge_at(&mut store, after(DAY), &future);
+    let current = signed_at(2, T0, NOTES, "c", &value);
+    assert!(store.would_keep(T0, &current));
+    assert_eq!(store.merge(T0, &current), MergeOutcome::New);
+    assert_consistent(&store);
+}

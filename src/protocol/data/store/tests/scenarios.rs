@@ -317,20 +317,20 @@ fn versions() -> Scenario {
         .write(0, EntryVersion(EntryVersion::at(at(0)).0 + 2))
         .merge(
             0,
-            &entry(2, ahead + 1, (NOTES, "b"), &some_inline("x")),
-            "deferred",
-        )
-        .write(0, EntryVersion(EntryVersion::at(at(0)).0 + 3))
-        .merge(
-            0,
             &sign(2, last, None, (NOTES, "a"), &some_inline("x")),
             "accepted",
         )
         .write(0, next(last))
+        .merge(
+            0,
+            &entry(2, ahead + 1, (NOTES, "b"), &some_inline("x")),
+            "deferred",
+        )
+        .write(0, next(next(last)))
         .wait(0)
         .wait(1)
         // The entry that has become due is too far ahead for the clock to follow it yet.
-        .write(1, next(next(last)))
+        .write(1, next(next(next(last))))
         .write(ahead / 2 + 1, next(EntryVersion::at(at(ahead + 1))))
         .merge(
             ahead,
