@@ -124,7 +124,7 @@ VALID = {
 }
 
 
-def changed(name, **fields):
+def changed(name, /, **fields):
     return {name: VALID[name] | fields}
 
 
@@ -220,6 +220,7 @@ PLANTED = [
         "local_request_succeeds",
         added(refused("increment", 65, "quota_exceeded"), fault("full_quota_all", 40, 50, "a")),
     ),
+    ("local_request_succeeds", added(refused("increment", 65, "clock_skew")) | clock(-30, 60, 70)),
     ("local_request_succeeds", added(refused("publish", 50, "busy", body=value(50)))),
     ("local_request_succeeds", added(refused("send", 300, "not_found", to="b", body=value(300)))),
     ("reader_changes_nothing", added(request("increment", 50, "r", result=1))),
@@ -252,6 +253,11 @@ PLANTED = [
     ),
     ("message_can_be_acknowledged", changed("calm_acknowledge", outcome="failed")),
     ("acknowledged_message_is_gone", added(received(50))),
+    (
+        "acknowledged_message_is_gone",
+        added(received(50), request("acknowledge", 51, "b", body=value(30))),
+    ),
+    ("acknowledged_message_is_gone", added(received(60), fault("full_quota_all", 40, 50, "a"))),
     (
         "expired_message_is_gone",
         changed("storm_send", lifetime=5) | added(received(50)) | removed("storm_acknowledge"),
@@ -335,6 +341,9 @@ ALLOWED = {
         added(refused("increment", 65, "quota_exceeded"), fault("full_quota_all", 40, 50, "a"))
         | clock(-30, 60, 70)
     ),
+    "slow clock cannot overwrite": (
+        added(refused("increment", 65, "clock_skew")) | clock(-HOUR, 60, 70)
+    ),
     "reader is refused": added(refused("increment", 50, "permission_denied", "r")),
     "lost post is reported": LOST_POST | gap(1),
     "author crashes just after posting": LOST_POST | exited("a", 51, -9),
@@ -343,6 +352,12 @@ ALLOWED = {
     "restored bot receives a post again": added(delivered(24, 70)) | restored("b"),
     "restored bot receives a message again": added(received(70)) | restored("b"),
     "restored bot runs a call again": added(event("ran", 70, "b", tag=25)) | restored("b"),
+    "reader receives a message again after a collection": (
+        changed("storm_received", bot="r")
+        | changed("storm_acknowledge", bot="r")
+        | changed("storm_send", to="r")
+        | added(received(60) | {"bot": "r"}, fault("full_quota_all", 40, 50, "a"))
+    ),
     "message expires unread": (
         changed("storm_send", lifetime=5) | removed("storm_received", "storm_acknowledge")
     ),

@@ -30,6 +30,8 @@ CLOCK_TOLERANCE = 0.005
 MAX_ADOPTED_OFFSET = 600
 # A bound on the counter shards and acknowledgements of one bot.
 INTERNAL_ENTRIES = 25
+# In seconds. A bot whose clock is further behind cannot overwrite a recent value (E-5).
+MAX_CLOCK_LAG = 600
 # The faults that do not end a bot's process, and so must not make its requests fail.
 FAULTS_WITHOUT_EXIT = {"churn", "clock_jump", "full_quota_all", "pause", "slow_fsync"}
 
@@ -247,6 +249,8 @@ def local_requests(history: History) -> Violations:
                     is_explained = expiry(request) <= end + max(
                         clock_offsets(history, bot, time, end)
                     )
+                case "clock_skew":
+                    is_explained = earliest_clock(history, request) < time - MAX_CLOCK_LAG
                 case "not_found":
                     is_explained = kind == "send" and not is_calm(history, [bot], time, end)
                 case "not_a_member":

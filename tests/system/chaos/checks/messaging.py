@@ -148,9 +148,13 @@ def messages(history: History) -> Violations:
         is_late = time > message["end"] + message["lifetime"] + TRANSIT_TIME
         if is_late and not has_wrong_clock and not faults(history, bot, time - TRANSIT_TIME, time):
             yield "expired_message_is_gone", receipt
-        for done in confirmed(acknowledgements[receipt["body"][0]])[-1:]:
+        earlier = overlapping(acknowledgements[receipt["body"][0]], 0, time)
+        for done in confirmed(earlier)[-1:]:
+            # A reader has only its own mark, which ends if a collection overtakes the renewal.
+            floods = faults(history, message["bot"], message["time"], time, "full_quota_all")
             if (
                 done["end"] < time
+                and not (floods and bot in readers(history))
                 and not has_lost_state(history, bot, done["time"], time)
                 and not overlapping(of(bot, history["clock"]), done["time"], time)
             ):
