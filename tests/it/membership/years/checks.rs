@@ -5,6 +5,16 @@ use interbot::membership::{Choice, Decision, MemberStatus, ProposalOutcome};
 
 use super::*;
 
+/// Returns `true` if the command to propose `own` is a yes vote on `open`. The owners give no
+/// cutoff, so any default one of the last voting period will do (M-63.2).
+fn is_same(own: &Change, open: &Change) -> bool {
+    let (Change::Remove { cutoff: now, .. }, Change::Remove { cutoff, .. }) = (own, open) else {
+        return own == open;
+    };
+    let [period, slack] = [7 * DAY, 10 * MINUTE].map(|time| time.as_millis() as u64);
+    own.subject() == open.subject() && (now.0 - period - slack..=now.0 + slack).contains(&cutoff.0)
+}
+
 impl World {
     /// Checks and discards the new events of all bots. Returns `true` if there was a block that no
     /// bot had committed before.
@@ -66,8 +76,10 @@ impl World {
                     inviter == voter && proposal.change.subject() == Some(*applicant)
                 });
                 let is_commanded = self.approvals.contains(&(*voter, proposal.id));
+                let is_second_proposal = (self.proposed.iter())
+                    .any(|(author, change)| author == voter && is_same(change, &proposal.change));
                 assert!(
-                    is_commanded || is_endorsed || is_second_invitation,
+                    is_commanded || is_endorsed || is_second_invitation || is_second_proposal,
                     "{voter:?} did not vote for {decision:?}"
                 );
                 honest_yes += 1;

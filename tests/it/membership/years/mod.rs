@@ -14,7 +14,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use interbot::BotId;
-use interbot::membership::{Checkpoint, Choice, Ledger, ProposalId, ProposalOutcome, Rules};
+use interbot::membership::{
+    Change, Checkpoint, Choice, Ledger, ProposalId, ProposalOutcome, Rules,
+};
 
 use super::harness::{Community, DAY, MINUTE, SECOND, Simulation, admission};
 
@@ -54,6 +56,8 @@ struct World {
     days_without_quorum: u32,
     /// The yes votes that honest owners have commanded.
     approvals: BTreeSet<(BotId, ProposalId)>,
+    /// The changes that honest owners have proposed, which is a yes vote on the same one (M-63).
+    proposed: Vec<(BotId, Change)>,
     /// The time at which each proposal was first committed.
     opened_at: BTreeMap<ProposalId, Duration>,
     /// The honest bots that have ever been down, partitioned or on another branch.
@@ -91,6 +95,7 @@ impl World {
             partitioned_until: None,
             days_without_quorum: 0,
             approvals: BTreeSet::new(),
+            proposed: Vec::new(),
             opened_at: BTreeMap::new(),
             ever_away: BTreeSet::new(),
             invitations: BTreeSet::new(),

@@ -94,9 +94,12 @@ impl World {
             }
         };
         // This fails if the bot has no free slot, or has not noticed an earlier removal.
-        let _ = self
+        let result = self
             .community
-            .call(bot, |machine, now| machine.propose(now, change, ""));
+            .call(bot, |machine, now| machine.propose(now, change.clone(), ""));
+        if result.is_ok() {
+            self.proposed.push((self.community.id(bot), change));
+        }
     }
 
     /// Sometimes invites a living bot that is not a member, or a new one in place of a dead one.
