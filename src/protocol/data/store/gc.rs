@@ -167,7 +167,10 @@ impl EntryStore {
                 return;
             }
             self.gc.next_routine = time + ROUTINE_INTERVAL;
-            self.gc.collection = self.gc.collection.or_else(|| self.plan_routine());
+            // Until it was synchronised, the bot may have used the room that a restore needs.
+            let is_crowded = self.lacks_reserve(self.index.total_usage(&self.local_id));
+            let room = || is_crowded.then(|| self.plan_room(now, QuotaUsage::default()))?;
+            self.gc.collection = (self.gc.collection.or_else(room)).or_else(|| self.plan_routine());
         }
         self.step(now);
     }
@@ -182,13 +185,11 @@ impl EntryStore {
         if after.entries <= before.entries && after.bytes <= before.bytes {
             return true;
         }
-        // The last quarter of a quota is for a bot that is restored from a backup: it can write
-        // that much before it has to collect without knowing all its own entries.
         let is_making_room = self.gc.collection.is_some_and(|plan| plan.max_rank > 0);
         if self.gc.has_synchronised
             && !is_making_room
             && !self.is_reinstating()
-            && after.exceeds(self.policy.capacity().scaled(7, 4))
+            && self.lacks_reserve(after)
         {
             self.gc.collection = self.plan_room(now, write.usage());
             self.step(now);
@@ -202,6 +203,12 @@ impl EntryStore {
             self.step(now);
         }
         true
+    }
+
+    /// Returns `true` if `usage` reaches into the last quarter of a quota. That is for a bot that is
+    /// restored from a backup: it can write that much without knowing all its own entries.
+    fn lacks_reserve(&self, usage: QuotaUsage) -> bool {
+        usage.exceeds(self.policy.capacity().scaled(7, 4))
     }
 
     /// Returns what this bot would have in the tree after `write`.

@@ -127,6 +127,15 @@ fn bot_that_has_not_been_synchronised_collects_only_when_its_tree_is_full() {
 }
 
 #[test]
+fn bot_restores_the_reserve_for_a_backup_once_it_is_synchronised() {
+    let mut store = store(1);
+    set_quota(&mut store, SMALL_QUOTA);
+    add_tombstones(&mut store, T0, 0..8);
+    store.set_synchronised();
+    assert_eq!(own_entries(&store), 6);
+}
+
+#[test]
 fn full_tree_drops_the_entries_that_have_been_spare_for_longest() {
     let mut store = full_store();
     let vandalism = (0..12).map(|key| signed_at(4, after(1), TOPICS, &format!("{key}"), &None));
