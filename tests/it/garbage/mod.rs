@@ -140,7 +140,7 @@ fn counter_survives_restarts_while_members_are_away() {
         sim.settle().await;
         assert_eq!(cleo.counter("stats").get("runs").await, Ok(300));
         let quota = ann.status().await.unwrap().quota;
-        assert_eq!(quota.entries, 1, "all shards are folded");
+        assert_eq!(quota.entries, 2, "all shards but the newest are folded");
     });
 }
 

@@ -173,7 +173,7 @@ impl EntryStore {
                     .or_default() += 1;
             }
         }
-        let crowded = old_shards.into_iter().filter(|(_, count)| *count > 1);
+        let crowded = old_shards.into_iter().filter(|(_, count)| *count > 2);
         let counters: Vec<(Namespace, String)> = crowded
             .map(|((namespace, key), _)| (namespace, key.into()))
             .collect();
@@ -193,8 +193,8 @@ impl EntryStore {
         false
     }
 
-    /// Returns the base that covers this bot's shards of earlier runs, or `None` if the counter
-    /// cannot be folded (E-13.4).
+    /// Returns the base that covers this bot's shards of earlier runs but the newest, or `None` if
+    /// the counter cannot be folded (E-13.4).
     fn fold<'a>(
         &self,
         now: UnixMillis,
@@ -208,7 +208,10 @@ impl EntryStore {
             .filter(|signed| !signed.is_tombstone() && !self.index.is_covered(signed))
             .collect();
         let old = shards.iter().filter(|old| !self.shard_ids.includes(old));
-        let since = old.map(|signed| signed.since()).max()?;
+        let old = old.map(|signed| signed.since());
+        // If this bot is a copy, the original may still add to the newest, which would count twice.
+        let newest = old.clone().max()?;
+        let since = old.filter(|since| *since < newest).max()?;
         // The base would cover a deleted shard for good, although a removal can void the deletion.
         let is_deleted = |signed: &&SignedEntry| self.index.is_deleted_shard(signed);
         if is_future(now, since) || shards.iter().any(is_deleted) {

@@ -26,10 +26,26 @@ fn folding_keeps_total_and_bounds_shards_of_bot_that_restarts_daily() {
             [&author, &other].map(|store| store.counter(KARMA, "key")),
             [day as i64; 2]
         );
-        assert!(other.len() <= 35, "{} entries on day {day}", other.len());
-        assert!(author.counted_usage().entries <= 2);
+        assert!(other.len() <= 36, "{} entries on day {day}", other.len());
+        assert!(author.counted_usage().entries <= 3);
     }
     assert_consistent(&other);
+}
+
+#[test]
+fn copy_of_a_running_bot_does_not_fold_the_shard_of_the_original() {
+    let [mut original, mut copy] = [1, 1].map(store);
+    for run in 1..=3 {
+        assert_eq!(add(&mut original, T0, run, 1), Ok(()));
+    }
+    merge_at(&mut copy, T0, &announced(&mut original));
+    copy.choose_shards(9_000);
+    copy.set_synchronised();
+    assert_eq!(counted_shards(&copy), 2, "two shards must have been folded");
+
+    assert_eq!(add(&mut original, after(1), 3, 1), Ok(()));
+    merge_at(&mut original, after(1), &announced(&mut copy));
+    assert_eq!(original.counter(KARMA, "key"), 4);
 }
 
 #[test]
@@ -79,7 +95,7 @@ fn removal_of_vandal_restores_counter_that_was_incremented_after_its_deletion() 
         T0,
         &[signed_at(4, after(1), KARMA, "key", &None)],
     );
-    for (run, amount) in [(1, 10), (2, 100), (3, 1_000)] {
+    for (run, amount) in [(1, 10), (2, 100), (3, 1_000), (4, 0)] {
         assert_eq!(add(&mut store, T0, run, amount), Ok(()));
     }
     // Folding now would cover the deleted shard.
@@ -153,20 +169,20 @@ fn only_counters_can_be_incremented_and_they_are_scanned_by_key() {
 #[test]
 fn increments_made_with_fast_clock_count_once_after_correction() {
     let mut store = synchronised_store(1);
-    for run in 1..=3 {
-        assert_eq!(add(&mut store, after(run * 31 * DAY), run, 1), Ok(()));
+    for run in 1..=4 {
+        assert_eq!(add(&mut store, after(run * 23 * DAY), run, 1), Ok(()));
     }
     run_for_days(&mut store, 1, after(93 * DAY));
     assert_eq!(
         counted_shards(&store),
-        2,
+        3,
         "two shards must have been folded"
     );
     store.handle_timeout(T0);
-    assert_eq!(add(&mut store, T0, 3, 1), Ok(()));
+    assert_eq!(add(&mut store, T0, 4, 1), Ok(()));
     for now in [T0, after(100 * DAY)] {
         store.handle_timeout(now);
-        assert_eq!(store.counter(KARMA, "key"), 4);
+        assert_eq!(store.counter(KARMA, "key"), 5);
     }
 }
 
