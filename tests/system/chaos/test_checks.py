@@ -171,6 +171,9 @@ SEEN_INCREMENT = (
 )
 JOIN = added(event("join", 8, "c", sponsor="a"))
 JOIN_FAILED = added(event("application_failed", 50, "c"))
+REFUSED_RUN = added(
+    refused("call", 50, "unknown_command", tag=50, callee="b"), event("ran", 50, "b", tag=50)
+)
 TWO_WINNERS = {"calm_lost": claim(226, "b", "b")}
 
 # The violated property, and the changes that violate it.
@@ -268,6 +271,7 @@ PLANTED = [
     ("call_at_most_once", added(event("ran", 50, "b", tag=25))),
     ("call_at_most_once", added(event("ran", 70, "b", tag=25)) | restored("b", since=50)),
     ("call_runs_only_where_asked", changed("storm_call", callee="r")),
+    ("call_runs_only_where_asked", REFUSED_RUN),
     ("call_result_is_its_own", changed("storm_call", result={"result": ["b", 26]})),
     ("call_succeeds", added(refused("call", 300, "timeout", tag=300, callee="b"))),
     ("call_succeeds", added(refused("call", 300, "unknown_command", tag=300, callee=None))),
@@ -360,6 +364,9 @@ ALLOWED = {
     ),
     "message expires unread": (
         changed("storm_send", lifetime=5) | removed("storm_received", "storm_acknowledge")
+    ),
+    "copy refuses a call that the original runs": (
+        REFUSED_RUN | added(fault("copied_key", 40, 60, "b"))
     ),
     "call fails in the storm": added(refused("call", 50, "timeout", tag=50, callee="b")),
     "each side of a partition has a winner": {"storm_lost": claim(26, "b", "b")},

@@ -192,8 +192,12 @@ def calls(history: History) -> Violations:
             is_forgotten = has_forgotten(history, first, last["time"])
             if len(runs) > 2 or first["bot"] != last["bot"] or not is_forgotten:
                 yield "call_at_most_once", runs
-        if runs and (call["outcome"] == "failed" or call["callee"] not in (None, runs[0]["bot"])):
-            yield "call_runs_only_where_asked", call
+        for run in runs[:1]:
+            # A copy has no commands, and may refuse a call that the original runs.
+            is_copied = faults(history, run["bot"], since, until, "copied_key")
+            is_refused = call["outcome"] == "failed" and not is_copied
+            if is_refused or call["callee"] not in (None, run["bot"]):
+                yield "call_runs_only_where_asked", call
         results = [[run["bot"], call["tag"]] for run in runs]
         if call["outcome"] == "ok" and call["result"]["result"] not in results:
             yield "call_result_is_its_own", call
