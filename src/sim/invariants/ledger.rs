@@ -9,7 +9,8 @@ use alloc::vec::Vec;
 use super::posts::PostModel;
 use super::{Invariant, Subjects, Verdict};
 use crate::api::{
-    self, Checkpoint, Choice, ProposalOutcome, ProposalSubject, ProposedChange, Request,
+    self, Checkpoint, Choice, InvitedRole, MemberRole, ProposalOutcome, ProposalSubject,
+    ProposedChange, Request,
 };
 use crate::identity::{BotId, CommunityId};
 use crate::node::Event;
@@ -34,6 +35,9 @@ pub(super) struct LedgerModel {
     yes_votes: BTreeSet<(usize, u64)>,
     /// The bot and the change of each request to propose, which can be a yes vote too (M-63).
     proposed: Vec<(usize, ProposedChange)>,
+    /// The bot and the role of each request to invite, which is a yes vote on the admission of
+    /// whoever redeems the invitation (M-52).
+    invited: Vec<(usize, MemberRole)>,
     /// When each bot executed the removal of each key. A crash can lose that block, so this covers
     /// only the bot's current run.
     removals: BTreeMap<(usize, BotId), Instant>,
@@ -66,6 +70,15 @@ impl LedgerModel {
             }
             SimObservation::Request(_, Request::Propose(propose)) => {
                 self.proposed.push((bot, propose.change.clone()));
+            }
+            SimObservation::Request(_, Request::Invite(invite)) => {
+                let role = match invite.role {
+                    InvitedRole::Voter => MemberRole::Voter,
+                    InvitedRole::Learner => MemberRole::Learner,
+                    InvitedRole::Reader => MemberRole::Reader,
+                    InvitedRole::Rejoin => return Ok(()),
+                };
+                self.invited.push((bot, role));
             }
             SimObservation::Request(_, Request::ConfirmCheckpoint(_)) => {
                 self.recovered.insert(subjects.bots[bot].community);
@@ -185,7 +198,10 @@ impl LedgerModel {
         let mut voters = voters.filter_map(|voter| subjects.honest(net, &voter.id));
         let has_agreed = |voter: usize| {
             let mut proposed = self.proposed.iter().filter(|(bot, _)| *bot == voter);
+            let has_invited = matches!(&proposal.change, ProposalSubject::SetRole { role, .. }
+                if self.invited.contains(&(voter, *role)));
             self.yes_votes.contains(&(voter, number))
+                || has_invited
                 || proposed.any(|(_, change)| asks_for(change, &proposal.change))
         };
         match voters.find(|voter| !has_agreed(*voter)) {
