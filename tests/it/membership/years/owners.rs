@@ -229,6 +229,8 @@ impl World {
                 let _ = self.community.call(bot, |machine, now| {
                     machine.confirm_checkpoint(now, checkpoint)
                 });
+                // Peers can link with the bot again only after they have seen its old links close.
+                self.run(SECOND);
             }
         }
     }
