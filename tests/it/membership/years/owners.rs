@@ -111,6 +111,10 @@ impl World {
         };
         if self.living().len() < self.size {
             let bot = self.community.add_bot();
+            // The checks assume that no honest bot bridges a partition.
+            let mut other_side: Vec<usize> = self.owners.keys().copied().collect();
+            other_side.retain(|other| self.community.net.is_partitioned(inviter, *other));
+            self.community.partition(&[bot], &other_side);
             self.owners.insert(bot, Owner::default());
             self.community.start(bot);
         }
