@@ -125,7 +125,7 @@ pub(super) struct SubtreeTask {
     /// Estimated upper bound of the number of differing entries in the subtree.
     pub(super) diff_estimate: u32,
     /// Set if decoding an IBLT sketch of this subtree gave a result that contradicts the subtree's
-    /// Merkle hash or entry counts.
+    /// Merkle hash.
     pub(super) sketch_unreliable: bool,
 }
 

@@ -130,10 +130,6 @@ impl SyncInitiator {
             task.diff_estimate + task.diff_estimate / 16
         };
         let diff_estimate = likely.max(capacity + capacity / 2 + 1);
-        // An estimate far below the count gap means that the differing keys share a prefix, so
-        // descend by hash. The cap is needed because the estimator saturates at a few thousand.
-        let sketch_unreliable = task.sketch_unreliable
-            || shape.is_some() && (1..=count_gap.min(1_024) / 4).contains(&task.diff_estimate);
         let remote_count = if shape.is_none() {
             remote_count.max(MAX_LIST_LEN + 1)
         } else {
@@ -142,7 +138,6 @@ impl SyncInitiator {
         self.tasks.push(SubtreeTask {
             remote_count,
             diff_estimate,
-            sketch_unreliable,
             ..task
         });
     }

@@ -118,6 +118,16 @@ fn sync_session_stays_within_round_trip_and_byte_budgets() {
     }
 }
 
+/// The responder has gone on writing since it announced its number of entries.
+#[test]
+fn outdated_estimate_costs_few_round_trips() {
+    let mut initiator = TestStore::new((0..50_000).map(|number| entry(number, 1)));
+    let mut responder = TestStore::new((0..60_000).map(|number| entry(number, 1)));
+    let (outcome, cost) = run_session(&mut initiator, &mut responder, 1_000);
+    assert_eq!((outcome, cost.received), (SyncOutcome::Converged, 10_000));
+    assert!(cost.round_trips <= 10, "{cost:?}");
+}
+
 #[test]
 fn keys_with_shared_prefix_sync_in_few_round_trips() {
     // An attacker has chosen the first 24 bits of these keys.
