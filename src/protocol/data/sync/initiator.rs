@@ -447,8 +447,13 @@ impl SyncInitiator {
             self.finish(SyncOutcome::Aborted);
             return;
         }
+        // An author can choose keys with a common prefix, and the empty subtrees around them would
+        // exceed `MAX_UNPRODUCTIVE_RESPONSES`. With this cap, a half becomes at most 32 requests,
+        // whose responses have the true counts.
+        let cap = 25 * self.list_capacity();
+        let remote_count = cap.min((task.remote_count >> bits) + 1);
         let children = descendants(&task.prefix, bits)
-            .map(|prefix| SubtreeTask::new(prefix, (task.remote_count >> bits) + 1, diff_estimate));
+            .map(|prefix| SubtreeTask::new(prefix, remote_count, cap.min(diff_estimate)));
         self.tasks
             .extend(children.collect::<Vec<_>>().into_iter().rev());
     }

@@ -142,3 +142,19 @@ fn keys_with_shared_prefix_sync_in_few_round_trips() {
     assert_eq!((outcome, cost.received), (SyncOutcome::Converged, 1_000));
     assert!(cost.round_trips <= 9, "{cost:?}");
 }
+
+/// Almost all subtrees are empty, although the counts suggest that each has many entries.
+#[test]
+fn whole_quota_of_keys_with_shared_prefix_reaches_a_small_tree() {
+    let flood = (0..100_000).map(|number| {
+        let mut entry = entry(1 << 20 | number, 1);
+        entry.key.0[0] = 0xff;
+        entry
+    });
+    let mut responder = TestStore::new(flood.chain([entry(0, 1)]));
+    for (local, estimate) in [(0, 0), (1, 0), (0, 100_000), (1, 100_000)] {
+        let mut initiator = TestStore::new((0..local).map(|number| entry(number, 1)));
+        let (outcome, cost) = run_session(&mut initiator, &mut responder, estimate);
+        assert_eq!(outcome, SyncOutcome::Converged, "{cost:?}");
+    }
+}
