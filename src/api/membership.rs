@@ -551,7 +551,8 @@ pub struct NewInvitation {
     /// The addresses at which the invited bot will try to reach this one.
     pub addresses: Vec<String>,
     /// A text to show to the owner if no address is public, so that not every bot can use the
-    /// invitation, or if it would make the second voter. Otherwise `None`.
+    /// invitation, if it would make the second voter, or if this bot has too many proposals to
+    /// propose the admission at once. Otherwise `None`.
     pub warning: Option<String>,
     /// When the invitation expires.
     pub expires_at: UnixMillis,

@@ -335,13 +335,19 @@ impl Soak {
         let Some((sponsor, _)) = self.best_informed().await else {
             return false;
         };
-        let Some(Ok(invitation)) = self
-            .sim
-            .timeout(MINUTE, sponsor.invite_as(interbot::api::InvitedRole::Voter))
-            .await
-        else {
+        let ask = async |bot: &Bot| {
+            let request = bot.invite_as(api::InvitedRole::Voter);
+            self.sim.timeout(MINUTE, request).await?.ok()
+        };
+        let Some(mut invitation) = ask(&sponsor).await else {
             return false;
         };
+        for other in running(&self.sim) {
+            let warning = invitation.warning.as_deref().unwrap_or_default();
+            if warning.contains("let another voter invite") {
+                invitation = ask(&other).await.unwrap_or(invitation);
+            }
+        }
         self.sim.join(&format!("bot{index}"), invitation).await;
         true
     }

@@ -9,6 +9,7 @@ use super::{Reply, RequestContext};
 use crate::api::text::TWO_VOTERS;
 use crate::api::{self, Error, ErrorKind, InvitedRole, MemberRole, NamedBot, Response};
 use crate::node::core::Core;
+use crate::protocol::membership::governance::MAX_PROPOSALS_PER_AUTHOR;
 use crate::protocol::membership::{
     Invitation, InvitationOptions, JoinRequest, OpenInvitation, TokenHash,
 };
@@ -55,8 +56,19 @@ pub(super) fn invite(cx: &mut RequestContext<'_>, params: &api::Invite) -> Resul
             options.addresses.join(", ")
         )
     });
-    let makes_two = params.role == InvitedRole::Voter && cx.ledger()?.state().voter_seats() == 1;
-    let warnings = [unreachable, makes_two.then(|| format!("this {TWO_VOTERS}"))];
+    let (state, local) = (cx.ledger()?.state(), cx.core.id());
+    let makes_two = params.role == InvitedRole::Voter && state.voter_seats() == 1;
+    let must_wait = params.role != InvitedRole::Rejoin
+        && state.is_voter(&local)
+        && state.used_slots(&local) >= MAX_PROPOSALS_PER_AUTHOR;
+    let delayed = must_wait.then(|| {
+        format!(
+            "this bot has reached its limit of {MAX_PROPOSALS_PER_AUTHOR} proposals, so the \
+             applicant may wait for a whole voting period; to avoid that, let another voter invite it"
+        )
+    });
+    let two_voters = makes_two.then(|| format!("this {TWO_VOTERS}"));
+    let warnings = [unreachable, two_voters, delayed];
     let warning = warnings
         .into_iter()
         .flatten()

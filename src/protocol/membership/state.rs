@@ -391,7 +391,7 @@ impl MembershipState {
     }
 
     /// Returns the number of proposal slots that `author` occupies (M-10).
-    pub(super) fn used_slots(&self, author: &BotId) -> usize {
+    pub(crate) fn used_slots(&self, author: &BotId) -> usize {
         self.proposal_slots()
             .filter(|proposal| proposal.author == *author)
             .count()

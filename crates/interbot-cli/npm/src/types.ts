@@ -1203,7 +1203,8 @@ export interface NewInvitation {
   expires_at: UnixMillis;
   /**
    * A text to show to the owner if no address is public, so that not every bot can use the
-   * invitation, or if it would make the second voter. Otherwise `null`.
+   * invitation, if it would make the second voter, or if this bot has too many proposals to
+   * propose the admission at once. Otherwise `null`.
    */
   warning: string | null;
 }

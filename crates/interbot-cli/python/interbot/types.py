@@ -1222,7 +1222,8 @@ class NewInvitation:
     """When the invitation expires."""
     warning: str | None = None
     """A text to show to the owner if no address is public, so that not every bot can use the
-    invitation, or if it would make the second voter. Otherwise `None`.
+    invitation, if it would make the second voter, or if this bot has too many proposals to
+    propose the admission at once. Otherwise `None`.
     """
 
 

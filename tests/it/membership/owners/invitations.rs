@@ -59,6 +59,34 @@ fn revoking_makes_room_for_another_invitation() {
 }
 
 #[test]
+fn inviter_without_a_free_proposal_slot_is_warned() {
+    Sim::run(1, async |sim| {
+        let [ann, bob, cleo] = sim.community(["ann", "bob", "cleo"]).await;
+        let is_warned = async |bot, role| {
+            let warning = invite(bot, role).await.warning;
+            warning.is_some_and(|text| text.contains("let another voter invite"))
+        };
+        for number in 1..=4 {
+            assert!(!is_warned(&ann, InvitedRole::Learner).await);
+            propose(&sim, &ann, removal(&cleo, None)).await;
+            ann.withdraw(number).await.unwrap();
+        }
+        assert!(is_warned(&ann, InvitedRole::Learner).await);
+        assert!(!is_warned(&ann, InvitedRole::Rejoin).await);
+        assert!(!is_warned(&bob, InvitedRole::Learner).await);
+
+        // The advice also works for an applicant that is already waiting.
+        let dave = sim.join("dave", ann.invite().await.unwrap()).await;
+        sim.sleep(MINUTE).await;
+        assert_eq!(join_phase(&dave).await, Some(JoinPhase::Pending));
+        let dave = sim.join("dave", bob.invite().await.unwrap()).await;
+        sim.sleep(MINUTE).await;
+        cleo.vote(5, Choice::Yes).await.unwrap();
+        dave.ready().await.unwrap();
+    });
+}
+
+#[test]
 fn used_invitation_is_listed_until_the_decision_and_cannot_be_revoked() {
     Sim::run(1, async |sim| {
         let [ann, bob] = sim.community(["ann", "bob"]).await;
