@@ -139,12 +139,14 @@ class Community:
 
     async def _expel(self, proposer: Bot, subject: Bot, action: str) -> None:
         self.members.remove(subject)
-        self.history.add("expel", bot=subject.name)
+        record = self.history.add("expel", bot=subject.name, is_committed=False)
         if action == "leave":
-            await subject.perform("leave", {})
+            receipt = (await subject.perform("leave", {})).get("result")
+            record["is_committed"] = receipt is not None and receipt["pending"] is None
         else:
             change = {"type": "remove", "member": subject.id, "cutoff_at": NO_CUTOFF}
-            await self._decide(proposer, change, DECISION_TIMEOUT)
+            outcome = await self._decide(proposer, change, DECISION_TIMEOUT)
+            record["is_committed"] = outcome == "passed"
 
     async def _decide(self, proposer: Bot, change: dict[str, Any], timeout: float) -> str | None:
         reason = f"at {self.history.now()}"

@@ -288,6 +288,7 @@ PLANTED = [
     ("same_members_at_each_height", added(event("view", 50, height=1, members={}, decisions=[]))),
     ("same_decisions", added(event("decided", 50, number=1, outcome="rejected"))),
     ("no_removal_without_request", added(event("view", 50, height=2, members={}, decisions=[]))),
+    ("removal_takes_effect", added(event("expel", 50, "r", is_committed=True))),
     ("decides_after_healing", changed("probe", outcome=None)),
     ("proof_verifies_offline", changed("proof", status=1)),
     ("invitation_survives_faults", JOIN),
@@ -377,6 +378,7 @@ ALLOWED = {
     "amendment supersedes an admission": (
         JOIN | JOIN_FAILED | added(event("decided", 49, number=2, outcome="superseded"))
     ),
+    "removal does not pass": added(event("expel", 50, "r", is_committed=False)),
     "sponsor forgets its invitation": JOIN | restored("a", since=50),
     "copy warns": added(
         fault("copied_key", 300, 320, "a"), warning("duplicate_identity", 305, "a-copy1")

@@ -23,6 +23,10 @@ def ledger(history: History) -> Violations:
         for name in {names(history)[id] for id in seen - members[height].keys()} - expelled:
             yield "no_removal_without_request", [name, height]
         seen |= members[height].keys()
+    remaining = {names(history)[id] for id in members[max(members)]}
+    for record in history["expel"]:
+        if record["is_committed"] and record["bot"] in remaining:
+            yield "removal_takes_effect", record
     if not any(probe["outcome"] == "passed" for probe in history["probe"]):
         yield "decides_after_healing", history["probe"]
     elif [proof["status"] for proof in history["proof"]] != [0]:
