@@ -420,11 +420,15 @@ impl Soak {
             assert!(attempt < 12, "not all bots are members after two hours");
         }
 
-        let proposer = self.pick(0);
-        let mut rules = proposer.rules().await.expect("it is a member");
+        let mut rules = self.pick(0).rules().await.expect("it is a member");
         rules.max_entries += 1;
-        let amendment = proposer.propose(ProposedChange::Amend { rules }, "").await;
-        amendment.expect("it is a voter");
+        for proposer in self.present() {
+            match proposer.propose(ProposedChange::Amend { rules }, "").await {
+                Ok(_) => break,
+                // M-12: void proposals can hold all slots of a voter.
+                Err(error) => assert_eq!(error.kind, api::ErrorKind::Busy, "{error}"),
+            }
+        }
         self.posts.assert_recovered(&sim).await;
         let expected: BTreeSet<_> = self
             .present()
