@@ -122,7 +122,7 @@ def test_fact_from_matrix_is_answered_once_on_each_network(testbed, server):
     server.await_bots("egg", "tea")
 
     # An invitation that is requested in public is sent in private.
-    ann.say(room, "mat: invite")
+    ann.say(room, "mat: invite voter")
     with_mat = ann.accept_invitation("@mat:localhost")
     [invitation] = until(lambda: ann.notices(with_mat, "ibot1"))
     ann.say(with_new, f"join {invitation}")
