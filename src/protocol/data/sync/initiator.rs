@@ -57,13 +57,10 @@ const MAX_ENTRIES_IN_FLIGHT: u64 = 4_096;
 /// Maximum number of requests of one sync session that may await a response (D-15).
 const MAX_OUTSTANDING_REQUESTS: usize = 64;
 /// Maximum total number of requests in one sync session (D-14).
-const MAX_REQUESTS: u32 = 1 << 17;
+pub(super) const MAX_REQUESTS: u32 = 1 << 17;
 /// Maximum number of times that a sync session compares the whole Merkle tree again before it gives
 /// up and reports divergence.
 const MAX_ROUNDS: u8 = 8;
-/// Maximum number of consecutive responses in a sync session that neither transfer nor confirm any
-/// entry.
-const MAX_UNPRODUCTIVE_RESPONSES: u32 = 512;
 /// Maximum number of entries in a Merkle subtree for which the initiator requests all of them
 /// instead of sending an IBLT sketch.
 pub(super) const MAX_LIST_LEN: u32 = 80;
@@ -95,9 +92,6 @@ pub struct SyncInitiator {
     /// lack of progress.
     previous_round: Option<(Option<SubtreeHash>, SubtreeHash)>,
     rounds: u8,
-    /// Number of sync responses since the session last made progress, by uploading entries or
-    /// verifying a non-empty subtree.
-    pub(super) unproductive_responses: u32,
     requests_sent: u32,
     done: u64,
     /// Total length in bytes of the `done` entries that the session has delivered.
@@ -192,10 +186,6 @@ impl SyncInitiator {
         };
         let mut received = self.process_response(store, request, response, out)?;
         self.complete_request(&tag);
-        self.unproductive_responses += 1;
-        if self.unproductive_responses > MAX_UNPRODUCTIVE_RESPONSES {
-            self.finish(SyncOutcome::Aborted);
-        }
         self.unmerged
             .extend(received.iter().map(|received| received.entry));
         received.extend(self.advance(store, out));
@@ -447,13 +437,8 @@ impl SyncInitiator {
             self.finish(SyncOutcome::Aborted);
             return;
         }
-        // An author can choose keys with a common prefix, and the empty subtrees around them would
-        // exceed `MAX_UNPRODUCTIVE_RESPONSES`. With this cap, a half becomes at most 32 requests,
-        // whose responses have the true counts.
-        let cap = 25 * self.list_capacity();
-        let remote_count = cap.min((task.remote_count >> bits) + 1);
         let children = descendants(&task.prefix, bits)
-            .map(|prefix| SubtreeTask::new(prefix, remote_count, cap.min(diff_estimate)));
+            .map(|prefix| SubtreeTask::new(prefix, (task.remote_count >> bits) + 1, diff_estimate));
         self.tasks
             .extend(children.collect::<Vec<_>>().into_iter().rev());
     }

@@ -245,11 +245,6 @@ impl SyncInitiator {
                 (None, None) => {}
             }
         }
-        // Empty subtrees are not progress: a responder that inflates its counts could supply them
-        // forever.
-        if delta.hash.count() > 0 || !to_upload.is_empty() {
-            self.unproductive_responses = 0;
-        }
         encoding::upload(store, &to_upload, out);
         Some(received)
     }

@@ -123,7 +123,8 @@ fn sync_session_with_byzantine_responder_terminates() {
     ];
     for (index, (outcome, requests, _)) in outcomes.iter().enumerate() {
         std::println!("attack {index}: {outcome:?} after {requests} requests");
-        assert!(*requests < 3_000, "{index}: {outcome:?} after {requests}");
+        assert_eq!(*outcome, SyncOutcome::Aborted);
+        assert!(*requests <= initiator::MAX_REQUESTS as usize);
     }
 }
 

@@ -158,3 +158,15 @@ fn whole_quota_of_keys_with_shared_prefix_reaches_a_small_tree() {
         assert_eq!(outcome, SyncOutcome::Converged, "{cost:?}");
     }
 }
+
+/// Each cluster overflows a response, and takes many fruitless requests to reach.
+#[test]
+fn many_clusters_of_keys_reach_an_empty_tree() {
+    let mut responder = TestStore::new((0..32 * 250).map(|number| {
+        let mut entry = entry(number, 1);
+        entry.key.0[..4].copy_from_slice(&[(number % 32 * 8 + 7) as u8, 0xff, 0xff, 0xff]);
+        entry
+    }));
+    let (outcome, cost) = run_session(&mut TestStore::new([]), &mut responder, 0);
+    assert_eq!((outcome, cost.received), (SyncOutcome::Converged, 8_000));
+}
