@@ -335,10 +335,12 @@ impl Soak {
         let Some((sponsor, _)) = self.best_informed().await else {
             return false;
         };
-        let ask = async |bot: &Bot| {
-            let request = bot.invite_as(api::InvitedRole::Voter);
-            self.sim.timeout(MINUTE, request).await?.ok()
+        // A member that has lost its disk may itself be needed for the quorum.
+        let role = match self.sim.bots().get(index) {
+            Some(bot) if sponsor.member(bot.id()).await.is_ok() => api::InvitedRole::Rejoin,
+            _ => api::InvitedRole::Voter,
         };
+        let ask = async |bot: &Bot| self.sim.timeout(MINUTE, bot.invite_as(role)).await?.ok();
         let Some(mut invitation) = ask(&sponsor).await else {
             return false;
         };
