@@ -5,7 +5,8 @@
 //! year.
 //!
 //! The test plays the owners, and does only what the owners' guide asks of them. They vote, start
-//! bots that are down, and invite those that are not members. They never pass on an address.
+//! bots that are down, and invite those that are not members. At the end, they recover if the quorum
+//! is gone for good. They pass on no address except in an invitation or with a checkpoint.
 //!
 //! `INTERBOT_SEED` repeats one seed. A failure is shrunk to the episodes that matter.
 
@@ -256,8 +257,8 @@ impl Soak {
 
     /// Returns `true` if the validators still have a quorum once `victim` is gone.
     ///
-    /// A lost key or a removal is left out otherwise: the Byzantine member never signs, so the
-    /// owners would need a recovery, which is tested elsewhere.
+    /// A lost key or a removal is left out otherwise: the Byzantine member never signs, so nothing
+    /// would be decided in the remaining episodes.
     async fn can_spare(&self, victim: &Bot) -> bool {
         let Some((witness, _)) = self.best_informed().await else {
             return false;
@@ -403,6 +404,45 @@ impl Soak {
         sim.fast_forward(60 * MINUTE * episode.idle_hours).await;
     }
 
+    /// Starts a new branch if the ledger has too few validators that will ever sign again.
+    ///
+    /// A lost key and the Byzantine member together can exceed the tolerance for liveness, if an
+    /// honest voter is suspended. A community that stalls for any other reason gets no help.
+    async fn recover_lost_quorum(&self) -> Result<(), Error> {
+        let (leader, _) = self.best_informed().await.expect("a member is running");
+        let mut honest = leader.members().await?;
+        honest.retain(|member| member.id != self.byzantine);
+        let has_lost_key = honest.iter().any(|member| self.dead.contains(&member.id));
+        honest.retain(|member| !self.dead.contains(&member.id));
+        let signers = honest
+            .iter()
+            .filter(|member| member.status == Some(MemberStatus::Validator));
+        if !has_lost_key || signers.count() >= leader.health().await?.thresholds.quorum {
+            return Ok(());
+        }
+
+        println!("the owners recover from a lost quorum");
+        let prepare = api::PrepareRecovery {
+            voters: honest.iter().map(|member| member.id.to_string()).collect(),
+            height: None,
+        };
+        let checkpoint = leader.request(prepare).await?.checkpoint;
+        leader
+            .request(api::ConfirmCheckpoint { checkpoint })
+            .await?;
+        let source = format!("{}@{}", leader.id(), leader.status().await?.addresses[0]);
+        for bot in self.present() {
+            if bot.status().await?.is_member {
+                let source = Some(source.clone());
+                let fetch = api::FetchCheckpoint { checkpoint, source };
+                if bot.request(fetch).await?.is_some() {
+                    bot.request(api::ConfirmCheckpoint { checkpoint }).await?;
+                }
+            }
+        }
+        Ok(())
+    }
+
     /// Asserts that the community recovers, and can still decide.
     async fn finish(mut self) {
         let sim = self.sim.clone();
@@ -410,6 +450,9 @@ impl Soak {
         self.welcome_back(usize::MAX);
         // Entries that were written with a fast clock become due.
         sim.fast_forward(14 * 60 * MINUTE).await;
+        self.tend().await;
+        sim.sleep(10 * MINUTE).await;
+        assert_eq!(self.recover_lost_quorum().await, Ok(()));
         for attempt in 1.. {
             sim.sleep(10 * MINUTE).await;
             if self.tend().await {
