@@ -11,7 +11,7 @@ use std::time::Duration;
 use interbot::prelude::*;
 use interbot::sim::{Attack, Fault, FaultPoint, Latency, PathConfig, Script, Sim, strategies};
 use proptest::prelude::*;
-use proptest::test_runner::{TestRng, TestRunner};
+use proptest::test_runner::TestRunner;
 
 const MINUTE: Duration = Duration::from_secs(60);
 
@@ -132,9 +132,8 @@ fn play<const N: usize>(
         max_shrink_iters: 100,
         ..ProptestConfig::with_cases(cases)
     };
-    let rng = TestRng::deterministic_rng(config.rng_algorithm);
     let scripts = strategies::script_with_faults(N as u8, Just(()), faults);
-    let result = TestRunner::new_with_rng(config, rng).run(&scripts, |script: Script<()>| {
+    let result = TestRunner::new(config).run(&scripts, |script: Script<()>| {
         Ok(Sim::try_run(script.seed, async |sim| {
             let posts = community::<N>(&sim).await;
             prepare(&sim);
