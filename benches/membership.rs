@@ -2,12 +2,11 @@
 //!
 //! The first part measures what it costs to verify a year of blocks: the time relative to the bare
 //! signature checks, which should be at most 1.3, the size of the ledger and the peak memory. The
-//! second part, which needs the feature `sim`, measures the traffic and CPU time of one decision.
+//! second part measures the traffic and CPU time of one decision.
 //! With `--test`, both use fewer voters and blocks.
 //!
 //! Prints `ratio NAME VALUE` and `figure NAME VALUE` lines.
 
-#[cfg(feature = "sim")]
 #[path = "support/decision.rs"]
 mod decision;
 
@@ -243,7 +242,6 @@ fn main() {
         // Execution copies the member list for each block, which matters most with few voters.
         report_verification(7, 993, 0);
     }
-    #[cfg(feature = "sim")]
     for &voters in if is_test { &[7][..] } else { &[7, 50, 100] } {
         decision::report(voters);
     }
