@@ -73,14 +73,14 @@ def state(values=None, total=2):
     return records
 
 
-def operations(phase, start):
+def operations(phase, start, total):
     """Returns a confirmed operation of each kind."""
     key, tag = f"{phase}-key", start + 5
     return {
         f"{phase}_put": request("put", start, key=key, value=value(start)),
         f"{phase}_get": request("get", start + 1, key=key, result=value(start)),
         f"{phase}_delete": request("delete", start + 2, key=key, result=True),
-        f"{phase}_increment": request("increment", start + 3, result=1),
+        f"{phase}_increment": request("increment", start + 3, result=total),
         f"{phase}_post": post(start + 4),
         f"{phase}_delivered": delivered(start + 4),
         f"{phase}_call": request("call", tag, tag=tag, callee="b", result={"result": ["b", tag]}),
@@ -106,7 +106,7 @@ VALID = {
     "put_2": request("put", 3, "b", key="k", value=value(2)),
     "put_brief": request("put", 5, key="brief", value=value(3), expires=10),
     "put_lasting": request("put", 5, key="lasting", value=value(4), expires=DAY),
-    **operations("storm", 20),
+    **operations("storm", 20, total=1),
     "flood": request("put_batch", 40, written=90, errors=["quota_exceeded"]),
     "usage": event("usage", 50, memory=10 << 20, files=1 << 20, quota=QUOTA),
     "propose": request("propose", 60),
@@ -114,7 +114,7 @@ VALID = {
     "probe": {"kind": "probe", "time": 110, "outcome": "passed"},
     "proof": {"kind": "proof", "time": 111, "status": 0},
     "calm": {"kind": "calm", "time": 200, "end": 700, "bots": ["a", "b"]},
-    **operations("calm", 220),
+    **operations("calm", 220, total=2),
     "later_won": claim(250, "a", "a"),
     "later_lost": claim(250, "b", "a"),
     "plaintext": {"kind": "plaintext", "time": 900, "packets": 0, "disks": []},
@@ -162,11 +162,22 @@ def absent(until):
 OLD_VALUE = state({"k": value(1)})
 REPLICATED = added(event("changed", 4, key="k", value=value(2)))
 DELETED = added(request("delete", 10, key="k", result=True))
+MISSING_AT_START = (
+    added(request("put", 50, key="new", value=value(50)), event("snapshot", 71, scanned={}))
+    | exited("a", 69, -9)
+    | state({"new": value(50)})
+)
+CALM_PUT = added(
+    request("put", 300, key="new", value=value(300), expires=320),
+    event("changed", 300, key="new", value=value(300)),
+)
+CALM_CHANGE = added(event("changed", 301, "b", key="new", value=value(300)))
 LOST_POST = added(post(50))
 # `b` increments, `a` sees that, and `b` is restored from a backup.
 SEEN_INCREMENT = (
     added(request("increment", 55, "b", result=2), request("increment", 56, result=3))
     | restored("b", since=50)
+    | changed("calm_increment", result=3)
     | state(total=3)
 )
 JOIN = added(event("join", 8, "c", sponsor="a"))
@@ -196,7 +207,12 @@ PLANTED = [
     ("reads_return_written_values", state({"k": value(99)})),
     ("expired_value_is_gone", state({"brief": value(3)})),
     ("expired_value_is_gone", added(request("get", 11, key="brief", result=value(3)))),
+    ("write_survives_restart", MISSING_AT_START),
+    ("write_is_replicated", CALM_PUT),
+    ("write_is_replicated", CALM_PUT | CALM_CHANGE | added(request("get", 310, "b", key="new"))),
     # Counters and watches.
+    ("confirmed_increments_count", changed("calm_increment", result=1)),
+    ("increments_count_once", added(event("counter_changed", 50, total=2))),
     ("counters_agree", changed("final_a", total=1) | changed("snapshot_a", total=1)),
     ("confirmed_increments_count", state(total=1)),
     ("confirmed_increments_count", state(total=1) | restored("a", since=50)),
@@ -332,6 +348,8 @@ ALLOWED = {
     "restored bot meets nobody that has its increment": (
         SEEN_INCREMENT | added(fault("halves", 50, 70))
     ),
+    "restored bot starts without its write": MISSING_AT_START | restored("a"),
+    "write is on its way": CALM_PUT | CALM_CHANGE | added(request("get", 300.5, "b", key="new")),
     "slow clock loses": OLD_VALUE | clock(-HOUR, 2, 10, "b"),
     "slightly fast clock wins": OLD_VALUE | clock(30, 0, 2),
     "write is dated anew after a fast clock": OLD_VALUE | clock(HOUR, 0, 10),

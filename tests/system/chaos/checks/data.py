@@ -10,15 +10,18 @@ import math
 
 from ..history import History, Record
 from .facts import (
+    TRANSIT_TIME,
     Violations,
     attempted,
     author_count,
     clock_offsets,
     confirmed,
     faults,
+    has_forgotten,
     has_lost_state,
     is_calm,
     is_kept,
+    names,
     of,
     overlapping,
     readers,
@@ -163,6 +166,59 @@ def reads(history: History) -> Violations:
             yield "expired_value_is_gone", read
 
 
+def restarts(history: History) -> Violations:
+    """Checks that a bot has its own writes when it starts, before the others can repair a loss."""
+    for key, (put, *others) in writes_by_key(history).items():
+        if others or put["kind"] != "put" or put["outcome"] != "ok" or put.get("expires"):
+            continue
+        bot = put["bot"]
+        for snapshot in overlapping(of(bot, history["snapshot"]), put["end"], math.inf):
+            start = overlapping(of(bot, history["up"]), 0, snapshot["time"])[-1]["time"]
+            if (
+                put["end"] < start
+                and snapshot["scanned"].get(key) != put["value"]
+                and not has_forgotten(history, put, start)
+            ):
+                yield "write_survives_restart", [put, start]
+
+
+def replication(history: History) -> Violations:
+    """Checks that a new key reaches the watches and reads of connected members at once."""
+    changes = (change for change in reversed(history["changed"]) if change["value"])
+    arrivals = {(change["bot"], change["key"]): change["time"] for change in changes}
+    misses = [read for read in confirmed(history["get"]) if not read["result"]]
+    for key, (put, *others) in writes_by_key(history).items():
+        if put["kind"] != "put" or put["outcome"] != "ok":
+            continue
+        due = put["end"] + TRANSIT_TIME
+        end = min([expiry(put), *(write["time"] for write in others)]) - CLOCK_TOLERANCE
+        failures = [
+            (read["bot"], read["end"])
+            for read in misses
+            if read["key"] == key and read["time"] > due
+        ]
+        bots = names(history).values()
+        failures += [(bot, due) for bot in bots if arrivals.get((bot, key), math.inf) > due]
+        for bot, time in failures:
+            if time < end and is_calm(history, [put["bot"], bot], put["time"], time):
+                yield "write_is_replicated", [bot, time, put]
+
+
+def running_totals(history: History) -> Violations:
+    """Checks that each total has the bot's own increments, and none that nobody has made yet."""
+    increments = attempted(history["increment"])
+    for report in confirmed(increments) + history["counter_changed"]:
+        total, end = report.get("result", report.get("total")), report.get("end", report["time"])
+        if total > len(overlapping(increments, 0, end)):
+            yield "increments_count_once", report
+    for increment in confirmed(increments):
+        own = (
+            r for r in confirmed(of(increment["bot"], increments)) if r["end"] < increment["time"]
+        )
+        if increment["result"] <= sum(not has_forgotten(history, r, increment["end"]) for r in own):
+            yield "confirmed_increments_count", increment
+
+
 def counter(history: History) -> Violations:
     increments = attempted(history["increment"])
     kept = [increment for increment in confirmed(increments) if is_kept(history, increment)]
@@ -272,4 +328,14 @@ def local_requests(history: History) -> Violations:
                 yield "local_request_succeeds", request
 
 
-CHECKS = [final_values, reads, counter, watches, quota, local_requests]
+CHECKS = [
+    final_values,
+    reads,
+    restarts,
+    replication,
+    running_totals,
+    counter,
+    watches,
+    quota,
+    local_requests,
+]

@@ -9,6 +9,8 @@ from ..history import History, Record
 Violations = Iterator[tuple[str, Any]]
 # The seconds after a fault in which its victim may still be reconnecting.
 RECONNECTION_TIME = 15
+# The seconds for which a write, post or message may be on its way between two connected bots.
+TRANSIT_TIME = 5
 
 
 def overlapping(records: Iterable[Record], since: float, until: float) -> list[Record]:

@@ -7,6 +7,7 @@ import math
 from ..history import History, Record
 from .facts import (
     RECONNECTION_TIME,
+    TRANSIT_TIME,
     Violations,
     attempted,
     confirmed,
@@ -25,8 +26,6 @@ from .facts import (
 
 # In seconds: the two minutes for which posts are kept, less the time to reconnect and fetch them.
 CATCH_UP_TIME = 110
-# The seconds for which a post or message may be on its way between two connected bots.
-TRANSIT_TIME = 5
 # The seconds within which an author stores the sequence number of a post (P-3.3).
 STORAGE_TIME = 30
 # In seconds. Without agreement, a claim takes the whole bidding window.
