@@ -263,8 +263,8 @@ class Nemesis:
         await self._restart(bot, "restart", rng)
 
     async def _fill_quota(self, bot: Bot) -> None:
-        """Writes more than a quota of expiring values, twice, so that the bot collects garbage."""
-        for _ in range(2):
+        """Writes more than a quota of expiring values, until the bot must collect garbage."""
+        for _ in range(4):
             now, size = self._history.now(), (await bot.request("rules"))["max_entries"] + 1
             expires_at = self._history.unix_millis(now + FLOOD_LIFETIME)
             entries = [

@@ -225,7 +225,7 @@ PLANTED = [
     # The quota, roles and resources.
     ("quota_is_enforced", changed("flood", written=101, errors=[])),
     ("garbage_uses_no_quota", changed("flood", written=0)),
-    ("garbage_is_collected", changed("final_a", status={"data": {"entries": 403}})),
+    ("garbage_is_collected", changed("final_a", status={"data": {"entries": 200}})),
     ("full_quota_is_reported", changed("usage", quota=QUOTA | {"entries": 80})),
     ("local_request_succeeds", added(refused("increment", 50, "quota_exceeded"))),
     ("local_request_succeeds", added(refused("increment", 50, "busy"), fault("halves", 40, 60))),

@@ -13,7 +13,6 @@ from .facts import (
     TRANSIT_TIME,
     Violations,
     attempted,
-    author_count,
     clock_offsets,
     confirmed,
     faults,
@@ -271,6 +270,18 @@ def max_counted_entries(history: History, request: Record) -> int:
     return len(keys) + len(overlapping(of(bot, history["send"]), 0, time)) + INTERNAL_ENTRIES
 
 
+def max_stored_entries(history: History) -> int:
+    """Returns the most entries in a tree: twice the quota and a GC marker per author (E-4.2)."""
+    limit, total = history["quota"][0]["entries"], 0
+    writes = attempted(
+        history["put"] + history["delete"] + history["send"] + history["acknowledge"]
+    )
+    for bot in set(names(history).values()) - readers(history):
+        flooded = sum(flood.get("written", limit) for flood in of(bot, history["put_batch"]))
+        total += min(2 * limit + 1, len(of(bot, writes)) + flooded + INTERNAL_ENTRIES)
+    return total
+
+
 def quota(history: History) -> Violations:
     limit = history["quota"][0]["entries"]
     for flood in confirmed(history["put_batch"]):
@@ -283,9 +294,8 @@ def quota(history: History) -> Violations:
         shares = used["entries"] / used["max_entries"], used["bytes"] / used["max_bytes"]
         if (max(shares) >= 0.8) != bool(used["warning"]):
             yield "full_quota_is_reported", usage
-    # Each author has at most twice its quota and a GC marker in the tree (E-4.2).
     for final in history["final"]:
-        if final["status"]["data"]["entries"] > author_count(history) * (2 * limit + 1):
+        if final["status"]["data"]["entries"] > max_stored_entries(history):
             yield "garbage_is_collected", final["status"]["data"]
 
 
