@@ -292,13 +292,14 @@ PLANTED = [
     ("call_succeeds", added(refused("call", 300, "timeout", tag=300, callee="b"))),
     ("call_succeeds", added(refused("call", 300, "unknown_command", tag=300, callee=None))),
     ("one_winner", TWO_WINNERS),
-    ("claim_is_decided", changed("calm_lost", outcome="unknown")),
+    ("local_request_succeeds", changed("calm_lost", outcome="unknown", error="timeout")),
+    ("local_request_succeeds", changed("storm_lost", outcome="unknown", error="timeout")),
     ("losers_learn_the_winner", {"storm_lost": claim(26, "b", "r")}),
     ("claim_is_decided", changed("calm_lost", end=230)),
     ("claim_can_be_completed", added(refused("complete_claim", 227, "not_found"))),
     (
         "claim_takes_one_round_trip",
-        changed("storm_won", end=27) | changed("calm_won", end=227) | changed("later_won", end=251),
+        changed("calm_won", end=227) | changed("later_won", end=251),
     ),
     # Membership.
     ("same_members_at_each_height", added(event("view", 50, height=1, members={}, decisions=[]))),

@@ -305,7 +305,7 @@ def local_requests(history: History) -> Violations:
         for request in filter(is_effective, history[kind]):
             if request["bot"] in readers(history):
                 yield "reader_changes_nothing", request
-    for kind in "get", "put", "delete", "increment", "send", "publish":
+    for kind in "get", "put", "delete", "increment", "send", "publish", "claim":
         for request in (r for r in history[kind] if r["outcome"] != "ok"):
             bot, time, end = request["bot"], request["time"], request["end"]
             match request["error"].partition(":")[0]:

@@ -218,9 +218,7 @@ def claims(history: History) -> Violations:
         since, until = min(c["time"] for c in rivals), max(c["end"] for c in rivals)
         if not is_calm(history, [claim["bot"] for claim in rivals], since, until):
             continue
-        if confirmed(rivals) != rivals:
-            yield "claim_is_decided", rivals
-        elif is_overloaded(history, since, until):
+        if is_overloaded(history, since, until):
             excused += 1
         else:
             judged += 1
@@ -234,8 +232,10 @@ def claims(history: History) -> Violations:
         if done["outcome"] != "ok" and is_calm(history, [done["bot"]], done["time"], done["end"]):
             yield "claim_can_be_completed", done
     won = [claim for claim in confirmed(history["claim"]) if claim["result"]["is_won"]]
-    if min((claim["end"] - claim["time"] for claim in won), default=math.inf) >= BIDDING_WINDOW:
-        yield "claim_takes_one_round_trip", len(won)
+    times = [c["end"] - c["time"] for c in won if is_calm(history, [c["bot"]], c["time"], c["end"])]
+    # The rest may wait for a crashed bot that is still listed as online.
+    if sum(time < BIDDING_WINDOW for time in times) < len(times) / 4:
+        yield "claim_takes_one_round_trip", times
 
 
 def encryption(history: History) -> Violations:
