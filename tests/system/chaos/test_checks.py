@@ -260,7 +260,7 @@ PLANTED = [
     ("no_false_gap", LOST_POST | gap(2)),
     ("no_false_gap", added(event("gap", 600, "b", author="A", count=1))),
     ("post_is_delivered", removed("calm_delivered")),
-    ("post_is_delivered", removed("storm_delivered", "calm_delivered")),
+    ("run_is_not_vacuous", removed("storm_delivered")),
     ("absent_bot_catches_up", absent(until=400)),
     # Direct messages and encryption.
     ("only_sent_messages", added(received(31) | {"bot": "r"})),

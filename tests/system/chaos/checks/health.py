@@ -88,6 +88,10 @@ def coverage(history: History) -> Violations:
             yield "run_is_not_vacuous", f"no {kind} has succeeded in the storm"
         if not any(is_calm(history, [r["bot"]], r["time"], r["end"]) for r in requests):
             yield "run_is_not_vacuous", f"no {kind} has succeeded in the calm"
+    posts = confirmed(overlapping(history["publish"], 0, history["healed"][0]["time"]))
+    delivered = {delivery["body"][0] for delivery in history["delivered"]}
+    if sum(post["body"][0] in delivered for post in posts) < len(posts) / 2:
+        yield "run_is_not_vacuous", "most posts of the storm have reached nobody"
     if not confirmed(overlapping(history["propose"], 0, history["healed"][0]["time"])):
         yield "run_is_not_vacuous", "nothing was proposed in the storm"
     if history["sectors_lost"] and not any(loss["count"] for loss in history["sectors_lost"]):
