@@ -90,6 +90,12 @@ class Community:
         rules["voting_period_ms"] += next(self._amendments)
         return await self._decide(proposer, {"type": "amend", "rules": rules}, timeout)
 
+    async def remove_any(self) -> None:
+        """Removes a member, if possible one without a vote, and records whether that has passed."""
+        proposer, *_, subject = sorted(self.members, key=lambda bot: bot.role != "voter")
+        await self._expel(proposer, subject, "remove")
+        self.history["expel"][-1]["must_pass"] = True
+
     async def has_converged(self) -> bool:
         try:
             statuses = await asyncio.gather(*(b.request("status") for b in self.ledger_members()))

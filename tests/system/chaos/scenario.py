@@ -97,6 +97,8 @@ async def exercise(community: Community, arguments: argparse.Namespace) -> None:
         calm["end"] = history.now()
         await converge()
     await inspect(community)
+    if history["calm"]:
+        await community.remove_any()
 
 
 async def inspect(community: Community) -> None:

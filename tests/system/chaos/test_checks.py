@@ -306,6 +306,7 @@ PLANTED = [
     ("same_decisions", added(event("decided", 50, number=1, outcome="rejected"))),
     ("no_removal_without_request", added(event("view", 50, height=2, members={}, decisions=[]))),
     ("removal_takes_effect", added(event("expel", 50, "r", is_committed=True))),
+    ("removal_takes_effect", added(event("expel", 950, "r", is_committed=False, must_pass=True))),
     ("decides_after_healing", changed("probe", outcome=None)),
     ("proof_verifies_offline", changed("proof", status=1)),
     ("invitation_survives_faults", JOIN),

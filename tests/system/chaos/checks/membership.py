@@ -25,7 +25,7 @@ def ledger(history: History) -> Violations:
         seen |= members[height].keys()
     remaining = {names(history)[id] for id in members[max(members)]}
     for record in history["expel"]:
-        if record["is_committed"] and record["bot"] in remaining:
+        if (record["is_committed"] or record.get("must_pass")) and record["bot"] in remaining:
             yield "removal_takes_effect", record
     if not any(probe["outcome"] == "passed" for probe in history["probe"]):
         yield "decides_after_healing", history["probe"]
