@@ -4,7 +4,8 @@ from pathlib import Path
 
 
 def find_libfaketime() -> Path | None:
-    return next(Path("/usr").glob("lib*/*/faketime/libfaketimeMT.so.1"), None)
+    patterns = (f"{directory}/faketime/libfaketimeMT.so.1" for directory in ("lib*", "lib*/*"))
+    return next((path for pattern in patterns for path in Path("/usr").glob(pattern)), None)
 
 
 class Clock:
