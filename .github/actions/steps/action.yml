@@ -38,3 +38,7 @@ runs:
       if: ${{ !cancelled() }}
       shell: bash
       run: sed -n '/^=== summary/,$ s/.*SKIPPED.*/::warning::&/p' "$RUNNER_TEMP/output"
+    - name: Fail if a slow check was skipped
+      if: inputs.script == 'long'
+      shell: bash
+      run: awk '/^=== summary/ { summary = 1 } summary && /SKIPPED/ && $1 != "proverif" { exit 1 }' "$RUNNER_TEMP/output"
