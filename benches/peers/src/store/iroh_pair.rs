@@ -1,12 +1,14 @@
 //! The iroh-docs side: two nodes with persistent stores, without relays or address lookup.
 
+use std::collections::HashSet;
 use std::net::{Ipv4Addr, SocketAddr};
 
+use futures_util::{TryStreamExt, stream};
 use iroh::endpoint::presets;
 use iroh::protocol::Router;
-use iroh::{Endpoint, RelayMode};
-use iroh_blobs::BlobsProtocol;
+use iroh::{Endpoint, EndpointId, RelayMode};
 use iroh_blobs::store::fs::FsStore;
+use iroh_blobs::{BlobsProtocol, Hash};
 use iroh_docs::api::Doc;
 use iroh_docs::api::protocol::{AddrInfoOptions, ShareMode};
 use iroh_docs::engine::LiveEvent;
@@ -18,10 +20,12 @@ use tempfile::TempDir;
 use tokio::task::JoinSet;
 
 use super::{SYNC_TIMEOUT, Stopwatch, Timing, Workload};
-use crate::Result;
+use crate::{Result, print_figure};
 
 /// Number of concurrent writes while the writer is filled.
 const CONCURRENT_WRITES: usize = 256;
+/// Number of concurrent downloads of the values that a sync has left out.
+const CONCURRENT_DOWNLOADS: usize = 64;
 
 struct IrohNode {
     router: Router,
@@ -79,6 +83,15 @@ impl IrohNode {
         Ok(doc)
     }
 
+    async fn download(&self, hashes: &HashSet<Hash>, provider: EndpointId) -> Result<()> {
+        let downloader = self.blobs.downloader(self.router.endpoint());
+        let downloads = stream::iter(hashes.iter().map(Ok))
+            .try_for_each_concurrent(CONCURRENT_DOWNLOADS, |&hash| {
+                downloader.download(hash, [provider]).into_future()
+            });
+        Ok(tokio::time::timeout(SYNC_TIMEOUT, downloads).await??)
+    }
+
     /// Makes the entries and values of `doc` durable.
     async fn flush(&self, doc: &Doc) -> Result<()> {
         // The document store commits its open transaction before it runs a query.
@@ -105,22 +118,31 @@ pub(super) async fn write_and_sync(workload: Workload) -> Result<(Timing, Timing
     let ticket = source
         .share(ShareMode::Read, AddrInfoOptions::Addresses)
         .await?;
+    let mut missing: HashSet<Hash> = workload.iter().map(|(_, value)| Hash::new(value)).collect();
 
     let stopwatch = Stopwatch::start();
     let reader = IrohNode::start().await?;
     let doc = reader.docs.import_namespace(ticket.capability).await?;
     let mut events = doc.subscribe().await?;
     doc.start_sync(ticket.nodes).await?;
-    let mut values = 0;
-    while values < workload.entries {
+    while !missing.is_empty() {
         let event = tokio::time::timeout(SYNC_TIMEOUT, events.next()).await?;
-        if let LiveEvent::ContentReady { .. } = event.ok_or("event stream ended")?? {
-            values += 1;
+        match event.ok_or("event stream ended")?? {
+            LiveEvent::ContentReady { hash } => {
+                missing.remove(&hash);
+            }
+            LiveEvent::PendingContentReady => break,
+            _ => {}
         }
     }
     drop(events);
+    // iroh-docs does not retry a download that has failed.
+    reader
+        .download(&missing, writer.router.endpoint().id())
+        .await?;
     reader.flush(&doc).await?;
     let timing = stopwatch.read();
+    print_figure("iroh_docs_retried_values", missing.len() as f64);
 
     writer.router.shutdown().await?;
     for (key, value) in workload.sample() {
