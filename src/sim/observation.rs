@@ -29,6 +29,8 @@ pub(super) enum SimObservation {
     Protocol(Event),
     /// The bot has queued one of its own posts on a link.
     PostSent(Post),
+    /// A post has arrived on a link. The bot has yet to validate it.
+    PostReceived(Post),
     /// Durable items were destroyed, or replaced by older ones.
     StorageLost,
 }
@@ -54,10 +56,12 @@ impl Monitor for Probe {
     }
 
     fn on_message(&self, _: LinkId, _: Option<BotId>, direction: Direction, message: &Bytes) {
-        if direction == Direction::Outbound
-            && let Ok(post) = Post::decode(message)
-            && post.id().author == self.id
-        {
+        let Ok(post) = Post::decode(message) else {
+            return;
+        };
+        if direction == Direction::Inbound {
+            self.report(SimObservation::PostReceived(post));
+        } else if post.id().author == self.id {
             self.report(SimObservation::PostSent(post));
         }
     }

@@ -4,7 +4,7 @@
 //! requests of the author. Applications do not see the ids of posts, so those come from the
 //! monitor.
 
-use alloc::collections::{BTreeMap, VecDeque};
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -47,6 +47,8 @@ struct Author {
 #[derive(Default)]
 struct Receiver {
     started_at: Instant,
+    /// The same time on the bot's own monotonic clock.
+    local_start: Instant,
     /// How often the bot has lost stored state.
     epoch: u32,
     /// The time and the epoch of each delivery.
@@ -57,8 +59,10 @@ struct Receiver {
     accepted: VecDeque<Post>,
     /// The posts of honest authors that the bot has sent or delivered since it last settled.
     handled: Vec<(Instant, PostId)>,
-    /// The gaps that the bot has reported in this run.
-    gaps: Vec<(Instant, BotId)>,
+    /// The posts that seemed older than this run (P-7.3), with the times of their arrival.
+    misdated: BTreeMap<PostId, Instant>,
+    /// The authors for which the bot has reported a gap in this run.
+    gaps: BTreeSet<BotId>,
 }
 
 /// The state of the network when it last settled.
@@ -84,8 +88,10 @@ impl PostModel {
         self.authors.entry(bot).or_default().unanswered.clear();
         let receiver = self.receivers.entry(bot).or_default();
         receiver.started_at = net.now();
+        receiver.local_start = net.local_time(bot);
         receiver.accepted.clear();
         receiver.handled.clear();
+        receiver.misdated.clear();
         receiver.gaps.clear();
     }
 
@@ -125,12 +131,15 @@ impl PostModel {
             }
             SimObservation::Response(id, result) => self.on_response(bot, *id, result.is_ok()),
             SimObservation::PostSent(post) => return self.on_sent(net, bot, post),
+            SimObservation::PostReceived(post) => receiver.on_receipt(net, bot, post),
             SimObservation::Protocol(Event::Post { post, .. }) => {
                 receiver.accepted.push_back(post.clone());
             }
             SimObservation::Delivery(id, event) if *id == subjects.bots[bot].posts => match event {
                 api::Event::Post(post) => return self.on_delivery(net, subjects, bot, post),
-                api::Event::PostGap { from, .. } => receiver.gaps.push((net.now(), from.id)),
+                api::Event::PostGap { from, .. } => {
+                    receiver.gaps.insert(from.id);
+                }
                 _ => {}
             },
             SimObservation::StorageLost => {
@@ -304,10 +313,11 @@ impl PostModel {
         let is_overtaken = (receiver.delivered.range(id..))
             .take_while(|(later, _)| later.author == id.author)
             .any(|(_, (delivered_at, _))| *delivered_at <= at);
-        let is_misdated = at < receiver.started_at + MISDATING_PERIOD
-            && (receiver.gaps.iter())
-                .any(|(gap_at, author)| *author == id.author && *gap_at <= at + MAX_DELIVERY_DELAY);
-        is_before_start || is_overtaken || is_misdated
+        // A skipped post advances the cursor, so it too can overtake an earlier one.
+        let is_misdated = (receiver.misdated.range(id..))
+            .take_while(|(other, _)| other.author == id.author)
+            .any(|(other, arrived_at)| other == id || *arrived_at <= at);
+        is_before_start || is_overtaken || (is_misdated && receiver.gaps.contains(&id.author))
     }
 }
 
@@ -318,6 +328,17 @@ fn may_have_expired(net: &Network, bot: usize, at: Instant) -> bool {
     let in_transit = skips.filter(|(began, _)| (at..=at + MAX_TRANSIT_TIME).contains(began));
     let skipped: Duration = in_transit.map(|(_, length)| *length).sum();
     skipped + MAX_TRANSIT_TIME >= CACHE_TIME
+}
+
+impl Receiver {
+    fn on_receipt(&mut self, net: &Network, bot: usize, post: &Post) {
+        let clocks = net.clocks(bot);
+        let age = Duration::from_millis(clocks.wall.0.saturating_sub(post.time().0));
+        let uptime = clocks.instant.since(self.local_start);
+        if age > uptime && net.now() < self.started_at + MISDATING_PERIOD {
+            self.misdated.entry(post.id()).or_insert(net.now());
+        }
+    }
 }
 
 impl Settled {

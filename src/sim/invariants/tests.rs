@@ -229,6 +229,52 @@ fn post_that_an_open_link_loses_is_found() {
 }
 
 #[test]
+fn gap_does_not_excuse_the_loss_of_a_correctly_dated_post() {
+    expect(LinkConsistency, "stayed open", async |sim, [ann, ..]| {
+        sim.ignore(CompleteDelivery);
+        sim.sleep(20 * SECOND).await;
+        intercept_post(sim, b"lost");
+        let (from, count) = (ann.id().into(), 1);
+        let gap = api::Event::PostGap { from, count };
+        plant(sim, BOB, SimObservation::Delivery(RequestId(1), gap));
+        sim.sleep(60 * SECOND).await;
+        sim.settle().await;
+    });
+}
+
+#[test]
+fn misdated_post_that_is_skipped_without_a_gap_is_found() {
+    expect(LinkConsistency, "stayed open", async |sim, [ann, ..]| {
+        sim.set_clock_offset(&ann, -3_600_000);
+        sim.sleep(20 * SECOND).await;
+        sim.with_network(|net| net.publish(BotRef(ANN), b"misdated"));
+        intercept(sim, SECOND, |_, seen| {
+            matches!(seen, SimObservation::Delivery(..))
+        });
+        sim.sleep(60 * SECOND).await;
+        sim.settle().await;
+    });
+}
+
+#[test]
+fn late_gap_for_a_misdated_post_is_no_violation() {
+    for delay in [Sim::fill_disk, Sim::pause] {
+        Sim::run(1, async |sim| {
+            let [ann, bob] = sim.community(["ann", "bob"]).await;
+            let mut posts = bob.topic::<()>("news").subscribe();
+            sim.set_clock_offset(&ann, -3_600_000);
+            sim.sleep(20 * SECOND).await;
+            delay(&sim, &bob, 15 * SECOND);
+            ann.topic("news").publish(&()).await.unwrap();
+            let error = posts.next().await.unwrap().unwrap_err();
+            assert_eq!(error.kind, api::ErrorKind::PostGap);
+            sim.sleep(60 * SECOND).await;
+            sim.settle().await;
+        });
+    }
+}
+
+#[test]
 fn exceeded_rate_limit_is_found() {
     expect(RateLimited, "got over", async |sim, _| {
         let (post, link) = intercept_post(sim, b"flood");
