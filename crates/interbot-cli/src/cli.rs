@@ -61,9 +61,6 @@ enum ToolVerb {
     },
     /// Restore a bot from a backup into the data directory
     Restore(backup::RestoreArgs),
-    /// Show a live dashboard in the terminal
-    #[cfg(feature = "dashboard")]
-    Dashboard,
     /// Serve a live dashboard to a web browser
     #[cfg(feature = "dashboard")]
     Web(crate::dashboard::WebArgs),
@@ -121,8 +118,6 @@ impl ToolVerb {
             Self::Doctor => doctor::run(&config()?.data_dir, output).await,
             Self::Backup { file } => backup::back_up(&config()?, &file, output).await,
             Self::Restore(args) => backup::restore(&config()?.data_dir, &args, output),
-            #[cfg(feature = "dashboard")]
-            Self::Dashboard => crate::dashboard::terminal(&config()?.data_dir).await,
             #[cfg(feature = "dashboard")]
             Self::Web(args) => crate::dashboard::web(&config()?.data_dir, &args, output).await,
             Self::Keygen => keys::generate(&config()?.data_dir, output),

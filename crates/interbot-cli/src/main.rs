@@ -2,7 +2,7 @@
 //!
 //! `create`, `join` and `run` start the bot ([`run`]), which serves JSON-RPC on a control socket in
 //! its data directory ([`interbot_host::control`], [`rpc`]). Nearly all other subcommands are
-//! clients of that socket: [`verbs`], [`transfer`], [`doctor`] and the dashboards. [`cli`] lists
+//! clients of that socket: [`verbs`], [`transfer`], [`doctor`] and the dashboard. [`cli`] lists
 //! and dispatches them.
 //!
 //! Every failure is an [`interbot::api::Error`], whose kind determines the exit status ([`error`]).

@@ -1,4 +1,4 @@
-//! What an owner can do in a dashboard.
+//! What an owner can do in the dashboard.
 
 use interbot::api::{
     self, Choice, InvitedRole, Json, MemberRole, MergeKind, ProposalId, ProposedChange,
@@ -14,7 +14,7 @@ use crate::verbs::{apply_rules, parse_cutoff};
 /// The number of keys on one page of the data browser.
 const PAGE_LEN: u32 = 100;
 
-#[derive(Clone, Debug, PartialEq, Deserialize)]
+#[derive(Deserialize)]
 #[serde(tag = "type", rename_all = "snake_case", deny_unknown_fields)]
 pub(super) enum Action {
     /// Reads one page of keys.
@@ -77,7 +77,7 @@ pub(super) enum Action {
 }
 
 /// The subject of a proposal. Cutoffs and rules are written as on the command line.
-#[derive(Clone, Debug, PartialEq, Deserialize)]
+#[derive(Deserialize)]
 #[serde(tag = "type", rename_all = "snake_case", deny_unknown_fields)]
 pub(super) enum Change {
     Admit {
@@ -134,7 +134,7 @@ impl Change {
     }
 }
 
-#[derive(Clone, Debug, Serialize)]
+#[derive(Serialize)]
 #[serde(tag = "type", rename_all = "snake_case")]
 pub(super) enum Outcome {
     Page {

@@ -17,8 +17,7 @@ const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 /// The interval at which the bot dials its own addresses.
 const REACHABILITY_INTERVAL: Duration = Duration::from_secs(5 * 60);
 
-/// A dashboard's access to the bot.
-#[derive(Clone)]
+/// The dashboard's access to the bot.
 pub(super) struct Monitor {
     data_dir: PathBuf,
     pub(super) snapshots: watch::Receiver<Snapshot>,

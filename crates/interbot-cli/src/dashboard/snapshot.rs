@@ -17,58 +17,58 @@ use crate::output::{Cell, Table, Tone, describe_event, escape, id_prefix, label,
 /// Maximum number of closed proposals that are shown.
 const MAX_CLOSED_PROPOSALS: usize = 50;
 
-/// Everything that a dashboard shows without being asked. All text is safe to display.
-#[derive(Clone, Debug, Default, Serialize)]
+/// Everything that the dashboard shows without being asked. All text is safe to display.
+#[derive(Serialize)]
 pub(super) struct Snapshot {
     /// The bot's name and short id.
-    pub(super) title: String,
+    title: String,
     /// The community's description, which may be empty.
-    pub(super) description: String,
+    description: String,
     /// The reason why the snapshot is out of date, or `None` if it is current.
     pub(super) problem: Option<Cell>,
     /// The checks of `doctor`, the most urgent first.
-    pub(super) checks: Vec<Check>,
-    pub(super) status: Table,
+    checks: Vec<Check>,
+    status: Table,
     /// `true` if the bot can propose and vote.
-    pub(super) is_voter: bool,
+    is_voter: bool,
     /// `true` if the bot can change the shared data.
-    pub(super) is_writer: bool,
+    is_writer: bool,
     /// The name and value of each rule. Empty if the bot has no ledger.
-    pub(super) rules: Vec<(&'static str, String)>,
-    pub(super) members: Table,
+    rules: Vec<(&'static str, String)>,
+    members: Table,
     /// The details of each row of `members`.
-    pub(super) member_details: Vec<MemberDetails>,
-    pub(super) peers: Table,
+    member_details: Vec<MemberDetails>,
+    peers: Table,
     /// The open proposals, and then the latest closed ones. Each part starts with the newest.
-    pub(super) proposals: Table,
+    proposals: Table,
     /// The details of each row of `proposals`.
-    pub(super) proposal_details: Vec<ProposalDetails>,
-    pub(super) invitations: Table,
+    proposal_details: Vec<ProposalDetails>,
+    invitations: Table,
     /// The source of each row of `invitations`. Its text is not escaped.
-    pub(super) invitation_details: Vec<OpenInvitation>,
-    pub(super) requests: Table,
+    invitation_details: Vec<OpenInvitation>,
+    requests: Table,
     /// The source of each row of `requests`. Its text is not escaped.
-    pub(super) request_details: Vec<JoinRequest>,
-    pub(super) namespaces: Table,
+    request_details: Vec<JoinRequest>,
+    namespaces: Table,
     /// The source of each row of `namespaces`.
-    pub(super) namespace_details: Vec<NamespaceInfo>,
+    namespace_details: Vec<NamespaceInfo>,
     /// The bot's recent events, newest first.
-    pub(super) events: Table,
+    events: Table,
 }
 
-#[derive(Clone, Debug, Serialize)]
-pub(super) struct ProposalDetails {
+#[derive(Serialize)]
+struct ProposalDetails {
     /// The full id, so that a vote applies only to the proposal that was shown (M-50).
-    pub(super) id: ProposalId,
-    pub(super) is_open: bool,
-    pub(super) can_vote: bool,
-    pub(super) own_vote: Option<api::Choice>,
-    pub(super) can_withdraw: bool,
-    pub(super) table: Table,
+    id: ProposalId,
+    is_open: bool,
+    can_vote: bool,
+    own_vote: Option<api::Choice>,
+    can_withdraw: bool,
+    table: Table,
 }
 
-#[derive(Clone, Debug, Serialize)]
-pub(super) struct MemberDetails {
+#[derive(Serialize)]
+struct MemberDetails {
     id: BotId,
     /// The member's name, or the start of its id if it has none.
     name: String,
@@ -76,7 +76,7 @@ pub(super) struct MemberDetails {
 }
 
 /// How a member is connected with this bot, which knows only its own links.
-#[derive(Clone, Copy, Debug, Serialize)]
+#[derive(Serialize)]
 #[serde(rename_all = "snake_case")]
 enum Route {
     Local,

@@ -1,4 +1,4 @@
-//! Tables of escaped text, which the subcommands and both dashboards display.
+//! Tables of escaped text, which the subcommands and the dashboard display.
 
 use std::fmt;
 
@@ -86,7 +86,7 @@ impl Table {
     }
 
     /// Returns the width of each column, in terminal cells.
-    pub(crate) fn widths(&self) -> Vec<usize> {
+    fn widths(&self) -> Vec<usize> {
         let mut widths: Vec<usize> = self.header.iter().map(|title| title.width()).collect();
         for row in &self.rows {
             widths.resize(widths.len().max(row.len()), 0);

@@ -110,8 +110,3 @@ fn dashboard_reconnects_after_a_restart() {
     bot.start("run");
     wait_until(is_current);
 }
-
-#[test]
-fn terminal_dashboard_without_a_terminal_is_refused() {
-    TestBot::new().fails("dashboard", 2, "needs a terminal");
-}
