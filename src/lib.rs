@@ -132,8 +132,7 @@
 //! | `schemars` | Implements `JsonSchema` for the types of the `api` module. |
 //! | `client` | Adds the modules `client` and `prelude`: an async handle to a node that depends on no runtime. |
 //! | `tracing` | Logs dropped messages and closed links through the `tracing` crate. |
-//! | `recording` | Adds the module `recording`: a flight recorder, and the replay of its files. |
-//! | `sim` | Adds the module `sim`, a deterministic network simulator with fault injection. Implies `client` and `recording`. |
+//! | `sim` | Adds the module `sim`, a deterministic network simulator with fault injection. Implies `client`. |
 //! | `proptest` | Adds strategies that generate and shrink scripts of operations and faults. Implies `sim`. |
 //! | `arbitrary` | Adds `Arbitrary` for inputs and requests, and a harness for fuzzing a bot's handlers. Implies `sim`. |
 #![cfg_attr(not(feature = "std"), no_std)]
@@ -167,8 +166,6 @@ pub mod manual;
 mod node;
 #[allow(unnameable_types, reason = "`internal` names only what its users name")]
 mod protocol;
-#[cfg(feature = "recording")]
-pub mod recording;
 #[cfg(feature = "sim")]
 pub mod sim;
 mod storage;

@@ -6,8 +6,8 @@ use bytes::Bytes;
 
 #[cfg(doc)]
 use super::Node;
-use super::{Event, Input, Options, Output};
-use crate::identity::{BotId, Identity};
+use super::{Event, Input, Output};
+use crate::identity::BotId;
 use crate::ids::LinkId;
 use crate::storage::StorageItem;
 use crate::time::Now;
@@ -48,16 +48,8 @@ use crate::time::Now;
 /// # Ok::<(), api::Error>(())
 /// ```
 pub trait Monitor: fmt::Debug + Send + Sync {
-    /// Called with the arguments of [`Node::open`], before the node starts.
-    fn on_open(
-        &self,
-        _options: &Options,
-        _identity: &Identity,
-        _seed: &[u8; 32],
-        _now: Now,
-        _items: &[StorageItem],
-    ) {
-    }
+    /// Called with the stored state that was passed to [`Node::open`], before the node starts.
+    fn on_open(&self, _items: &[StorageItem]) {}
 
     /// Called before the node processes an input.
     fn on_input(&self, _now: Now, _input: &Input) {}

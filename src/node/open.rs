@@ -243,7 +243,7 @@ impl Node {
         mut items: Vec<StorageItem>,
     ) -> Result<Self, Error> {
         for monitor in &options.monitors {
-            monitor.on_open(&options, identity, seed, now, &items);
+            monitor.on_open(&items);
         }
         Settings::check_name(&options.name)?;
         check_advertised(&options.addresses)?;

@@ -73,7 +73,7 @@ pub struct Options {
     pub software: String,
     /// The cryptographic primitives, or `None` for [`RustCrypto`](crate::crypto::RustCrypto).
     pub crypto: Option<Arc<dyn CryptoProvider>>,
-    /// Hooks that observe the node's inputs and outputs, such as a flight recorder.
+    /// Hooks that observe the node's inputs and outputs.
     pub monitors: Vec<Arc<dyn Monitor>>,
     /// Limits on the connections and messages of peers.
     pub limits: Limits,

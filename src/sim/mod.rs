@@ -13,7 +13,6 @@
 //! | your own host | [`check_host`] |
 //! | your application or the protocol, with Byzantine members | [`Sim::corrupt`] |
 //! | the protocol, step by step and without async code | [`Network`] |
-//! | a flight recording, from the simulator or from production | [`Replay`](crate::recording::Replay) |
 //!
 //! # Testing your own bot
 //!

@@ -23,7 +23,6 @@ mod network;
 mod overlay;
 mod posts;
 mod presence;
-mod recording;
 mod sim;
 mod sim_app;
 mod sim_faults;

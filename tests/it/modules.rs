@@ -137,7 +137,7 @@ fn no_module_imports_from_higher_layer() {
     let layer = |module: &str| match module {
         "internal" => 6,
         "sim" => 5,
-        "client" | "recording" => 4,
+        "client" => 4,
         "node" => 3,
         "api" => 2,
         "protocol" => 1,

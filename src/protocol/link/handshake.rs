@@ -59,8 +59,8 @@ impl HandshakeConfig {
     /// Creates the handshake configuration for the bot with `identity`.
     ///
     /// Set `prefer_aes` if the CPU has AES instructions, to prefer AES-256-GCM over
-    /// ChaCha20-Poly1305. The library does not detect this itself, so that a recording replays
-    /// identically on any computer.
+    /// ChaCha20-Poly1305. The library does not detect this itself, so that the same inputs give the
+    /// same outputs on any computer.
     ///
     /// # Errors
     ///

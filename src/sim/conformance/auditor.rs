@@ -13,8 +13,7 @@ use bytes::Bytes;
 
 use super::HostDefectKind::{self, *};
 use super::{HostDefect, StorageCopier};
-use crate::identity::Identity;
-use crate::node::{Action, Event, Input, LinkId, Monitor, Options, Output, PersistId};
+use crate::node::{Action, Event, Input, LinkId, Monitor, Output, PersistId};
 use crate::protocol::link::{ChannelBinding, CloseReason, PeerError};
 use crate::storage::{BLOB_PREFIX, StorageItem};
 use crate::time::{Instant, Now};
@@ -408,7 +407,7 @@ impl Auditor {
 }
 
 impl Monitor for Auditor {
-    fn on_open(&self, _: &Options, _: &Identity, _: &[u8; 32], _: Now, items: &[StorageItem]) {
+    fn on_open(&self, items: &[StorageItem]) {
         self.check(|seen| seen.check_start(self.slot, items));
     }
 

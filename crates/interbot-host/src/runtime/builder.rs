@@ -328,7 +328,7 @@ impl Builder {
         self
     }
 
-    /// Adds an observer of the node's inputs, outputs and messages, such as a flight recorder.
+    /// Adds an observer of the node's inputs, outputs and messages.
     pub fn monitor(mut self, monitor: Arc<dyn Monitor>) -> Self {
         self.options.monitors.push(monitor);
         self
