@@ -23,7 +23,7 @@ jobs:
           - soak
           - properties
           - fuzz
-          - verifpal proverif
+          - verifpal
           - nat
           - integrations
           - chaos

@@ -41,4 +41,4 @@ runs:
     - name: Fail if a slow check was skipped
       if: inputs.script == 'long'
       shell: bash
-      run: awk '/^=== summary/ { summary = 1 } summary && /SKIPPED/ && $1 != "proverif" { exit 1 }' "$RUNNER_TEMP/output"
+      run: awk '/^=== summary/ { summary = 1 } summary && /SKIPPED/ { exit 1 }' "$RUNNER_TEMP/output"
