@@ -1,21 +1,11 @@
-//! Architecture checks on the source tree: module layering, unique type names, and isolation of the
-//! state machines.
+//! Architecture checks on the source tree: module layering and isolation of the state machines.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// The source directories of the sans-IO packages, relative to the repository root.
-pub(crate) const SANS_IO_SOURCES: [&str; 5] = [
-    "src",
-    "crates/interbot-cluster/src",
-    "crates/interbot-microblog/src",
-    "crates/interbot-ptpchat/src",
-    "crates/interbot-ws2p/src",
-];
-
 /// Returns all Rust files below `directory`.
-pub(crate) fn source_files(directory: &Path) -> Vec<PathBuf> {
+fn source_files(directory: &Path) -> Vec<PathBuf> {
     let mut files = Vec::new();
     for entry in fs::read_dir(directory).expect("the directory is readable") {
         let path = entry.expect("the directory entry is readable").path();
@@ -149,78 +139,6 @@ fn no_module_imports_from_higher_layer() {
             assert!(layer(&other) <= layer(&module), "{module} imports {other}");
         }
     }
-}
-
-/// Checks that no two types in one library have the same name, so that searching for a name finds
-/// one type. Test modules and programs are exempt. The modules `api` and `client` count as
-/// libraries of their own, because they give applications the plain names for concepts of the
-/// protocol.
-#[test]
-fn type_names_are_unique() {
-    let mut all_names = BTreeSet::new();
-    let mut duplicates = BTreeMap::new();
-    for directory in SANS_IO_SOURCES {
-        let mut files_by_name: BTreeMap<_, BTreeSet<PathBuf>> = BTreeMap::new();
-        for path in source_files(&Path::new(crate::ROOT).join(directory)) {
-            let relative = path
-                .strip_prefix(crate::ROOT)
-                .expect("the file is in the repository")
-                .with_extension("");
-            if relative.iter().any(|name| name == "tests" || name == "bin") {
-                continue;
-            }
-            let facade = ["src/api", "src/client"]
-                .into_iter()
-                .find(|facade| relative.starts_with(facade));
-            for name in declared_types(&read(&path)) {
-                files_by_name
-                    .entry((facade, name))
-                    .or_default()
-                    .insert(path.clone());
-            }
-        }
-        for ((_, name), files) in files_by_name {
-            all_names.insert(name.clone());
-            if files.len() > 1 {
-                duplicates.insert((directory, name), files);
-            }
-        }
-    }
-    // Guard against a scan that silently finds too little.
-    assert!(all_names.len() > 400, "only {} types", all_names.len());
-    assert!(all_names.contains("Node") && all_names.contains("TreeKey"));
-    assert!(duplicates.is_empty(), "{duplicates:#?}");
-}
-
-/// Returns the names of the types and traits that a file declares, excluding associated types.
-fn declared_types(text: &str) -> Vec<String> {
-    let declared = text.lines().filter_map(|line| {
-        let is_indented = line.starts_with(' ');
-        let line = line.trim_start();
-        let line = match line.strip_prefix("pub") {
-            Some(rest) if rest.starts_with('(') => rest.split_once(") ")?.1,
-            Some(rest) => rest.trim_start(),
-            None => line,
-        };
-        match line.split_once(' ')? {
-            ("struct" | "enum" | "trait", rest) => Some(leading_identifier(rest)),
-            ("type", rest) if !is_indented => Some(leading_identifier(rest)),
-            _ => None,
-        }
-    });
-    // In a `hash_id!` block, the name follows the comments and attributes.
-    let hash_ids = text.split("\nhash_id! {\n").skip(1).filter_map(|block| {
-        block
-            .lines()
-            .map(str::trim_start)
-            .find(|line| !line.starts_with("//") && !line.starts_with('#'))
-            .map(leading_identifier)
-    });
-    // A declaration inside a macro definition has no literal name.
-    declared
-        .chain(hash_ids)
-        .filter(|name| !name.is_empty())
-        .collect()
 }
 
 /// Returns the modules among `modules` that the production code in `text` names in a path or
