@@ -1,14 +1,10 @@
 //! Benchmarks join/leave voting.
 //!
-//! The first part measures what it costs to verify a year of blocks: the time relative to the bare
-//! signature checks, which should be at most 1.3, the size of the ledger and the peak memory. The
-//! second part measures the traffic and CPU time of one decision.
-//! With `--test`, both use fewer voters and blocks.
+//! It measures what it costs to verify a year of blocks: the time relative to the bare signature
+//! checks, which should be at most 1.3, the size of the ledger and the peak memory. With `--test`,
+//! it uses fewer voters and blocks.
 //!
 //! Prints `ratio NAME VALUE` and `figure NAME VALUE` lines.
-
-#[path = "support/decision.rs"]
-mod decision;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
@@ -241,8 +237,5 @@ fn main() {
         report_verification(100, 0, 2);
         // Execution copies the member list for each block, which matters most with few voters.
         report_verification(7, 993, 0);
-    }
-    for &voters in if is_test { &[7][..] } else { &[7, 50, 100] } {
-        decision::report(voters);
     }
 }
