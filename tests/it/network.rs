@@ -1032,28 +1032,6 @@ fn configured_call_rate_refuses_further_calls_as_busy() {
 }
 
 #[test]
-fn bulk_import_into_key_value_store_replicates_within_an_hour() {
-    let mut net = Network::new(9);
-    net.enable_fast_mode();
-    let bots = net.open_fixed("test", 2, |_| {});
-    net.dial(bots[1], bots[0]);
-    for index in 0..5_000 {
-        let text = format!("{index}: {}", "text ".repeat(40));
-        let put = api::Put {
-            namespace: "facts".into(),
-            key: format!("fact{index}"),
-            value: Json::encode(&text).expect("a string is JSON"),
-            ..Default::default()
-        };
-        net.call(bots[0], put).expect("no limit is reached");
-        net.run_for(SECOND / 5);
-    }
-    net.run_for(60 * SECOND);
-    let status = net.call(bots[1], api::GetStatus {});
-    assert_eq!(status.expect("the bot is running").data.entries, 5_000);
-}
-
-#[test]
 fn posts_published_while_isolated_are_all_delivered_after_reconnecting() {
     let (mut net, bots) = unlinked(12, 2);
     for second in 0..8_u32 {

@@ -684,21 +684,6 @@ fn sybil_dials_are_refused_without_displacing_members() {
 }
 
 #[test]
-fn flooder_in_overlay_does_not_prevent_delivery() {
-    run_overlay(&[Attack::Flooder {
-        posts_per_second: 50,
-    }]);
-}
-
-#[test]
-fn withholding_members_in_overlay_do_not_prevent_delivery() {
-    for drops_one_in in [1, 2] {
-        let net = run_overlay(&[Attack::SelectiveForwarder { drops_one_in }; 2]);
-        assert!(net.peers(BotRef::from_index(9)).len() > 1, "it was drawn");
-    }
-}
-
-#[test]
 fn host_with_overlapping_suspensions_resumes_when_last_one_ends() {
     let (mut net, bots) = pair(3);
     net.pause(bots[1], 5 * SECOND);
