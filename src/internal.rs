@@ -19,7 +19,7 @@ pub mod protocol {
     pub mod broadcast {
         pub use crate::protocol::broadcast::{
             DeliveryCursors, Envelope, EnvelopeSeq, MessageId, Plumtree, PlumtreeAction,
-            PlumtreeMessage, Post, PostCounter, PostId, PostSequencer,
+            PlumtreeMessage, Post, PostCounter, PostDelivery, PostId, PostSequencer,
         };
     }
 

@@ -22,7 +22,7 @@ use interbot::api::{self, ErrorKind, Json, RequestId, Response};
 use interbot::crypto::CryptoProvider;
 use interbot::internal::node::Event;
 use interbot::internal::protocol::broadcast::{
-    DeliveryCursors, Post, PostCounter, PostId, PostSequencer,
+    DeliveryCursors, Post, PostCounter, PostDelivery, PostId, PostSequencer,
 };
 use interbot::internal::protocol::link_table::limits::SEND_WINDOW_BYTES;
 use interbot::link::{ChallengeCache, CloseCode, CloseReason, Link, LinkKind, LinkTimeouts, Side};
@@ -981,7 +981,7 @@ impl Harness {
                 );
                 stream.closed = Some(reason);
             }
-            Event::Post { post, link } => {
+            Event::Broadcast(PostDelivery::Post(post, link)) => {
                 let post_id = post.id();
                 assert!(members().contains(&post_id.author) && post_id.author != id(NODE));
                 let signed = post.signed_bytes(&community());
@@ -993,7 +993,7 @@ impl Harness {
                     "{post_id:?} was delivered after {before:?}"
                 );
             }
-            Event::PostGap { author, count } => {
+            Event::Broadcast(PostDelivery::Gap { author, count }) => {
                 assert!(members().contains(&author) && author != id(NODE) && count > 0);
             }
             _ => {}

@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 use crate::crypto::CipherSuite;
 use crate::identity::BotId;
 use crate::ids::LinkId;
-use crate::protocol::broadcast::Post;
+use crate::protocol::broadcast::PostDelivery;
 use crate::protocol::claims::{ClaimUpdate, Ticket};
 use crate::protocol::commands::CommandEvent;
 use crate::protocol::data::DataEvent;
@@ -56,21 +56,9 @@ pub enum Event {
         /// still unreachable, or for which the host has no transport.
         is_routine: bool,
     },
-    /// A post from another member is next in its author's order. If it has a subscription, its
-    /// cursor is durable (P-7).
-    Post {
-        /// The verified post.
-        post: Post,
-        /// The link on which the post arrived. It may have been closed since.
-        link: LinkId,
-    },
-    /// Consecutive posts of another member will not be delivered.
-    PostGap {
-        /// The author of the posts.
-        author: BotId,
-        /// Number of posts, at least 1.
-        count: u64,
-    },
+    /// A post from another member, or a gap, is next in its author's order. If it has a
+    /// subscription, its cursor is durable (P-7).
+    Broadcast(PostDelivery),
     /// An event of join/leave voting.
     Membership(Box<MembershipEvent>),
     /// An event of the shared data.

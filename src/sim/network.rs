@@ -21,7 +21,7 @@ use crate::api::{self, Json, RequestId};
 use crate::crypto::{CryptoProvider, InsecureCrypto, Random};
 use crate::identity::{BotId, Identity};
 use crate::node::{Event, Input, LinkId, Node, StorageItem};
-use crate::protocol::broadcast::Post;
+use crate::protocol::broadcast::{Post, PostDelivery};
 use crate::time::{Instant, Now, UnixMillis};
 
 /// The virtual time at which every simulation starts.
@@ -670,7 +670,7 @@ impl Network {
             .events
             .iter()
             .filter_map(|(_, event)| match event {
-                Event::Post { post, .. } => Some(post.clone()),
+                Event::Broadcast(PostDelivery::Post(post, _)) => Some(post.clone()),
                 _ => None,
             });
         posts.collect()

@@ -50,10 +50,7 @@ impl Monitor for EventLog {
     fn on_event(&self, event: &Event) {
         if matches!(
             event,
-            Event::LinkUp { .. }
-                | Event::LinkDown { .. }
-                | Event::Post { .. }
-                | Event::PostGap { .. }
+            Event::LinkUp { .. } | Event::LinkDown { .. } | Event::Broadcast(_)
         ) {
             self.0.lock().expect("not poisoned").push(event.clone());
         }

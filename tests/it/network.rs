@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use interbot::api::{self, ErrorKind, Json, RequestId};
 use interbot::internal::node::Event;
-use interbot::internal::protocol::broadcast::Post;
+use interbot::internal::protocol::broadcast::{Post, PostDelivery};
 use interbot::internal::protocol::heads::{Freshness, HeadVersion};
 use interbot::link::{Capabilities, CloseCode, CloseReason, PeerError, Side};
 use interbot::sim::{Attack, BotRef, Latency, Network, PathConfig};
@@ -591,7 +591,7 @@ fn max_latency_millis(with_flooder: bool) -> u128 {
             .events(bots[2])
             .iter()
             .rev()
-            .find(|(_, event)| matches!(event, Event::Post { post, .. } if post.id().author == net.id(bots[1]) && post.body() == [number][..]));
+            .find(|(_, event)| matches!(event, Event::Broadcast(PostDelivery::Post(post, _)) if post.id().author == net.id(bots[1]) && post.body() == [number][..]));
         latencies.push(
             delivery
                 .expect("the post is delivered")

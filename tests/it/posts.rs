@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use interbot::api::{self, ErrorKind, Json};
 use interbot::internal::node::Event;
+use interbot::internal::protocol::broadcast::PostDelivery;
 use interbot::sim::{BotRef, Latency, Network, PathConfig};
 use interbot::{Action, MAX_TOPIC_LEN, Monitor, Output, Start};
 
@@ -53,8 +54,10 @@ fn delivered_and_skipped(net: &Network, bot: BotRef) -> (usize, u64) {
     let (mut ids, mut skipped) = (BTreeSet::new(), 0);
     for (_, event) in net.events(bot) {
         match event {
-            Event::Post { post, .. } => assert!(ids.insert(post.id()), "{post:?} was repeated"),
-            Event::PostGap { count, .. } => skipped += count,
+            Event::Broadcast(PostDelivery::Post(post, _)) => {
+                assert!(ids.insert(post.id()), "{post:?} was repeated")
+            }
+            Event::Broadcast(PostDelivery::Gap { count, .. }) => skipped += count,
             _ => {}
         }
     }
@@ -280,10 +283,10 @@ fn last_posts_of_author_that_left_are_reported_after_long_partition() {
     net.run_for(600 * SECOND);
     net.heal();
     net.run_for(60 * SECOND);
-    let gap = Event::PostGap {
+    let gap = Event::Broadcast(PostDelivery::Gap {
         author: net.id(author),
         count: 7,
-    };
+    });
     assert!(net.events(reader).iter().any(|(_, event)| *event == gap));
     assert_eq!(delivered_and_skipped(&net, reader), (2, 7));
 }

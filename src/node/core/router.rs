@@ -21,8 +21,7 @@ use crate::node::links::Links;
 use crate::node::machines::MachineId;
 use crate::node::{Action, Event};
 use crate::protocol::broadcast::{
-    AuthorStatus, BroadcastAction, Envelope, PlumtreeAction, PlumtreeMessage, Post, PostDelivery,
-    PostVerdict,
+    AuthorStatus, BroadcastAction, Envelope, PlumtreeAction, PlumtreeMessage, Post, PostVerdict,
 };
 use crate::protocol::claims::{Agreement, ClaimAction, ClaimMessage};
 use crate::protocol::commands::{CommandAction, CommandMessage, CommandName};
@@ -273,10 +272,7 @@ impl Core {
             BroadcastAction::Persist { write, key, value } => {
                 self.persist(MachineId::Broadcast, write, key, value)
             }
-            BroadcastAction::Deliver(delivery) => self.outbox.notify(match delivery {
-                PostDelivery::Post(post, link) => Event::Post { post, link },
-                PostDelivery::Gap { author, count } => Event::PostGap { author, count },
-            }),
+            BroadcastAction::Deliver(delivery) => self.outbox.notify(Event::Broadcast(delivery)),
             BroadcastAction::Envelope {
                 from,
                 body,

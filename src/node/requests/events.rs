@@ -7,7 +7,6 @@ use crate::api::text::Notice;
 use crate::api::{self, RequestId, Response};
 use crate::node::Event;
 use crate::node::core::Core;
-use crate::protocol::broadcast::PostDelivery;
 use crate::protocol::commands::CommandEvent;
 use crate::protocol::data::DataEvent;
 use crate::protocol::data::store::StoreEvent;
@@ -40,10 +39,7 @@ impl Requests {
                 self.connects.handle_link_down(cx, peer, reason, &message);
                 cx.report_link_down(peer, reason, message);
             }
-            Event::Post { post, link } => self.topics.deliver(cx, PostDelivery::Post(post, link)),
-            Event::PostGap { author, count } => {
-                self.topics.deliver(cx, PostDelivery::Gap { author, count })
-            }
+            Event::Broadcast(delivery) => self.topics.deliver(cx, delivery),
             Event::Membership(event) => self.handle_membership_event(core, *event),
             Event::Data(event) => self.handle_data_event(core, *event),
             Event::Command(event) => match *event {

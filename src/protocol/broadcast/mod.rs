@@ -42,7 +42,7 @@ use outgoing::OutgoingPosts;
 pub(crate) use persist::BadStorageItem;
 use plumtree::ANNOUNCE_PERIOD;
 pub use plumtree::{MessageId, Plumtree, PlumtreeAction, PlumtreeMessage};
-pub(crate) use reorder::PostDelivery;
+pub use reorder::PostDelivery;
 pub(crate) use sequencer::PostVerdict;
 pub use sequencer::{PostCounter, PostSequencer};
 

@@ -48,8 +48,8 @@ const MIN_REPORTED_POSTS_WAIT: Duration = Duration::from_secs(10);
 
 /// What the reorder buffer hands to the application, in each author's order.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum PostDelivery {
-    /// A post, and the link on which it arrived.
+pub enum PostDelivery {
+    /// A post, and the link on which it arrived. That may have been closed since.
     Post(Post, LinkId),
     /// Consecutive posts of one author that will never be delivered (P-19).
     Gap {

@@ -19,7 +19,7 @@ use self::gossip::{AdversaryOutput, GossipAdversary};
 use crate::crypto::{CryptoProvider, Random};
 use crate::identity::{BotId, CommunityId, Identity};
 use crate::node::{Action, DialAddress, Event, Input, LinkId, Options, Output, Start};
-use crate::protocol::broadcast::{DeliveryCursors, Post, PostCounter, PostSequencer};
+use crate::protocol::broadcast::{DeliveryCursors, Post, PostCounter, PostDelivery, PostSequencer};
 use crate::protocol::data::Namespace;
 use crate::protocol::data::Quota;
 use crate::protocol::link::{
@@ -615,10 +615,8 @@ impl Adversary {
         if !is_new {
             return self.send_all(now, forwarded.unwrap_or_default());
         }
-        self.events.push(Event::Post {
-            post: post.clone(),
-            link: from,
-        });
+        self.events
+            .push(Event::Broadcast(PostDelivery::Post(post.clone(), from)));
         if self.received.len() == MAX_REPLAY_POSTS {
             self.received.pop_front();
         }

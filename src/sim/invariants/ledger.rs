@@ -14,6 +14,7 @@ use crate::api::{
 };
 use crate::identity::{BotId, CommunityId};
 use crate::node::Event;
+use crate::protocol::broadcast::PostDelivery;
 use crate::protocol::link::LinkKind;
 use crate::protocol::membership::{Change, MembershipEvent, Proof, StatusCause};
 use crate::sim::network::{BotRef, Network};
@@ -100,7 +101,7 @@ impl LedgerModel {
                 let message = format!("opened a member link with the removed {peer:?}");
                 return Invariant::Revocation.violated(bot, message);
             }
-            SimObservation::Protocol(Event::Post { post, .. }) => {
+            SimObservation::Protocol(Event::Broadcast(PostDelivery::Post(post, _))) => {
                 let id = post.id();
                 if let Some(removed_at) = self.removals.get(&(bot, id.author))
                     && posts.sent_at(&id) > Some(*removed_at)

@@ -7,6 +7,7 @@ use super::{Invariant, Verdict};
 use crate::api::Request;
 use crate::identity::BotId;
 use crate::node::{Event, LinkId};
+use crate::protocol::broadcast::PostDelivery;
 use crate::protocol::link::LinkKind;
 use crate::sim::network::{BotRef, Network};
 use crate::sim::observation::SimObservation;
@@ -80,7 +81,7 @@ impl LinkModel {
                 }
             }
             // A post is delivered once its cursor is durable, and its link may be closed by then.
-            Event::Post { link, .. } if !links.closed.contains(link) => {
+            Event::Broadcast(PostDelivery::Post(_, link)) if !links.closed.contains(link) => {
                 let Some(state) = links.open.get_mut(link) else {
                     return inconsistent(format!("got a post on the unopened {link:?}"));
                 };

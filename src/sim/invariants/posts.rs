@@ -15,7 +15,7 @@ use super::{Invariant, Subjects, Verdict};
 use crate::api::{self, Json, Request, RequestId};
 use crate::identity::BotId;
 use crate::node::Event;
-use crate::protocol::broadcast::{Post, PostId};
+use crate::protocol::broadcast::{Post, PostDelivery, PostId};
 use crate::sim::network::{BotRef, Network};
 use crate::sim::observation::SimObservation;
 use crate::time::Instant;
@@ -132,7 +132,7 @@ impl PostModel {
             SimObservation::Response(id, result) => self.on_response(bot, *id, result.is_ok()),
             SimObservation::PostSent(post) => return self.on_sent(net, bot, post),
             SimObservation::PostReceived(post) => receiver.on_receipt(net, bot, post),
-            SimObservation::Protocol(Event::Post { post, .. }) => {
+            SimObservation::Protocol(Event::Broadcast(PostDelivery::Post(post, _))) => {
                 receiver.accepted.push_back(post.clone());
             }
             SimObservation::Delivery(id, event) if *id == subjects.bots[bot].posts => match event {

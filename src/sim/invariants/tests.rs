@@ -10,7 +10,7 @@ use super::Invariant::{self, *};
 use crate::api::{self, Checkpoint, Choice, Json, ProposedChange, RequestId};
 use crate::client::Bot;
 use crate::node::{Event, Input, LinkId, Monitor};
-use crate::protocol::broadcast::Post;
+use crate::protocol::broadcast::{Post, PostDelivery};
 use crate::protocol::membership::{BlockId, MembershipEvent, StatusCause};
 use crate::sim::observation::SimObservation;
 use crate::sim::{Attack, BotRef, Fault, Network, Sim};
@@ -75,11 +75,12 @@ fn intercept_post(sim: &Sim, body: &[u8]) -> (Post, LinkId) {
         bot == BOB
             && matches!(
                 seen,
-                SimObservation::Protocol(Event::Post { .. }) | SimObservation::Delivery(..)
+                SimObservation::Protocol(Event::Broadcast(PostDelivery::Post(..)))
+                    | SimObservation::Delivery(..)
             )
     };
     match intercept(sim, SECOND, is_post).remove(0) {
-        SimObservation::Protocol(Event::Post { post, link }) => (post, link),
+        SimObservation::Protocol(Event::Broadcast(PostDelivery::Post(post, link))) => (post, link),
         other => panic!("{other:?}"),
     }
 }
@@ -96,7 +97,7 @@ fn plant_delivery(sim: &Sim, (post, link): (Post, LinkId)) {
     plant(
         sim,
         BOB,
-        SimObservation::Protocol(Event::Post { post, link }),
+        SimObservation::Protocol(Event::Broadcast(PostDelivery::Post(post, link))),
     );
     plant(
         sim,
@@ -283,7 +284,7 @@ fn exceeded_rate_limit_is_found() {
             plant(
                 sim,
                 BOB,
-                SimObservation::Protocol(Event::Post { post, link }),
+                SimObservation::Protocol(Event::Broadcast(PostDelivery::Post(post, link))),
             );
         }
     });

@@ -1,6 +1,6 @@
 //! Tests of flow control with peers that do not read, or that exceed their rate limits.
 
-use interbot::internal::protocol::broadcast::{Envelope, EnvelopeSeq};
+use interbot::internal::protocol::broadcast::{Envelope, EnvelopeSeq, PostDelivery};
 
 use super::*;
 use crate::host::WALL_T0;
@@ -87,7 +87,10 @@ fn rate_limiting_one_author_does_not_affect_other_authors() {
     node.input(at(20_000), Input::Timeout);
     assert!(matches!(
         node.drain(at(20_000)).events[..],
-        [Event::PostGap { count: 3, .. }, Event::Post { .. }]
+        [
+            Event::Broadcast(PostDelivery::Gap { count: 3, .. }),
+            Event::Broadcast(PostDelivery::Post(..))
+        ]
     ));
 }
 
@@ -212,7 +215,7 @@ fn posts_from_author_with_many_restarts_are_delivered_once() {
     assert_eq!(
         events
             .iter()
-            .filter(|event| matches!(event, Event::Post { .. }))
+            .filter(|event| matches!(event, Event::Broadcast(PostDelivery::Post(..))))
             .count(),
         9
     );
@@ -270,7 +273,7 @@ fn full_broadcast_lane_neither_closes_its_link_nor_pauses_another() {
         assert_eq!(drained.paused, []);
         for event in drained.events {
             match event {
-                Event::Post { .. } => events += 1,
+                Event::Broadcast(PostDelivery::Post(..)) => events += 1,
                 Event::LinkDown { reason, .. } => panic!("{reason}"),
                 _ => {}
             }

@@ -27,7 +27,10 @@ fn flood_of_half_open_connections_is_capped_and_spares_established_links() {
     ));
     let (drained, _) = exchange(&mut node, &mut member, at(1_000));
     assert!(
-        matches!(&drained.events[..], [Event::Post { .. }]),
+        matches!(
+            &drained.events[..],
+            [Event::Broadcast(PostDelivery::Post(..))]
+        ),
         "{drained:?}"
     );
     node.input(at(6_000), Input::Timeout);
@@ -313,7 +316,10 @@ fn invalid_message_closes_only_its_own_link() {
             &encoded(&author(3, 1).sign(crate::POST_TIME, "", b"fine"))
         ));
         let (drained, _) = exchange(&mut node, &mut good, T0);
-        assert!(matches!(&drained.events[..], [Event::Post { .. }]));
+        assert!(matches!(
+            &drained.events[..],
+            [Event::Broadcast(PostDelivery::Post(..))]
+        ));
     }
 }
 

@@ -14,7 +14,9 @@ use interbot::MAX_POST_BODY;
 use interbot::api::{self, ErrorKind, Json};
 use interbot::crypto::RustCrypto;
 use interbot::internal::node::Event;
-use interbot::internal::protocol::broadcast::{DeliveryCursors, Post, PostCounter, PostSequencer};
+use interbot::internal::protocol::broadcast::{
+    DeliveryCursors, Post, PostCounter, PostDelivery, PostSequencer,
+};
 use interbot::link::{
     Capabilities, ChallengeCache, CloseCode, CloseReason, HandshakeConfig, Link, LinkKind,
     LinkStep, LinkTimeouts, PeerError, PeerParams,
