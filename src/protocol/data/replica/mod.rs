@@ -626,24 +626,36 @@ impl Replica {
     }
 
     /// Does all work that is due. Every input calls this last.
+    ///
+    /// There is only one pass, so each step comes after those that can give it work.
     fn drive(&mut self) {
+        // The store's timers change the tree. Their writes are issued before `reconcile` announces
+        // a root or sends entries, because a message waits only for the writes issued before it.
         self.store.handle_timeout(self.now.wall);
         self.drain_store(None);
         self.reconcile();
+        // Only `reconcile` completes a round, and the first one lets the store collect (E-10).
         if self.round.confirmations().is_some() {
             self.store.set_synchronised();
         }
+        // The entries that `reconcile` has received may need blobs. A repair has failed only if
+        // nobody is being asked once the overdue fetches are gone.
         self.fetch_blobs();
         self.blobs
             .abandon_repairs(|hash| self.fetchers.is_wanted(hash), &mut self.out);
+        // Writes become durable in order. Entries are deleted before their blobs, so that a crash
+        // in between leaves no entry without its value.
         self.drain_store(None);
         self.collect_blobs();
+        // The application hears of the changed values before it hears that it is synchronised.
         let state = self.state();
         if state != self.reported_state {
             debug!(?state, "data synchronisation state changed");
             self.reported_state = state;
             self.out.notify(DataEvent::State(state));
         }
+        // This skips the new entries of muted authors, so it precedes both the announcement that
+        // replaces them and the decision whether a link has anything to send.
         self.queues.discard_sent_entries();
         if self.queues.take_has_skipped() {
             self.neighbours.announce_to_muted(self.now.instant);
