@@ -31,7 +31,7 @@ mod storage;
 mod tutorial;
 
 /// The root of the repository.
-const ROOT: &str = env!("CARGO_MANIFEST_DIR");
+const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 
 /// The time in the posts that tests sign themselves. It is after the start of every test node.
 const POST_TIME: interbot::UnixMillis = interbot::UnixMillis(2_000_000_000_000);

@@ -1,6 +1,5 @@
 //! Tests of whole nodes in the simulator: links, broadcast and remote commands under crashes,
 //! partitions and load.
-#![cfg(feature = "sim")]
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,6 +1,5 @@
 //! Tests of the delivery guarantees of posts in the simulator: topics, crashes, storage writes,
 //! gaps and slow members.
-#![cfg(feature = "sim")]
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

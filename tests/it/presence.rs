@@ -1,6 +1,5 @@
 //! Tests of who is listed as online, of one key on two computers, and of what it costs to stay
 //! online (rules H-7 to H-14 and L-55).
-#![cfg(feature = "sim")]
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -4,7 +4,7 @@
 //! To regenerate the files, run `INTERBOT_WRITE_VECTORS=1 cargo test vectors`.
 
 use core::fmt::Display;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use serde_json::Value;
 
@@ -40,8 +40,14 @@ pub fn array<const N: usize>(text: &str) -> [u8; N] {
 }
 
 fn path(name: &str) -> PathBuf {
-    // Cargo runs tests in the root directory of their package.
-    ["tests", "vectors", name].iter().collect()
+    // Cargo runs tests in the root directory of their package. For the integration tests of the
+    // root crate, that is `tests` itself.
+    let directory = if Path::new("vectors").is_dir() {
+        "vectors"
+    } else {
+        "tests/vectors"
+    };
+    Path::new(directory).join(name)
 }
 
 /// Reads the committed JSON test vector file `tests/vectors/{name}` of the package under test.

@@ -2,7 +2,7 @@
 
 #[cfg(feature = "serde")]
 mod finite;
-#[cfg(test)]
+#[cfg(all(test, feature = "serde"))]
 mod tests;
 mod text;
 
