@@ -1,7 +1,7 @@
 //! Runs the snippets in the documentation.
 //!
 //! The README's Rust snippets are compiled from `examples/hello_bot.rs` and `snippets/`, and a test
-//! checks that they are equal.
+//! checks that they are equal. The Python package's tests run the Python snippet.
 
 use std::fs;
 use std::os::unix::process::CommandExt;
@@ -110,22 +110,13 @@ fn quick_starts_form_one_community() {
         "{}",
         script.0.stdout()
     );
-    let invitation = || home.run("-d ann invite");
+    let invitation = home.run("-d ann invite");
 
-    let printed = stdout(run_snippet("bot", &dir).env("INVITATION", invitation()));
+    let printed = stdout(run_snippet("bot", &dir).env("INVITATION", invitation));
     assert!(
         printed.contains("tea: Some(\"hot\")\nkarma: 1\n"),
         "{printed}"
     );
-
-    let mut python = isolated("python3", &dir);
-    python
-        .args(["-B", "-c", &code_blocks("README.md", "python")[0]])
-        .env("INVITATION", invitation());
-    python
-        .env("PYTHONPATH", format!("{ROOT}/crates/interbot-cli/python"))
-        .env("INTERBOT_PROGRAM", PROGRAM);
-    assert_eq!(stdout(&mut python), "tea: hot\nkarma: 2\n");
 }
 
 #[test]

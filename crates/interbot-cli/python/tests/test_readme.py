@@ -1,0 +1,30 @@
+"""Runs the Python snippet in the README of the repository."""
+
+import asyncio
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+from support import DEADLINE, BotTest
+
+PACKAGE = Path(__file__).resolve().parents[1]
+
+
+class ReadmeTest(BotTest):
+    async def test_quick_start_joins_and_shares_data(self) -> None:
+        readme = (PACKAGE.parents[2] / "README.md").read_text(encoding="utf-8")
+        snippet = readme.split("```python\n")[1].split("```")[0]
+        ann = await self.open("ann")
+        await ann.map("facts").put("tea", "hot")
+        await ann.counter("karma").add("rust", 1)
+        invitation = await ann.invite("learner")
+        printed = await asyncio.to_thread(
+            subprocess.check_output,
+            [sys.executable, "-B", "-c", snippet],
+            cwd=self.directory,
+            env={**os.environ, "INVITATION": str(invitation), "PYTHONPATH": str(PACKAGE)},
+            text=True,
+            timeout=DEADLINE,
+        )
+        self.assertEqual(printed, "tea: hot\nkarma: 2\n")
