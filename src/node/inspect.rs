@@ -154,3 +154,29 @@ impl Node {
         self.core.machines().broadcast.pending_posts()
     }
 }
+
+/// What else the simulator's checker reads. A request would be an input, and could change the run.
+#[cfg(feature = "sim")]
+impl Node {
+    pub(crate) fn community(&self) -> crate::identity::CommunityId {
+        self.core.community()
+    }
+
+    pub(crate) fn last_input_at(&self) -> crate::time::Instant {
+        self.core.now().instant
+    }
+
+    pub(crate) fn peers(&self) -> Vec<crate::api::Peer> {
+        super::requests::list_peers(&self.core)
+    }
+
+    /// This changes nothing but the tree's cache of hashes.
+    pub(crate) fn data_status(&mut self) -> crate::protocol::data::replica::DataStatus {
+        self.core.replica().status()
+    }
+
+    /// Returns the storage key of a blob, unless the node knows that it lacks the blob.
+    pub(crate) fn blob_key(&self, hash: &crate::protocol::data::ValueHash) -> Option<bytes::Bytes> {
+        self.core.machines().data.blob_key(hash)
+    }
+}

@@ -168,7 +168,11 @@ impl Network {
 
     /// Adds a computer with the key, options, subscriptions and present disk of `original`, but
     /// with an address of its own. It is down until it is [restarted](Self::restart).
+    ///
+    /// The protocol promises nothing for a key that runs twice, so the invariants treat both bots
+    /// as Byzantine from now on.
     pub fn copy_bot(&mut self, original: BotRef) -> BotRef {
+        self.distrust(original);
         let copy = self.add_stopped_host();
         let (hosts, new) = self.hosts.split_at_mut(copy.0);
         let (from, to) = (&hosts[original.0].cold, &mut new[0].cold);
@@ -261,7 +265,11 @@ impl Network {
         let contract = Arc::new(NodeContract::default());
         options.monitors.push(Arc::clone(&contract) as _);
         let items = host.disk.values().cloned();
+        let (name, rate) = (options.name.clone(), options.limits.link_message_rate);
         let node = Node::open(options, &host.identity, seed, now, items)?;
+        self.checker
+            .borrow_mut()
+            .on_start(self, bot.0, name, node.community(), rate);
         self.hosts[bot.0].cold.contract = contract;
         Ok(node)
     }
@@ -273,6 +281,8 @@ impl Network {
             Attack::DuplicateIdentity { of } => Self::identity_of(of),
             _ => Self::identity_of(bot.0),
         };
+        self.distrust(bot);
+        self.checker.get_mut().distrust(identity.id());
         let config = AdversaryConfig::new(&options, Arc::clone(&self.crypto), now.wall);
         let mut adversary = Adversary::new(attack, config, &identity, &seed, now.instant);
         for (peer, address) in options.peers {
@@ -303,27 +313,6 @@ impl Network {
         let id = node.request(now, request);
         self.observe(bot.0, SimObservation::Request(id, copy));
         id
-    }
-
-    /// Asks a bot of a [`Sim`](super::Sim) a question that neither its application nor the
-    /// invariants observe. Returns `None` unless the bot is awake and answers at once.
-    pub(super) fn query<M: Method>(
-        &mut self,
-        bot: BotRef,
-        request: M,
-    ) -> Option<Result<M::Output, Error>> {
-        let (now, host) = (self.clocks(bot.0), &mut self.hosts[bot.0]);
-        let is_awake = !host.paused;
-        let id = host.node_mut().filter(|_| is_awake)?.request(now, request);
-        self.drain(bot.0);
-        let observations = self.observations.as_mut()?;
-        let position = observations.iter().rposition(|(other, seen)| {
-            *other == bot.0 && matches!(seen, SimObservation::Response(other, _) if *other == id)
-        });
-        match observations.remove(position?)? {
-            (_, SimObservation::Response(_, result)) => result.map(M::output).transpose(),
-            _ => None,
-        }
     }
 
     /// Returns the response to a [`request`](Self::request) since the latest start of `bot`, or

@@ -380,7 +380,8 @@ impl Network {
                 Some(Actor::Node(node)) => node.poll(),
                 Some(Actor::Adversary(adversary)) => {
                     let events = adversary.events.drain(..).map(|event| (self.now, event));
-                    let events: alloc::vec::Vec<_> = events.filter(|_| self.store_events).collect();
+                    let events: alloc::vec::Vec<_> =
+                        events.filter(|_| self.observations.is_none()).collect();
                     let output = adversary.poll();
                     self.hosts[bot].cold.events.extend(events);
                     output
@@ -491,8 +492,21 @@ impl Network {
         }
     }
 
-    /// Queues `observation` for the `Sim`, or else adds it to the history of `bot`.
+    /// Checks the safety invariants with `observation`, and passes it on.
     pub(super) fn observe(&mut self, bot: usize, observation: SimObservation) {
+        #[cfg(test)]
+        let Some(observation) = self.interceptor.pass(bot, observation) else {
+            return;
+        };
+        let verdict = self.checker.borrow_mut().observe(self, bot, &observation);
+        self.record(bot, observation);
+        if let Err(violation) = verdict {
+            self.record(bot, SimObservation::Violation(violation));
+        }
+    }
+
+    /// Queues `observation` for the `Sim`, or else adds it to the history of `bot`.
+    fn record(&mut self, bot: usize, observation: SimObservation) {
         if let Some(observations) = &mut self.observations {
             return observations.push_back((bot, observation));
         }
@@ -501,14 +515,18 @@ impl Network {
             SimObservation::Response(id, result) => {
                 host.responses.insert(id, result);
             }
-            SimObservation::Delivery(subscription, event) if self.store_events => {
+            SimObservation::Delivery(subscription, event) => {
                 host.delivered.push(Delivered {
                     at,
                     subscription,
                     event,
                 });
             }
-            SimObservation::Protocol(event) if self.store_events => host.events.push((at, event)),
+            SimObservation::Protocol(event) => host.events.push((at, event)),
+            SimObservation::Violation(violation) => {
+                let (seed, cause) = (self.seed, self.checker.get_mut().describe(&violation));
+                panic!("simulation with seed {seed} failed at {at:?}: {cause}");
+            }
             _ => {}
         }
     }

@@ -45,7 +45,8 @@
 //! Every run of a [`Sim`] also checks the [`Invariant`]s of the protocol: for example, that no post
 //! is delivered twice, that no confirmed write is lost, and that the ledgers agree. A violation
 //! ends the run like a panic. Unless the test breaks an assumption on purpose, it is a bug in this
-//! library, and the replay command is all that a report needs.
+//! library, and the replay command is all that a report needs. The checker only watches: a bot has
+//! no requests and no subscriptions but those of the test.
 //!
 //! In this example, the bots withstand a Byzantine member, but not a network that is too slow.
 //!
@@ -73,8 +74,8 @@
 //! # Driving a network by hand
 //!
 //! A [`Network`] runs only when it is told to. In between, a test sends requests and injects
-//! faults. It is the engine under [`Sim`]. Of the library's promises it checks only that each
-//! request is answered once, and that a node which stops leaves nothing open.
+//! faults. It is the engine under [`Sim`]. It panics if a safety [`Invariant`] is violated, if a
+//! request is answered twice, or if a node that stops leaves something open.
 //!
 //! ```
 //! use std::time::Duration;

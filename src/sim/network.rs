@@ -5,6 +5,7 @@ use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
+use core::cell::RefCell;
 use core::cmp::Reverse;
 use core::time::Duration;
 use std::sync::mpsc;
@@ -13,6 +14,7 @@ use sha2::{Digest, Sha256};
 
 use super::adversary::{Actor, Adversary, Attack};
 use super::host::{FaultPoint, SimHost};
+use super::invariants::Checker;
 use super::observation::{BotObservation, SimObservation};
 use super::path::{Latency, PathConfig};
 use super::routes::AddressRoute;
@@ -89,14 +91,19 @@ fn to_u32(index: usize) -> u32 {
 
 /// A set of [`Node`]s with simulated connections, disks and clocks, running in virtual time.
 ///
-/// This is the engine under [`Sim`](super::Sim), for tests that need no async code. By itself it
-/// checks no [`Invariant`](super::Invariant).
+/// This is the engine under [`Sim`](super::Sim), for tests that need no async code. It checks the
+/// safety [`Invariant`](super::Invariant)s all the time, and panics at the first violation.
 ///
 /// Time advances only in [`run_for`](Self::run_for) and [`call`](Self::call). Every other method
 /// takes effect at the current instant and executes the actions that it causes. Methods panic if
 /// they are given a [`BotRef`] that is out of range. See the [module documentation](super) for an
 /// example.
 pub struct Network {
+    pub(super) seed: u64,
+    /// It is in a cell so that it can update its models with only read access to the network.
+    pub(super) checker: RefCell<Checker>,
+    #[cfg(test)]
+    pub(super) interceptor: super::invariants::tests::Interceptor,
     pub(super) now: Instant,
     pub(super) rng: Random,
     pub(super) crypto: Arc<dyn CryptoProvider>,
@@ -121,7 +128,6 @@ pub struct Network {
     /// The pairs of bot indices `(from, to)` for which traffic is blocked in that direction.
     blocked: BTreeSet<(usize, usize)>,
     pub(super) split_reads: bool,
-    pub(super) store_events: bool,
     /// Makes the hosts break their contract, to test that the invariants notice.
     pub(super) ack_before_durable: bool,
     pub(super) spurious_wakeup_rng: Option<Random>,
@@ -143,6 +149,10 @@ impl Network {
     #[must_use]
     pub fn new(seed: u64) -> Self {
         Self {
+            seed,
+            checker: RefCell::default(),
+            #[cfg(test)]
+            interceptor: Default::default(),
             now: START_INSTANT,
             rng: Random::derive(&seed_bytes(0, seed), "lab"),
             crypto: Arc::new(InsecureCrypto),
@@ -160,7 +170,6 @@ impl Network {
             partitions: Vec::new(),
             blocked: BTreeSet::new(),
             split_reads: true,
-            store_events: true,
             ack_before_durable: false,
             spurious_wakeup_rng: None,
             transcript: Some(Sha256::new()),
@@ -639,8 +648,8 @@ impl Network {
     ///
     /// # Panics
     ///
-    /// Panics if a node panics, or keeps producing events without letting time
-    /// advance.
+    /// Panics if a node panics, violates a safety [`Invariant`](super::Invariant), or keeps
+    /// producing events without letting time advance.
     pub fn run_for(&mut self, duration: Duration) {
         self.run_until(self.now + duration);
     }

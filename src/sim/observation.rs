@@ -4,6 +4,7 @@ use std::sync::mpsc;
 
 use bytes::Bytes;
 
+use super::invariants::Violation;
 use crate::api::{self, Error, Request, RequestId, Response};
 use crate::identity::BotId;
 use crate::node::{Direction, Event, LinkId, Monitor};
@@ -33,6 +34,8 @@ pub(super) enum SimObservation {
     PostReceived(Post),
     /// Durable items were destroyed, or replaced by older ones.
     StorageLost,
+    /// The checker has rejected the previous observation.
+    Violation(Violation),
 }
 
 /// The monitor that the simulator attaches to every node.

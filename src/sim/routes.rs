@@ -73,7 +73,7 @@ impl Network {
         };
         let all = addresses.iter().map(|one| one.address.clone());
         let supported: Vec<_> = all.filter(is_supported).collect();
-        if self.store_events && self.observations.is_none() {
+        if self.observations.is_none() {
             host.dials.push(addresses);
         }
         let path = supported.iter().find_map(|one| match self.route(one) {

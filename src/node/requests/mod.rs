@@ -51,6 +51,8 @@ use core::time::Duration;
 
 use bytes::Bytes;
 
+#[cfg(feature = "sim")]
+pub(super) use peers::list as list_peers;
 pub(super) use peers::{check_address, check_advertised};
 
 use self::blobs::{BlobLoads, IncompleteReads};

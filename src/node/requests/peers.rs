@@ -79,7 +79,7 @@ const fn is_replacement(reason: CloseReason) -> bool {
     }
 }
 
-pub(super) fn list(core: &Core) -> Vec<api::Peer> {
+pub(in crate::node) fn list(core: &Core) -> Vec<api::Peer> {
     let peers = core.links().iter().filter_map(|(id, entry)| {
         let open = entry.link().filter(|_| entry.is_open());
         let path = entry.path.as_deref();

@@ -141,10 +141,6 @@ impl Sim {
             .map(|other| (world.net.id(other), world.net.address(other)))
             .collect();
 
-        world.checker.distrust(bot.id());
-        if let Attack::DuplicateIdentity { of } = attack {
-            world.checker.distrust(Network::identity_of(of).id());
-        }
         world.note(Some(index), format_args!("turns Byzantine: {attack:?}"));
         world.net.hosts[index].cold.attack = Some(attack);
         world.net.reconfigure(BotRef(index), move |options| {

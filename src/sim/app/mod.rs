@@ -178,7 +178,7 @@ impl Sim {
 
     /// Stops checking `invariant`, for a test that breaks its assumptions on purpose.
     pub fn ignore(&self, invariant: Invariant) {
-        self.world().checker.ignored.insert(invariant);
+        self.world().net.ignore(invariant);
     }
 
     /// Removes and returns the panics that the application has caught, such as those of a command's
@@ -198,7 +198,7 @@ impl Sim {
     /// Stops checking the invariants at `bot`, and treats it as a Byzantine member.
     #[cfg(feature = "arbitrary")]
     pub(super) fn distrust(&self, bot: &Bot) {
-        self.world().checker.distrust(bot.id());
+        self.world().net.checker.get_mut().distrust(bot.id());
     }
 
     /// Calls `observer` with the bot's index for every later request of an application.

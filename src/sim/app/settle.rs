@@ -3,8 +3,6 @@
 use core::time::Duration;
 
 use super::Sim;
-use super::world::World;
-use crate::sim::invariants::Violation;
 
 /// The bots must converge within this time. It exceeds the longest delay between two dials.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(1800);
@@ -24,13 +22,13 @@ impl Sim {
     pub async fn settle(&self) {
         let deadline = self.now() + SETTLE_TIMEOUT;
         loop {
-            let is_settled = || self.world().check_settled().is_ok();
+            let is_settled = || self.world().net.check_settled().is_ok();
             self.wait_until(deadline.since(self.now()), is_settled)
                 .await;
             self.sleep(CONFIRMATION_DELAY).await;
             let world = &mut *self.world();
-            match world.check_settled() {
-                Ok(()) => return world.checker.on_settled(&mut world.net),
+            match world.net.check_settled() {
+                Ok(()) => return world.net.on_settled(),
                 Err(_) if world.net.now() < deadline => {}
                 Err(mut violation) => {
                     violation.message += "; not settled after 30 minutes";
@@ -41,12 +39,5 @@ impl Sim {
         }
         // The main loop ends the run.
         core::future::pending().await
-    }
-}
-
-impl World {
-    fn check_settled(&mut self) -> Result<(), Violation> {
-        self.process_observations();
-        self.checker.check_settled(&mut self.net)
     }
 }

@@ -21,7 +21,7 @@ use crate::client::{self, Bot, Driver};
 use crate::identity::{BotId, CommunityId};
 use crate::node::{Options, Start};
 use crate::sim::adversary::Actor;
-use crate::sim::invariants::{Checker, StartInfo, Violation};
+use crate::sim::invariants::Violation;
 use crate::sim::network::{BotRef, Network};
 use crate::sim::observation::SimObservation;
 use crate::sim::path::{Latency, PathConfig};
@@ -75,7 +75,6 @@ pub(super) struct World {
     /// How the founders of each community have started.
     pub(super) foundings: BTreeMap<CommunityId, Start>,
     pub(super) faults: FaultState,
-    pub(super) checker: Checker,
     /// The first violation of an invariant, which ends the run.
     pub(super) violation: Option<Violation>,
     /// `true` while nodes run, to tell their panics from those of applications.
@@ -94,7 +93,6 @@ impl World {
         }));
         net.set_disk_latency(Duration::from_millis(2));
         net.observations = Some(VecDeque::new());
-        net.store_events = false;
         Self {
             net,
             processes: Vec::new(),
@@ -108,7 +106,6 @@ impl World {
             journal: Journal::default(),
             foundings: BTreeMap::new(),
             faults: FaultState::default(),
-            checker: Checker::default(),
             violation: None,
             is_in_node: false,
             error: None,
@@ -150,7 +147,6 @@ impl World {
         if let Some(configure) = &self.configure {
             configure(&mut options);
         }
-        let (info, community) = (StartInfo::of(&options), launch.community);
         let node = self.net.open_node(BotRef(index), options)?;
 
         let (handle, mut driver) = client::channel(&node);
@@ -171,8 +167,6 @@ impl World {
         self.journal.forget_requests(name);
         self.note(Some(index), "started");
         self.net.power_on(index, Actor::Node(Box::new(node)));
-        self.checker
-            .on_start(&mut self.net, index, name, community, &info);
         Ok(handle)
     }
 
@@ -210,8 +204,8 @@ impl World {
         has_progressed
     }
 
-    /// Passes what has happened on the bots to the checker and to the applications. Returns `true`
-    /// if there was anything.
+    /// Passes what has happened on the bots to the applications. Returns `true` if there was
+    /// anything.
     pub(super) fn process_observations(&mut self) -> bool {
         let mut has_progressed = false;
         while let Some((index, seen)) = self.net.observations.as_mut().and_then(VecDeque::pop_front)
@@ -221,10 +215,9 @@ impl World {
             if self.violation.is_some() {
                 continue;
             }
-            let verdict = self.checker.observe(&mut self.net, index, &seen);
-            self.pass_to_application(index, seen);
-            if let Err(violation) = verdict {
-                self.report(violation);
+            match seen {
+                SimObservation::Violation(violation) => self.report(violation),
+                seen => self.pass_to_application(index, seen),
             }
         }
         has_progressed
@@ -240,7 +233,7 @@ impl World {
                 self.journal.add_response(at, &process.name, id, &result);
                 driver.respond(id, result);
             }
-            SimObservation::Delivery(id, event) if !self.checker.owns_subscription(index, id) => {
+            SimObservation::Delivery(id, event) => {
                 self.journal.add_event(at, &process.name, &event);
                 driver.deliver(id, event);
             }
@@ -268,18 +261,10 @@ impl World {
 
     /// Returns why the run must end, if it must.
     pub(super) fn failure(&self) -> Option<String> {
-        let Some(Violation {
-            invariant,
-            bot,
-            message,
-        }) = &self.violation
-        else {
-            return self.error.clone();
-        };
-        let name = bot.map_or("a bot", |bot| &self.processes[bot].name);
-        Some(alloc::format!(
-            "{invariant:?} is violated: {name} {message}"
-        ))
+        match &self.violation {
+            Some(violation) => Some(self.net.checker.borrow().describe(violation)),
+            None => self.error.clone(),
+        }
     }
 
     /// Ends the process of one bot whose host has crashed, and returns its index.

@@ -1,32 +1,35 @@
-//! Decides from their answers to requests whether bots have converged.
+//! Decides whether bots have converged.
 
 use alloc::collections::BTreeSet;
 use alloc::format;
 use alloc::vec::Vec;
 
 use super::{Invariant, Subjects, Verdict};
-use crate::api::{self, LinkState, SyncPhase};
+use crate::api::{self, Checkpoint, LinkState};
+use crate::protocol::data::replica::{DataStatus, SyncState};
+use crate::protocol::membership::Health;
 use crate::sim::network::{BotRef, Network};
 
-/// What one bot says about itself.
+/// The state of one bot.
 struct Report {
     bot: usize,
-    status: api::Status,
-    /// `None` without a ledger.
-    health: Option<api::Health>,
+    data: DataStatus,
+    /// `None` without a ledger, like `health`.
+    tip: Option<Checkpoint>,
+    health: Option<Health>,
 }
 
 /// The running members of one community that can reach each other.
 pub(super) struct Group(Vec<Report>);
 
 /// Returns the groups of all running bots that are not suspended.
-pub(super) fn groups(net: &mut Network, subjects: &Subjects) -> Vec<Group> {
+pub(super) fn groups(net: &mut Network) -> Vec<Group> {
     let is_active = |bot: &usize| net.is_up(BotRef(*bot)) && !net.hosts[*bot].paused;
-    let mut remaining: Vec<usize> = (0..subjects.bots.len()).filter(is_active).collect();
+    let mut remaining: Vec<usize> = (0..net.hosts.len()).filter(is_active).collect();
     let mut groups = Vec::new();
     while let Some(&first) = remaining.first() {
         let bots = closure(first, &remaining, |from, to| {
-            subjects.bots[from].community == subjects.bots[to].community
+            net.node(BotRef(from)).community() == net.node(BotRef(to)).community()
                 && net.is_reachable(from, to)
                 && net.is_reachable(to, from)
         });
@@ -37,28 +40,22 @@ pub(super) fn groups(net: &mut Network, subjects: &Subjects) -> Vec<Group> {
 }
 
 impl Group {
-    /// Asks `bots` for their state, and keeps those that the newest of their ledgers lists.
+    /// Reads the state of `bots`, and keeps those that the newest of their ledgers lists.
     fn new(net: &mut Network, bots: BTreeSet<usize>) -> Self {
-        let report = |bot| {
-            let status = net.query(BotRef(bot), api::GetStatus {})?.ok()?;
-            let health = status
-                .height
-                .and_then(|_| net.query(BotRef(bot), api::GetHealth {})?.ok());
+        let report = |bot: usize| {
+            let node = net.hosts[bot].node_mut()?;
             Some(Report {
                 bot,
-                status,
-                health,
+                data: node.data_status(),
+                tip: node.ledger().map(|ledger| ledger.tip()),
+                health: node.health(),
             })
         };
         let mut reports: Vec<Report> = bots.into_iter().filter_map(report).collect();
-        if let Some(newest) = newest(&reports)
-            && let Some(Ok(members)) = net.query(BotRef(newest.bot), api::ListMembers {})
-        {
-            reports.retain(|report| {
-                members
-                    .iter()
-                    .any(|member| member.id == report.status.bot.id)
-            });
+        if let Some(newest) = newest(&reports) {
+            let members = net.node(BotRef(newest.bot)).roster().members;
+            let is_member = |id| members.iter().any(|(member, _)| *member == id);
+            reports.retain(|report| is_member(net.id(BotRef(report.bot))));
         }
         Self(reports)
     }
@@ -68,12 +65,10 @@ impl Group {
     }
 
     pub(super) fn check_ledgers(&self) -> Verdict {
-        let tip = |report: &Report| report.health.as_ref().map(|health| health.checkpoint);
-        let latest = newest(&self.0).and_then(tip);
+        let latest = newest(&self.0).and_then(|report| report.tip);
         for report in &self.0 {
-            let has_votes =
-                |health: &api::Health| health.can_decide && health.pending_submissions > 0;
-            if tip(report) != latest {
+            let has_votes = |health: &Health| health.can_decide() && health.pending_submissions > 0;
+            if report.tip != latest {
                 return Invariant::LedgerProgress.violated(report.bot, "lacks the latest block");
             } else if report.health.as_ref().is_some_and(has_votes) {
                 let message = "has a proposal or vote under way";
@@ -83,7 +78,7 @@ impl Group {
         Ok(())
     }
 
-    pub(super) fn check_recovered(&self, net: &mut Network, subjects: &Subjects) -> Verdict {
+    pub(super) fn check_recovered(&self, net: &Network, subjects: &Subjects) -> Verdict {
         let bots = self.bots();
         let Some(&first) = bots.first() else {
             return Ok(());
@@ -91,8 +86,7 @@ impl Group {
         let connected = closure(first, &bots, |from, to| {
             let to = net.id(BotRef(to));
             let is_link = |peer: &api::Peer| peer.bot.id == to && peer.state == LinkState::Open;
-            let peers = net.query(BotRef(from), api::ListPeers {});
-            matches!(peers, Some(Ok(peers)) if peers.iter().any(is_link))
+            net.node(BotRef(from)).peers().iter().any(is_link)
         });
         for &bot in &bots {
             let problem = if !connected.contains(&bot) {
@@ -101,7 +95,7 @@ impl Group {
                 "has a full disk".into()
             } else if net.is_writing(BotRef(bot)) {
                 "has writes under way".into()
-            } else if bots.len() > 1 && has_unsent_posts(net, bot) {
+            } else if bots.len() > 1 && net.node(BotRef(bot)).pending_posts() > 0 {
                 "has posts under way".into()
             } else {
                 continue;
@@ -115,11 +109,11 @@ impl Group {
         let [first, _, ..] = &self.0[..] else {
             return Ok(());
         };
-        for Report { bot, status, .. } in &self.0 {
-            let problem = if status.data.root != first.status.data.root {
+        for Report { bot, data, .. } in &self.0 {
+            let problem = if data.root != first.data.root {
                 format!("has other data than {}", subjects.name(first.bot))
-            } else if status.data.phase != SyncPhase::Synchronised {
-                format!("is not synchronised ({:?})", status.data.phase)
+            } else if !matches!(data.state, SyncState::Synchronised { .. }) {
+                format!("is not synchronised ({:?})", data.state)
             } else {
                 continue;
             };
@@ -130,15 +124,8 @@ impl Group {
 }
 
 fn newest(reports: &[Report]) -> Option<&Report> {
-    let with_ledger = reports
-        .iter()
-        .filter(|report| report.status.height.is_some());
-    with_ledger.max_by_key(|report| report.status.height)
-}
-
-fn has_unsent_posts(net: &mut Network, bot: usize) -> bool {
-    let metrics = net.query(BotRef(bot), api::GetMetrics {});
-    matches!(metrics, Some(Ok(metrics)) if metrics.get("interbot_unsent_posts") != Some(0))
+    let with_ledger = reports.iter().filter(|report| report.tip.is_some());
+    with_ledger.max_by_key(|report| report.tip.map(|tip| tip.height))
 }
 
 /// Returns `start`, and the `candidates` that can be reached from it along `has_edge`.

@@ -15,6 +15,7 @@ use super::{Invariant, Subjects, Verdict};
 use crate::api::{self, Json, MergeKind, ProposedChange, Request, RequestId, Response, Rules};
 use crate::identity::{BotId, CommunityId};
 use crate::node::Event;
+use crate::protocol::data::{Namespace, Value};
 use crate::protocol::membership::MembershipEvent;
 use crate::sim::network::{BotRef, Network};
 use crate::sim::observation::SimObservation;
@@ -38,18 +39,34 @@ struct Slot {
 }
 
 impl Slot {
-    fn read(&self) -> api::Get {
-        api::Get {
-            namespace: self.namespace.clone(),
-            kind: match self.author {
-                Some(_) => MergeKind::PerAuthor,
-                None => MergeKind::LastWriterWins,
-            },
-            key: self.key.clone(),
-            author: self.author,
-        }
+    /// Returns what a read at the running `bot` would find. A bot repairs a damaged blob when it
+    /// reads it, so an intact copy on the disk of any of `sources` will do.
+    fn read(&self, net: &Network, bot: usize, sources: &[usize]) -> Result<Option<Json>, LostBlob> {
+        let kind = match self.author {
+            Some(_) => MergeKind::PerAuthor,
+            None => MergeKind::LastWriterWins,
+        };
+        let (store, wall) = (net.node(BotRef(bot)).data(), net.clocks(bot).wall);
+        let namespace = Namespace::new(kind, &self.namespace).ok();
+        let found =
+            namespace.and_then(|name| store.get(wall, name, self.author.as_ref(), &self.key));
+        let bytes = match found.map(|found| found.value) {
+            None => return Ok(None),
+            Some(Value::Inline(bytes)) => bytes,
+            Some(Value::Blob { hash, .. }) => {
+                let load = |source: &usize| {
+                    let key = net.node(BotRef(*source)).blob_key(&hash)?;
+                    let blob = net.hosts[*source].load(&key);
+                    blob.filter(|blob| *blake3::hash(blob).as_bytes() == hash.0)
+                };
+                sources.iter().find_map(load).ok_or(LostBlob)?
+            }
+        };
+        Ok(Some(Json::from_raw(bytes)))
     }
 }
+
+struct LostBlob;
 
 struct Write {
     author: usize,
@@ -87,6 +104,8 @@ pub(super) struct DataModel {
     awaited: BTreeMap<(usize, RequestId), AwaitedResponse>,
     /// The bots that some ledger has removed. The others do not accept their writes.
     removed: BTreeSet<usize>,
+    /// The bots that have ever lost stored state. Only they may lack a blob.
+    damaged: BTreeSet<usize>,
     /// The latest wall clock of any write. An entry from the future is deferred (E-6).
     latest_write: UnixMillis,
     /// `true` after a request that can void entries.
@@ -105,7 +124,7 @@ impl DataModel {
 
     pub(super) fn observe(
         &mut self,
-        net: &mut Network,
+        net: &Network,
         subjects: &Subjects,
         bot: usize,
         seen: &SimObservation,
@@ -125,7 +144,10 @@ impl DataModel {
                     _ => {}
                 }
             }
-            SimObservation::StorageLost => self.forget_disk(net, bot),
+            SimObservation::StorageLost => {
+                self.damaged.insert(bot);
+                self.forget_disk(net, bot);
+            }
             SimObservation::Protocol(Event::Membership(event)) => {
                 if let MembershipEvent::MemberChanged { member, status, .. } = &**event
                     && let Some(&member) = net.index_by_id.get(member)
@@ -152,7 +174,7 @@ impl DataModel {
         request: &Request,
     ) -> Option<AwaitedResponse> {
         let slot = |kind, namespace: &str, key: &str, author: Option<BotId>| Slot {
-            community: subjects.bots[bot].community,
+            community: subjects.bots[&bot].community,
             namespace: namespace.into(),
             key: key.into(),
             author: (kind == MergeKind::PerAuthor).then(|| author.unwrap_or(net.id(BotRef(bot)))),
@@ -200,7 +222,7 @@ impl DataModel {
         id: &str,
     ) {
         let slot = Slot {
-            community: subjects.bots[bot].community,
+            community: subjects.bots[&bot].community,
             namespace: append.namespace,
             key: api::record_prefix(&append.scope) + id,
             author: None,
@@ -265,8 +287,8 @@ impl DataModel {
         }
     }
 
-    /// Stops counting on the disk of `bot`, after asking the others which of its writes they have.
-    fn forget_disk(&mut self, net: &mut Network, bot: usize) {
+    /// Stops counting on the disk of `bot`, after noting which of its writes the others have.
+    fn forget_disk(&mut self, net: &Network, bot: usize) {
         for (slot, history) in &mut self.slots {
             let mut was_holder = false;
             for write in &mut history.writes {
@@ -274,9 +296,10 @@ impl DataModel {
             }
             let others = net.bots().filter(|other| was_holder && other.0 != bot);
             for other in others.filter(|other| !self.removed.contains(&other.0)) {
-                if !net.is_writing(other)
-                    && let Some(Ok(Some(entry))) = net.query(other, slot.read())
-                    && let Some(id) = history.only_write_of(&entry.value)
+                if net.is_up(other)
+                    && !net.is_writing(other)
+                    && let Ok(Some(value)) = slot.read(net, other.0, &[other.0])
+                    && let Some(id) = history.only_write_of(&value)
                 {
                     history.writes[id].holders.insert(other.0);
                 }
@@ -295,7 +318,7 @@ impl DataModel {
     /// Reads every slot that may have changed on each of `bots`.
     pub(super) fn check_reads(
         &self,
-        net: &mut Network,
+        net: &Network,
         subjects: &Subjects,
         bots: &[usize],
     ) -> Verdict {
@@ -310,10 +333,16 @@ impl DataModel {
             let candidates = history.candidates(net.now(), is_held);
             for &bot in bots {
                 let Slot { namespace, key, .. } = slot;
-                let problem = match net.query(BotRef(bot), slot.read()) {
-                    Some(Ok(entry)) => history.judge(&candidates, entry.map(|entry| entry.value)),
-                    Some(Err(error)) => Some((Invariant::NoLostWrites, format!("{error:?}"))),
-                    None => Some((Invariant::NoLostWrites, "a value that it lacks".into())),
+                let sources = if self.damaged.contains(&bot) {
+                    bots
+                } else {
+                    &[bot]
+                };
+                let problem = match slot.read(net, bot, sources) {
+                    Ok(value) => history.judge(&candidates, value),
+                    Err(LostBlob) => {
+                        Some((Invariant::NoLostWrites, "a value that it lacks".into()))
+                    }
                 };
                 if let Some((invariant, found)) = problem {
                     let expected = history.describe(subjects, &candidates);

@@ -16,7 +16,7 @@ use crate::identity::{BotId, CommunityId};
 use crate::node::Event;
 use crate::protocol::broadcast::PostDelivery;
 use crate::protocol::link::LinkKind;
-use crate::protocol::membership::{Change, MembershipEvent, Proof, StatusCause};
+use crate::protocol::membership::{Change, Decision, MembershipEvent, Proof, StatusCause};
 use crate::sim::network::{BotRef, Network};
 use crate::sim::observation::SimObservation;
 use crate::time::Instant;
@@ -57,7 +57,7 @@ impl LedgerModel {
 
     pub(super) fn observe(
         &mut self,
-        net: &mut Network,
+        net: &Network,
         subjects: &Subjects,
         posts: &PostModel,
         bot: usize,
@@ -82,7 +82,7 @@ impl LedgerModel {
                 self.invited.push((bot, role));
             }
             SimObservation::Request(_, Request::ConfirmCheckpoint(_)) => {
-                self.recovered.insert(subjects.bots[bot].community);
+                self.recovered.insert(subjects.bots[&bot].community);
             }
             SimObservation::StorageLost => {
                 self.amnesiac.insert(bot);
@@ -90,7 +90,7 @@ impl LedgerModel {
                     holders.remove(&bot);
                 }
             }
-            SimObservation::Protocol(Event::Membership(event)) => {
+            SimObservation::Protocol(Event::Membership(event)) if subjects.is_honest(net, bot) => {
                 return self.on_event(net, subjects, bot, event);
             }
             SimObservation::Protocol(Event::LinkUp {
@@ -117,7 +117,7 @@ impl LedgerModel {
 
     fn on_event(
         &mut self,
-        net: &mut Network,
+        net: &Network,
         subjects: &Subjects,
         bot: usize,
         event: &MembershipEvent,
@@ -133,14 +133,14 @@ impl LedgerModel {
                 if let Some(voter) = subjects.honest(net, &evidence.voter())
                     && !self.amnesiac.contains(&voter)
                     && !self.excused.contains(&(voter, height))
-                    && !self.recovered.contains(&subjects.bots[bot].community)
+                    && !self.recovered.contains(&subjects.bots[&bot].community)
                 {
                     let message = format!("signed conflicting messages at height {height}");
                     return Invariant::LedgersAgree.violated(voter, message);
                 }
             }
             MembershipEvent::Decided(decision) => {
-                return self.check_votes(net, subjects, bot, decision.proposal.id.number);
+                return self.check_votes(net, subjects, bot, decision);
             }
             MembershipEvent::MemberChanged {
                 member,
@@ -149,7 +149,7 @@ impl LedgerModel {
             } => {
                 self.removals.insert((bot, *member), net.now());
                 if let StatusCause::Decision(number) = cause {
-                    let is_recovered = self.recovered.contains(&subjects.bots[bot].community);
+                    let is_recovered = self.recovered.contains(&subjects.bots[&bot].community);
                     return check_removal(net, subjects, bot, (*member, *number), is_recovered);
                 }
             }
@@ -162,7 +162,7 @@ impl LedgerModel {
     }
 
     fn on_block(&mut self, subjects: &Subjects, bot: usize, block: Checkpoint) -> Verdict {
-        let (community, height) = (subjects.bots[bot].community, block.height);
+        let (community, height) = (subjects.bots[&bot].community, block.height);
         let amnesiac = self.amnesiac.iter().map(|bot| (*bot, height));
         self.excused.extend(amnesiac);
         let entry = self.blocks.entry((community, height));
@@ -183,15 +183,16 @@ impl LedgerModel {
     /// Checks that each honest bot whose yes has counted for a decided proposal was asked to.
     fn check_votes(
         &self,
-        net: &mut Network,
+        net: &Network,
         subjects: &Subjects,
         bot: usize,
-        number: u64,
+        decision: &Decision,
     ) -> Verdict {
-        let proposal = number.to_string();
-        let Some(Ok(proposal)) = net.query(BotRef(bot), api::GetProposal { proposal }) else {
+        let Some(ledger) = net.node(BotRef(bot)).ledger() else {
             return Ok(());
         };
+        let proposal = api::text::describe_proposal(ledger, &decision.proposal, Some(decision));
+        let number = proposal.number;
         let voters = proposal
             .yes
             .iter()
@@ -255,23 +256,16 @@ fn asks_for(change: &ProposedChange, subject: &ProposalSubject) -> bool {
 /// Checks that `bot` can prove a removal to somebody who knows only the community's id, and after
 /// a recovery a checkpoint (M-56).
 fn check_removal(
-    net: &mut Network,
+    net: &Network,
     subjects: &Subjects,
     bot: usize,
     (member, number): (BotId, u64),
     is_recovered: bool,
 ) -> Verdict {
-    let proposal = number.to_string();
-    let file = match net.query(BotRef(bot), api::GetProof { proposal }) {
-        None => return Ok(()),
-        Some(file) => file.ok(),
-    };
-    let checkpoint = file
-        .as_ref()
-        .map(|file| file.checkpoint)
-        .filter(|_| is_recovered);
-    let file = file.and_then(|file| decode_hex(&file.hex));
-    let community = subjects.bots[bot].community;
+    let ledger = net.node(BotRef(bot)).ledger();
+    let checkpoint = ledger.map(|ledger| ledger.tip()).filter(|_| is_recovered);
+    let file = ledger.and_then(|ledger| ledger.proof(number));
+    let community = subjects.bots[&bot].community;
     let proof =
         file.and_then(|file| Proof::verify(&file, community, checkpoint, &*net.crypto).ok());
     let is_proved = proof.as_ref().map(Proof::decision).is_some_and(|decision| {
@@ -283,9 +277,4 @@ fn check_removal(
     }
     let message = format!("cannot prove the removal of {member:?} by proposal {number}");
     Invariant::MembershipIsVoted.violated(bot, message)
-}
-
-fn decode_hex(text: &str) -> Option<Vec<u8>> {
-    let byte = |at| u8::from_str_radix(text.get(at..at + 2)?, 16).ok();
-    (0..text.len()).step_by(2).map(byte).collect()
 }

@@ -1,12 +1,16 @@
-//! The safety and liveness properties that every [`Sim`](super::Sim) checks.
+//! The safety and liveness properties that the simulator checks.
 //!
-//! The [`Checker`] follows the [`SimObservation`]s of a run, and so finds a violation of safety at the
-//! instant at which it happens. Liveness is what [`Sim::settle`](super::Sim::settle) waits for. It
-//! is read from the bots with the same requests that an application can use.
+//! The [`Checker`] of a [`Network`] follows its [`SimObservation`]s, and so finds a violation of
+//! safety at the instant at which it happens. Liveness is what [`Sim::settle`](super::Sim::settle)
+//! waits for.
+//!
+//! The checker reads the nodes and their disks, but passes them no input. Even a request that only
+//! reads would wake a node, and a subscription would change what it stores.
 //!
 //! | file | content |
 //! | --- | --- |
-//! | `posts.rs`, `links.rs` | The delivery of posts, and the links that carry them |
+//! | `posts.rs`, `links.rs` | The broadcast of posts, and the links that carry them |
+//! | `subscriptions.rs` | The delivery of posts to an application |
 //! | `data.rs` | A reference model of the replicated store |
 //! | `ledger.rs` | Blocks, decisions and removals |
 //! | `convergence.rs`, `overlay.rs` | The state in which bots have settled |
@@ -17,35 +21,39 @@ mod ledger;
 mod links;
 mod overlay;
 mod posts;
+mod subscriptions;
 #[cfg(test)]
-mod tests;
+pub(super) mod tests;
 
-use alloc::collections::BTreeSet;
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
+use self::convergence::Group;
 use self::data::DataModel;
 use self::ledger::LedgerModel;
 use self::links::LinkModel;
 use self::posts::PostModel;
 use super::network::{BotRef, Network};
 use super::observation::SimObservation;
-use crate::api::{self, Request, RequestId};
+use crate::api::Request;
 use crate::identity::{BotId, CommunityId};
-use crate::node::{Event, Options};
+use crate::node::Event;
 use crate::protocol::membership::MembershipEvent;
+use crate::util::token_bucket::Rate;
 
-/// A property that every [`Sim`](super::Sim) checks at its honest bots, unless it is told to
-/// [`ignore`](super::Sim::ignore) it.
+/// A property that the simulator checks at its honest bots, unless it is told to
+/// [`ignore`](super::Sim::ignore) it. Checking passes no input to a bot, so it cannot change a run.
 ///
-/// A *safety* property is checked all the time. A *liveness* property is part of what
-/// [`settle`](super::Sim::settle) waits for, among the running members that can reach each other,
-/// and is violated if it does not come true within 30 minutes.
+/// Every [`Sim`](super::Sim) and [`Network`] checks the *safety* properties all the time. A
+/// *liveness* property is part of what [`settle`](super::Sim::settle) waits for, among the running
+/// members that can reach each other, and is violated if it does not come true within 30 minutes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum Invariant {
-    /// Safety: no post is delivered twice, even across crashes, unless the receiver has lost stored
-    /// state in between.
+    /// Safety: no subscription receives a post twice, or one that a subscription which ended before
+    /// it has received. That holds across crashes, unless the bot has lost stored state.
     AtMostOnce,
     /// Safety: the posts of an honest author are delivered in the order of its requests, unless the
     /// receiver has lost stored state in between.
@@ -63,7 +71,8 @@ pub enum Invariant {
     /// Liveness: the bots are connected through honest bots, and have no write or post under way.
     Recovers,
     /// Liveness: a post that is published after the bots have settled reaches all of them, unless
-    /// there is a fault or a change of the members before they settle again.
+    /// there is a fault or a change of the members before they settle again. A post or gap that
+    /// reaches a bot also reaches its open subscriptions.
     CompleteDelivery,
     /// Liveness, after ten minutes without faults: every bot has a current HEAD (signed status
     /// report) of every other.
@@ -131,21 +140,20 @@ impl Invariant {
 struct Subject {
     name: String,
     community: CommunityId,
-    /// The simulator's own subscription to all posts.
-    posts: RequestId,
 }
 
 /// The bots of a simulation, as the models see them.
 #[derive(Default)]
 struct Subjects {
-    bots: Vec<Subject>,
-    /// The keys that an adversary has ever used.
+    /// The hosts on which a node has run.
+    bots: BTreeMap<usize, Subject>,
+    /// The keys that have ever been distrusted.
     byzantine: BTreeSet<BotId>,
 }
 
 impl Subjects {
     fn name(&self, bot: usize) -> &str {
-        &self.bots[bot].name
+        self.bots.get(&bot).map_or("a bot", |bot| &bot.name)
     }
 
     /// Returns the index of the bot with the key `id`, unless it is unknown or Byzantine.
@@ -162,7 +170,7 @@ impl Subjects {
 /// Checks the [`Invariant`]s of one simulation.
 #[derive(Default)]
 pub(super) struct Checker {
-    pub(super) ignored: BTreeSet<Invariant>,
+    ignored: BTreeSet<Invariant>,
     subjects: Subjects,
     posts: PostModel,
     links: LinkModel,
@@ -170,51 +178,54 @@ pub(super) struct Checker {
     ledger: LedgerModel,
 }
 
-/// The options of a starting bot that the invariants depend on.
-pub(super) struct StartInfo {
-    link_rate: crate::util::token_bucket::Rate,
-}
+impl Network {
+    /// Stops checking `invariant`, for a test that breaks its assumptions on purpose.
+    pub fn ignore(&mut self, invariant: Invariant) {
+        self.checker.get_mut().ignored.insert(invariant);
+    }
 
-impl StartInfo {
-    pub(super) fn of(options: &Options) -> Self {
-        Self {
-            link_rate: options.limits.link_message_rate,
-        }
+    /// Stops checking the invariants at `bot`, for a test that makes it act as a Byzantine member.
+    /// They must still hold at the other bots.
+    pub fn distrust(&mut self, bot: BotRef) {
+        self.checker.borrow_mut().distrust(self.id(bot));
+    }
+
+    /// Returns one liveness property that does not hold yet, if there is any.
+    pub(super) fn check_settled(&mut self) -> Verdict {
+        let groups = convergence::groups(self);
+        self.checker.borrow().check_settled(self, &groups)
+    }
+
+    /// Notes that [`check_settled`](Self::check_settled) has passed.
+    pub(super) fn on_settled(&mut self) {
+        let groups = convergence::groups(self).iter().map(Group::bots).collect();
+        self.checker.borrow_mut().on_settled(self, groups);
     }
 }
 
 impl Checker {
-    /// Begins to follow a run of `bot`, which has just been powered on.
+    /// Begins to follow a run of `bot`, which is about to be powered on.
     pub(super) fn on_start(
         &mut self,
-        net: &mut Network,
+        net: &Network,
         bot: usize,
-        name: &str,
+        name: String,
         community: CommunityId,
-        info: &StartInfo,
+        link_rate: Rate,
     ) {
-        let posts = if net.is_up(BotRef(bot)) {
-            net.request(BotRef(bot), api::Subscribe { topic: "*".into() })
-        } else {
-            RequestId(0)
-        };
-        let subject = Subject {
-            name: name.into(),
-            community,
-            posts,
-        };
-        match self.subjects.bots.get_mut(bot) {
-            Some(previous) => *previous = subject,
-            None => self.subjects.bots.push(subject),
-        }
+        self.subjects.bots.insert(bot, Subject { name, community });
         self.posts.on_start(net, bot);
-        self.links.on_start(bot, info.link_rate);
+        self.links.on_start(bot, link_rate);
         self.data.on_start(bot);
         self.ledger.on_start(bot);
     }
 
-    pub(super) fn owns_subscription(&self, bot: usize, id: RequestId) -> bool {
-        self.subjects.bots[bot].posts == id
+    pub(super) fn describe(&self, violation: &Violation) -> String {
+        let name = violation.bot.map_or("a bot", |bot| self.subjects.name(bot));
+        format!(
+            "{:?} is violated: {name} {}",
+            violation.invariant, violation.message
+        )
     }
 
     /// Stops expecting anything of the holder of the key `id`.
@@ -223,12 +234,7 @@ impl Checker {
     }
 
     /// Updates the models with an observation of `bot`, and checks the safety properties.
-    pub(super) fn observe(
-        &mut self,
-        net: &mut Network,
-        bot: usize,
-        seen: &SimObservation,
-    ) -> Verdict {
+    pub(super) fn observe(&mut self, net: &Network, bot: usize, seen: &SimObservation) -> Verdict {
         let subjects = &self.subjects;
         if changes_members(seen) {
             self.posts.on_members_changed(net);
@@ -247,10 +253,9 @@ impl Checker {
             .try_for_each(|verdict| self.unless_ignored(verdict))
     }
 
-    /// Returns one liveness property that does not hold yet, if there is any.
-    pub(super) fn check_settled(&self, net: &mut Network) -> Verdict {
+    fn check_settled(&self, net: &Network, groups: &[Group]) -> Verdict {
         let subjects = &self.subjects;
-        for group in convergence::groups(net, subjects) {
+        for group in groups {
             self.unless_ignored(group.check_ledgers())?;
             self.unless_ignored(group.check_recovered(net, subjects))?;
             self.unless_ignored(group.check_roots(subjects))?;
@@ -266,10 +271,7 @@ impl Checker {
         Ok(())
     }
 
-    /// Notes that [`check_settled`](Self::check_settled) has passed.
-    pub(super) fn on_settled(&mut self, net: &mut Network) {
-        let groups = convergence::groups(net, &self.subjects);
-        let groups: Vec<_> = groups.iter().map(convergence::Group::bots).collect();
+    fn on_settled(&mut self, net: &Network, groups: Vec<Vec<usize>>) {
         self.data.on_settled(net, &groups);
         self.ledger.on_settled(groups.iter().flatten());
         self.posts.on_settled(net, groups);

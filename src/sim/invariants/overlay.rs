@@ -13,26 +13,24 @@ use crate::sim::network::{BotRef, Network};
 /// that settles wait for minutes.
 pub(super) const REPAIR_TIME: Duration = Duration::from_secs(600);
 /// How long a HEAD may take to reach all bots. Relays delay a refresh by at most 80 s (H-7).
-const HEAD_PROPAGATION_MS: u64 = 90_000;
+const HEAD_PROPAGATION: Duration = Duration::from_secs(90);
 
 /// Checks that each of `bots` has every HEAD of the others that has had time to reach it.
-pub(super) fn check_heads(net: &mut Network, subjects: &Subjects, bots: &[usize]) -> Verdict {
-    let age = |net: &mut Network, bot: usize, of: usize| {
-        let member = format!("{}", net.id(BotRef(of)));
-        net.query(BotRef(bot), api::GetMember { member })?
-            .ok()?
-            .head_age_ms
+pub(super) fn check_heads(net: &Network, subjects: &Subjects, bots: &[usize]) -> Verdict {
+    let age = |bot: usize, of: usize| {
+        let node = net.node(BotRef(bot));
+        let idle = net.local_time(bot).since(node.last_input_at());
+        Some(node.heads().get(&net.id(BotRef(of)))?.age + idle)
     };
     for &author in bots {
-        let Some(own) = age(net, author, author).filter(|_| subjects.is_honest(net, author)) else {
+        let Some(own) = age(author, author).filter(|_| subjects.is_honest(net, author)) else {
             continue;
         };
         for &bot in bots {
-            let seen = age(net, bot, author);
+            let seen = age(bot, author);
             // Bots that have started together sign together, so all their HEADs may be new.
             let is_outdated = |seen| {
-                seen > own + HEAD_PROPAGATION_MS
-                    && (own > HEAD_PROPAGATION_MS || Duration::from_millis(seen) >= REPAIR_TIME)
+                seen > own + HEAD_PROPAGATION && (own > HEAD_PROPAGATION || seen >= REPAIR_TIME)
             };
             if seen.is_none_or(is_outdated) {
                 let message = format!("lacks the latest HEAD of {}", subjects.name(author));
@@ -44,14 +42,12 @@ pub(super) fn check_heads(net: &mut Network, subjects: &Subjects, bots: &[usize]
 }
 
 /// Checks that `bots` have closed their links to former targets (N-4).
-pub(super) fn check_degree(net: &mut Network, links: &LinkModel, bots: &[usize]) -> Verdict {
+pub(super) fn check_degree(net: &Network, links: &LinkModel, bots: &[usize]) -> Verdict {
     // The simulator has one transport, so there are two pools, and the bridge. Each may be
     // replacing a target.
     let limit = 2 * (TARGETS_PER_POOL + 1) + 2 + links.pinned;
     for &bot in bots {
-        let Some(Ok(peers)) = net.query(BotRef(bot), api::ListPeers {}) else {
-            continue;
-        };
+        let peers = net.node(BotRef(bot)).peers();
         let is_dialled = |peer: &&api::Peer| peer.is_outbound && peer.state == LinkState::Open;
         let count = peers.iter().filter(is_dialled).count();
         if count > limit {

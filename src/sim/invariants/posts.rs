@@ -1,18 +1,19 @@
 //! The invariants about posts.
 //!
-//! What a bot delivers is taken from a subscription to all topics, and is compared with the
-//! requests of the author. Applications do not see the ids of posts, so those come from the
-//! monitor.
+//! The posts that a bot *accepts* from the broadcast are compared with the requests of their
+//! authors, whether or not it has subscribed. [`Subscriptions`] then compares what its application
+//! receives with the accepted posts.
 
-use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::links::LinkModel;
+use super::subscriptions::Subscriptions;
 use super::{Invariant, Subjects, Verdict};
-use crate::api::{self, Json, Request, RequestId};
+use crate::api::{Json, Request, RequestId};
 use crate::identity::BotId;
 use crate::node::Event;
 use crate::protocol::broadcast::{Post, PostDelivery, PostId};
@@ -33,9 +34,13 @@ const MISDATING_PERIOD: Duration = Duration::from_secs(240);
 /// The topic and the body of a post.
 type Content = (String, Json);
 
+fn content(post: &Post) -> Content {
+    (post.topic().into(), Json::from_raw(post.body()))
+}
+
 /// What one bot has published.
 #[derive(Default)]
-struct Author {
+pub(super) struct Author {
     /// The positions among the bot's requests at which each content was published.
     positions: BTreeMap<Content, Vec<usize>>,
     count: usize,
@@ -43,21 +48,50 @@ struct Author {
     unanswered: BTreeMap<RequestId, Content>,
 }
 
-/// What one bot has delivered.
+/// For each author, the first position among its requests that a sequence of posts has not passed.
+#[derive(Clone, Default)]
+pub(super) struct Order(BTreeMap<BotId, usize>);
+
+impl Order {
+    /// Checks that `author` has published `post`, and has done so after the earlier posts of this
+    /// sequence at `bot`.
+    pub(super) fn advance(&mut self, bot: usize, author: &Author, post: &Post) -> Verdict {
+        let id = post.id();
+        let Some(positions) = author.positions.get(&content(post)) else {
+            let message = format!("delivered {id:?}, which was not published");
+            return Invariant::Authentic.violated(bot, message);
+        };
+        // Of several requests with this content, the earliest leaves the most room for later ones.
+        let next = self.0.entry(id.author).or_default();
+        let Some(position) = positions.get(positions.partition_point(|other| other < next)) else {
+            let message = format!("delivered {id:?} after a later post of its author");
+            return Invariant::FifoOrder.violated(bot, message);
+        };
+        *next = position + 1;
+        Ok(())
+    }
+
+    /// Passes all positions that `other` has passed.
+    pub(super) fn merge(&mut self, other: Self) {
+        for (author, position) in other.0 {
+            let next = self.0.entry(author).or_default();
+            *next = position.max(*next);
+        }
+    }
+}
+
+/// What one bot has accepted.
 #[derive(Default)]
 struct Receiver {
     started_at: Instant,
     /// The same time on the bot's own monotonic clock.
     local_start: Instant,
-    /// How often the bot has lost stored state.
-    epoch: u32,
-    /// The time and the epoch of each delivery.
-    delivered: BTreeMap<PostId, (Instant, u32)>,
-    /// For each author, the first of its positions that can still be delivered in this epoch.
-    next_position: BTreeMap<usize, usize>,
-    /// The posts that the protocol has accepted, and that have yet to reach the subscription.
-    accepted: VecDeque<Post>,
-    /// The posts of honest authors that the bot has sent or delivered since it last settled.
+    /// When each post was last accepted, in any run.
+    accepted: BTreeMap<PostId, Instant>,
+    /// The order within this run. Without a subscription, a crash may lose the cursors (P-7.2).
+    order: Order,
+    subscriptions: Subscriptions,
+    /// The posts of honest authors that the bot has sent or accepted since it last settled.
     handled: Vec<(Instant, PostId)>,
     /// The posts that seemed older than this run (P-7.3), with the times of their arrival.
     misdated: BTreeMap<PostId, Instant>,
@@ -69,7 +103,7 @@ struct Receiver {
 struct Settled {
     disturbances: u64,
     groups: Vec<Vec<usize>>,
-    /// How many posts of an author with a given content each receiver still has to deliver.
+    /// How many posts of an author with a given content each receiver still has to accept.
     owed: BTreeMap<(usize, usize, Content), u32>,
 }
 
@@ -89,7 +123,8 @@ impl PostModel {
         let receiver = self.receivers.entry(bot).or_default();
         receiver.started_at = net.now();
         receiver.local_start = net.local_time(bot);
-        receiver.accepted.clear();
+        receiver.order = Order::default();
+        receiver.subscriptions.on_start();
         receiver.handled.clear();
         receiver.misdated.clear();
         receiver.gaps.clear();
@@ -125,6 +160,9 @@ impl PostModel {
         seen: &SimObservation,
     ) -> Verdict {
         let receiver = self.receivers.entry(bot).or_default();
+        let uptime = net.local_time(bot).since(receiver.local_start);
+        let author = |id: &BotId| self.authors.get(&subjects.honest(net, id)?);
+        receiver.subscriptions.observe(bot, uptime, author, seen)?;
         match seen {
             SimObservation::Request(id, Request::Publish(post)) => {
                 self.on_publish(net, bot, *id, (post.topic.clone(), post.body.clone()));
@@ -133,18 +171,10 @@ impl PostModel {
             SimObservation::PostSent(post) => return self.on_sent(net, bot, post),
             SimObservation::PostReceived(post) => receiver.on_receipt(net, bot, post),
             SimObservation::Protocol(Event::Broadcast(PostDelivery::Post(post, _))) => {
-                receiver.accepted.push_back(post.clone());
+                return self.on_accepted(net, subjects, bot, post);
             }
-            SimObservation::Delivery(id, event) if *id == subjects.bots[bot].posts => match event {
-                api::Event::Post(post) => return self.on_delivery(net, subjects, bot, post),
-                api::Event::PostGap { from, .. } => {
-                    receiver.gaps.insert(from.id);
-                }
-                _ => {}
-            },
-            SimObservation::StorageLost => {
-                receiver.epoch += 1;
-                receiver.next_position.clear();
+            SimObservation::Protocol(Event::Broadcast(PostDelivery::Gap { author, .. })) => {
+                receiver.gaps.insert(*author);
             }
             _ => {}
         }
@@ -196,57 +226,28 @@ impl PostModel {
         Ok(())
     }
 
-    fn on_delivery(
+    fn on_accepted(
         &mut self,
         net: &Network,
         subjects: &Subjects,
         bot: usize,
-        post: &api::Post,
+        post: &Post,
     ) -> Verdict {
-        let is_same = |accepted: &Post| {
-            (accepted.id().author, accepted.topic()) == (post.from.id, &*post.topic)
-                && accepted.body() == post.body.as_bytes()
-        };
-        let receiver = self.receivers.entry(bot).or_default();
-        let Some(id) = receiver
-            .accepted
-            .pop_front()
-            .filter(is_same)
-            .map(|post| post.id())
-        else {
-            let message = format!("delivered a post that it had not received: {post:?}");
-            return Invariant::Authentic.violated(bot, message);
-        };
+        let (id, receiver) = (post.id(), self.receivers.entry(bot).or_default());
         if !net.index_by_id.contains_key(&id.author) {
             return Invariant::Authentic.violated(bot, format!("delivered {id:?} of a stranger"));
         }
-        let author = subjects.honest(net, &id.author);
-        let previous = receiver.delivered.insert(id, (net.now(), receiver.epoch));
-        if previous.is_some_and(|(_, epoch)| epoch == receiver.epoch) {
-            return Invariant::AtMostOnce.violated(bot, format!("delivered {id:?} twice"));
-        }
-        let Some(author) = author else {
+        receiver.accepted.insert(id, net.now());
+        let Some(author) = subjects.honest(net, &id.author) else {
             return Ok(());
         };
-
-        let content = (post.topic.clone(), post.body.clone());
         if let Some(settled) = &mut self.settled {
-            settled.release((bot, author, content.clone()));
+            settled.release((bot, author, content(post)));
         }
-        let Some(positions) = self.authors[&author].positions.get(&content) else {
-            let message = format!("delivered {id:?}, which was not published: {post:?}");
-            return Invariant::Authentic.violated(bot, message);
-        };
-        let receiver = self.receivers.entry(bot).or_default();
         receiver.handled.push((net.now(), id));
-        // Of several requests with this content, the earliest leaves the most room for later ones.
-        let next = receiver.next_position.entry(author).or_default();
-        let Some(position) = positions.get(positions.partition_point(|other| other < next)) else {
-            let message = format!("delivered {id:?} after a later post of its author");
-            return Invariant::FifoOrder.violated(bot, message);
-        };
-        *next = position + 1;
-        Ok(())
+        receiver
+            .order
+            .advance(bot, self.authors.entry(author).or_default(), post)
     }
 
     /// Checks that `bots` have delivered the posts since they last settled.
@@ -256,6 +257,9 @@ impl PostModel {
         subjects: &Subjects,
         bots: &[usize],
     ) -> Verdict {
+        for bot in bots.iter().filter(|bot| subjects.is_honest(net, **bot)) {
+            self.receivers[bot].subscriptions.check_complete(*bot)?;
+        }
         let settled = self.settled.iter();
         let mut owed = settled
             .filter(|settled| settled.disturbances == net.disturbances)
@@ -292,7 +296,7 @@ impl PostModel {
                 from < *at
                     && *at + MAX_TRANSIT_TIME <= net.now()
                     && id.author != net.id(BotRef(peer))
-                    && !self.receivers[&peer].delivered.contains_key(id)
+                    && !self.receivers[&peer].accepted.contains_key(id)
                     && !self.may_have_skipped(peer, id, *at)
                     && !may_have_expired(net, bot, *at)
             };
@@ -310,9 +314,9 @@ impl PostModel {
         let receiver = &self.receivers[&bot];
         // The previous run may have stored a cursor, and crashed before it could deliver.
         let is_before_start = self.sent_at(id) < Some(receiver.started_at);
-        let is_overtaken = (receiver.delivered.range(id..))
+        let is_overtaken = (receiver.accepted.range(id..))
             .take_while(|(later, _)| later.author == id.author)
-            .any(|(_, (delivered_at, _))| *delivered_at <= at);
+            .any(|(_, accepted_at)| *accepted_at <= at);
         // A skipped post advances the cursor, so it too can overtake an earlier one.
         let is_misdated = (receiver.misdated.range(id..))
             .take_while(|(other, _)| other.author == id.author)

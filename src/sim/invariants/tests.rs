@@ -14,6 +14,7 @@ use crate::protocol::broadcast::{Post, PostDelivery};
 use crate::protocol::membership::{BlockId, MembershipEvent, StatusCause};
 use crate::sim::observation::SimObservation;
 use crate::sim::{Attack, BotRef, Fault, Network, Sim};
+use crate::storage::BLOB_PREFIX;
 use crate::time::Now;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -50,59 +51,92 @@ fn plant_membership(sim: &Sim, bot: usize, event: MembershipEvent) {
     );
 }
 
-/// Runs the network for `duration`, and removes the observations for which `intercept` returns
-/// `true` before the checker sees them.
-fn intercept(
-    sim: &Sim,
-    duration: Duration,
-    intercept: impl Fn(usize, &SimObservation) -> bool,
-) -> Vec<SimObservation> {
+type Filter = fn(usize, &SimObservation) -> bool;
+
+/// Keeps observations from the checker.
+#[derive(Default)]
+pub(in crate::sim) struct Interceptor {
+    filter: Option<Filter>,
+    taken: Vec<SimObservation>,
+}
+
+impl Interceptor {
+    pub(in crate::sim) fn pass(
+        &mut self,
+        bot: usize,
+        seen: SimObservation,
+    ) -> Option<SimObservation> {
+        if self.filter.is_some_and(|filter| filter(bot, &seen)) {
+            self.taken.push(seen);
+            return None;
+        }
+        Some(seen)
+    }
+}
+
+/// Runs `action`, and takes the observations that match `filter` before the checker sees them.
+fn intercept(sim: &Sim, filter: Filter, action: impl FnOnce(&mut Network)) -> Vec<SimObservation> {
     sim.with_network(|net| {
-        net.run_for(duration);
-        let observations = net.observations.take().unwrap_or_default().into_iter();
-        let (taken, kept): (Vec<_>, Vec<_>) =
-            observations.partition(|(bot, seen)| intercept(*bot, seen));
-        net.observations = Some(kept.into());
-        taken.into_iter().map(|(_, seen)| seen).collect()
+        net.interceptor.filter = Some(filter);
+        action(net);
+        core::mem::take(&mut net.interceptor).taken
     })
 }
 
-/// Has ann publish `body`, and returns the post, which bob has not delivered as far as the checker
+fn is_request(_: usize, seen: &SimObservation) -> bool {
+    matches!(seen, SimObservation::Request(..))
+}
+
+fn is_delivery(_: usize, seen: &SimObservation) -> bool {
+    matches!(seen, SimObservation::Delivery(..))
+}
+
+fn is_accepted_by_bob(bot: usize, seen: &SimObservation) -> bool {
+    bot == BOB && matches!(seen, SimObservation::Protocol(Event::Broadcast(_)))
+}
+
+fn publish(net: &mut Network, body: &[u8]) {
+    net.publish(BotRef(ANN), body);
+    net.run_for(SECOND);
+}
+
+fn subscribe(net: &mut Network, topic: &str) -> RequestId {
+    net.request(
+        BotRef(BOB),
+        api::Subscribe {
+            topic: topic.into(),
+        },
+    )
+}
+
+/// Has ann publish `body`, and returns the post, which bob has not accepted as far as the checker
 /// knows, with the link on which it has arrived.
 fn intercept_post(sim: &Sim, body: &[u8]) -> (Post, LinkId) {
-    sim.with_network(|net| net.publish(BotRef(ANN), body));
-    let is_post = |bot, seen: &SimObservation| {
-        bot == BOB
-            && matches!(
-                seen,
-                SimObservation::Protocol(Event::Broadcast(PostDelivery::Post(..)))
-                    | SimObservation::Delivery(..)
-            )
-    };
-    match intercept(sim, SECOND, is_post).remove(0) {
+    match intercept(sim, is_accepted_by_bob, |net| publish(net, body)).remove(0) {
         SimObservation::Protocol(Event::Broadcast(PostDelivery::Post(post, link))) => (post, link),
         other => panic!("{other:?}"),
     }
 }
 
-/// Makes the checker believe that bob has delivered a post.
-fn plant_delivery(sim: &Sim, (post, link): (Post, LinkId)) {
-    let delivered = api::Post {
-        id: Default::default(),
-        sent_at: post.time(),
-        from: post.id().author.into(),
-        topic: post.topic().into(),
-        body: Json::from_raw(post.body()),
-    };
+/// Makes the checker believe that bob has accepted a post.
+fn plant_post(sim: &Sim, (post, link): (Post, LinkId)) {
+    let event = Event::Broadcast(PostDelivery::Post(post, link));
+    plant(sim, BOB, SimObservation::Protocol(event));
+}
+
+/// Has ann publish `body`, and returns the event for bob's only subscription.
+fn intercept_delivery(sim: &Sim, body: &[u8]) -> api::Event {
+    match intercept(sim, is_delivery, |net| publish(net, body)).remove(0) {
+        SimObservation::Delivery(_, event) => event,
+        other => panic!("{other:?}"),
+    }
+}
+
+fn plant_delivery(sim: &Sim, subscription: RequestId, event: &api::Event) {
     plant(
         sim,
         BOB,
-        SimObservation::Protocol(Event::Broadcast(PostDelivery::Post(post, link))),
-    );
-    plant(
-        sim,
-        BOB,
-        SimObservation::Delivery(RequestId(1), api::Event::Post(delivered)),
+        SimObservation::Delivery(subscription, event.clone()),
     );
 }
 
@@ -129,34 +163,154 @@ fn intercept_link_up(sim: &Sim, bob: &Bot) -> Event {
         bot == BOB
             && matches!(seen, SimObservation::Protocol(Event::LinkUp { kind, .. }) if *kind == crate::protocol::link::LinkKind::Member)
     };
-    match intercept(sim, 20 * SECOND, is_link_up).remove(0) {
+    match intercept(sim, is_link_up, |net| net.run_for(20 * SECOND)).remove(0) {
         SimObservation::Protocol(event) => event,
         other => panic!("{other:?}"),
     }
 }
 
 #[test]
-fn repeated_post_is_found() {
-    for has_lost_storage in [false, true] {
-        expect(AtMostOnce, "twice", async |sim, _| {
-            let post = intercept_post(sim, b"once");
-            if has_lost_storage {
-                // The loss excuses one repetition.
-                plant_delivery(sim, post.clone());
-                plant(sim, BOB, SimObservation::StorageLost);
+fn checker_makes_no_request() {
+    #[derive(Debug)]
+    struct NoRequests;
+    impl Monitor for NoRequests {
+        fn on_input(&self, _: Now, input: &Input) {
+            assert!(!matches!(input, Input::Request(_)), "{input:?}");
+        }
+    }
+    Sim::run(1, async |sim| {
+        let [ann, bob, cat] = sim.community(["ann", "bob", "cat"]).await;
+        sim.configure(|options| options.monitors.push(Arc::new(NoRequests)));
+        sim.restart(&bob).await;
+        ann.map("facts")
+            .put("blob", &"x".repeat(5_000))
+            .await
+            .unwrap();
+        ann.topic("news").publish(&()).await.unwrap();
+        let (member, cutoff_at) = ("cat".into(), None);
+        ann.propose(ProposedChange::Remove { member, cutoff_at }, "")
+            .await
+            .unwrap();
+        sim.settle().await;
+        cat.vote(1, Choice::Yes).detach();
+        sim.sleep(600 * SECOND).await;
+        sim.settle().await;
+        assert_eq!(ann.members().await.unwrap().len(), 2);
+    });
+}
+
+/// Lets bob deliver a post, and crash with a host that has lost its cursor.
+fn lose_cursor(net: &mut Network) {
+    let bots = net.open_fixed("test", 2, |_| {});
+    net.dial(bots[BOB], bots[ANN]);
+    net.run_for(10 * SECOND);
+    let disk = net.hosts[BOB].cold.disk.clone();
+    publish(net, b"once");
+    net.crash(bots[BOB]);
+    net.hosts[BOB].cold.disk = disk;
+}
+
+#[test]
+#[should_panic = "AtMostOnce is violated: bot1 delivered"]
+fn network_without_a_sim_checks_safety() {
+    let mut net = Network::new(1);
+    lose_cursor(&mut net);
+    net.restart(BotRef(BOB));
+    net.run_for(30 * SECOND);
+}
+
+#[test]
+fn known_loss_of_storage_excuses_a_repeated_post() {
+    let mut net = Network::new(1);
+    lose_cursor(&mut net);
+    net.observe(BOB, SimObservation::StorageLost);
+    net.restart(BotRef(BOB));
+    net.run_for(30 * SECOND);
+    assert_eq!(net.delivered_posts(BotRef(BOB)).len(), 2);
+}
+
+#[test]
+fn repeated_post_is_found_without_a_subscription() {
+    expect(AtMostOnce, "bob accepted", async |sim, _| {
+        let post = intercept_post(sim, b"once");
+        plant_post(sim, post.clone());
+        plant_post(sim, post);
+    });
+}
+
+#[test]
+fn repeated_delivery_is_found_in_the_same_or_a_later_subscription() {
+    for subscribes_again in [false, true] {
+        expect(AtMostOnce, "bob delivered", async |sim, _| {
+            let mut id = sim.with_network(|net| subscribe(net, "*"));
+            let event = intercept_delivery(sim, b"once");
+            plant_delivery(sim, id, &event);
+            if subscribes_again {
+                sim.with_network(|net| net.request(BotRef(BOB), api::Cancel { request: id }));
+                id = sim.with_network(|net| subscribe(net, "*"));
             }
-            plant_delivery(sim, post.clone());
-            plant_delivery(sim, post);
+            plant_delivery(sim, id, &event);
         });
     }
 }
 
 #[test]
+fn reordered_deliveries_are_found() {
+    expect(FifoOrder, "after a later post", async |sim, _| {
+        let id = sim.with_network(|net| subscribe(net, "*"));
+        let [first, second] = [b"1", b"2"].map(|body| intercept_delivery(sim, body));
+        plant_delivery(sim, id, &second);
+        plant_delivery(sim, id, &first);
+    });
+}
+
+#[test]
+fn altered_or_misdirected_delivery_is_found() {
+    expect(Authentic, "had not received", async |sim, _| {
+        let id = sim.with_network(|net| subscribe(net, "*"));
+        let mut event = intercept_delivery(sim, b"1");
+        if let api::Event::Post(post) = &mut event {
+            post.body = Json::NULL;
+        }
+        plant_delivery(sim, id, &event);
+    });
+    expect(Authentic, "without a subscription", async |sim, _| {
+        let [_, other] = ["*", "other"].map(|topic| sim.with_network(|net| subscribe(net, topic)));
+        plant_delivery(sim, other, &intercept_delivery(sim, b"1"));
+    });
+}
+
+#[test]
+fn withheld_post_or_gap_is_found() {
+    for (clock_offset_ms, message) in [(0, "withholds"), (-3_600_000, "withholds a gap")] {
+        expect(CompleteDelivery, message, async |sim, [ann, ..]| {
+            sim.set_clock_offset(&ann, clock_offset_ms);
+            sim.with_network(|net| subscribe(net, "*"));
+            intercept_delivery(sim, b"lost");
+            sim.settle().await;
+        });
+    }
+}
+
+#[test]
+fn withheld_post_from_before_an_early_subscription_is_found() {
+    expect(CompleteDelivery, "withholds", async |sim, _| {
+        intercept(sim, is_delivery, |net| {
+            publish(net, b"early");
+            subscribe(net, "*");
+            net.run_for(SECOND);
+        });
+        sim.settle().await;
+    });
+}
+
+#[test]
 fn host_that_confirms_writes_early_repeats_posts() {
-    expect(AtMostOnce, "twice", async |sim, [_, bob, cat]| {
+    expect(AtMostOnce, "bob delivered", async |sim, [_, bob, cat]| {
         sim.corrupt(&cat, Attack::Scripted);
         sim.sleep(400 * SECOND).await;
         let post = sim.with_network(|net| {
+            subscribe(net, "*");
             net.ack_before_durable = true;
             net.set_disk_latency(600 * SECOND);
             net.with_adversary(BotRef(2), |adversary, _| adversary.sign(b"once", false))
@@ -171,6 +325,7 @@ fn host_that_confirms_writes_early_repeats_posts() {
             });
             sim.sleep(10 * SECOND).await;
             sim.restart(&bob).await;
+            sim.with_network(|net| subscribe(net, "*"));
             sim.sleep(400 * SECOND).await;
         }
     });
@@ -180,8 +335,8 @@ fn host_that_confirms_writes_early_repeats_posts() {
 fn reordered_posts_are_found() {
     expect(FifoOrder, "after a later post", async |sim, _| {
         let [first, second] = [b"1", b"2"].map(|body| intercept_post(sim, body));
-        plant_delivery(sim, second);
-        plant_delivery(sim, first);
+        plant_post(sim, second);
+        plant_post(sim, first);
     });
 }
 
@@ -197,7 +352,7 @@ fn reused_post_id_is_found() {
 fn forged_post_is_found() {
     expect(Authentic, "was not published", async |sim, _| {
         let (post, link) = intercept_post(sim, b"original");
-        plant_delivery(sim, (tampered(&post, false), link));
+        plant_post(sim, (tampered(&post, false), link));
     });
 }
 
@@ -235,9 +390,9 @@ fn gap_does_not_excuse_the_loss_of_a_correctly_dated_post() {
         sim.ignore(CompleteDelivery);
         sim.sleep(20 * SECOND).await;
         intercept_post(sim, b"lost");
-        let (from, count) = (ann.id().into(), 1);
-        let gap = api::Event::PostGap { from, count };
-        plant(sim, BOB, SimObservation::Delivery(RequestId(1), gap));
+        let (author, count) = (ann.id(), 1);
+        let gap = Event::Broadcast(PostDelivery::Gap { author, count });
+        plant(sim, BOB, SimObservation::Protocol(gap));
         sim.sleep(60 * SECOND).await;
         sim.settle().await;
     });
@@ -248,10 +403,7 @@ fn misdated_post_that_is_skipped_without_a_gap_is_found() {
     expect(LinkConsistency, "stayed open", async |sim, [ann, ..]| {
         sim.set_clock_offset(&ann, -3_600_000);
         sim.sleep(20 * SECOND).await;
-        sim.with_network(|net| net.publish(BotRef(ANN), b"misdated"));
-        intercept(sim, SECOND, |_, seen| {
-            matches!(seen, SimObservation::Delivery(..))
-        });
+        intercept(sim, is_accepted_by_bob, |net| publish(net, b"misdated"));
         sim.sleep(60 * SECOND).await;
         sim.settle().await;
     });
@@ -278,14 +430,10 @@ fn late_gap_for_a_misdated_post_is_no_violation() {
 #[test]
 fn exceeded_rate_limit_is_found() {
     expect(RateLimited, "got over", async |sim, _| {
-        let (post, link) = intercept_post(sim, b"flood");
+        sim.ignore(AtMostOnce);
+        let post = intercept_post(sim, b"flood");
         for _ in 0..100_000 {
-            let post = post.clone();
-            plant(
-                sim,
-                BOB,
-                SimObservation::Protocol(Event::Broadcast(PostDelivery::Post(post, link))),
-            );
+            plant_post(sim, post.clone());
         }
     });
 }
@@ -348,14 +496,11 @@ fn excess_links_are_found() {
     let result = Sim::try_run(1, async |sim| {
         sim.fixed_community(names.each_ref().map(|name| &**name))
             .await;
-        sim.with_network(|net| {
+        // The checker does not learn that these links were asked for.
+        intercept(&sim, is_request, |net| {
             for bot in net.bots().skip(1) {
                 net.dial(BotRef(0), bot);
             }
-        });
-        // The checker does not learn that these links were asked for.
-        intercept(&sim, SECOND, |_, seen| {
-            matches!(seen, SimObservation::Request(..))
         });
         sim.sleep(600 * SECOND).await;
         sim.settle().await;
@@ -396,6 +541,26 @@ fn lost_write_is_found() {
         "reads nothing under facts/tea",
         async |sim, [ann, ..]| {
             undo_secretly(sim, ann.map("facts").put("tea", &1).into_future()).await;
+        },
+    );
+}
+
+#[test]
+fn lost_blob_is_found() {
+    expect(
+        NoLostWrites,
+        "bob reads a value that it lacks",
+        async |sim, [ann, ..]| {
+            ann.map("facts")
+                .put("tea", &"x".repeat(5_000))
+                .await
+                .unwrap();
+            sim.sleep(10 * SECOND).await;
+            let is_loss = |_, seen: &SimObservation| matches!(seen, SimObservation::StorageLost);
+            intercept(sim, is_loss, |net| {
+                net.erase_items(BotRef(BOB), BLOB_PREFIX.as_bytes())
+            });
+            sim.settle().await;
         },
     );
 }
@@ -463,9 +628,8 @@ fn vote_that_no_owner_gave_is_found() {
             ann.propose(admission, "").await.unwrap();
             sim.settle().await;
             let (proposal, choice) = ("1".into(), Choice::Yes);
-            sim.with_network(|net| net.request(BotRef(BOB), api::Vote { proposal, choice }));
-            intercept(sim, Duration::ZERO, |_, seen| {
-                matches!(seen, SimObservation::Request(..))
+            intercept(sim, is_request, |net| {
+                net.request(BotRef(BOB), api::Vote { proposal, choice });
             });
             // Two votes of three decide.
             sim.sleep(10 * SECOND).await;

@@ -538,6 +538,11 @@ impl Replica {
         }
     }
 
+    #[cfg(feature = "sim")]
+    pub(crate) fn blob_key(&self, hash: &ValueHash) -> Option<Bytes> {
+        self.blobs.storage_key(hash)
+    }
+
     // ---- Internals ----
 
     fn update_time(&mut self, now: Now) {

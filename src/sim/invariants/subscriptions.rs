@@ -1,0 +1,228 @@
+//! The invariants about the posts that one bot delivers to its application's subscriptions.
+
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::format;
+use alloc::string::String;
+use core::time::Duration;
+
+use super::posts::{Author, Order};
+use super::{Invariant, Verdict};
+use crate::api::{self, Request, RequestId};
+use crate::identity::BotId;
+use crate::node::Event;
+use crate::protocol::broadcast::{MAX_POST_BODY, Post, PostDelivery, PostId};
+use crate::sim::observation::SimObservation;
+
+/// For at least this long after a start, a [subscription](api::Subscribe) begins with the posts of
+/// that run.
+const EARLY_PERIOD: Duration = Duration::from_secs(30);
+/// The number of posts that are certain to fit the 4 MiB which a bot keeps for that.
+const MIN_EARLY_POSTS: usize = (4 << 20) / MAX_POST_BODY;
+
+#[derive(Default)]
+struct Subscription {
+    pattern: String,
+    /// The number of the bot's subscriptions that had ended when this one opened.
+    predecessors: u64,
+    received: BTreeSet<PostId>,
+    order: Order,
+    owed: BTreeSet<PostId>,
+    /// For each author, the number of skipped posts that have yet to be reported.
+    owed_gaps: BTreeMap<BotId, u64>,
+}
+
+impl Subscription {
+    fn matches(&self, post: &Post) -> bool {
+        match self.pattern.strip_suffix('*') {
+            Some(prefix) => post.topic().starts_with(prefix),
+            None => post.topic() == self.pattern,
+        }
+    }
+
+    fn expect(&mut self, post: &Post) {
+        if self.matches(post) {
+            self.owed.insert(post.id());
+        }
+    }
+}
+
+/// What is forgotten at a start.
+#[derive(Default)]
+struct Run {
+    accepted: BTreeMap<PostId, Post>,
+    /// The patterns of the requests to subscribe that have not been answered.
+    requested: BTreeMap<RequestId, String>,
+    open: BTreeMap<RequestId, Subscription>,
+    /// How far the ended subscriptions have come, or `None` if none has ended.
+    ended: Option<Order>,
+    has_lost_storage: bool,
+}
+
+#[derive(Default)]
+pub(super) struct Subscriptions {
+    run: Run,
+    /// The number of subscriptions that have ended, also by a crash.
+    ended: u64,
+    /// For each post of an ended subscription, how many others had ended before that one.
+    consumed: BTreeMap<PostId, u64>,
+    /// How far the subscriptions of earlier runs have come.
+    earlier: Order,
+}
+
+impl Subscriptions {
+    pub(super) fn on_start(&mut self) {
+        while let Some((_, subscription)) = self.run.open.pop_first() {
+            self.on_end(subscription);
+        }
+        let run = core::mem::take(&mut self.run);
+        self.earlier.merge(run.ended.unwrap_or_default());
+        if run.has_lost_storage {
+            *self = Self::default();
+        }
+    }
+
+    /// `author` returns what the holder of a key has published, if it is honest.
+    pub(super) fn observe<'a>(
+        &mut self,
+        bot: usize,
+        uptime: Duration,
+        author: impl Fn(&BotId) -> Option<&'a Author>,
+        seen: &SimObservation,
+    ) -> Verdict {
+        let run = &mut self.run;
+        match seen {
+            SimObservation::Request(id, Request::Subscribe(request)) => {
+                run.requested.insert(*id, request.topic.clone());
+            }
+            SimObservation::Response(id, result) => {
+                if let (Some(pattern), Ok(_)) = (run.requested.remove(id), result) {
+                    self.on_open(*id, pattern, uptime);
+                }
+            }
+            SimObservation::Protocol(Event::Broadcast(delivery)) => {
+                return run.on_accepted(bot, delivery);
+            }
+            SimObservation::Delivery(id, api::Event::Post(post)) => {
+                return self.on_post(bot, *id, author(&post.from.id), post);
+            }
+            SimObservation::Delivery(id, api::Event::PostGap { from, count }) => {
+                if let Some(subscription) = run.open.get_mut(id)
+                    && let Some(owed) = subscription.owed_gaps.get_mut(&from.id)
+                {
+                    *owed = owed.saturating_sub(*count);
+                }
+            }
+            SimObservation::Delivery(id, api::Event::Ended) => {
+                if let Some(subscription) = run.open.remove(id) {
+                    self.on_end(subscription);
+                }
+            }
+            SimObservation::StorageLost => run.has_lost_storage = true,
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn on_open(&mut self, id: RequestId, pattern: String, uptime: Duration) {
+        let mut subscription = Subscription {
+            pattern,
+            predecessors: self.ended,
+            order: self.earlier.clone(),
+            ..Subscription::default()
+        };
+        let run = &mut self.run;
+        if uptime < EARLY_PERIOD && run.accepted.len() <= MIN_EARLY_POSTS && run.ended.is_none() {
+            for post in run.accepted.values() {
+                subscription.expect(post);
+            }
+        }
+        run.open.insert(id, subscription);
+    }
+
+    fn on_end(&mut self, subscription: Subscription) {
+        for post in subscription.received {
+            self.consumed.entry(post).or_insert(self.ended);
+        }
+        self.ended += 1;
+        self.run
+            .ended
+            .get_or_insert_default()
+            .merge(subscription.order);
+    }
+
+    fn on_post(
+        &mut self,
+        bot: usize,
+        subscription: RequestId,
+        author: Option<&Author>,
+        delivered: &api::Post,
+    ) -> Verdict {
+        let post = parse_id(delivered).and_then(|id| self.run.accepted.get(&id));
+        let is_same = |post: &&Post| {
+            post.topic() == delivered.topic && post.body() == delivered.body.as_bytes()
+        };
+        let Some(post) = post.filter(is_same) else {
+            let message = format!("delivered a post that it had not received: {delivered:?}");
+            return Invariant::Authentic.violated(bot, message);
+        };
+        let (id, subscription) = (post.id(), self.run.open.get_mut(&subscription));
+        let Some(subscription) = subscription.filter(|open| open.matches(post)) else {
+            let message = format!("delivered {id:?} without a subscription to its topic");
+            return Invariant::Authentic.violated(bot, message);
+        };
+        subscription.owed.remove(&id);
+        let consumer = self.consumed.get(&id);
+        if !subscription.received.insert(id)
+            || consumer.is_some_and(|consumer| *consumer < subscription.predecessors)
+        {
+            return Invariant::AtMostOnce.violated(bot, format!("delivered {id:?} twice"));
+        }
+        author.map_or(Ok(()), |author| {
+            subscription.order.advance(bot, author, post)
+        })
+    }
+
+    /// Checks that the open subscriptions have received what the bot has accepted for them.
+    pub(super) fn check_complete(&self, bot: usize) -> Verdict {
+        for subscription in self.run.open.values() {
+            let missing = match subscription.owed.first() {
+                Some(id) => format!("{id:?}"),
+                None if subscription.owed_gaps.values().any(|count| *count > 0) => "a gap".into(),
+                None => continue,
+            };
+            let pattern = &subscription.pattern;
+            let message = format!("withholds {missing} from its subscription to {pattern:?}");
+            return Invariant::CompleteDelivery.violated(bot, message);
+        }
+        Ok(())
+    }
+}
+
+impl Run {
+    fn on_accepted(&mut self, bot: usize, delivery: &PostDelivery) -> Verdict {
+        for subscription in self.open.values_mut() {
+            match delivery {
+                PostDelivery::Post(post, _) => subscription.expect(post),
+                PostDelivery::Gap { author, count } => {
+                    let owed = subscription.owed_gaps.entry(*author).or_default();
+                    *owed = owed.saturating_add(*count);
+                }
+            }
+        }
+        if let PostDelivery::Post(post, _) = delivery
+            && self.accepted.insert(post.id(), post.clone()).is_some()
+        {
+            return Invariant::AtMostOnce.violated(bot, format!("accepted {:?} twice", post.id()));
+        }
+        Ok(())
+    }
+}
+
+fn parse_id(post: &api::Post) -> Option<PostId> {
+    let (incarnation, seq) = post.id.split_at_checked(16)?;
+    Some(PostId {
+        author: post.from.id,
+        incarnation: u64::from_str_radix(incarnation, 16).ok()?,
+        seq: u64::from_str_radix(seq, 16).ok()?,
+    })
+}
