@@ -9,11 +9,19 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use interbot::prelude::*;
-use interbot::sim::{Attack, Fault, FaultPoint, Latency, PathConfig, Script, Sim, strategies};
+use interbot::sim::{
+    Attack, Fault, FaultPoint, Latency, Network, PathConfig, Script, Sim, strategies,
+};
 use proptest::prelude::*;
 use proptest::test_runner::TestRunner;
 
 const MINUTE: Duration = Duration::from_secs(60);
+const NEVER_SUBSCRIBES: usize = 0;
+const SUBSCRIBES_LATE: usize = 2;
+
+fn id_of(index: usize) -> BotId {
+    Network::identity_of(index).id()
+}
 
 /// Starts a community of bots that are called `bot0`, `bot1` and so on.
 pub(crate) async fn numbered<const N: usize>(sim: &Sim, is_voting: bool) -> [Bot; N] {
@@ -36,12 +44,21 @@ pub(crate) struct Posts {
 }
 
 impl Posts {
-    pub(crate) fn subscribe_all(sim: &Sim) -> Self {
+    /// Subscribes the bots at each start, but one late and one never, because a subscription
+    /// changes when a bot stores its cursors.
+    pub(crate) fn subscribe(sim: &Sim) -> Self {
         let posts = Self::default();
         let received = Rc::clone(&posts.received);
         sim.on_start(move |bot| {
-            let (received, mut posts) = (received.clone(), bot.topic::<u32>("count").subscribe());
+            let received = received.clone();
             async move {
+                if bot.id() == id_of(NEVER_SUBSCRIBES) {
+                    return Ok(());
+                } else if bot.id() == id_of(SUBSCRIBES_LATE) {
+                    // The subscription still begins with the posts since the start.
+                    bot.sleep(MINUTE / 3).await?;
+                }
+                let mut posts = bot.topic::<u32>("count").subscribe();
                 while let Some(post) = posts.next().await {
                     received
                         .borrow_mut()
@@ -60,16 +77,21 @@ impl Posts {
         Ok(())
     }
 
-    /// Asserts that each running bot has received all posts of the other running bots.
+    /// Asserts that each running subscriber has received all posts of the other running bots.
     fn assert_complete(&self, sim: &Sim) {
         let ids: Vec<BotId> = running(sim).iter().map(Bot::id).collect();
+        let unsubscribed = id_of(NEVER_SUBSCRIBES);
         for (author, number) in self
             .published
             .borrow()
             .iter()
             .filter(|(id, _)| ids.contains(id))
         {
-            for (index, id) in ids.iter().enumerate().filter(|(_, id)| *id != author) {
+            for (index, id) in ids
+                .iter()
+                .enumerate()
+                .filter(|(_, id)| ![author, &unsubscribed].contains(id))
+            {
                 let is_received = self.received.borrow().contains(&(*id, *number));
                 assert!(is_received, "running bot {index} lacks post {number}");
             }
@@ -107,7 +129,7 @@ async fn community<const N: usize>(sim: &Sim) -> Posts {
         let contact = options.peers.get(options.peers.len() / 2).cloned();
         options.peers = contact.into_iter().collect();
     });
-    let posts = Posts::subscribe_all(sim);
+    let posts = Posts::subscribe(sim);
     numbered::<N>(sim, false).await;
     sim.sleep(2 * MINUTE).await;
     posts
@@ -252,7 +274,7 @@ async fn publish_for_a_minute(sim: &Sim, posts: &Posts) {
 #[test]
 fn bots_that_start_together_lose_no_post() {
     Sim::run(1, async |sim| {
-        let posts = Posts::subscribe_all(&sim);
+        let posts = Posts::subscribe(&sim);
         numbered::<15>(&sim, false).await;
         publish_for_a_minute(&sim, &posts).await;
         posts.assert_complete(&sim);
@@ -335,7 +357,7 @@ fn flood_at_ten_times_the_rate_limit_loses_no_other_post() {
             options.limits.link_message_rate.per_second = 50;
             options.limits.link_message_rate.burst = 100;
         });
-        let posts = Posts::subscribe_all(&sim);
+        let posts = Posts::subscribe(&sim);
         let bots = numbered::<8>(&sim, false).await;
         sim.corrupt(
             &bots[7],

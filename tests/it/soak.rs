@@ -502,7 +502,7 @@ async fn run<const FOUNDERS: usize>(sim: Sim, seed: u64, episodes: &[Episode]) -
         rules.voting_period = 20 * MINUTE;
         sim.set_rules(rules);
     }
-    let (posts, unwanted) = (Posts::subscribe_all(&sim), Unwanted::default());
+    let (posts, unwanted) = (Posts::subscribe(&sim), Unwanted::default());
     let wishes = Rc::clone(&unwanted);
     sim.on_start(move |bot| owner(bot, wishes.clone()));
     let founders = numbered::<FOUNDERS>(&sim, true).await;
