@@ -1,4 +1,4 @@
-//! [`LinkId`], and macros for defining hash-based ids and their serde implementations.
+//! [`LinkId`], and a macro that defines hash-based ids.
 
 use core::fmt;
 
@@ -35,28 +35,7 @@ macro_rules! hash_id {
     };
 }
 
-/// Implements serde for a type through its canonical wire encoding, so that deserialisation applies
-/// the same checks as decoding a message.
-macro_rules! serde_as_encoded {
-    ($name:ident, $encode:expr, $decode:expr) => {
-        #[cfg(feature = "serde")]
-        impl serde::Serialize for $name {
-            fn serialize<S: serde::Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-                to.serialize_bytes(&$encode(self))
-            }
-        }
-
-        #[cfg(feature = "serde")]
-        impl<'de> serde::Deserialize<'de> for $name {
-            fn deserialize<D: serde::Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-                $decode(<bytes::Bytes as serde::Deserialize>::deserialize(from)?)
-                    .map_err(serde::de::Error::custom)
-            }
-        }
-    };
-}
-
-pub(crate) use {hash_id, serde_as_encoded};
+pub(crate) use hash_id;
 
 /// Serialises a byte array as one byte string instead of a sequence, for `#[serde(with)]`.
 #[cfg(feature = "serde")]

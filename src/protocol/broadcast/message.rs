@@ -8,7 +8,6 @@ use bytes::{Bytes, BytesMut};
 use super::plumtree::MessageId;
 use crate::crypto::{CryptoProvider, Signer};
 use crate::identity::{BotId, CommunityId};
-use crate::ids::serde_as_encoded;
 use crate::macros::redacted_debug;
 use crate::time::UnixMillis;
 use crate::wire::number::envelope::ENVELOPE;
@@ -35,7 +34,6 @@ const POST_KIND: SignedKind = SignedKind {
 ///
 /// The posts of one author are ordered by `incarnation`, then by `seq`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct PostId {
     /// The member that signed the post.
     pub author: BotId,
@@ -194,7 +192,6 @@ impl Post {
 }
 
 redacted_debug!(Post: id());
-serde_as_encoded!(Post, Self::message, |bytes| Self::decode(&bytes));
 
 /// Maximum size of an envelope's body in bytes (17 KiB), enough for the largest command message.
 pub(crate) const MAX_ENVELOPE_BODY: usize = 17 * 1024;

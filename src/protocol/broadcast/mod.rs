@@ -99,7 +99,6 @@ pub(crate) enum BroadcastAction {
 
 /// Cumulative counters of the broadcast protocol since startup.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
 pub struct BroadcastStats {
     /// Number of posts from other members that were delivered to the application.

@@ -38,7 +38,6 @@ pub enum CommandAction {
 
 /// An event about an incoming or outgoing command call.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
 pub enum CommandEvent {
     /// A member called a command on this bot. Execute it, then pass the result to
@@ -91,7 +90,6 @@ impl CommandEvent {
 
 /// Identifies an incoming call among the calls of all members.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct InvocationId {
     /// The member that called the command.
     pub caller: BotId,
@@ -101,7 +99,6 @@ pub struct InvocationId {
 
 /// An incoming command call from another member, which the application should execute.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
 pub struct Invocation {
     /// The id that identifies this incoming call when the application responds to it.
@@ -119,7 +116,6 @@ pub struct Invocation {
 
 /// The result of executing an invocation.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub enum HandlerResult {
     /// The command succeeded, with a result of at most 16 KiB.
     Done(Bytes),
@@ -144,7 +140,6 @@ pub enum RespondError {
 
 /// The members on which a command is called.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub enum CallTarget {
     /// Call the command on the given member, which must not be this bot.
     One(BotId),
@@ -156,7 +151,6 @@ pub enum CallTarget {
 
 /// The parameters of an outgoing command call.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
 pub struct CallRequest {
     /// The members on which the command is called.

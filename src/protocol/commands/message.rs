@@ -22,10 +22,7 @@ const _: () = assert!(MAX_SHORT_TEXT < MAX_PAYLOAD);
 
 /// A random id that identifies a call among the calls of its caller.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-pub struct CallId(
-    #[cfg_attr(feature = "serde", serde(with = "crate::ids::as_bytes"))] pub [u8; 16],
-);
+pub struct CallId(pub [u8; 16]);
 
 /// A stateless token that a callee issues and the caller echoes, to prove that a command call is
 /// current and not a replay.
@@ -67,7 +64,6 @@ impl Call {
 
 /// The status of a call at one callee, as that callee reports it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
 pub enum CallStatus {
     /// The command is running or about to run. A final status follows.

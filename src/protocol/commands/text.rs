@@ -11,8 +11,6 @@ pub(crate) const MAX_SHORT_TEXT: usize = 400;
 
 /// The name of a command, which matches `[a-z][a-z0-9.-]{0,31}`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-#[cfg_attr(feature = "serde", serde(try_from = "String"))]
 pub struct CommandName(String);
 
 /// The error for a string that is not a valid [`CommandName`].
@@ -46,14 +44,6 @@ impl CommandName {
     }
 }
 
-impl TryFrom<String> for CommandName {
-    type Error = InvalidCommandName;
-
-    fn try_from(name: String) -> Result<Self, InvalidCommandName> {
-        Self::new(&name)
-    }
-}
-
 impl Borrow<str> for CommandName {
     fn borrow(&self) -> &str {
         &self.0
@@ -71,8 +61,6 @@ impl fmt::Display for CommandName {
 /// Bots often repeat such text in a chat. Without line breaks, a remote bot cannot use it to inject
 /// chat protocol commands.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-#[cfg_attr(feature = "serde", serde(from = "String"))]
 pub struct ShortText(String);
 
 impl ShortText {
@@ -101,12 +89,6 @@ impl ShortText {
     #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0
-    }
-}
-
-impl From<String> for ShortText {
-    fn from(text: String) -> Self {
-        Self::new(&text)
     }
 }
 

@@ -10,7 +10,6 @@ use super::ids::{EntryHash, EntryVersion, TreeKey, ValueHash};
 use super::namespace::{MergeKind, Namespace};
 use crate::crypto::{CryptoProvider, Signer, sha256};
 use crate::identity::{BotId, CommunityId};
-use crate::ids::serde_as_encoded;
 use crate::time::UnixMillis;
 use crate::wire::{Codec, DecodeError, FixedReader, struct_codec};
 
@@ -33,7 +32,6 @@ const FLAG_INLINE: u8 = 2;
 
 /// The value of an entry: either the bytes themselves, or a reference to a blob.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub enum Value {
     /// A value of at most 1,024 bytes, stored inside the signed entry.
     Inline(Bytes),
@@ -244,8 +242,6 @@ const ENTRY_DOMAIN: &[u8] = b"interbot entry 1\0";
 /// [`verify`](Self::verify) for that.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SignedEntry(Bytes);
-
-serde_as_encoded!(SignedEntry, Self::bytes, Self::decode);
 
 impl SignedEntry {
     /// Decodes an entry without verifying its signature; see [`verify`](Self::verify).

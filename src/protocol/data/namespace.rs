@@ -186,18 +186,3 @@ impl fmt::Debug for Namespace {
         write!(f, "{:?}({})", self.kind, self.name())
     }
 }
-
-#[cfg(feature = "serde")]
-impl serde::Serialize for Namespace {
-    fn serialize<S: serde::Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-        (self.kind, self.name()).serialize(to)
-    }
-}
-
-#[cfg(feature = "serde")]
-impl<'de> serde::Deserialize<'de> for Namespace {
-    fn deserialize<D: serde::Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        let (kind, name) = <(MergeKind, alloc::string::String)>::deserialize(from)?;
-        Self::new(kind, &name).map_err(serde::de::Error::custom)
-    }
-}

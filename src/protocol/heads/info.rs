@@ -43,7 +43,6 @@ impl BotInfoHash {
 
 /// Name and help text of a command that a member has registered for other members to call.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct CommandInfo {
     /// The name by which the command is called.
     pub name: String,
@@ -56,7 +55,6 @@ pub struct CommandInfo {
 /// Each string may have at most 255 bytes, each list at most 32 entries, and the whole encoding at
 /// most 2,048 bytes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
 pub struct BotInfo {
     /// Name and version of the program that the member runs.

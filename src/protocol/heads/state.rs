@@ -32,7 +32,6 @@ pub struct HeadVersion {
 
 /// Identifies the member list that a HEAD's author is using.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct Epoch {
     /// Block height of the membership ledger of the HEAD's author, or 0 if it has no ledger.
     pub height: u32,
@@ -103,9 +102,7 @@ struct_codec!(BotInfoHash { 0 });
 
 /// A member's signed, versioned status report, which gossip spreads to all members.
 #[derive(Clone, Copy, PartialEq, Eq)]
-#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct Head {
-    #[cfg_attr(feature = "serde", serde(with = "crate::ids::as_bytes"))]
     bytes: [u8; HEAD_LEN],
 }
 

@@ -32,7 +32,6 @@ const MAX_REQUESTS_PER_SPONSOR: usize = 4;
 
 /// A bot's request to join the community, with the member that invited it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
 pub struct JoinRequest {
     /// The member that invited the bot.

@@ -15,7 +15,6 @@ use crate::wire::struct_codec;
 ///
 /// The `Display` text is a sentence for the bot's owner.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
 pub enum JoinState {
     /// This bot is trying to reach its inviter.

@@ -53,7 +53,6 @@ pub enum MembershipAction {
 
 /// The reason why a member's status has changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
 pub enum StatusCause {
     /// The proposal with this number passed.
@@ -73,7 +72,6 @@ pub enum StatusCause {
 /// A bot that catches up emits the events of the missed blocks in order. A bot that joins or
 /// follows a checkpoint emits [`CheckpointAdopted`](Self::CheckpointAdopted) in their place.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
 pub enum MembershipEvent {
     /// A proposal was opened. Show it to the owner, who can answer with

@@ -8,9 +8,6 @@ use super::consensus::Statement;
 use super::ledger::{Ledger, is_certified};
 use crate::crypto::CryptoProvider;
 use crate::identity::BotId;
-use crate::ids::serde_as_encoded;
-#[cfg(feature = "serde")]
-use crate::wire::Codec;
 use crate::wire::struct_codec;
 
 /// Two conflicting consensus messages that one voter signed at the same height.
@@ -30,9 +27,6 @@ struct_codec!(Evidence {
     parent,
     first,
     second
-});
-serde_as_encoded!(Evidence, Evidence::encoded, |bytes: bytes::Bytes| {
-    Evidence::decode_exact(&bytes)
 });
 
 impl Evidence {

@@ -11,7 +11,6 @@ use super::codec::{
 use super::rules::{InvalidRules, MAX_VOTERS, Rules};
 use crate::crypto::{CryptoProvider, Signer, sha256};
 use crate::identity::{BotId, CommunityId, Identity};
-use crate::ids::serde_as_encoded;
 use crate::wire::{Codec, DecodeError, struct_codec};
 
 /// The contents of a [`Genesis`], before the founders have signed it.
@@ -162,9 +161,22 @@ pub struct Genesis {
 }
 
 struct_codec!(Genesis { draft, signatures });
-serde_as_encoded!(Genesis, Genesis::to_bytes, |bytes: bytes::Bytes| {
-    Genesis::from_bytes(&bytes, &crate::crypto::RustCrypto)
-});
+
+#[cfg(feature = "serde")]
+impl serde::Serialize for Genesis {
+    fn serialize<S: serde::Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        to.serialize_bytes(&self.to_bytes())
+    }
+}
+
+/// Applies the checks of [`Genesis::from_bytes`].
+#[cfg(feature = "serde")]
+impl<'de> serde::Deserialize<'de> for Genesis {
+    fn deserialize<D: serde::Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        let bytes = bytes::Bytes::deserialize(from)?;
+        Self::from_bytes(&bytes, &crate::crypto::RustCrypto).map_err(serde::de::Error::custom)
+    }
+}
 
 impl Genesis {
     /// Drafts a community and signs it with the keys of all `founders`, each given with its name.

@@ -12,7 +12,6 @@ const MAX_LISTED: usize = 8;
 
 /// What an owner should do about the [`Health`] of a community.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
 pub enum NextStep {
     /// Nothing: a quorum is reachable.
@@ -32,7 +31,6 @@ pub enum NextStep {
 /// old, it has the same history, and it is not failing to answer a pending block. The `Display`
 /// text consists of sentences for the bot's owner.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
 pub struct Health {
     /// The quorum, and the yes votes that a proposal needs.

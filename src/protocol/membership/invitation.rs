@@ -76,7 +76,6 @@ struct_codec!(TokenHash { 0 });
 
 /// The settings of an invitation, for `Membership::invite`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
 pub struct InvitationOptions {
     /// The addresses at which the invited bot can reach this one, such as `bot.example.org:7700`.

@@ -22,7 +22,6 @@ use crate::time::UnixMillis;
 /// The owner should read it before confirming: the voters of the checkpoint control the community
 /// from then on.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
 pub struct CheckpointPreview {
     /// The checkpoint, to be confirmed on this bot and passed to the other owners.

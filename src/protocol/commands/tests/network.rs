@@ -271,8 +271,8 @@ impl CommandSim {
         let unique = format!("{}", self.history.responses);
         let result = match response {
             Response::Done => HandlerResult::Done(unique.into()),
-            Response::Failed => HandlerResult::Failed(unique.into()),
-            Response::Refused => HandlerResult::Refused(unique.into()),
+            Response::Failed => HandlerResult::Failed(ShortText::new(&unique)),
+            Response::Refused => HandlerResult::Refused(ShortText::new(&unique)),
         };
         let now = self.clock(bot);
         let commands = &mut self.bots[bot].commands;

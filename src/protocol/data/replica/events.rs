@@ -39,7 +39,6 @@ pub enum DataAction {
 
 /// An event about the key-value data that the community replicates.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
 pub enum DataEvent {
     /// An event from the store: a value, a counter or the set of voters changed, entries were
@@ -92,7 +91,6 @@ pub enum DataEvent {
 
 /// Progress of the local replica towards being synchronised with the community.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
 pub enum SyncState {
     /// The local replica cannot synchronise, because no connected peer takes part in data
@@ -124,7 +122,6 @@ pub enum SyncState {
 
 /// Counts of the entries that sync sessions delivered, by outcome.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
 pub struct MergeReport {
     /// Number of synced entries for which the local store had no earlier version.
@@ -155,7 +152,6 @@ impl MergeReport {
 
 /// Details of a persistent mismatch between the local Merkle root and a neighbour's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
 pub struct ReplicaDivergence {
     /// The neighbour whose Merkle root differs from the local one.
@@ -171,7 +167,6 @@ pub struct ReplicaDivergence {
 
 /// A snapshot of the local replica's state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
 pub struct DataStatus {
     /// How far the local replica is in synchronising with the other members.

@@ -122,7 +122,6 @@ pub enum StoreAction {
 
 /// An event of the replicated key-value store.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
 pub enum StoreEvent {
     /// The value of a key has changed. A write that loses against a later one emits no event.
@@ -160,7 +159,6 @@ pub enum StoreEvent {
 
 /// The new value of a key in a last-writer-wins or per-author namespace.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
 pub struct ValueChange {
     /// The namespace of the changed key.
@@ -182,7 +180,6 @@ pub struct ValueChange {
 
 /// The new total of a counter.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
 pub struct CounterChange {
     /// The namespace of the counter.
@@ -267,7 +264,6 @@ impl ScanItem<'_> {
 
 /// A position in a namespace, after which [`EntryStore::scan`](super::EntryStore::scan) continues.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct ScanCursor {
     pub(super) key: String,
     pub(super) author: Option<BotId>,
