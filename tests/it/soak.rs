@@ -567,7 +567,13 @@ fn soak<const FOUNDERS: usize>(episodes: usize, seeds: RangeInclusive<u64>) {
 
 #[test]
 fn seven_founders_survive_15_mishaps() {
-    soak::<7>(15, 1..=3);
+    soak::<7>(15, 1..=1);
+}
+
+#[test]
+#[ignore = "slow; run by .ci/long"]
+fn seven_founders_survive_15_mishaps_for_more_seeds() {
+    soak::<7>(15, 2..=3);
 }
 
 #[test]

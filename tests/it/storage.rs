@@ -171,6 +171,7 @@ fn online_replica_keeps_up_with_writes_and_overwrites_of_a_whole_quota() {
 }
 
 #[test]
+#[ignore = "slow; run by .ci/long"]
 fn traffic_of_writes_does_not_grow_with_the_number_of_links() {
     Sim::run(1, async |sim| {
         let bots = sim

@@ -154,6 +154,7 @@ fn controller(members: &Value) -> &Value {
 
 /// Runs with the default lease of 30 s.
 #[test]
+#[ignore = "slow; run by .ci/long"]
 fn nine_nodes_survive_the_death_of_their_controller_and_a_restart() {
     let dir = tempfile::tempdir().unwrap();
     let mut relay = Process::start(&dir.path().join("relay"), &["relay"]);

@@ -263,6 +263,11 @@ fn model_checker_finds_no_overlapping_leader_leases() {
     LeaseModel::new(LEASE + 2, 1, 7, InjectedFault::None)
         .check()
         .assert_properties();
+}
+
+#[test]
+#[ignore = "slow; run by .ci/long"]
+fn model_checker_finds_no_overlapping_leader_leases_with_more_skew() {
     LeaseModel::new(LEASE + 4, 2, 9, InjectedFault::None)
         .check()
         .assert_properties();

@@ -477,8 +477,18 @@ fn nacks_for_unroutable_texts_count_towards_the_limit_of_their_neighbour() {
 
 #[test]
 fn message_in_routing_loop_is_reported_as_undelivered_once() {
+    send_into_routing_loop(1..5);
+}
+
+#[test]
+#[ignore = "slow; run by .ci/long"]
+fn message_in_routing_loop_is_reported_as_undelivered_once_for_more_seeds() {
+    send_into_routing_loop(5..41);
+}
+
+fn send_into_routing_loop(seeds: core::ops::Range<u8>) {
     // On UDP, the seed decides which ACKs are duplicated and which arrive late.
-    let udp = (1..=40).map(|seed| (ChatTransport::Udp, seed));
+    let udp = seeds.map(|seed| (ChatTransport::Udp, seed));
     for (transport, seed) in udp.chain([(ChatTransport::Tcp, 1)]) {
         let mut net = ChatNetwork::new(4, transport, seed, 0);
         net.blocked.extend([(1, 3), (3, 1), (2, 3), (3, 2)]);

@@ -315,6 +315,7 @@ fn run_communities(seeds: std::ops::Range<u64>, years: u32) -> Coverage {
 }
 
 #[test]
+#[ignore = "slow; run by .ci/long"]
 fn properties_hold_for_a_year_in_three_communities() {
     let coverage = run_communities(0..3, 1);
     for event in [

@@ -164,7 +164,17 @@ fn replicas_in_ring_topology_forward_each_entry_once() {
 
 #[test]
 fn healed_partition_merges_writes_and_emits_merged_event() {
-    for seed in 0..6 {
+    heal_partition(0..2);
+}
+
+#[test]
+#[ignore = "slow; run by .ci/long"]
+fn healed_partition_merges_writes_and_emits_merged_event_for_more_seeds() {
+    heal_partition(2..6);
+}
+
+fn heal_partition(seeds: core::ops::Range<u64>) {
+    for seed in seeds {
         let mut sim = ReplicaSim::new(12, seed);
         sim.connect_tree(0..6, 2);
         sim.connect_tree(6..12, 2);
@@ -189,7 +199,17 @@ fn healed_partition_merges_writes_and_emits_merged_event() {
 
 #[test]
 fn new_members_sync_under_continuous_writes() {
-    for seed in 0..4 {
+    join_under_continuous_writes(0..1);
+}
+
+#[test]
+#[ignore = "slow; run by .ci/long"]
+fn new_members_sync_under_continuous_writes_for_more_seeds() {
+    join_under_continuous_writes(1..4);
+}
+
+fn join_under_continuous_writes(seeds: core::ops::Range<u64>) {
+    for seed in seeds {
         let mut sim = ReplicaSim::new(14, seed);
         sim.connect_tree(0..10, 3);
         sim.run_until_synced(&Vec::from_iter(0..10), SYNC_TIMEOUT);
