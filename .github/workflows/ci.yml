@@ -27,9 +27,8 @@ jobs:
         steps:
           - format scripts dependencies
           - clippy docs
-          - tests privileged smoke
+          - tests privileged
           - program system
-          - cross corpora
     steps:
       - uses: actions/checkout@v4
       - uses: ./.github/actions/steps
@@ -37,15 +36,21 @@ jobs:
           script: run
           steps: ${{ matrix.steps }} checkout
 
-  msrv:
-    name: Minimum supported Rust version
+  builds:
+    name: ${{ matrix.steps }}
     runs-on: ubuntu-latest
+    timeout-minutes: 60
+    strategy:
+      fail-fast: false
+      matrix:
+        # The steps of .ci/long that are slow only because they compile the library again.
+        steps: [workspace, smoke, cross corpora, msrv]
     steps:
       - uses: actions/checkout@v4
       - uses: ./.github/actions/steps
         with:
           script: long
-          steps: msrv
+          steps: ${{ matrix.steps }}
 
   platforms:
     name: Tests on ${{ matrix.os }}

@@ -16,7 +16,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        # Together, these are all steps of .ci/long but `msrv` and `macos`, which ci.yml covers.
+        # Together, these are all steps of .ci/long but those that ci.yml covers.
         steps:
           - features
           - ignored
@@ -24,6 +24,7 @@ jobs:
           - properties
           - fuzz
           - verifpal
+          - guide duniter
           - nat
           - integrations
           - chaos

@@ -20,7 +20,7 @@ def recipe(*titles):
     return lambda test: test
 
 
-@pytest.fixture(params=[2, 3], ids=["two", "three"])
+@pytest.fixture(params=[2, pytest.param(3, marks=pytest.mark.guide)], ids=["two", "three"])
 def size(request):
     return request.param
 

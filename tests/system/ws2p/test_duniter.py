@@ -15,6 +15,8 @@ import pytest
 
 from testbed import ROOT, TIMEOUT, require, until
 
+pytestmark = pytest.mark.duniter
+
 HERE = Path(__file__).resolve().parent
 VECTORS = ROOT / "crates/interbot-ws2p/tests/vectors"
 KEYS = {key["name"]: key for key in json.loads((VECTORS / "signatures.json").read_text())["keys"]}
