@@ -2,7 +2,7 @@
 # The environment and the step runner of the scripts in this directory. Source it from the root.
 
 CARGO_TARGET_DIR=$(realpath -m "${CARGO_TARGET_DIR:-target}")
-export CARGO_TARGET_DIR CARGO_INCREMENTAL=${CARGO_INCREMENTAL:-0} CARGO_TERM_QUIET=true
+export CARGO_TARGET_DIR CARGO_TERM_QUIET=true
 export CARGO_TERM_COLOR=never RUST_BACKTRACE=1 LC_ALL=C.UTF-8 PYTHONDONTWRITEBYTECODE=1
 
 # .ci/install puts everything but Debian packages here.

@@ -27,6 +27,7 @@ runs:
     # Debian packages and network namespaces need root. A tool that cannot be installed fails the job.
     - shell: bash
       env:
+        CARGO_INCREMENTAL: "0"
         SCRIPT: ${{ inputs.script }}
         STEPS: ${{ inputs.steps }}
       run: |
