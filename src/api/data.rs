@@ -79,6 +79,9 @@ request_types! {
         /// later write of another member that this bot has not received yet. It still replaces what
         /// this bot has received, if the batch's mode permits. Counters ignore the date.
         pub written_at: Option<UnixMillis>,
+        /// Orders the records of a log that have the same `written_at`, counting from 1. Every
+        /// 65,536 add a millisecond to the date. By default, such records are ordered by their ids.
+        pub sequence: Option<u32>,
     }
 
     /// Deletes a key, and responds when the deletion is durable. The result is `false` if the key

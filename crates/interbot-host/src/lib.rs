@@ -53,7 +53,7 @@
 //!
 //! | feature | effect |
 //! | --- | --- |
-//! | `tokio` (default) | Adds [`Builder`], [`Migration`], [`blocking`], [`control`] and [`transport`]. |
+//! | `tokio` (default) | Adds [`Builder`], [`Migration`], [`blocking`], [`control`], [`transfer`] and [`transport`]. |
 //! | `websocket` | Adds the transport for `ws://` and `wss://` addresses. |
 //! | `tracing` | Logs links, warnings and dropped messages through the `tracing` crate. |
 #![cfg_attr(docsrs, feature(doc_cfg))]
@@ -75,6 +75,8 @@ mod runtime;
 mod storage;
 mod system;
 mod tls;
+#[cfg(feature = "tokio")]
+pub mod transfer;
 #[cfg(feature = "tokio")]
 pub mod transport;
 mod url;

@@ -135,6 +135,7 @@ impl<T: Serialize> Values<T> {
                         value,
                         expires_at: None,
                         written_at: None,
+                        sequence: None,
                     }),
                     Err(error) => report.rejected.push(api::RejectedEntry { key, error }),
                 }

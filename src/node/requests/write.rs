@@ -10,7 +10,7 @@ use super::read::{check_key, value_author, value_namespace};
 use super::{Reply, RequestContext, invalid_argument, quota};
 use crate::api::{self, Error, ErrorKind, Json, MergeKind, RequestId, Response, WriteMode};
 use crate::protocol::data::store::{EntryStore, WriteError};
-use crate::protocol::data::{MAX_VALUE_LEN, Namespace};
+use crate::protocol::data::{EntryVersion, MAX_VALUE_LEN, Namespace};
 use crate::time::UnixMillis;
 
 /// Maximum number of entries in a batch. The node does nothing else while it signs them.
@@ -45,6 +45,15 @@ impl BatchWrite {
         let amount = total.checked_sub(store.counter(namespace, &entry.key));
         Ok(Self::Increment(amount.ok_or(WriteError::CounterOverflow)?))
     }
+}
+
+/// Returns the version to which `entry` is dated back, if it has a date.
+fn original_version(entry: &api::BatchEntry) -> Option<EntryVersion> {
+    let time = entry.written_at?.min(EntryVersion(u64::MAX).time());
+    let sequence = entry.sequence.unwrap_or(0).into();
+    Some(EntryVersion(
+        EntryVersion::at(time).0.saturating_add(sequence),
+    ))
 }
 
 /// Returns the bytes to store. Endorsements compare the values of different authors bytewise.
@@ -120,11 +129,11 @@ pub(super) fn put_batch(
                 planned.insert(key.clone());
                 return Ok(());
             }
-            let (expiry, written_at) = (entry.expires_at, entry.written_at);
+            let (expiry, since) = (entry.expires_at, original_version(&entry));
             let replica = cx.core.replica();
             Ok(match write {
                 BatchWrite::Value(value) => {
-                    replica.put_dated(now, namespace, key, value, expiry, written_at)
+                    replica.put_dated(now, namespace, key, value, expiry, since)
                 }
                 BatchWrite::Increment(amount) => replica.increment(now, namespace, key, amount),
             }?)

@@ -11,6 +11,7 @@ fn batch(entries: impl IntoIterator<Item = (String, Json)>) -> api::PutBatch {
         value,
         expires_at: None,
         written_at: None,
+        sequence: None,
     });
     api::PutBatch {
         namespace: "facts".into(),

@@ -247,6 +247,7 @@ fn backdated_write_loses_to_an_unseen_write_and_wins_over_a_seen_one() {
             value: api::Json::from_raw("2"),
             expires_at: None,
             written_at: Some(UnixMillis(0)),
+            sequence: None,
         });
         let batch = api::PutBatch {
             namespace: "n".into(),

@@ -89,6 +89,7 @@ impl Facts {
                     expires_at: None,
                     written_at: (!options.overwrite)
                         .then(|| fact.changed_at.unwrap_or(UnixMillis(0))),
+                    sequence: None,
                 }),
             }
         }

@@ -951,6 +951,11 @@ export interface BatchEntry {
   /** The time at which the value expires, or `null` if it does not. */
   expires_at?: UnixMillis | null;
   /**
+   * Orders the records of a log that have the same `written_at`, counting from 1. Every 65,536
+   * add a millisecond to the date. By default, such records are ordered by their ids.
+   */
+  sequence?: number | null;
+  /**
    * Dates the value back to this time, or to 0 if its age is unknown. It then loses to every
    * later write of another member that this bot has not received yet. It still replaces what
    * this bot has received, if the batch's mode permits. Counters ignore the date.

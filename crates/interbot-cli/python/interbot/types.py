@@ -946,6 +946,10 @@ class BatchEntry:
     """The value, at most 65,024 bytes when encoded."""
     expires_at: UnixMillis | None = None
     """The time at which the value expires, or `None` if it does not."""
+    sequence: int | None = None
+    """Orders the records of a log that have the same `written_at`, counting from 1. Every 65,536
+    add a millisecond to the date. By default, such records are ordered by their ids.
+    """
     written_at: UnixMillis | None = None
     """Dates the value back to this time, or to 0 if its age is unknown. It then loses to every
     later write of another member that this bot has not received yet. It still replaces what

@@ -6,13 +6,14 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use interbot::api::{self, Json};
+use interbot_host::transfer;
 
 use super::catch_up::{Requirement, obstacle};
 use super::format::{Format, Row};
 use crate::error::{Context, Result};
 use crate::output::count;
 use crate::session::Session;
-use crate::verbs::{Kind, scan_counters, scan_entries};
+use crate::verbs::Kind;
 
 #[derive(Args)]
 pub(crate) struct ExportArgs {
@@ -70,14 +71,14 @@ impl ExportArgs {
     async fn scan(&self, session: &Session, kind: Kind) -> Result<Vec<Row>> {
         let (namespace, prefix) = (&self.namespace, &self.prefix);
         if kind == Kind::Counter {
-            let counters = scan_counters(session, namespace, prefix).await?;
+            let counters = transfer::scan_counters(&session.client, namespace, prefix).await?;
             let rows = counters.into_iter().map(|counter| Row {
                 kind: Some(kind),
                 ..Row::new(counter.key, Json::from_raw(counter.total.to_string()))
             });
             return Ok(rows.collect());
         }
-        let entries = scan_entries(session, namespace, kind.into(), prefix).await?;
+        let entries = transfer::export(&session.client, namespace, kind.into(), prefix).await?;
         let own = session.request(api::GetStatus {}).await?.bot.id;
         let rows = entries.into_iter().map(|entry| Row {
             key: entry.key,

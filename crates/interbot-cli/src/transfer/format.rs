@@ -1,6 +1,5 @@
 //! The file formats of `import` and `export`.
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::path::Path;
 
@@ -8,7 +7,7 @@ use clap::ValueEnum;
 use interbot::api::Json;
 use interbot::{BotId, UnixMillis};
 use serde::de::{DeserializeOwned, MapAccess, SeqAccess, Visitor};
-use serde::{Deserialize, Deserializer, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::csv;
 use crate::error::{Result, invalid};
@@ -27,7 +26,10 @@ A row can also have these fields, which an export fills in:
   expires_at  in Unix milliseconds
   written_at  in Unix milliseconds; a later write of another member wins over the imported value
   author      the id of the bot that wrote the value; see --author
-  own         true if that is the bot that made the export"#;
+  own         true if that is the bot that made the export
+
+An export lists values oldest first. Records of a log that have the same date, or none, are imported
+in the order of the file."#;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(super) enum Format {
@@ -74,6 +76,15 @@ impl Row {
             author: None,
             own: false,
         }
+    }
+}
+
+/// Writes keys and values as an object. A map would lose the order of a log.
+struct PlainObject<'a>(&'a [Row]);
+
+impl Serialize for PlainObject<'_> {
+    fn serialize<S: Serializer>(&self, to: S) -> std::result::Result<S::Ok, S::Error> {
+        to.collect_map(self.0.iter().map(|row| (&row.key, &row.value)))
     }
 }
 
@@ -129,9 +140,7 @@ impl Format {
         let is_plain = |row: &Row| row.kind == Some(Kind::Map) && row.expires_at.is_none();
         let lines = match self {
             Self::Json if rows.iter().all(is_plain) => {
-                let object: BTreeMap<_, _> =
-                    rows.iter().map(|row| (&row.key, &row.value)).collect();
-                vec![serde_json::to_string_pretty(&object)]
+                vec![serde_json::to_string_pretty(&PlainObject(rows))]
             }
             Self::Json => vec![serde_json::to_string_pretty(rows)],
             Self::Jsonl => rows.iter().map(serde_json::to_string).collect(),

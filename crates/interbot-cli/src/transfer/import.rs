@@ -8,6 +8,7 @@ use indicatif::ProgressBar;
 use interbot::api::{self, BatchEntry, Error, ErrorKind, Json, WriteMode};
 use interbot::data::MAX_VALUE_LEN;
 use interbot::{BotId, UnixMillis};
+use interbot_host::transfer;
 
 use super::catch_up::{CatchUpArgs, Requirement};
 use super::format::{Format, Row};
@@ -17,10 +18,6 @@ use crate::error::{Result, invalid};
 use crate::output::{count, now};
 use crate::session::Session;
 use crate::verbs::Kind;
-
-/// Maximum number of entries in one request. Even with the largest values, the request stays below
-/// the server's limit of 8 MiB.
-const BATCH_LEN: usize = 100;
 
 #[derive(Args)]
 pub(crate) struct ImportArgs {
@@ -86,10 +83,15 @@ impl ImportArgs {
         let write = async {
             for (kind, rows) in groups {
                 let entries = self.screen(kind, rows, &mut report);
-                for batch in entries.chunks(BATCH_LEN) {
-                    self.write(session, kind, batch, &mut report).await?;
-                    progress.inc(batch.len() as u64);
-                }
+                let on_report = |part: api::BatchReport| {
+                    progress.inc(part.written + (part.skipped.len() + part.rejected.len()) as u64);
+                    report.written += part.written;
+                    report.skipped += part.skipped.len() as u64;
+                    for entry in part.rejected {
+                        report.reject(entry.key, entry.error);
+                    }
+                };
+                transfer::import(&session.client, self.batch(kind, entries), on_report).await?;
             }
             Ok(())
         };
@@ -223,34 +225,22 @@ impl ImportArgs {
             key,
             value,
             expires_at: row.expires_at,
-            written_at: (!self.overwrite).then(|| row.written_at.unwrap_or(UnixMillis(0))),
+            written_at: Some(row.written_at.unwrap_or(UnixMillis(0))),
+            sequence: None,
         })
     }
 
-    async fn write(
-        &self,
-        session: &Session,
-        kind: Kind,
-        batch: &[BatchEntry],
-        report: &mut Report,
-    ) -> Result<()> {
-        let request = api::PutBatch {
+    fn batch(&self, kind: Kind, entries: Vec<BatchEntry>) -> api::PutBatch {
+        api::PutBatch {
             namespace: self.namespace.clone(),
             kind: kind.into(),
-            entries: batch.to_vec(),
+            entries,
             mode: match (self.overwrite, self.restore_deleted) {
                 (true, _) => WriteMode::Overwrite,
                 (false, true) => WriteMode::SkipExisting,
                 (false, false) => WriteMode::SkipExistingAndDeleted,
             },
             dry_run: self.dry_run,
-        };
-        let result = session.request(request).await?;
-        report.written += result.written;
-        report.skipped += result.skipped.len() as u64;
-        for entry in result.rejected {
-            report.reject(entry.key, entry.error);
         }
-        Ok(())
     }
 }

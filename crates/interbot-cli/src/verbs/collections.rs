@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use interbot::api::{self, Error, ErrorKind, Json, LogRecord, MergeKind};
+use interbot_host::transfer::{all_pages, scan_entries};
 
 use super::ValueArg;
-use super::data::{all_pages, print_value, scan_entries};
+use super::data::print_value;
 use crate::error::Result;
 use crate::output::{escape, millis, views};
 use crate::session::Session;
@@ -108,7 +109,7 @@ impl LogArgs {
                     cursor,
                     ..Default::default()
                 };
-                let records = all_pages(session, request).await?;
+                let records = all_pages(&session.client, request).await?;
                 output.print(&records, || table(&records))
             }
             LogVerb::Random { namespace } => {
@@ -187,7 +188,7 @@ impl SetVerb {
                 confirm(session, session.request(request).await?.is_some(), missing)
             }
             Self::List { namespace } => {
-                let entries = scan_entries(session, &namespace, kind, "").await?;
+                let entries = scan_entries(&session.client, &namespace, kind, "").await?;
                 let elements: Vec<_> = entries.into_iter().map(|entry| entry.key).collect();
                 session.output.print(&elements, || {
                     let lines: Vec<_> = elements.iter().map(|element| escape(element)).collect();

@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
 use interbot::BotId;
-use interbot::api::{self, CounterEntry, Entry, Error, ErrorKind, Json, MergeKind, Method, Page};
+use interbot::api::{self, Error, ErrorKind, Json, MergeKind};
+use interbot_host::transfer::{scan_counters, scan_entries};
 use serde::{Deserialize, Serialize};
 
 use super::ValueArg;
@@ -289,13 +290,13 @@ impl DataVerb {
                 kind,
             } => match Kind::resolve(kind, session, &namespace).await? {
                 MergeKind::Counter => {
-                    let counters = scan_counters(session, &namespace, &prefix).await?;
+                    let counters = scan_counters(&session.client, &namespace, &prefix).await?;
                     session
                         .output
                         .print(&counters, || views::counters(&counters).to_string())
                 }
                 kind => {
-                    let entries = scan_entries(session, &namespace, kind, &prefix).await?;
+                    let entries = scan_entries(&session.client, &namespace, kind, &prefix).await?;
                     session
                         .output
                         .print(&entries, || views::entries(&entries).to_string())
@@ -442,59 +443,4 @@ fn no_value(namespace: &str, key: &str) -> Error {
         ErrorKind::NotFound,
         format!("`{key}` has no value in `{namespace}`"),
     )
-}
-
-/// Reads all values with a prefix from a namespace that does not hold counters.
-pub(crate) async fn scan_entries(
-    session: &Session,
-    namespace: &str,
-    kind: MergeKind,
-    prefix: &str,
-) -> Result<Vec<Entry>> {
-    let (namespace, prefix) = (namespace.into(), prefix.into());
-    let first = api::Scan {
-        namespace,
-        kind,
-        prefix,
-        ..Default::default()
-    };
-    all_pages(session, |cursor| api::Scan {
-        cursor,
-        ..first.clone()
-    })
-    .await
-}
-
-/// Reads all counters with a prefix.
-pub(crate) async fn scan_counters(
-    session: &Session,
-    namespace: &str,
-    prefix: &str,
-) -> Result<Vec<CounterEntry>> {
-    let (namespace, prefix) = (namespace.into(), prefix.into());
-    let first = api::ScanCounters {
-        namespace,
-        prefix,
-        ..Default::default()
-    };
-    all_pages(session, |cursor| api::ScanCounters {
-        cursor,
-        ..first.clone()
-    })
-    .await
-}
-
-pub(super) async fn all_pages<T, M: Method<Output = Page<T>>>(
-    session: &Session,
-    request: impl Fn(Option<String>) -> M,
-) -> Result<Vec<T>> {
-    let (mut items, mut cursor) = (Vec::new(), None);
-    loop {
-        let page = session.request(request(cursor)).await?;
-        items.extend(page.items);
-        cursor = page.next;
-        if cursor.is_none() {
-            return Ok(items);
-        }
-    }
 }

@@ -15,7 +15,7 @@ use std::path::Path;
 use clap::Args;
 use interbot::api::Json;
 
-pub(crate) use self::data::{DataVerb, Kind, scan_counters, scan_entries};
+pub(crate) use self::data::{DataVerb, Kind};
 #[cfg(feature = "dashboard")]
 pub(crate) use self::membership::parse_cutoff;
 pub(crate) use self::membership::{MembershipVerb, RULES_HELP, apply_rules};

@@ -143,6 +143,33 @@ fn export_restores_every_kind_with_its_dates() {
 }
 
 #[test]
+fn log_keeps_its_order_in_every_format() {
+    let bot = TestBot::create("ann");
+    // The ids descend. Equal dates span two requests, and the last dates are in the future.
+    let rows = (0..110_u64).map(|n| {
+        let date = if n < 105 { 5_000 } else { u64::MAX };
+        json!({ "key": format!("#tea/{}", 999 - n), "value": n, "written_at": date })
+    });
+    bot.write("in.json", Value::from_iter(rows).to_string());
+    let assert_ordered = |namespace: &str| {
+        let params = json!({ "namespace": namespace, "scope": "#tea" });
+        let page = bot.json(&format!("rpc scan_records {params}"));
+        let records = page["items"].as_array().unwrap().iter();
+        let values: Value = records.map(|record| record["value"].clone()).collect();
+        assert_eq!(values, Value::from_iter(0..110), "{namespace}");
+    };
+    bot.run("import quotes in.json");
+    assert_ordered("quotes");
+    for format in ["json", "jsonl", "csv"] {
+        bot.run(&format!("export quotes out.{format}"));
+        bot.run(&format!("import {format} out.{format}"));
+        assert_ordered(format);
+    }
+    bot.run("import quotes out.csv --overwrite");
+    assert_ordered("quotes");
+}
+
+#[test]
 fn numbers_pass_through_every_subcommand_unchanged() {
     let value = r#"{"z":176272017118134884668447416916580492392,"a":[1794954350.8709195,1e999]}"#;
     let bot = TestBot::create("ann");

@@ -249,6 +249,7 @@ impl Copier<'_> {
                         value: entry.value,
                         expires_at: entry.expires_at,
                         written_at: None,
+                        sequence: None,
                     });
                 } else if self.namespace != InheritedValue::NAMESPACE {
                     copies.push(InheritedValue::copy_of(

@@ -51,6 +51,7 @@ impl InheritedValue {
             key: format!("{namespace}/{prefix}/{}", &hash[..24]),
             expires_at: entry.expires_at,
             written_at: None,
+            sequence: None,
             value: Json::encode(&Self {
                 key: entry.key,
                 value: entry.value,

@@ -62,7 +62,7 @@ use sources::PushSources;
 use watermark::Watermark;
 
 use super::store::{EntryStore, StoreAction, WriteError};
-use super::{DataPolicy, Namespace, Value, ValueHash};
+use super::{DataPolicy, EntryVersion, Namespace, Value, ValueHash};
 use crate::crypto::{CryptoProvider, Random};
 use crate::identity::{BotId, CommunityId, Identity};
 use crate::ids::LinkId;
@@ -384,7 +384,7 @@ impl Replica {
         self.put_dated(now, namespace, key, value, expiry, None)
     }
 
-    /// Like [`put`](Self::put), but dates the value back to `written_at` if that is given (E-8).
+    /// Like [`put`](Self::put), but dates the value back to `since` if that is given (E-8).
     pub(crate) fn put_dated(
         &mut self,
         now: Now,
@@ -392,13 +392,13 @@ impl Replica {
         key: &str,
         value: Bytes,
         expiry: Option<UnixMillis>,
-        written_at: Option<UnixMillis>,
+        since: Option<EntryVersion>,
     ) -> Result<(), WriteError> {
         self.update_time(now);
         let stored_value = Value::from_bytes(&value).ok_or(WriteError::ValueTooLarge)?;
         let signed =
             self.store
-                .write_dated(now.wall, namespace, key, stored_value, expiry, written_at)?;
+                .write_dated(now.wall, namespace, key, stored_value, expiry, since)?;
         if let Some(blob) = signed.blob() {
             self.blobs.store(blob, &value, &mut self.out);
             self.blobs.add_pending(self.now.instant, blob);

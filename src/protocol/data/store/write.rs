@@ -77,8 +77,8 @@ impl EntryStore {
     /// Writes a value under `key` as a new signed entry. Queues the action that persists the entry,
     /// and then the one that pushes it to the neighbours ([`StoreAction::Announce`]).
     ///
-    /// If `written_at` is given, the value is dated back to it, as far as it still wins over the
-    /// entries in the tree (E-8).
+    /// If `since` is given, the value is dated back to it, as far as it still wins over the
+    /// entries in the tree (E-8). It is never dated later than a new write.
     ///
     /// # Errors
     ///
@@ -91,7 +91,7 @@ impl EntryStore {
         key: &str,
         value: Value,
         expiry: Option<UnixMillis>,
-        written_at: Option<UnixMillis>,
+        since: Option<EntryVersion>,
     ) -> Result<SignedEntry, WriteError> {
         if namespace.kind() == MergeKind::Counter {
             return Err(WriteError::WrongMergeKind);
@@ -101,11 +101,11 @@ impl EntryStore {
         if expiry.is_some_and(|expiry| expiry <= now) {
             return Err(WriteError::AlreadyExpired);
         }
-        let since = written_at.map(|written_at| {
+        let since = since.map(|since| {
             let author = (namespace.kind() == MergeKind::PerAuthor).then_some(&self.local_id);
             let latest = self.latest_write(&key_path(namespace, key, author));
             let after_latest = EntryVersion(latest.map_or(0, |latest| latest.since().0) + 1);
-            EntryVersion::at(written_at.min(now)).max(after_latest)
+            since.max(after_latest)
         });
         self.commit(
             now,
