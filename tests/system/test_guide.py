@@ -219,12 +219,25 @@ def test_voter_resigns_and_leaves(bots):
     expect_working(others)
 
 
-@recipe("move to another community")
-def test_bot_migrates_with_the_data(testbed, bots):
-    other = Bot(testbed, "other", "create")
-    bots[-1].run("migrate " + other.json("invite --role learner")["invitation"])
-    expect_value([other], "tea", "hot")
+@recipe("move to another community", "Which data a move takes along")
+def test_only_a_sole_member_migrates_with_the_data(testbed, bots):
+    other, lone = Bot(testbed, "other", "create"), Bot(testbed, "lone", "create")
+    lone.run("put facts milk cold")
+    for bot in [lone, bots[-1]]:
+        bot.run("migrate " + other.json("invite --role learner")["invitation"])
+        expect_value([other, bot], "milk", "cold")
+    expect_value([other, bots[-1]], "tea", None)
     bots[0].expect_status(bots[-1], None)
+
+
+@recipe("return after leaving or a removal")
+def test_former_member_returns(testbed):
+    ann, bob = community(testbed, 2)
+    bob.run("leave --yes")
+    ann.expect_status(bob, None)
+    bob.run("migrate " + ann.json("invite --role learner")["invitation"])
+    vote([ann], until(lambda: ann.json("proposals"))[0]["number"])
+    ann.expect_status(bob, "learner")
 
 
 @recipe("The quorum is lost, or too few owners vote")

@@ -18,6 +18,7 @@ mod facts;
 pub mod import;
 mod karma;
 mod message;
+mod migration;
 mod rate;
 mod session;
 mod text;
@@ -36,6 +37,7 @@ pub use config::{Channel, Config, Limits, ListedBan, Protocol};
 pub use facts::{Fact, FactVersion, Facts, ImportOptions, ImportReport, InvalidKey, Key};
 pub use karma::Karma;
 pub use message::{ChannelBan, Event, Line, Message, Role};
+pub use migration::{migration_failure, migration_notice};
 pub use session::{Chat, Events, Responder};
 pub use text::MAX_LINE_LEN;
 

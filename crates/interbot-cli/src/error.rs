@@ -17,7 +17,7 @@ Exit status:
   4  the key, member, proposal, command or file does not exist
   5  not permitted
   6  not possible at present; try again later
- 75  with --rpc: the bot has migrated; start it again";
+ 75  with --rpc: a migration has stopped the bot; start it again";
 
 pub(crate) fn exit_status(kind: ErrorKind) -> u8 {
     use ErrorKind::*;

@@ -88,9 +88,9 @@ pub use data_dir::DataDir;
 pub use interbot;
 pub use key_file::{read_key, write_key};
 #[cfg(feature = "tokio")]
-pub use migration::{DroppedValue, InheritedValue, Migration, MigrationReport, ValueKey};
+pub use migration::{Migration, MigrationOutcome, MigrationReport, ValueKey, wait_for_admission};
 #[cfg(feature = "tokio")]
-pub use runtime::{Builder, shutdown_signal};
+pub use runtime::{Builder, parse_invitation, shutdown_signal};
 /// The `rustls` crate, whose types appear in [`TlsConfig`].
 pub use rustls;
 pub use storage::{FileStorage, MemoryStorage, Storage, StorageBatch};

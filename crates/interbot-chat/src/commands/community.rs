@@ -14,7 +14,7 @@ use super::parse::parse_duration;
 use super::{Reply, ReplyStyle, describe};
 use crate::message::Event;
 use crate::session::Chat;
-use crate::{invalid, text};
+use crate::{invalid, migration_notice, text};
 
 const MAX_LISTED_MEMBERS: usize = 20;
 /// The length at which the parts of an invitation are discarded. No valid one is as long.
@@ -373,10 +373,15 @@ async fn join(chat: &Chat, part: &str, nick: &str) -> Result<Reply, Error> {
     }
     let invitation = parsed.map_err(invalid)?;
     if invitation.expires_at() <= chat.bot().now().await?.wall {
-        return Err(invalid("the invitation has expired").with_hint("ask for a new one"));
+        return Err(invalid("the invitation has expired")
+            .with_hint("ask for a new one, or check this bot's clock"));
     }
+    let notice = migration_notice(&chat.bot().status().await?, &invitation);
     Ok(Reply {
-        event: Some(Event::Migrate { invitation: invitation.to_string(), nick: nick.into() }),
-        ..Reply::from("This bot applies to that community. It stays in this one until it is admitted, and then takes its data along.".to_owned())
+        event: Some(Event::Migrate {
+            invitation: invitation.to_string(),
+            nick: nick.into(),
+        }),
+        ..Reply::from(notice.to_owned())
     })
 }

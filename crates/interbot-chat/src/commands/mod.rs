@@ -59,7 +59,7 @@ const COMMANDS: &[Spec] = commands! {
     Owner "remove BOT [REASON]" "is short for `propose remove`"
     Owner "withdraw NUMBER" "withdraws a proposal of this bot"
     Owner "connect BOT HOST:PORT" "tells this bot a new address of a member"
-    Owner "join INVITATION" "moves this bot and its data to another community; send a long invitation in parts, each after `join`"
+    Owner "join INVITATION" "moves this bot to a community, with its data if it is the only member; send a long invitation in parts, each after `join`"
     Owner "resign" "gives up this bot's vote"
     Owner "leave" "leaves the community"
     Owner "recover BOT... [height=HEIGHT]" "previews a recovery that makes these bots the only voters"

@@ -288,3 +288,15 @@ fn join_in_parts_hands_the_invitation_to_the_host_and_changes_nothing() {
         assert_eq!(bot.ask("ann", "what tea").await, "tea = hot");
     });
 }
+
+#[test]
+fn join_of_a_bot_with_fellow_members_first_says_that_the_data_stays() {
+    Sim::run(1, async |sim| {
+        let [bot, _other] = community(&sim, ["teabot", "mugbot"]).await;
+        let invitation = sim.create("friend").await.invite().await.unwrap();
+        let answer = bot.command(&format!("join {invitation}")).await;
+        assert!(answer.contains("takes no data") && answer.contains("`interbot export`"));
+        let (_, last) = bot.events().pop().unwrap();
+        assert!(matches!(last, Event::Migrate { .. }));
+    });
+}

@@ -603,19 +603,24 @@ export class Api {
   }
 
   /**
-   * Applies to another community, and moves the bot and its data there once it is admitted.
+   * Applies to another community, and moves the bot there once it is admitted. A former member
+   * can also apply to its own community again.
    *
-   * The response comes when the application has started. The bot keeps working in its community
-   * until the move, and then restarts. If it was started with `--rpc`, the program instead
-   * exits with status 75, and its parent should start it again.
+   * Only a community's sole member takes data along, and not as a reader. The old state stays
+   * on disk; `interbot help migrate` says how to export it.
+   *
+   * The response comes when the application has started, and tells the owner what becomes of
+   * the data. The bot keeps working in its community until the move, and then restarts, also if
+   * the move fails. If it was started with `--rpc`, the program instead exits with status 75,
+   * and its parent should start it again.
    */
-  migrate(params: types.MigrateParams, options?: RequestOptions): Promise<null> {
+  migrate(params: types.MigrateParams, options?: RequestOptions): Promise<string> {
     return this.#client.request("migrate", params, options);
   }
 
   /**
-   * Returns sentences for the owner about the outcome of the latest migration, or `null` if
-   * there has been none.
+   * Returns sentences for the owner about the outcome of the latest migration, or about what
+   * delays it. The result is `null` if there is nothing to report.
    */
   migrationReport(options?: RequestOptions): Promise<string | null> {
     return this.#client.request("migration_report", {}, options);

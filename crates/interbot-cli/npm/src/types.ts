@@ -2315,7 +2315,7 @@ export interface BackupParams {
 
 /** The parameters of `migrate`. */
 export interface MigrateParams {
-  /** An invitation from a member of the other community. */
+  /** An invitation from a member of the community. */
   invitation: string;
 }
 

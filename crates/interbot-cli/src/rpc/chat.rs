@@ -253,14 +253,8 @@ impl OpenChat {
                 // A session whose bot has stopped must leave the report to its successor.
                 biased;
                 event = self.events.next() => match event? {
-                    Event::Migrate { invitation, .. } => {
-                        let (started, chat) = (migrator.begin(&invitation), self.chat.clone());
-                        tokio::spawn(async move {
-                            if let Err(error) = started.await {
-                                chat.notify_owners(&format!("This bot stays in its current community: {error}."));
-                            }
-                        });
-                    }
+                    // The outcome arrives as a report.
+                    Event::Migrate { invitation, .. } => drop(migrator.begin(&invitation)),
                     event => return Some(event),
                 },
                 report = migrator.take_unread_report() => self.chat.notify_owners(&report),

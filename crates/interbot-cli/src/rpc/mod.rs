@@ -28,20 +28,25 @@ pub(crate) fn register(methods: &mut Methods, migrator: &Migrator, network: &Net
     chat::register(methods, migrator.clone());
 }
 
-/// Applies to another community, and moves the bot and its data there once it is admitted.
+/// Applies to another community, and moves the bot there once it is admitted. A former member can
+/// also apply to its own community again.
 ///
-/// The response comes when the application has started. The bot keeps working in its community
-/// until the move, and then restarts. If it was started with `--rpc`, the program instead exits
-/// with status 75, and its parent should start it again.
+/// Only a community's sole member takes data along, and not as a reader. The old state stays on
+/// disk; `interbot help migrate` says how to export it.
+///
+/// The response comes when the application has started, and tells the owner what becomes of the
+/// data. The bot keeps working in its community until the move, and then restarts, also if the move
+/// fails. If it was started with `--rpc`, the program instead exits with status 75, and its parent
+/// should start it again.
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 struct Migrate {
-    /// An invitation from a member of the other community.
+    /// An invitation from a member of the community.
     invitation: String,
 }
 
-/// Returns sentences for the owner about the outcome of the latest migration, or `None` if there
-/// has been none.
+/// Returns sentences for the owner about the outcome of the latest migration, or about what delays
+/// it. The result is `None` if there is nothing to report.
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 struct MigrationReport {}

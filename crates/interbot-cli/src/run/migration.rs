@@ -3,24 +3,27 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use interbot::api::{Error, Event};
+use interbot::api::{Error, ErrorKind};
 use interbot::client::Bot;
-use interbot_host::Migration;
+use interbot_chat::{migration_failure, migration_notice};
+use interbot_host::{Migration, MigrationOutcome, parse_invitation, wait_for_admission};
 use tokio::sync::{Notify, mpsc, oneshot};
 
 use super::log::Log;
 use super::network::Network;
 use super::relay;
 use crate::config::{read_text, write_file};
-use crate::error::Result;
+use crate::error::{Context, Result};
 
 /// The file in the data directory that describes the latest migration.
 const REPORT_FILE: &str = "last-migration.txt";
 /// An empty file that exists until a chat session has passed the report to the owners.
 const UNREAD_FILE: &str = "last-migration.unread";
+/// A file with the id of the community that the bot applies to, until the outcome is reported.
+const PENDING_FILE: &str = "last-migration.pending";
 
 /// An invitation, and the channel for the result of starting to apply with it.
-type Request = (String, oneshot::Sender<Result<()>>);
+type Request = (String, oneshot::Sender<Result<&'static str>>);
 
 /// A handle with which clients ask for a migration.
 #[derive(Clone)]
@@ -33,15 +36,19 @@ pub(crate) struct Migrator {
 impl Migrator {
     /// Applies to the invitation's community, in place of any earlier application.
     ///
-    /// The request is queued at once. The future completes when the application has started.
-    pub(crate) fn begin(&self, invitation: &str) -> impl Future<Output = Result<()>> + use<> {
+    /// The request is queued at once. The future completes when the application has started, and
+    /// says what becomes of the data.
+    pub(crate) fn begin(
+        &self,
+        invitation: &str,
+    ) -> impl Future<Output = Result<&'static str>> + use<> {
         let (reply, outcome) = oneshot::channel();
         // If the bot has stopped, the reply is dropped.
         let _ = self.requests.send((invitation.into(), reply));
         async { outcome.await.unwrap_or_else(|_| Err(Error::stopped())) }
     }
 
-    /// Returns the outcome of the latest migration that has succeeded or failed, if there is one.
+    /// Returns the outcome of the latest migration, or what delays it.
     pub(crate) fn report(&self) -> Option<String> {
         read_text(&self.data_dir.join(REPORT_FILE)).ok()
     }
@@ -57,96 +64,36 @@ impl Migrator {
             }
         }
     }
-}
 
-/// The receiving end of a [`Migrator`].
-pub(super) struct Applications {
-    data_dir: PathBuf,
-    network: Network,
-    requests: mpsc::UnboundedReceiver<Request>,
-    reported: Arc<Notify>,
-}
-
-pub(super) fn channel(data_dir: &Path, network: Network) -> (Migrator, Applications) {
-    let (sender, requests) = mpsc::unbounded_channel();
-    let reported = Arc::new(Notify::new());
-    // The bot restarts after a migration, so there may already be a report.
-    reported.notify_one();
-    let migrator = Migrator {
-        data_dir: data_dir.into(),
-        requests: sender,
-        reported: reported.clone(),
-    };
-    (
-        migrator,
-        Applications {
-            data_dir: data_dir.into(),
-            network,
-            requests,
-            reported,
-        },
-    )
-}
-
-impl Applications {
-    /// Handles requests until another community has admitted `bot`.
-    pub(super) async fn next_admitted(&mut self, bot: &Bot, log: &Log) -> Migration {
-        let mut next = None;
-        loop {
-            let (invitation, reply) = match next.take() {
-                Some(request) => request,
-                None => self.next_request().await,
-            };
-            let network = self.network.clone();
-            let configure = move |builder| network.for_dialling(builder);
-            let migration =
-                match Migration::start(&self.data_dir, bot, &invitation, configure).await {
-                    Ok(migration) => migration,
-                    Err(error) => {
-                        log.notice(&format!("Cannot migrate: {error}."));
-                        let _ = reply.send(Err(error));
-                        continue;
-                    }
-                };
-            let _ = std::fs::remove_file(self.data_dir.join(REPORT_FILE));
-            let _ = reply.send(Ok(()));
-            log.notice("Applying to another community. This bot stays in its current one until it is admitted.");
-            let addresses = bot.status().await.map(|status| status.addresses);
-            let warnings = [
-                relay::invitation_warning(&self.network.settings, &invitation),
-                relay::migration_warning(&addresses.unwrap_or_default(), &invitation),
-            ];
-            for warning in warnings.into_iter().flatten() {
-                log.notice(&warning);
+    /// Reports the outcome of a migration that was under way when the bot last stopped.
+    async fn conclude_pending(&self, bot: &Bot, log: &Log) {
+        let Ok(community) = read_text(&self.data_dir.join(PENDING_FILE)) else {
+            return;
+        };
+        let outcome = async {
+            if bot.status().await?.community != community {
+                let message = "the move was interrupted, because the bot stopped";
+                return Err(Error::new(ErrorKind::InvalidState, message)
+                    .with_hint("to continue it, use the same invitation again"));
             }
-            tokio::select! {
-                outcome = follow(&migration, log) => match outcome {
-                    Ok(()) => return migration,
-                    Err(error) => self.report(&format!("This bot stays in its current community: {error}."), log),
-                },
-                request = self.next_request() => next = Some(request),
-            }
-            // The next application needs the staging directory.
-            let _ = migration.bot().stop().await;
+            wait_for_admission(bot, |delay| self.publish(delay, log)).await
+        };
+        match outcome.await {
+            Ok(()) => self.conclude("The community has admitted this bot.", log),
+            Err(error) if error.kind == ErrorKind::Stopped => {}
+            Err(error) => self.conclude(&migration_failure(&error), log),
         }
     }
 
-    async fn next_request(&mut self) -> Request {
-        match self.requests.recv().await {
-            Some(request) => request,
-            None => std::future::pending().await,
-        }
+    fn conclude(&self, outcome: &str, log: &Log) {
+        self.publish(outcome, log);
+        let _ = std::fs::remove_file(self.data_dir.join(PENDING_FILE));
     }
 
-    /// Stops the bot, switches its data directory to the new community, and saves the report.
-    pub(super) async fn finish(&self, migration: Migration, log: &Log) -> Result<()> {
-        self.report(&migration.finish().await?.to_string(), log);
-        Ok(())
-    }
-
-    fn report(&self, outcome: &str, log: &Log) {
-        log.notice(outcome);
-        if let Err(error) = write_file(&self.data_dir, REPORT_FILE, outcome)
+    /// Passes a report to the log, to `interbot migrate` and to a chat session.
+    fn publish(&self, report: &str, log: &Log) {
+        log.notice(report);
+        if let Err(error) = write_file(&self.data_dir, REPORT_FILE, report)
             .and_then(|()| write_file(&self.data_dir, UNREAD_FILE, ""))
         {
             log.notice(&format!("Cannot write {REPORT_FILE}: {error}."));
@@ -155,18 +102,101 @@ impl Applications {
     }
 }
 
-/// Logs the progress of an application until it has succeeded or failed.
-async fn follow(migration: &Migration, log: &Log) -> Result<()> {
-    let mut events = migration.bot().events();
-    let mut admitted = std::pin::pin!(migration.admitted());
-    loop {
-        tokio::select! {
-            outcome = &mut admitted => return outcome,
-            Some(Ok(event)) = events.next() => {
-                if let Event::JoinProgress(progress) = event {
-                    log.notice(&progress.message);
+/// The receiving end of a [`Migrator`].
+pub(super) struct Applications {
+    network: Network,
+    requests: mpsc::UnboundedReceiver<Request>,
+    migrator: Migrator,
+}
+
+pub(super) fn channel(data_dir: &Path, network: Network) -> (Migrator, Applications) {
+    let (sender, requests) = mpsc::unbounded_channel();
+    let migrator = Migrator {
+        data_dir: data_dir.into(),
+        requests: sender,
+        reported: Arc::default(),
+    };
+    // The bot restarts after a migration, so there may already be a report.
+    migrator.reported.notify_one();
+    (
+        migrator.clone(),
+        Applications {
+            network,
+            requests,
+            migrator,
+        },
+    )
+}
+
+impl Applications {
+    /// Handles requests until `bot` can move.
+    pub(super) async fn next_admitted(&mut self, bot: &Bot, log: &Log) -> Migration {
+        let migrator = &self.migrator;
+        let mut next = tokio::select! {
+            biased;
+            request = self.requests.recv() => request,
+            () = migrator.conclude_pending(bot, log) => None,
+        };
+        loop {
+            let Some((invitation, reply)) = next.take() else {
+                // `migrator` keeps the channel open.
+                next = self.requests.recv().await;
+                continue;
+            };
+            let (migration, notice) = match self.apply(bot, &invitation, log).await {
+                Ok(started) => started,
+                Err(error) => {
+                    migrator.conclude(&migration_failure(&error), log);
+                    let _ = reply.send(Err(error));
+                    continue;
                 }
+            };
+            let _ = reply.send(Ok(notice));
+            tokio::select! {
+                outcome = migration.admitted(|delay| migrator.publish(delay, log)) => match outcome {
+                    Ok(()) => return migration,
+                    Err(error) => migrator.conclude(&migration_failure(&error), log),
+                },
+                request = self.requests.recv() => next = request,
             }
+            migration.cancel().await;
+        }
+    }
+
+    async fn apply(
+        &self,
+        bot: &Bot,
+        invitation: &str,
+        log: &Log,
+    ) -> Result<(Migration, &'static str)> {
+        let (dir, status) = (&self.migrator.data_dir, bot.status().await?);
+        let _ = std::fs::remove_file(dir.join(REPORT_FILE));
+        let parsed = parse_invitation(invitation)?;
+        let notice = migration_notice(&status, &parsed);
+        log.notice(notice);
+        let community = hex::encode(parsed.community().as_bytes());
+        write_file(dir, PENDING_FILE, &community)
+            .context(format_args!("cannot write {PENDING_FILE}"))?;
+        let warnings = [
+            relay::invitation_warning(&self.network.settings, invitation),
+            relay::migration_warning(&status.addresses, invitation),
+        ];
+        for warning in warnings.into_iter().flatten() {
+            log.notice(&warning);
+        }
+        let network = self.network.clone();
+        let configure = move |builder| network.for_dialling(builder);
+        let migration = Migration::start(dir, bot, invitation, configure).await?;
+        Ok((migration, notice))
+    }
+
+    /// Stops the bot, moves it, and reports the outcome. The bot can then start in either case.
+    pub(super) async fn finish(&self, migration: Migration, log: &Log) {
+        match migration.finish().await {
+            // The outcome follows after the restart.
+            Ok(report) if report.outcome == MigrationOutcome::Reapplying => {}
+            Ok(report) => self.migrator.conclude(&report.to_string(), log),
+            Err(error) => self.migrator.conclude(&migration_failure(&error), log),
         }
     }
 }

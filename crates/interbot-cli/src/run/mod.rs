@@ -53,8 +53,9 @@ pub(crate) enum StartVerb {
     /// Join a community with an invitation, and run the bot
     ///
     /// If the data directory holds another community, the bot migrates. It keeps working there
-    /// until the new community has admitted it, then copies the shared data and leaves the old one.
-    /// The network options are saved in config.toml, unless that file exists.
+    /// until the new community has admitted it, and takes data along only as a sole member; see
+    /// `interbot help migrate`. The network options are saved in config.toml, unless that file
+    /// exists.
     Join {
         /// The invitation, @FILE, or - for standard input. Other users of this computer can see
         /// arguments, so prefer the last two
@@ -172,7 +173,7 @@ impl StartVerb {
                 // An application may still pass the invitation of a community that it has left.
                 Err(error) if error.kind == ErrorKind::WrongCommunity && args.embedded => {
                     return Err(error.with_hint(
-                        "to stay, omit the invitation; to move with the data, open the bot without \
+                        "to stay, omit the invitation; to move, open the bot without \
                          it and pass it to `bot.api.migrate`; to start afresh, use another directory",
                     ));
                 }

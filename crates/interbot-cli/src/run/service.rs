@@ -130,7 +130,7 @@ impl Service {
         result
     }
 
-    /// Serves a bot until it stops, or until it migrates and the next instance has started.
+    /// Serves a bot until it stops, or until a migration has restarted it.
     async fn serve_instance(
         &mut self,
         Instance {
@@ -162,11 +162,10 @@ impl Service {
             migration = self.applications.next_admitted(&bot, &self.log) => migration,
         };
         let finish = async {
-            let finished = self.applications.finish(migration, &self.log).await;
+            self.applications.finish(migration, &self.log).await;
             let _ = bot.stop().await;
-            finished
         };
-        tokio::join!(finish, server).0?;
+        let _ = tokio::join!(finish, server);
         if self.is_rpc {
             // The parent has been told that the bot stopped, and has to register everything again.
             self.log.flush().await;

@@ -124,10 +124,17 @@ pub(crate) enum MembershipVerb {
     Resign(Confirmation),
     /// Leave the community
     Leave(Confirmation),
-    /// Move the running bot and its data to another community
+    /// Move the running bot to another community, or back into the one that it has left
     ///
     /// The bot keeps working in its current community until the other has admitted it. It then
-    /// copies the shared data, leaves, and restarts.
+    /// leaves, and restarts. If the move fails, it says why, and runs on where it was.
+    ///
+    /// Only a community's sole member takes the data along, and not as a reader. For any other bot,
+    /// run `interbot export` before the move, and `interbot import` after it.
+    ///
+    /// The old state stays in the data directory as `state.previous-N`. To export it later, copy it
+    /// to `old/state` and the file `key` to `old/key`. Then start `interbot -d old run --no-listen`,
+    /// with the bot's --proxy if it has one, and run `interbot -d old export NAMESPACE`.
     Migrate {
         /// The invitation, @FILE, or - for standard input [default: show the latest outcome]
         invitation: Option<String>,
@@ -526,6 +533,9 @@ async fn migrate(session: &Session, invitation: Option<String>) -> Result<()> {
         });
     };
     let invitation = crate::run::read_invitation(&invitation, *output)?;
+    let parsed = interbot_host::parse_invitation(&invitation)?;
+    let status = session.request(api::GetStatus {}).await?;
+    output.note(interbot_chat::migration_notice(&status, &parsed));
     let result: serde_json::Value = client
         .call("migrate", json!({ "invitation": invitation }))
         .await?;

@@ -47,7 +47,6 @@ fn bot_with_a_proxy_joins_and_migrates_through_it_and_reveals_no_address_or_pass
         proxy.url()
     ));
     bob.run("ready --timeout 90s");
-    bob.run("put facts tea hot");
     bob.stop();
 
     // The proxy was saved, in a file that other users cannot read.
@@ -66,7 +65,8 @@ fn bot_with_a_proxy_joins_and_migrates_through_it_and_reveals_no_address_or_pass
     );
     assert_doctor_says(&bob, &format!("go through socks5://{}", proxy.address));
     bob.run(&format!("migrate {}", cleo.run("invite --role learner")));
-    wait_until(|| cleo.try_run("get facts tea").is_some());
+    cleo.run("put facts milk cold");
+    wait_until(|| bob.try_run("get facts milk").is_some());
     // Leaving the old community has needed the proxy too.
     wait_until(|| ann.json("status")["members"] == 1);
     assert!(!(process.stdout() + &process.stderr()).contains(PASSWORD));

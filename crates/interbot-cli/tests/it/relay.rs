@@ -72,9 +72,9 @@ fn bot_joins_and_migrates_through_relays_and_doctor_reports_them() {
         assert!(report.contains(&expected), "{report}");
     }
 
-    bob.run("put facts tea hot");
     bob.run(&format!("migrate {}", cleo.run("invite --role learner")));
-    wait_until(|| cleo.try_run("get facts tea").is_some());
+    cleo.run("put facts milk cold");
+    wait_until(|| bob.try_run("get facts milk").is_some());
 }
 
 #[cfg(feature = "iroh")]

@@ -1,34 +1,46 @@
-//! Moves a bot and its data to another community.
+//! Moves a bot to another community, or back into the one that it has left.
 
 mod copy;
-pub(crate) mod counters;
-mod inherited;
+mod report;
 
-use std::path::PathBuf;
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
 use std::time::Duration;
-use std::{fmt, fs};
+use std::{fmt, io};
 
-use interbot::api::{Error, ErrorKind, Event};
+use interbot::api::{Error, ErrorKind, Event, JoinPhase, MemberStatus, Status, SyncPhase};
 use interbot::client::Bot;
+use tokio::time::Instant;
 
-pub use self::copy::{DroppedValue, MigrationReport, ValueKey};
-pub use self::inherited::InheritedValue;
-use crate::data_dir::{KEY, NEXT_STATE, install_next_state};
+pub use self::report::{MigrationOutcome, MigrationReport, ValueKey};
+use crate::data_dir::{KEY, NEXT_STATE, STATE, install_next_state};
 use crate::files::{self, DirLock};
 use crate::runtime::{parse_invitation, unblock};
-use crate::{Builder, DataDir, FileStorage, read_key};
+use crate::transport::BuiltinTransport;
+use crate::{Builder, FileStorage, read_key};
 
-/// The subdirectory of a data directory with the state in the new community.
+/// The subdirectory of a data directory with the state in each community that the bot applies to.
 const MIGRATION: &str = "migration";
-/// How long a migration waits for the old community to commit the bot's departure.
+/// The subdirectory of [`MIGRATION`] in which the data is added to a duplicate of such a state.
+const DRAFT: &str = "draft";
+/// How long a migration waits for a community to commit the bot's departure or resignation.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// How long a step of an application may take before the owner hears of it.
+const QUIET_WAIT: Duration = Duration::from_secs(5);
 
-/// A bot's move to another community, with its key and its data.
+/// A bot's move to another community, with its key.
 ///
 /// A second node with the same key applies to the new community, while the bot keeps running in the
 /// old one. Nothing changes until [`finish`](Self::finish), so an application that is refused or
 /// never answered costs nothing. Dropping the value suspends the move, and starting it again with
 /// an invitation to the same community resumes it.
+///
+/// **Only a community's sole member takes data along,** and not as a reader. Tell the owner so
+/// before the start, for example with `interbot_chat::migration_notice`.
+///
+/// A former member can also pass an invitation to its own community. It then keeps its state, and
+/// applies when it is started after `finish`.
 ///
 /// # Examples
 ///
@@ -41,7 +53,7 @@ const LEAVE_TIMEOUT: Duration = Duration::from_secs(20);
 ///
 /// let migration = Migration::start("state", &bot, invitation, |builder| builder).await?;
 /// // The vote can take days, and `bot` remains usable.
-/// migration.admitted().await?;
+/// migration.admitted(|delay| println!("{delay}")).await?;
 /// println!("{}", migration.finish().await?);
 ///
 /// let bot = builder().start().await?;
@@ -51,8 +63,11 @@ pub struct Migration {
     dir: PathBuf,
     /// The directory with the stored state of `applicant`.
     staging: PathBuf,
+    invitation: String,
     current: Bot,
-    applicant: Bot,
+    /// The node in the new community, or `None` if the bot returns to its own.
+    applicant: Option<Bot>,
+    was_sole_member: bool,
     configure: Box<dyn Fn(Builder) -> Builder + Send + Sync>,
 }
 
@@ -72,9 +87,9 @@ impl Migration {
     ///
     /// # Errors
     ///
-    /// Fails with [`ErrorKind::InvalidArgument`] if the invitation is malformed or to the bot's own
-    /// community, or if `dir` is not the bot's, and with [`ErrorKind::InUse`] if another migration
-    /// is running. Otherwise it fails like [`Builder::start`].
+    /// Fails with [`ErrorKind::InvalidArgument`] if the invitation is malformed, the bot is in that
+    /// community, or `dir` is not the bot's, and with [`ErrorKind::InUse`] if another migration is
+    /// running. Otherwise it fails like [`Builder::start`].
     pub async fn start(
         dir: impl Into<PathBuf>,
         bot: &Bot,
@@ -82,132 +97,267 @@ impl Migration {
         configure: impl Fn(Builder) -> Builder + Send + Sync + 'static,
     ) -> Result<Self, Error> {
         let (dir, status) = (dir.into(), bot.status().await?);
-        let community = parse_invitation(invitation)?.community();
-        let community: String = community
-            .as_bytes()
-            .iter()
-            .map(|byte| format!("{byte:02x}"))
-            .collect();
-        if community == status.community {
-            let error = Error::new(
-                ErrorKind::InvalidArgument,
-                "the invitation is to this bot's own community",
-            );
-            return Err(
-                error.with_hint("to rejoin it, stop the bot and start it with the invitation")
-            );
+        let community = hex::encode(parse_invitation(invitation)?.community().as_bytes());
+        let key = dir.join(KEY);
+        if unblock(move || read_key(key)).await?.id() != bot.id() {
+            let message = format!("{} does not belong to the running bot", dir.display());
+            return Err(Error::new(ErrorKind::InvalidArgument, message));
         }
-        let (key, staging) = (dir.join(KEY), dir.join(MIGRATION).join(community));
-        let (parent, path) = (dir.join(MIGRATION), staging.clone());
-        let (identity, storage) = unblock(move || {
-            let identity = read_key(&key)?;
-            if identity.id() != status.bot.id {
-                let message = format!("{} is not the key of the running bot", key.display());
-                return Err(Error::new(ErrorKind::InvalidArgument, message));
-            }
-            files::create_private_dir(&parent).map_err(|error| files::error(&parent, &error))?;
-            let storage = FileStorage::open(path, &identity, DirLock::acquire(&parent)?)?;
-            Ok((identity, storage))
-        })
-        .await?;
-        let builder = Builder::with_storage(identity, storage).name(status.bot.name);
-        let applicant = configure(builder).join(invitation).start().await?;
-        Ok(Self {
+        let mut migration = Self {
+            staging: dir.join(MIGRATION).join(&community),
             dir,
-            staging,
+            invitation: invitation.into(),
             current: bot.clone(),
-            applicant,
+            applicant: None,
+            was_sole_member: is_sole_member(&status),
             configure: Box::new(configure),
-        })
+        };
+        if community != status.community {
+            let builder = migration.staged(&migration.staging).await?;
+            let builder = (migration.configure)(builder.name(status.bot.name));
+            migration.applicant = Some(builder.join(invitation).start().await?);
+        } else if is_confirmed_member(&status) {
+            let message = "this bot is already a member of that community";
+            return Err(Error::new(ErrorKind::InvalidArgument, message));
+        }
+        Ok(migration)
     }
 
-    /// Returns the node in the new community, whose status and events show the application's
-    /// progress.
-    #[must_use]
-    pub const fn bot(&self) -> &Bot {
-        &self.applicant
-    }
-
-    /// Waits until the new community has admitted the bot, and the bot has downloaded its data.
+    /// Waits until the bot can move, like [`wait_for_admission`]. A bot that returns to its own
+    /// community does not wait here.
     ///
     /// # Errors
     ///
-    /// Fails like [`Bot::ready`].
-    pub async fn admitted(&self) -> Result<(), Error> {
-        self.applicant.ready().await
+    /// Fails like [`wait_for_admission`].
+    pub fn admitted<F: FnMut(&str)>(
+        &self,
+        on_delay: F,
+    ) -> impl Future<Output = Result<(), Error>> + use<F> {
+        let applicant = self.applicant.clone();
+        async move {
+            match applicant {
+                Some(applicant) => wait_for_admission(&applicant, on_delay).await,
+                None => Ok(()),
+            }
+        }
     }
 
-    /// Waits until the bot is [admitted](Self::admitted), stops it, copies its data, and switches
-    /// the data directory to the new community. Afterwards, start the bot again.
+    /// Suspends the move, and waits until another one can start.
+    pub async fn cancel(self) {
+        if let Some(applicant) = self.applicant {
+            let _ = applicant.stop().await;
+        }
+    }
+
+    /// Waits until the bot is [admitted](Self::admitted), stops it, and switches the data directory
+    /// to the new community. Afterwards, start the bot again, also after an error.
+    ///
+    /// The old state is kept in the data directory. If the old community has other members, the bot
+    /// leaves it. A sole member copies the data, all of which counts against its quota:
     ///
     /// | in the old community | in the new one |
     /// | --- | --- |
-    /// | A value in a map, by any author | It is written by this bot, unless the key has a value or was deleted there. |
-    /// | The total of a counter | It is added. |
-    /// | This bot's own value in a per-author namespace | It is written. |
-    /// | Another member's value in a per-author namespace | This bot keeps it as an [`InheritedValue`]. `interbot-chat` uses these to keep shared bans in effect on this bot. |
-    ///
-    /// All values count against this bot's quota. If they exceed it, those of the member that has
-    /// written the most are dropped, and reported.
-    ///
-    /// If several bots make the same move, a counter is added only once. If they move at the same
-    /// time, it is too high until they are running again and have synchronised. Only moves from the
-    /// same community are recognised: if one bot moves from A to C, and another from A to B and
-    /// then to C, the totals of A are added twice.
-    ///
-    /// If the old community has other members, the bot leaves it. The old state is kept in the data
-    /// directory.
+    /// | A value in a map, set or log, by any author, or this bot's per-author value | This bot writes it with its date and expiry, unless the key has a value or was deleted there. |
+    /// | The total of a counter | It is added. If a restored bot repeats its move, only missing counters are. |
+    /// | A former member's per-author value | It is left behind. |
     ///
     /// # Errors
     ///
-    /// After an error or a crash, the directory belongs entirely to one of the two communities. If
-    /// it is the old one, the migration can be repeated. The bot may have been stopped.
+    /// Fails if a value cannot be copied, for example with [`ErrorKind::QuotaExceeded`], and with
+    /// [`ErrorKind::InvalidState`] if the bot is no longer the sole member that it was at the start.
+    /// The other community still lists the bot, which tries to give up any vote there.
+    ///
+    /// The move is atomic. After an error or a crash it is either complete, or nothing has been
+    /// copied, and it can be repeated with the same invitation.
     pub async fn finish(self) -> Result<MigrationReport, Error> {
-        self.admitted().await?;
+        self.admitted(|_| {}).await?;
         // The values are read from a private instance, so that the program cannot write after them.
         let _ = self.current.stop().await;
-        let (dir, storage) = unblock(move || {
-            let dir = DataDir::open(self.dir)?;
-            let storage = dir.storage()?;
-            Ok((dir, storage))
-        })
-        .await?;
-        let old = Builder::with_storage(dir.identity().duplicate(), storage);
+        let dir = self.dir.clone();
+        let lock = unblock(move || DirLock::acquire(&dir)).await?;
+        let old = self.builder(&self.dir.join(STATE), lock.clone()).await?;
+        let Some(applicant) = &self.applicant else {
+            // The node stores the application, and resumes it at its next start.
+            let old = offline(old).join(&self.invitation).start().await?;
+            old.stop().await?;
+            return Ok(without_data(MigrationOutcome::Reapplying));
+        };
+        let role = applicant.status().await?.status;
+        applicant.stop().await?;
         let old = (self.configure)(old).start().await?;
-        let next_state = dir.path().join(NEXT_STATE);
-        let result = switch(&old, &self.applicant, self.staging, next_state).await;
-        // Release the directory before returning, so that the caller can start the bot again.
-        let _ = tokio::join!(old.stop(), self.applicant.stop());
+        let result = self.switch(&old, role).await;
+        let _ = old.stop().await;
+        if result.is_err() && role.is_some_and(MemberStatus::is_voter) {
+            let _ = self.resign().await;
+        }
         let mut report = result?;
-        report.previous_state = unblock(move || {
-            // What remains there is the lock, and the state of applications that were abandoned.
-            let _ = fs::remove_dir_all(dir.path().join(MIGRATION));
-            install_next_state(dir.path()).map_err(|error| files::error(dir.path(), &error))
+        unblock(move || {
+            // What remains there is the lock, and the state of applications that have ended.
+            let _ = fs::remove_dir_all(self.dir.join(MIGRATION));
+            // The move is committed. If this fails, the next start tries again.
+            report.previous_state = install_next_state(&self.dir).unwrap_or_default();
+            drop(lock);
+            Ok(report)
         })
-        .await?;
+        .await
+    }
+
+    /// Prepares the state in the new community, where the bot has `role`. Then commits the move by
+    /// renaming that state, and leaves the old community.
+    async fn switch(
+        &self,
+        old: &Bot,
+        role: Option<MemberStatus>,
+    ) -> Result<MigrationReport, Error> {
+        let (status, mut state) = (old.status().await?, self.staging.clone());
+        let mut report = if !self.was_sole_member {
+            without_data(MigrationOutcome::NotSoleMember)
+        } else if !is_sole_member(&status) {
+            let message =
+                "another bot has joined this one, and only a sole member takes data along";
+            return Err(Error::new(ErrorKind::InvalidState, message)
+                .with_hint("to move without data, use the invitation again"));
+        } else if role == Some(MemberStatus::Reader) {
+            without_data(MigrationOutcome::Reader)
+        } else {
+            state.set_file_name(DRAFT);
+            self.write_draft(old, &state).await.map_err(|error| {
+                let _ = fs::remove_dir_all(&state);
+                error.context("this bot was admitted, but its data cannot be copied")
+            })?
+        };
+        let next = self.dir.join(NEXT_STATE);
+        unblock(move || files::rename(&state, &next).map_err(|error| files::error(&state, &error)))
+            .await?;
+        report.is_still_member = status.is_member && status.members > 1 && !leave(old).await;
         Ok(report)
+    }
+
+    /// Adds the data of `old` to a duplicate of the applicant's state. No member sees these writes
+    /// before the commit, so a failed attempt leaves nothing to undo or to resume.
+    async fn write_draft(&self, old: &Bot, draft: &Path) -> Result<MigrationReport, Error> {
+        let (from, to) = (self.staging.clone(), draft.to_owned());
+        unblock(move || duplicate(&from, &to).map_err(|error| files::error(&to, &error))).await?;
+        let new = offline(self.staged(draft).await?).start().await?;
+        let result = copy::copy_data(old, &new).await;
+        new.stop().await.and(result)
+    }
+
+    /// Gives up the vote in the new community, where an absent voter could cost the quorum.
+    async fn resign(&self) -> Result<(), Error> {
+        let new = (self.configure)(self.staged(&self.staging).await?)
+            .start()
+            .await?;
+        let resigned = async {
+            new.ready().await?;
+            new.resign().await
+        };
+        let _ = new.timeout(LEAVE_TIMEOUT, resigned).await;
+        new.stop().await
+    }
+
+    /// Locks [`MIGRATION`], and returns a builder for the `state` in it.
+    async fn staged(&self, state: &Path) -> Result<Builder, Error> {
+        let parent = self.dir.join(MIGRATION);
+        let lock = unblock(move || {
+            files::create_private_dir(&parent).map_err(|error| files::error(&parent, &error))?;
+            DirLock::acquire(&parent)
+        });
+        self.builder(state, lock.await?).await
+    }
+
+    async fn builder(&self, state: &Path, lock: DirLock) -> Result<Builder, Error> {
+        let (key, state) = (self.dir.join(KEY), state.to_owned());
+        unblock(move || {
+            let identity = read_key(key)?;
+            let storage = FileStorage::open(state, &identity, lock)?;
+            Ok(Builder::with_storage(identity, storage))
+        })
+        .await
     }
 }
 
-/// Copies the data from `old` to `new`, commits the move by renaming the state of `new` from
-/// `staging` to `next_state`, and leaves the old community.
-async fn switch(
-    old: &Bot,
-    new: &Bot,
-    staging: PathBuf,
-    next_state: PathBuf,
-) -> Result<MigrationReport, Error> {
-    let mut report = copy::copy_values(old, new).await?;
-    new.stop().await?;
-    unblock(move || {
-        files::rename(&staging, &next_state).map_err(|error| files::error(&staging, &error))
-    })
-    .await?;
-    let status = old.status().await?;
-    if status.is_member && status.members > 1 {
-        report.is_still_member = !leave(old).await;
+/// Waits until the community to which `bot` applies has admitted it, and it has the data.
+///
+/// If a step takes over five seconds, such as reaching the inviter or the vote, `on_delay` gets
+/// sentences for the owner. There is no timeout.
+///
+/// # Errors
+///
+/// Fails with [`ErrorKind::NotAMember`] if the application has failed. The hint gives the reason.
+pub async fn wait_for_admission(bot: &Bot, mut on_delay: impl FnMut(&str)) -> Result<(), Error> {
+    use JoinPhase::{ConfirmationRequired, Connecting, Downloading, Pending, Voting};
+    let failure = Error::new(ErrorKind::NotAMember, "this bot's application has failed");
+    let (mut reported, mut quiet_until) = (String::new(), Instant::now() + QUIET_WAIT);
+    loop {
+        let status = bot.status().await?;
+        let obstacle = match &status.joining {
+            Some(progress) => match progress.phase {
+                Connecting | Downloading | Pending | Voting => &progress.message,
+                ConfirmationRequired => {
+                    return Err(failure.with_hint(
+                        "The community already lists this bot, and has a recovery that you must \
+                         confirm. Run `interbot join` in a new directory with only this bot's `key`.",
+                    ));
+                }
+                _ => return Err(failure.with_hint(&progress.message)),
+            },
+            None if !status.is_member => {
+                return Err(
+                    failure.with_hint("It has left or was removed. Ask for a new invitation.")
+                );
+            }
+            None if status.is_ready && is_confirmed_member(&status) => return Ok(()),
+            None => {
+                "This bot is admitted, and waits for the community's data. If that lasts, check \
+                 that a member is online, and that both clocks are right."
+            }
+        };
+        if Instant::now() >= quiet_until && obstacle != reported {
+            on_delay(obstacle);
+            (reported, quiet_until) = (obstacle.into(), Instant::now() + QUIET_WAIT);
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
-    Ok(report)
+}
+
+const fn is_sole_member(status: &Status) -> bool {
+    status.is_member && status.members == 1
+}
+
+/// A bot that reaches no other member may have been removed without knowing it.
+fn is_confirmed_member(status: &Status) -> bool {
+    status.is_member && status.data.phase != SyncPhase::NoPeers
+}
+
+fn without_data(outcome: MigrationOutcome) -> MigrationReport {
+    MigrationReport {
+        outcome,
+        ..MigrationReport::default()
+    }
+}
+
+fn offline(builder: Builder) -> Builder {
+    builder
+        .disable_transport(BuiltinTransport::Tcp)
+        .disable_transport(BuiltinTransport::WebSocket)
+}
+
+/// Replaces the directory `to` by a durable copy of `from`.
+fn duplicate(from: &Path, to: &Path) -> io::Result<()> {
+    if to.try_exists()? {
+        fs::remove_dir_all(to)?;
+    }
+    files::create_private_dir(to)?;
+    fs::read_dir(from)?.try_for_each(|entry| {
+        let name = entry?.file_name();
+        let (from, to) = (from.join(&name), to.join(&name));
+        if from.is_dir() {
+            return duplicate(&from, &to);
+        }
+        let mut source = File::open(from)?;
+        files::write_new(&to, |file| io::copy(&mut source, file).map(drop))
+    })
 }
 
 /// Leaves the community of `bot`, and returns `true` if its members have confirmed that in time.

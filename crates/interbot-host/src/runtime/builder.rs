@@ -400,7 +400,6 @@ impl Builder {
 
         // The directory comes before the port: if a bot is started twice, it is the better clue.
         let may_create = !matches!(options.start, Start::Resume);
-        let may_have_moved = matches!(location, Location::Dir(_));
         let control_dir = self.control_dir;
         let Home {
             identity,
@@ -484,9 +483,6 @@ impl Builder {
             let _ = bot.stop().await;
             return Err(error);
         }
-        if may_have_moved {
-            tokio::spawn(crate::migration::counters::reconcile(bot.detached()));
-        }
         Ok((bot, server))
     }
 
@@ -509,7 +505,12 @@ impl fmt::Debug for Builder {
     }
 }
 
-pub(crate) fn parse_invitation(text: &str) -> Result<Invitation, Error> {
+/// Parses an invitation that an owner has pasted.
+///
+/// # Errors
+///
+/// Fails with [`ErrorKind::InvalidArgument`] if it is malformed.
+pub fn parse_invitation(text: &str) -> Result<Invitation, Error> {
     text.trim().parse().map_err(|error| {
         Error::new(
             ErrorKind::InvalidArgument,

@@ -10,8 +10,8 @@ mod streams;
 
 use interbot::api::Error;
 
-pub use self::builder::Builder;
-pub(crate) use self::builder::{io_error, parse_invitation};
+pub(crate) use self::builder::io_error;
+pub use self::builder::{Builder, parse_invitation};
 pub use self::signals::shutdown_signal;
 pub(crate) use self::storage_thread::StorageHandle;
 

@@ -5,7 +5,9 @@ use std::fs;
 use std::time::Duration;
 
 use interbot::prelude::*;
-use interbot_host::{InheritedValue, Migration, MigrationReport};
+use interbot_host::{
+    Backup, DataDir, Migration, MigrationOutcome, MigrationReport, wait_for_admission,
+};
 
 use crate::support::*;
 
@@ -13,7 +15,10 @@ async fn migrate(dirs: &Dirs, name: &str, bot: &Bot, invitation: &str) -> Migrat
     let migration = Migration::start(dirs.path(name), bot, invitation, identity)
         .await
         .unwrap();
-    soon(migration.finish()).await.unwrap()
+    soon(tokio::spawn(migration.finish()))
+        .await
+        .unwrap()
+        .unwrap()
 }
 
 async fn wait_for_members(bot: &Bot, count: u64) {
@@ -59,9 +64,9 @@ async fn migration_carries_all_values_in_effect_and_reports_the_rest() {
         report.to_string(),
         format!(
             "The bot has moved. Values taken along: 5.\n\
-             Other members' own values, such as their bans, which now count only on this bot: 1.\n\
+             Former members' own values, such as their bans, left behind: 1.\n\
              Keys where the new community's version was kept: 2 (facts/conflict, facts/deleted there).\n\
-             The previous data is in {}.",
+             The previous data is in {}. `interbot help migrate` says how to export it.",
             previous.display()
         )
     );
@@ -86,16 +91,6 @@ async fn migration_carries_all_values_in_effect_and_reports_the_rest() {
             (None, None)
         );
     }
-    let copies = moved.per_author::<InheritedValue<String>>(InheritedValue::NAMESPACE);
-    let [copy] = &copies.scan("moods/today/").collect_valid().await.unwrap()[..] else {
-        panic!("one other member had a mood");
-    };
-    let copy = &copy.value;
-    assert_eq!(
-        (&*copy.key, &*copy.value, copy.author.id, copy.was_voter),
-        ("today", "fine", bob.id(), false)
-    );
-    assert!(copy.holder_was_voter);
     let brief = moved
         .map::<String>("facts")
         .entry("brief")
@@ -106,26 +101,50 @@ async fn migration_carries_all_values_in_effect_and_reports_the_rest() {
 }
 
 #[tokio::test]
-async fn migration_that_exceeds_the_quota_drops_the_largest_authors_values() {
+async fn log_keeps_its_order_and_dates() {
     let dirs = Dirs::new();
-    let [ann, bob] = dirs.pair().await;
-    put(&ann, "tea", "hot").await;
+    let (ann, friend) = (dirs.create("ann").await, dirs.create("friend").await);
+    // A batch is written within one millisecond.
+    let quotes = (0..120).map(|number| ((999 - number).to_string(), number));
+    ann.map("quotes").put_many(quotes).await.unwrap();
+    ann.log("quotes").append(&120).await.unwrap();
+    let records = async |bot: &Bot| {
+        let scan = api::ScanRecords {
+            namespace: "quotes".into(),
+            ..Default::default()
+        };
+        bot.request(scan).await.unwrap().items
+    };
+    let before = records(&ann).await;
+    migrate(&dirs, "ann", &ann, &invite_learner(&friend).await).await;
+    assert_eq!(records(&start(dirs.bot("ann")).await).await, before);
+}
+
+#[tokio::test]
+async fn migration_that_exceeds_the_quota_copies_nothing_and_can_be_repeated() {
+    let dirs = Dirs::new();
+    let ann = dirs.create("ann").await;
     ann.counter("karma").add("rust", 1).await.unwrap();
-    let junk = (0..30).map(|number| (number.to_string(), ()));
-    bob.map("aaa").put_many(junk).await.unwrap();
-    put(&bob, "last", "junk").await;
-    assert_replicated(&ann, "last", "junk").await;
-    let mut rules = interbot::api::Rules::default();
+    let junk = (0..19).map(|number| (number.to_string(), "junk"));
+    ann.map("facts").put_many(junk).await.unwrap();
+    let mut rules = api::Rules::default();
     rules.max_entries = 20;
     let friend = start(dirs.bot("friend").rules(rules).create()).await;
-    bob.leave().await.unwrap();
-    wait_for_members(&ann, 1).await;
+    let invitation = invite(&friend).await;
+    let migration = Migration::start(dirs.path("ann"), &ann, &invitation, identity).await;
+    let error = soon(migration.unwrap().finish()).await.unwrap_err();
+    assert_eq!(error.kind, ErrorKind::QuotaExceeded);
+    assert_eq!(friend.status().await.unwrap().data.entries, 0);
+    eventually(async || (friend.health().await.unwrap().thresholds.voters == 1).then_some(()))
+        .await;
 
-    let report = migrate(&dirs, "ann", &ann, &invite(&friend).await).await;
-    assert_eq!((report.taken, report.dropped.len()), (19, 14));
-    let moved = start(dirs.bot("ann")).await;
-    assert_eq!(get(&moved, "tea").await.unwrap(), "hot");
-    assert_karma(&moved, 1).await;
+    let ann = start(dirs.bot("ann")).await;
+    assert!(ann.map::<()>("facts").delete("0").await.unwrap());
+    ann.counter("karma").add("rust", 1).await.unwrap();
+    assert_eq!(migrate(&dirs, "ann", &ann, &invitation).await.taken, 19);
+    let ann = start(dirs.bot("ann")).await;
+    assert_karma(&friend, 2).await;
+    assert_eq!(get(&ann, "0").await, None);
 }
 
 #[tokio::test]
@@ -141,12 +160,11 @@ async fn migration_that_is_never_admitted_changes_nothing_and_can_be_resumed() {
     let migration = Migration::start(dirs.path("ann"), &ann, &invitation, identity)
         .await
         .unwrap();
-    let applicant = migration.bot().clone();
-    tokio::time::timeout(Duration::from_millis(300), migration.finish())
+    tokio::time::timeout(Duration::from_millis(300), migration.admitted(|_| {}))
         .await
         .unwrap_err();
     put(&ann, "meanwhile", "2").await;
-    applicant.stop().await.unwrap();
+    migration.cancel().await;
     ann.stop().await.unwrap();
 
     let ann = start(dirs.bot("ann")).await;
@@ -156,71 +174,98 @@ async fn migration_that_is_never_admitted_changes_nothing_and_can_be_resumed() {
 }
 
 #[tokio::test]
-async fn two_members_that_make_the_same_move_leave_and_add_each_counter_once() {
+async fn bot_with_a_fellow_member_and_a_reader_move_without_data() {
     let dirs = Dirs::new();
     let [ann, bob] = dirs.pair().await;
     let friend = dirs.create("friend").await;
-    ann.counter("karma").add("rust", 5).await.unwrap();
-    put(&ann, "tea", "hot").await;
-    assert_replicated(&bob, "tea", "hot").await;
+    put(&bob, "tea", "hot").await;
+    assert_replicated(&ann, "tea", "hot").await;
+    for (name, bot, role, outcome) in [
+        (
+            "bob",
+            &bob,
+            api::InvitedRole::Learner,
+            MigrationOutcome::NotSoleMember,
+        ),
+        (
+            "ann",
+            &ann,
+            api::InvitedRole::Reader,
+            MigrationOutcome::Reader,
+        ),
+    ] {
+        let invitation = friend.invite_as(role).await.unwrap().invitation;
+        let report = migrate(&dirs, name, bot, &invitation).await;
+        assert_eq!((report.outcome, report.is_still_member), (outcome, false));
+        assert_eq!(get(&start(dirs.bot(name)).await, "tea").await, None);
 
-    assert!(
-        !migrate(&dirs, "bob", &bob, &invite_learner(&friend).await)
-            .await
-            .is_still_member
-    );
-    wait_for_members(&ann, 1).await;
-    let _bob = start(dirs.bot("bob")).await;
-    assert_karma(&friend, 5).await;
-
-    let report = migrate(&dirs, "ann", &ann, &invite_learner(&friend).await).await;
-    assert_eq!((report.taken, report.kept.len()), (2, 0));
-    assert_eq!(
-        start(dirs.bot("ann"))
-            .await
-            .counter("karma")
-            .get("rust")
-            .await,
-        Ok(5)
-    );
+        let old = dirs.path(&format!("old-{name}"));
+        fs::create_dir(&old).unwrap();
+        fs::copy(dirs.path(name).join("key"), old.join("key")).unwrap();
+        fs::rename(report.previous_state.unwrap(), old.join("state")).unwrap();
+        let old = interbot_host::Builder::new(old).start().await.unwrap();
+        assert_eq!(get(&old, "tea").await.unwrap(), "hot");
+    }
 }
 
 #[tokio::test]
-async fn counter_that_two_members_carry_over_concurrently_is_corrected() {
+async fn bot_that_gains_a_fellow_member_while_it_applies_stays() {
+    let dirs = Dirs::new();
+    let (ann, friend) = (dirs.create("ann").await, dirs.create("friend").await);
+    let invitation = invite_learner(&friend).await;
+    let migration = Migration::start(dirs.path("ann"), &ann, &invitation, identity).await;
+    let _bob = join(dirs.bot("bob"), &ann).await;
+    let error = soon(migration.unwrap().finish()).await.unwrap_err();
+    assert_eq!(error.kind, ErrorKind::InvalidState);
+}
+
+#[tokio::test]
+async fn restored_bot_that_repeats_its_move_changes_nothing() {
+    let dirs = Dirs::new();
+    let (ann, friend) = (dirs.create("ann").await, dirs.create("friend").await);
+    put(&ann, "tea", "hot").await;
+    for bot in [&ann, &friend] {
+        bot.counter("karma").add("rust", 5).await.unwrap();
+    }
+    // Another member's marker has no effect.
+    let community = ann.status().await.unwrap().community;
+    let markers = friend.per_author("migrated-counters");
+    markers.put(&community, &()).await.unwrap();
+    ann.stop().await.unwrap();
+    let (dir, file) = (dirs.path("ann"), dirs.path("backup"));
+    DataDir::open(&dir).unwrap().back_up(&file).unwrap();
+
+    let (ann, invitation) = (start(dirs.bot("ann")).await, invite_learner(&friend).await);
+    put(&ann, "tea", "cold").await;
+    migrate(&dirs, "ann", &ann, &invitation).await;
+    let ann = start(dirs.bot("ann")).await;
+    assert_karma(&friend, 10).await;
+    ann.stop().await.unwrap();
+
+    Backup::open(file).unwrap().replace(dir).unwrap();
+    let ann = start(dirs.bot("ann")).await;
+    let report = migrate(&dirs, "ann", &ann, &invitation).await;
+    assert_eq!((report.taken, report.kept.len()), (0, 2));
+    let ann = dirs.bot("ann").start().await.unwrap();
+    assert_eq!(ann.counter("karma").get("rust").await, Ok(10));
+    assert_eq!(get(&ann, "tea").await.unwrap(), "cold");
+}
+
+#[tokio::test]
+async fn former_member_applies_again_with_its_state() {
     let dirs = Dirs::new();
     let [ann, bob] = dirs.pair().await;
-    let friend = dirs.create("friend").await;
-    ann.counter("karma").add("rust", 5).await.unwrap();
-    assert_karma(&bob, 5).await;
-    let mut migrations = Vec::new();
-    for (name, bot) in [("ann", &ann), ("bob", &bob)] {
-        let invitation = invite_learner(&friend).await;
-        let migration = Migration::start(dirs.path(name), bot, &invitation, |builder| builder)
-            .await
-            .unwrap();
-        soon(migration.admitted()).await.unwrap();
-        migrations.push(migration);
-    }
-    // The applicants do not listen, so neither can see what the other writes.
-    let friend_address = address(&friend).await;
-    friend.stop().await.unwrap();
-    ann.leave().await.unwrap();
-    wait_for_members(&bob, 1).await;
-    for migration in migrations {
-        soon(migration.finish()).await.unwrap();
-    }
+    put(&bob, "tea", "hot").await;
+    bob.leave().await.unwrap();
+    wait_for_members(&ann, 1).await;
+    let report = migrate(&dirs, "bob", &bob, &invite_learner(&ann).await).await;
+    assert_eq!(report.outcome, MigrationOutcome::Reapplying);
 
-    let friend = start(dirs.bot("friend").listen(friend_address)).await;
-    let moved = [start(dirs.bot("ann")).await, start(dirs.bot("bob")).await];
-    for bot in &moved {
-        bot.counter("karma").add("rust", 100).await.unwrap();
-    }
-    let journal = friend.per_author::<serde::de::IgnoredAny>("migrated-counters");
-    eventually(async || (journal.scan("").collect_valid().await.unwrap().len() == 2).then_some(()))
-        .await;
-    for bot in moved.iter().chain([&friend]) {
-        assert_karma(bot, 205).await;
-    }
+    let bob = dirs.bot("bob").start().await.unwrap();
+    assert_eq!(get(&bob, "tea").await.unwrap(), "hot");
+    let proposal = eventually(async || ann.proposals().await.unwrap().pop()).await;
+    ann.vote(proposal.id, api::Choice::Yes).await.unwrap();
+    soon(wait_for_admission(&bob, |_| {})).await.unwrap();
 }
 
 #[tokio::test]

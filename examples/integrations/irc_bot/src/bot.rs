@@ -3,7 +3,7 @@
 use futures_util::future::{self, BoxFuture, FutureExt};
 use interbot::api::Error;
 use interbot::client::Bot;
-use interbot_chat::{Chat, Event};
+use interbot_chat::{Chat, Event, migration_failure};
 use interbot_host::{Builder, Migration};
 use irc::client::prelude::Message;
 use tokio::sync::mpsc::Receiver;
@@ -21,7 +21,7 @@ pub async fn run(settings: &Settings) -> Result<(), Error> {
     while let Some(migration) = serve(&bot, settings, &mut network, &mut messages, notice).await? {
         notice = Some(match migration.finish().await {
             Ok(report) => report.to_string(),
-            Err(error) => format!("The move to the other community has failed: {error}."),
+            Err(error) => migration_failure(&error),
         });
         let _ = bot.stop().await;
         bot = start(settings).await?;
@@ -67,8 +67,8 @@ async fn serve(
                     let started = Migration::start(&settings.data_dir, bot, &invitation, |builder| builder);
                     admission = match started.await {
                         Ok(started) => {
-                            let applicant = migration.insert(started).bot().clone();
-                            async move { applicant.ready().await }.boxed()
+                            let on_delay = |text: &str| chat.notify_owners(text);
+                            migration.insert(started).admitted(on_delay).boxed()
                         }
                         Err(error) => future::err(error).boxed(),
                     };
@@ -77,7 +77,7 @@ async fn serve(
             },
             result = &mut admission => {
                 let Err(error) = result else { return Ok(migration) };
-                chat.notify_owners(&format!("This bot stays in its current community: {error}."));
+                chat.notify_owners(&migration_failure(&error));
                 abandon(migration.take()).await;
                 admission = future::pending().boxed();
             }
@@ -88,6 +88,6 @@ async fn serve(
 /// Stops an application, so that the next one can use its directory.
 async fn abandon(migration: Option<Migration>) {
     if let Some(migration) = migration {
-        let _ = migration.bot().stop().await;
+        migration.cancel().await;
     }
 }

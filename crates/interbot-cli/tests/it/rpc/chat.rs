@@ -150,13 +150,14 @@ fn join_in_chat_moves_the_facts_and_bans_and_reports_to_the_owner() {
     let (bot, friend) = (TestBot::create("teabot"), TestBot::create("friend"));
     let mut session = Session::open(&bot);
     session.ask("learn Tea = hot");
-    let voter = bot.admit("mugbot", "voter");
-    Session::open(&voter).ask("ban add troll permanent spam");
-    wait_until(|| session.ask("bans").as_str().unwrap().contains("is active"));
+    session.ask("ban add troll permanent spam");
     session.ask(&format!("join {}", bot.run("invite").trim()));
     session.wait_for_notice("stays in its current community");
 
-    session.ask(&format!("join {}", friend.run("invite").trim()));
+    session.ask(&format!(
+        "join {}",
+        friend.run("invite --role voter").trim()
+    ));
     let community = friend.json("status")["community"].take();
     wait_until(|| {
         bot.try_run("--json status")
@@ -169,9 +170,32 @@ fn join_in_chat_moves_the_facts_and_bans_and_reports_to_the_owner() {
     assert_eq!(session.ask("what tea"), "Tea = hot");
     assert_eq!(
         session.ask("bans"),
-        "The ban of troll is active (permanent). Endorsed by mugbot (ann: \"spam\", before the move)."
+        "The ban of troll is active (permanent). Endorsed by teabot (ann: \"spam\")."
     );
     wait_until(|| friend.try_run("get chat-facts tea").is_some());
+}
+
+#[test]
+fn bot_runs_on_after_a_failed_move_and_tells_the_owner_why() {
+    let (mut bot, mut friend) = (TestBot::create("teabot"), TestBot::new());
+    friend.start("create --listen 127.0.0.1:0 --rule max-entries=20");
+    let rows = (0..30).map(|n| (n.to_string(), n));
+    bot.write("rows.json", Value::from_iter(rows).to_string());
+    bot.run("import facts rows.json");
+    let migrate = format!("migrate {}", friend.run("invite"));
+    bot.run(&migrate);
+    wait_until(|| {
+        bot.try_run("migrate")
+            .is_some_and(|it| it.contains("stays"))
+    });
+    Session::open(&bot).wait_for_notice("quota");
+
+    friend.stop();
+    bot.run(&migrate);
+    // This kills the running process.
+    bot.start("run");
+    Session::open(&bot).wait_for_notice("interrupted");
+    assert_eq!(bot.run("export facts").lines().count(), 30);
 }
 
 #[test]

@@ -1,0 +1,31 @@
+//! What the owner is told about a move to another community.
+
+use interbot::Invitation;
+use interbot::api::{Error, Status};
+
+use crate::commands::describe;
+
+/// Returns sentences that say what becomes of the data if the bot with `status` uses `invitation`.
+/// Show them before it applies. The command `join` does that itself.
+#[must_use]
+pub fn migration_notice(status: &Status, invitation: &Invitation) -> &'static str {
+    if hex::encode(invitation.community().as_bytes()) == status.community {
+        "The invitation is to this bot's own community. If it is no longer a member, it applies \
+         again, and keeps its data."
+    } else if status.is_member && status.members == 1 {
+        "This bot applies to that community. It stays in this one until it is admitted, and then \
+         takes its data along. As a reader it takes none; its old state stays on disk for \
+         `interbot export`."
+    } else {
+        "This bot is not the only member of its community, so it takes no data along. It applies \
+         now, and moves once it is admitted. Its old state stays on disk. To copy data, use \
+         `interbot export` and `interbot import`; see `interbot help migrate`."
+    }
+}
+
+/// Returns sentences that say why a move has failed, and what to do.
+#[must_use]
+pub fn migration_failure(error: &Error) -> String {
+    let cause = describe::error(error);
+    format!("{cause} This bot stays in its current community, with all its data.")
+}

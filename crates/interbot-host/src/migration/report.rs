@@ -1,0 +1,94 @@
+//! The outcome of a migration.
+
+use std::fmt;
+use std::path::PathBuf;
+
+/// Number of keys that the text of a report lists.
+const MAX_LISTED_KEYS: usize = 10;
+
+/// What a [`Migration`](super::Migration) has done. `Display` writes a summary for the bot's owner.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct MigrationReport {
+    /// Whether the bot has taken data along.
+    pub outcome: MigrationOutcome,
+    /// The number of values and counters that are now in effect in the new community.
+    pub taken: u64,
+    /// The number of former members' per-author values, which no other bot can write.
+    pub left_behind: u64,
+    /// The keys for which the new community has kept its own value, or its own deletion.
+    pub kept: Vec<ValueKey>,
+    /// `true` if the old community has other members and has not confirmed that the bot left.
+    pub is_still_member: bool,
+    /// The directory that holds the state from before the move.
+    pub previous_state: Option<PathBuf>,
+}
+
+/// The ways in which a migration succeeds.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum MigrationOutcome {
+    /// The bot has moved with its data.
+    #[default]
+    Copied,
+    /// The bot has moved without data, because it was not the only member of its community.
+    NotSoleMember,
+    /// The bot has moved without data, because it was admitted as a reader.
+    Reader,
+    /// The bot keeps its state, and applies to its former community when it starts.
+    Reapplying,
+}
+
+/// The location of a value in the shared data.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ValueKey {
+    /// The name of the namespace.
+    pub namespace: String,
+    /// The key within the namespace.
+    pub key: String,
+}
+
+impl fmt::Display for ValueKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}/{}", self.namespace, self.key)
+    }
+}
+
+impl fmt::Display for MigrationReport {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let without_data = "The bot has moved without data, because";
+        match self.outcome {
+            MigrationOutcome::Copied => {
+                write!(f, "The bot has moved. Values taken along: {}.", self.taken)
+            }
+            MigrationOutcome::NotSoleMember => {
+                write!(f, "{without_data} it was not its community's only member.")
+            }
+            MigrationOutcome::Reader => write!(f, "{without_data} a reader cannot write."),
+            MigrationOutcome::Reapplying => f.write_str("The bot applies to its community again."),
+        }?;
+        if let count @ 1.. = self.left_behind {
+            write!(
+                f,
+                "\nFormer members' own values, such as their bans, left behind: {count}."
+            )?;
+        }
+        if let count @ 1.. = self.kept.len() {
+            let listed = self.kept.iter().take(MAX_LISTED_KEYS);
+            let keys = Vec::from_iter(listed.map(ToString::to_string)).join(", ");
+            let rest = if count > MAX_LISTED_KEYS { ", …" } else { "" };
+            write!(
+                f,
+                "\nKeys where the new community's version was kept: {count} ({keys}{rest})."
+            )?;
+        }
+        if self.is_still_member {
+            f.write_str("\nThe old community still lists this bot. Ask its members to remove it.")?;
+        }
+        if let Some(path) = &self.previous_state {
+            write!(f, "\nThe previous data is in {}. ", path.display())?;
+            f.write_str("`interbot help migrate` says how to export it.")?;
+        }
+        Ok(())
+    }
+}
