@@ -3,7 +3,6 @@
 mod channel;
 mod glob;
 mod host;
-mod inherited;
 mod mask;
 mod store;
 
@@ -87,11 +86,8 @@ json_types! {
     pub struct Endorsement {
         /// The member.
         pub bot: NamedBot,
-        /// `true` if the member is a voter. The endorsement then counts on every bot.
+        /// `true` if the member is a voter. Only then does the endorsement count.
         pub is_voter: bool,
-        /// `true` if the endorsement counts on this bot, because the ban was active in the
-        /// community that this bot has moved from.
-        pub is_inherited: bool,
         /// The reason: at most 160 bytes without control characters.
         pub reason: String,
         /// The chat user who asked for the ban. It may be empty.
@@ -159,13 +155,6 @@ impl BanRequest {
     }
 }
 
-impl Endorsement {
-    /// Returns `true` if this bot counts the endorsement towards the threshold.
-    pub(crate) const fn counts(&self) -> bool {
-        self.is_voter || self.is_inherited
-    }
-}
-
 impl Ban {
     /// Returns the reason in the first endorsement.
     #[must_use]
@@ -182,7 +171,7 @@ impl Ban {
 
     /// Returns the creation time of the newest endorsement that counts.
     fn last_endorsed_at(&self) -> Option<UnixMillis> {
-        let counting = self.endorsements.iter().filter(|it| it.counts());
+        let counting = self.endorsements.iter().filter(|it| it.is_voter);
         counting.map(|it| it.created_at).max()
     }
 

@@ -35,7 +35,7 @@ const MAX_LIFETIME_MS: u64 = 100 * 365 * 86_400_000;
 
 /// The stored form of an endorsement. Its expiry is that of the entry.
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
-pub(super) struct Record {
+struct Record {
     mask: Mask,
     #[serde(default)]
     scope: Scope,
@@ -65,7 +65,6 @@ impl Record {
         let endorsement = Endorsement {
             bot,
             is_voter: false,
-            is_inherited: false,
             reason: self.reason,
             by: self.by,
             created_at: self.created_at,
@@ -204,25 +203,6 @@ impl BanStore {
                 groups.entry(entry.key).or_default().push(endorsed);
             }
         }
-        let mut inherited = BTreeMap::<String, (Vec<Endorsed>, bool)>::new();
-        for Entry {
-            value: copy,
-            expires_at,
-            ..
-        } in self.inherited(prefix).await?.into_values()
-        {
-            if copy.was_voter
-                && let Some(record) = copy.value.validated(&copy.key)
-            {
-                let endorsed = record.endorsement(copy.author, bounded(expires_at, now));
-                let (copies, was_voter) = inherited.entry(copy.key).or_default();
-                copies.push(endorsed);
-                *was_voter |= copy.holder_was_voter;
-            }
-        }
-        for (id, (copies, was_voter)) in inherited {
-            self.add_inherited(groups.entry(id).or_default(), copies, was_voter);
-        }
         let mut bans: Vec<Ban> = groups
             .into_iter()
             .filter_map(|(id, group)| self.tally(&id, group, &exemptions))
@@ -231,42 +211,18 @@ impl BanStore {
         Ok(bans)
     }
 
-    /// Adds the inherited `copies` to the endorsements in `group`, if they reach the threshold with
-    /// this bot's own, which counts if it `was_voter` before the move. An author's current
-    /// endorsement takes the place of its copy.
-    fn add_inherited(&self, group: &mut Vec<Endorsed>, copies: Vec<Endorsed>, was_voter: bool) {
-        let mut authors: BTreeSet<BotId> = copies.iter().map(|(.., it)| it.bot.id).collect();
-        authors.extend(
-            group
-                .iter()
-                .map(|(.., it)| it.bot.id)
-                .find(|id| was_voter && *id == self.bot.id()),
-        );
-        if authors.len() < self.config.limits.ban_threshold as usize {
-            return;
-        }
-        for copy in copies {
-            if group.iter().all(|(.., it)| it.bot.id != copy.2.bot.id) {
-                group.push(copy);
-            }
-        }
-        for (.., endorsement) in group {
-            endorsement.is_inherited = authors.contains(&endorsement.bot.id);
-        }
-    }
-
     fn tally(
         &self,
         id: &str,
         mut group: Vec<Endorsed>,
         exemptions: &BTreeMap<String, Entry<UnixMillis>>,
     ) -> Option<Ban> {
-        group.sort_by_key(|(.., endorsement)| (!endorsement.counts(), endorsement.created_at));
+        group.sort_by_key(|(.., endorsement)| (!endorsement.is_voter, endorsement.created_at));
         let (mask, scope, first) = group.first()?.clone();
         let endorsements: Vec<Endorsement> = group.into_iter().map(|(.., it)| it).collect();
         let mut ends: Vec<_> = endorsements
             .iter()
-            .filter(|it| it.counts())
+            .filter(|it| it.is_voter)
             .map(|it| it.expires_at)
             .collect();
         ends.sort_by_key(|end| std::cmp::Reverse((end.is_none(), *end)));
@@ -322,8 +278,8 @@ impl BanStore {
             .ok_or_else(|| invalid("the ban has already expired"))
     }
 
-    /// Deletes this bot's own and inherited endorsements of `mask`, and exempts the bans that
-    /// remain active. Returns the bans that remain.
+    /// Deletes this bot's endorsements of `mask`, and exempts the bans that remain active.
+    /// Returns the bans that remain.
     pub(crate) async fn remove(
         &self,
         mask: &Mask,
@@ -346,7 +302,6 @@ impl BanStore {
         let mut remaining = Vec::new();
         for id in ids {
             self.records().delete(&id).await?;
-            self.disinherit(&id).await?;
             for mut ban in self.load(&id).await? {
                 if let Some(newest) = ban.last_endorsed_at().filter(|_| ban.active) {
                     self.exemptions().put(&id, &newest).await?;
@@ -413,10 +368,8 @@ impl BanStore {
             .await
     }
 
-    /// Deletes the inherited endorsements that were withdrawn, and the exemptions whose bans have
-    /// ended.
+    /// Deletes the exemptions whose bans have ended.
     pub(crate) async fn prune(&self) -> Result<(), Error> {
-        self.prune_inherited().await?;
         for key in self.own(self.exemptions().scan("")).await?.keys() {
             let lifted = key.split_once('/').map(|(id, _)| id);
             let is_in_use =
@@ -481,7 +434,7 @@ impl BanStore {
     }
 
     /// Returns this bot's entries by key.
-    pub(super) async fn own<T>(
+    async fn own<T>(
         &self,
         scan: ScanStream<Entry<T>>,
     ) -> Result<BTreeMap<String, Entry<T>>, Error> {
@@ -491,7 +444,7 @@ impl BanStore {
             .await
     }
 
-    pub(super) fn records(&self) -> PerAuthor<Record> {
+    fn records(&self) -> PerAuthor<Record> {
         self.bot.per_author(NAMESPACE)
     }
 

@@ -57,8 +57,6 @@ pub(crate) fn endorsements(ban: &Ban) -> String {
         };
         let vote = if endorsement.is_voter {
             ""
-        } else if endorsement.is_inherited {
-            ", before the move"
         } else {
             ", no vote"
         };

@@ -51,17 +51,11 @@ impl Chat {
         let mut refused = BTreeSet::new();
         let mut announcer = Some(changes);
         loop {
-            let mut voters = bans::voters(self.bot()).await?;
+            let voters = bans::voters(self.bot()).await?;
             if let Err(error) = self.ban_store().prune().await {
-                tracing::debug!(%error, "cannot delete an exemption or inherited endorsement");
+                tracing::debug!(%error, "cannot delete an exemption");
             }
             let bans = self.reload_bans().await?;
-            let endorsements = bans.iter().flat_map(|ban| &ban.endorsements);
-            voters.extend(
-                endorsements
-                    .filter(|it| it.is_inherited)
-                    .map(|it| it.bot.id),
-            );
             self.report_refusals(&bans, &mut refused).await?;
             match announcer.take() {
                 Some(changes) => self.spawn(self.clone().announce_bans(bans, changes)),

@@ -1,9 +1,9 @@
 //! Shared bans, from their endorsement to a channel's ban list.
 
+use interbot::UnixMillis;
 use interbot::api::{self, InvitedRole};
 use interbot::client::Bot;
 use interbot::sim::Sim;
-use interbot::{BotId, UnixMillis};
 use interbot_chat::{BanRequest, Event, ListedBan, Message, Objection, Role};
 use serde_json::{Value, json};
 
@@ -347,47 +347,6 @@ fn exemption_survives_a_restart_and_ends_with_its_ban() {
             assert_eq!(bots[0].banned(), [mask]);
         });
     }
-}
-
-#[test]
-fn inherited_ban_holds_only_on_the_bot_that_moved_until_it_is_withdrawn_or_removed() {
-    Sim::run(1, async |sim| {
-        let bots = community(&sim, NAMES).await;
-        let former = sim.create("former").await.id();
-        // The bot had no vote in the community from which it has brought this ban.
-        let as_learner = "learner!*@*";
-        let inherit = async |mask: &str, author: BotId, was_voter: bool| {
-            let (id, value) = record(mask, "spam");
-            let copy = json!({"key": id, "value": value, "author": {"id": author, "name": "old"}, "was_voter": was_voter, "holder_was_voter": mask != as_learner});
-            let copies = bots[0].bot.per_author::<Value>("inherited-values");
-            copies
-                .put(&format!("chat-bans/{id}/{}", author.short()), &copy)
-                .await
-                .unwrap();
-        };
-        let [own, others, pending, no_vote] =
-            ["own!*@*", "others!*@*", "pending!*@*", "novote!*@*"];
-        for mask in [own, others, pending, as_learner] {
-            inherit(mask, former, true).await;
-        }
-        inherit(others, bots[1].bot.id(), true).await;
-        inherit(no_vote, former, false).await;
-        endorse(&sim, &bots[..1], &[own, no_vote, as_learner]).await;
-        // The second bot has made the same move.
-        endorse(&sim, &bots[1..2], &[others, pending]).await;
-        assert_eq!(bots[0].banned(), [others, own]);
-        assert_eq!([bots[1].banned(), bots[2].banned()].concat(), NONE);
-        assert_contains(
-            bots[0].ask("ann", "why own").await,
-            "old (\"spam\", before the move)",
-        );
-
-        bots[1].command("ban remove others").await;
-        assert_eq!(bots[0].banned(), [own]);
-        bots[0].command("ban remove own").await;
-        endorse(&sim, &bots[..1], &[own]).await;
-        assert_eq!(bots[0].banned(), NONE);
-    });
 }
 
 #[test]

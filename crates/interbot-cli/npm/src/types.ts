@@ -1654,13 +1654,8 @@ export interface ChatBanScope {
 export interface ChatBanEndorsement {
   /** The member. */
   bot: NamedBot;
-  /** `true` if the member is a voter. The endorsement then counts on every bot. */
+  /** `true` if the member is a voter. Only then does the endorsement count. */
   is_voter: boolean;
-  /**
-   * `true` if the endorsement counts on this bot, because the ban was active in the community
-   * that this bot has moved from.
-   */
-  is_inherited: boolean;
   /** The reason: at most 160 bytes without control characters. */
   reason: string;
   /** The chat user who asked for the ban. It may be empty. */

@@ -1684,11 +1684,7 @@ class ChatBanEndorsement:
     bot: NamedBot
     """The member."""
     is_voter: bool
-    """`true` if the member is a voter. The endorsement then counts on every bot."""
-    is_inherited: bool
-    """`true` if the endorsement counts on this bot, because the ban was active in the community
-    that this bot has moved from.
-    """
+    """`true` if the member is a voter. Only then does the endorsement count."""
     reason: str
     """The reason: at most 160 bytes without control characters."""
     by: str
