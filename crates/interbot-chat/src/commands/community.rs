@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use interbot::api::{
-    self, Checkpoint, Choice, Error, InvitedRole, MemberRole, MemberStatus, Presence,
-    ProposedChange,
+    self, Choice, Error, InvitedRole, MemberRole, MemberStatus, Presence, ProposedChange,
 };
 use interbot::client::Bot;
 use interbot::membership::ParseCodeError;
@@ -41,15 +40,6 @@ pub(crate) enum CommunityCommand {
     Join(String),
     Resign,
     Leave,
-    Recover {
-        voters: Vec<String>,
-        height: Option<u64>,
-    },
-    Follow {
-        checkpoint: Checkpoint,
-        source: Option<String>,
-    },
-    Confirm(Checkpoint),
 }
 
 impl CommunityCommand {
@@ -112,38 +102,6 @@ impl CommunityCommand {
             Self::Join(invitation) => return join(chat, &invitation, nick).await,
             Self::Resign => bot.resign().await?.message,
             Self::Leave => bot.leave().await?.message,
-            Self::Recover { voters, height } => {
-                let preview = bot.request(api::PrepareRecovery { voters, height }).await?;
-                return Ok(Reply::styled(
-                    ReplyStyle::Complete,
-                    describe::preview(&preview),
-                ));
-            }
-            Self::Follow { checkpoint, source } => match bot
-                .request(api::FetchCheckpoint { checkpoint, source })
-                .await?
-            {
-                Some(preview) => {
-                    return Ok(Reply::styled(
-                        ReplyStyle::Complete,
-                        describe::preview(&preview),
-                    ));
-                }
-                None => "This bot follows the checkpoint. It needs no confirmation.".into(),
-            },
-            Self::Confirm(checkpoint) => {
-                bot.request(api::ConfirmCheckpoint { checkpoint }).await?;
-                let source = bot
-                    .status()
-                    .await?
-                    .addresses
-                    .first()
-                    .map(|address| format!(" {}@{address}", bot.id()));
-                format!(
-                    "This bot follows the checkpoint. Every other owner must do the same, starting with:\n`follow {checkpoint}{}`",
-                    source.unwrap_or_default()
-                )
-            }
         };
         Ok(text.into())
     }
@@ -275,20 +233,10 @@ async fn propose(bot: &Bot, words: &str) -> Result<String, Error> {
             role: MemberRole::Learner,
             cutoff_at: None,
         },
-        "remove" => ProposedChange::Remove {
+        _ => ProposedChange::Remove {
             member,
             cutoff_at: None,
         },
-        _ if subject.contains('=') => {
-            rest = arguments;
-            ProposedChange::Amend {
-                rules: bot.rules().await?,
-            }
-        }
-        _ => {
-            return Err(invalid("usage: `propose amend RULE=VALUE... [REASON]`")
-                .with_hint("`rules` lists the rules"));
-        }
     };
     while let Some((option, value)) = text::split_word(rest).0.split_once('=') {
         match (&mut change, option, value) {
@@ -306,7 +254,6 @@ async fn propose(bot: &Bot, words: &str) -> Result<String, Error> {
                 "cutoff",
                 _,
             ) => *cutoff_at = Some(cutoff(value, bot.now().await?.wall)?),
-            (ProposedChange::Amend { rules }, ..) => rules.set(option, value)?,
             _ => {
                 return Err(invalid(format!(
                     "`{option}={value}` is not an option of `propose {verb}`"

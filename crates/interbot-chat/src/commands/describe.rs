@@ -192,9 +192,9 @@ pub(crate) fn join_progress(progress: &JoinProgress) -> String {
     format!("{}{}", progress.message, preview.unwrap_or_default())
 }
 
-pub(crate) fn preview(preview: &RecoveryPreview) -> String {
+fn preview(preview: &RecoveryPreview) -> String {
     format!(
-        "{}\nNothing has changed yet. If you trust these voters, send `confirm {}`.",
+        "{}\nNothing has changed yet. If you trust these voters, run `interbot confirm {}` in a shell.",
         preview.summary.join("\n"),
         preview.checkpoint
     )

@@ -55,16 +55,13 @@ const COMMANDS: &[Spec] = commands! {
     Owner "invitations" "lists this bot's open invitations"
     Owner "revoke ID" "revokes an unused invitation"
     Owner "vote NUMBER yes|no" "votes on a proposal"
-    Owner "propose admit|promote|demote|remove BOT [REASON]" "puts a change to the vote, and votes yes; also `propose amend RULE=VALUE`; before the reason, admit takes role= and name=, promote and demote take role=, and remove and demote take cutoff=all|none|DURATION"
+    Owner "propose admit|promote|demote|remove BOT [REASON]" "puts a change to the vote, and votes yes; before the reason, admit takes role= and name=, promote and demote take role=, and remove and demote take cutoff=all|none|DURATION"
     Owner "remove BOT [REASON]" "is short for `propose remove`"
     Owner "withdraw NUMBER" "withdraws a proposal of this bot"
     Owner "connect BOT HOST:PORT" "tells this bot a new address of a member"
     Owner "join INVITATION" "moves this bot to a community, with its data if it is the only member; send a long invitation in parts, each after `join`"
     Owner "resign" "gives up this bot's vote"
     Owner "leave" "leaves the community"
-    Owner "recover BOT... [height=HEIGHT]" "previews a recovery that makes these bots the only voters"
-    Owner "follow CHECKPOINT [ID@HOST:PORT]" "previews another owner's recovery"
-    Owner "confirm CHECKPOINT" "adopts the previewed recovery"
 };
 
 const SYNONYMS: &[(&str, &str)] = &[
@@ -74,7 +71,7 @@ const SYNONYMS: &[(&str, &str)] = &[
 ];
 
 /// These are refused in a channel, where every bot of the same owner would execute them.
-const PRIVATE_COMMANDS: &[&str] = &["join", "resign", "leave", "recover", "follow", "confirm"];
+const PRIVATE_COMMANDS: &[&str] = &["join", "resign", "leave"];
 
 impl Spec {
     fn find(name: &str) -> Option<&'static Self> {
@@ -243,8 +240,6 @@ pub(crate) enum ReplyStyle {
     Action,
     /// Is sent privately, even if the command was public.
     Secret,
-    /// Is never truncated.
-    Complete,
 }
 
 impl Reply {

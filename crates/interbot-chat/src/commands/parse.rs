@@ -173,7 +173,7 @@ pub(super) fn arguments(spec: &Spec, text: &str) -> Result<Command, Error> {
             "no" => community(CommunityCommand::Vote((*number).into(), Choice::No)),
             _ => Err(spec.usage_error()),
         },
-        ("propose", ["admit" | "promote" | "demote" | "remove" | "amend", _, ..]) => {
+        ("propose", ["admit" | "promote" | "demote" | "remove", _, ..]) => {
             community(CommunityCommand::Propose(text.into()))
         }
         ("remove", [_, ..]) => community(CommunityCommand::Propose(format!("remove {text}"))),
@@ -185,26 +185,6 @@ pub(super) fn arguments(spec: &Spec, text: &str) -> Result<Command, Error> {
         ("join", [_, ..]) => community(CommunityCommand::Join(text.into())),
         ("resign", []) => community(CommunityCommand::Resign),
         ("leave", []) => community(CommunityCommand::Leave),
-        ("recover", [_, ..]) => {
-            let (heights, voters): (Vec<&str>, Vec<&str>) =
-                words.iter().partition(|word| word.starts_with("height="));
-            let height = heights.last().map(|word| {
-                word["height=".len()..]
-                    .parse()
-                    .map_err(|_| spec.usage_error())
-            });
-            community(CommunityCommand::Recover {
-                voters: voters.into_iter().map(Into::into).collect(),
-                height: height.transpose()?,
-            })
-        }
-        ("follow", [checkpoint] | [checkpoint, _]) => community(CommunityCommand::Follow {
-            checkpoint: checkpoint.parse().map_err(invalid)?,
-            source: words.get(1).map(|&source| source.into()),
-        }),
-        ("confirm", [checkpoint]) => community(CommunityCommand::Confirm(
-            checkpoint.parse().map_err(invalid)?,
-        )),
         _ => Err(spec.usage_error()),
     }
 }
@@ -402,7 +382,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_arguments_yield_a_command_or_a_message(index in 0..COMMANDS.len(), text in "(add |height=|here | = |[\" =#0h茶+]){0,8}") {
+        fn any_arguments_yield_a_command_or_a_message(index in 0..COMMANDS.len(), text in "(add |here | = |[\" =#0h茶+]){0,8}") {
             if let Err(error) = parse(&format!("{} {text}", COMMANDS[index].name())) {
                 prop_assert!(!error.message.is_empty());
             }

@@ -336,10 +336,9 @@ impl Responder {
             .channel
             .as_ref()
             .filter(|_| reply.style != ReplyStyle::Secret);
-        let max_lines = match reply.style {
-            ReplyStyle::Complete => usize::MAX,
-            _ if channel.is_some() => MAX_CHANNEL_LINES,
-            _ => MAX_PRIVATE_LINES,
+        let max_lines = match channel {
+            Some(_) => MAX_CHANNEL_LINES,
+            None => MAX_PRIVATE_LINES,
         };
         let line = |text| Line {
             private: channel.is_none(),

@@ -60,9 +60,7 @@ fn owners_are_asked_to_vote_and_the_confirmation_repeats_the_subject() {
 fn vote_does_not_go_to_a_proposal_that_replaced_the_one_shown() {
     Sim::run(1, async |sim| {
         let [teabot, mugbot, _potbot] = community(&sim, ["teabot", "mugbot", "potbot"]).await;
-        mugbot
-            .command("propose amend voting-period=6d a week is long")
-            .await;
+        mugbot.command("propose demote potbot").await;
         assert_contains(teabot.notices().join(" "), "`vote 1 yes`");
         mugbot.command("withdraw 1").await;
         mugbot.command("remove potbot").await;
@@ -85,9 +83,6 @@ fn owner_commands_are_refused_to_others_and_answered_only_by_the_owners_bot() {
             "connect a b",
             "resign",
             "leave",
-            "recover teabot",
-            "follow x",
-            "confirm x",
             "ban add troll x",
         ] {
             assert_contains(
@@ -226,31 +221,6 @@ fn flood_of_join_requests_is_summarised() {
         owner.command(&recommended(&notices[0])).await;
         sim.sleep(seconds(60)).await;
         assert!(sim.bot("one0").status().await.unwrap().is_member);
-    });
-}
-
-#[test]
-fn recovery_follows_the_recommended_commands() {
-    Sim::run(1, async |sim| {
-        let [teabot, mugbot, potbot, cupbot] =
-            community(&sim, ["teabot", "mugbot", "potbot", "cupbot"]).await;
-        sim.crash(&potbot.bot);
-        sim.crash(&cupbot.bot);
-        sim.sleep(seconds(120)).await;
-        let preview = teabot.command("recover teabot mugbot").await;
-        assert_contains(&preview, "cupbot");
-        let follow = recommended(&teabot.command(&recommended(&preview)).await);
-        let preview = mugbot.command(&follow).await;
-        assert_contains(
-            mugbot.command(&recommended(&preview)).await,
-            "This bot follows the checkpoint.",
-        );
-        sim.sleep(seconds(60)).await;
-        let health = mugbot.bot.health().await.unwrap();
-        assert!(
-            health.can_decide && health.thresholds.voters == 2,
-            "{health:?}"
-        );
     });
 }
 
