@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use interbot::UnixMillis;
-use interbot::api::{self, Error, ErrorKind, Json};
+use interbot::api::{self, Error, Json};
 
 use super::parse::{Command, TypedScope};
 use super::{Reply, ReplyStyle, describe, help};
-use crate::bans::{BanRequest, Mask, Scope};
+use crate::bans::{BanRequest, Scope};
 use crate::facts::{self, ALIAS_TAG, Fact, Key, fold};
 use crate::message::Message;
 use crate::session::Chat;
@@ -156,7 +156,7 @@ pub(crate) async fn execute(
                 format!("This bot does not endorse the ban of {mask}, and it is not active.")
             }
         }
-        Command::Why(subject) => why(chat, message, &subject).await?,
+        Command::Why(subject) => describe::votes(&bot.proposal(subject).await?),
         Command::Call {
             bot: member,
             command,
@@ -278,35 +278,6 @@ async fn bans(chat: &Chat, message: &Message, query: &str) -> Result<String, Err
         max_items(message),
         "\n",
     ))
-}
-
-async fn why(chat: &Chat, message: &Message, subject: &str) -> Result<String, Error> {
-    if let Ok(number) = subject.parse::<u64>() {
-        match chat.bot().proposal(number).await {
-            Ok(proposal) => return Ok(describe::votes(&proposal)),
-            Err(error) if error.kind == ErrorKind::Ambiguous => return Err(error),
-            Err(_) => {}
-        }
-    }
-    let (mask, now) = (subject.parse::<Mask>().ok(), chat.bot().now().await?.wall);
-    let bans = chat.bans().await?;
-    let lines: Vec<_> = bans
-        .iter()
-        .filter(|ban| Some(&ban.mask) == mask.as_ref())
-        .map(|ban| describe::ban(ban, now))
-        .collect();
-    if !lines.is_empty() {
-        return Ok(lines.join("\n"));
-    }
-    history(chat, message, &subject.parse()?)
-        .await
-        .map_err(|error| match error.kind {
-            ErrorKind::NotFound => Error::new(
-                error.kind,
-                format!("`{subject}` is not a proposal, a ban or a factoid"),
-            ),
-            _ => error,
-        })
 }
 
 fn resolve_scope(

@@ -39,7 +39,7 @@ const COMMANDS: &[Spec] = commands! {
     Visitor "search TEXT" "lists the factoids whose key or text contains TEXT"
     Visitor "karma [NAME]" "shows a score, or the highest scores; NAME++ and NAME-- change one"
     Visitor "bans [TEXT]" "lists the shared bans, or those whose mask or reason contains TEXT"
-    Visitor "why NUMBER|MASK|KEY" "explains a proposal, a ban or a factoid"
+    Visitor "why NUMBER" "shows a proposal, and who has voted on it"
     Visitor "call BOT COMMAND [TEXT]" "runs a command that another bot has registered; visitors may run only those that this bot's settings list"
     Visitor "status" "shows the state of this bot and its community"
     Visitor "health" "shows whether the community can decide anything"

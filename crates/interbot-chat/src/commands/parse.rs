@@ -148,7 +148,7 @@ pub(super) fn arguments(spec: &Spec, text: &str) -> Result<Command, Error> {
                 scope,
             })
         }
-        ("why", [_, ..]) => Ok(Command::Why(text.into())),
+        ("why", [_]) => Ok(Command::Why(text.into())),
         ("call", [bot, command, ..]) => {
             let text = split_word(split_word(text).1).1.into();
             Ok(Command::Call {

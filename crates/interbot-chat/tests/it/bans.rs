@@ -94,7 +94,7 @@ fn ban_is_set_once_two_voters_endorse_it_and_announced_once() {
             "New shared ban of *!*@Scanner.example (2h)",
         );
         assert_contains(
-            bots[2].ask("ann", "why *!*@SCANNER.example").await,
+            bots[2].ask("ann", "bans *!*@SCANNER.example").await,
             "mugbot (olga: \"noisy\")",
         );
 

@@ -135,7 +135,7 @@ fn mistakes_are_answered_with_the_next_step() {
                 "ban add troll here spam",
                 "`here` works only in a channel. Use channel=NAME.",
             ),
-            ("why 7", "`7` is not a proposal, a ban or a factoid."),
+            ("why 7", "no proposal"),
             ("join hello", "ibot1"),
             ("call eve uptime", "eve"),
             ("rules", "voting-period=7d"),
