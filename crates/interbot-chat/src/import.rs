@@ -124,8 +124,7 @@ pub fn infobot(file: &[u8]) -> Factpack {
 }
 
 /// Decodes UTF-8, and falls back to Latin-1 as IRC clients do.
-#[must_use]
-pub fn decode(bytes: &[u8]) -> String {
+fn decode(bytes: &[u8]) -> String {
     str::from_utf8(bytes).map_or_else(
         |_| bytes.iter().copied().map(char::from).collect(),
         str::to_owned,

@@ -11,7 +11,6 @@ use serde_json::json;
 
 use super::catch_up::{CatchUpArgs, Requirement};
 use super::format::{Format, Row};
-use super::limnoria;
 use super::report::Report;
 use crate::error::{Context, Result, invalid};
 use crate::output::{count, now};
@@ -22,13 +21,12 @@ const BATCH_LEN: usize = 100;
 /// A larger factoid is rejected before it is sent, so that a request stays below the server's
 /// limit.
 const MAX_FACT_LEN: usize = 10_000;
-const SQLITE_2_HEADER: &[u8] = b"** This file contains an SQLite 2";
 
 #[derive(Args)]
 pub(crate) struct ImportFactsArgs {
-    /// The file, such as Limnoria's data/#channel/Factoids.db, or - for standard input
+    /// The file, or - for standard input
     file: PathBuf,
-    /// The file's format [default: by its content or extension, or else infobot]
+    /// The file's format [default: by its extension, or else infobot]
     #[arg(long, value_enum)]
     format: Option<FactFormat>,
     /// Write every factoid, even if its key exists, is locked or was forgotten
@@ -43,8 +41,6 @@ pub(crate) struct ImportFactsArgs {
 
 #[derive(Clone, Copy, ValueEnum)]
 enum FactFormat {
-    /// The SQLite database of Limnoria's Factoids plugin
-    Limnoria,
     /// A factpack, with one `KEY => TEXT` per line
     Infobot,
     /// One object of keys and texts, or as for `interbot import`
@@ -104,17 +100,10 @@ impl ImportFactsArgs {
 
     fn parse(&self, file: &[u8], report: &mut Report) -> Result<Vec<Fact>> {
         let pack = match (self.format, Format::of_file(&self.file)) {
-            (Some(FactFormat::Limnoria), _) => return limnoria::read(file).map_err(invalid),
-            (None, _) if limnoria::is_sqlite(file) => return limnoria::read(file).map_err(invalid),
-            (None, _) if file.starts_with(SQLITE_2_HEADER) => {
-                return Err(invalid(
-                    "this is an SQLite 2 database; convert it with \
-                     `sqlite OLD.db .dump | sqlite3 NEW.db`",
-                ));
-            }
             (None, None) if file.contains(&0) => {
                 return Err(invalid(
-                    "this is neither UTF-8 text nor an SQLite 3 database",
+                    "this is not UTF-8 text; to read Limnoria's databases, send its plugin \
+                     `interbot import CHANNEL`",
                 ));
             }
             (Some(FactFormat::Infobot), _) | (None, None) => import::infobot(file),

@@ -6,7 +6,6 @@ mod export;
 mod facts;
 mod format;
 mod import;
-mod limnoria;
 mod report;
 
 pub(crate) use self::export::ExportArgs;

@@ -109,7 +109,7 @@ pub(crate) enum DataVerb {
     /// Read values from a JSON, JSON Lines or CSV file
     #[command(after_long_help = crate::transfer::FORMATS_HELP)]
     Import(ImportArgs),
-    /// Read factoids for the chat commands from Limnoria, infobot or a file
+    /// Read factoids for the chat commands from an infobot factpack or another file
     ImportFacts(ImportFactsArgs),
     /// Write the values of a namespace as JSON, JSON Lines or CSV
     #[command(after_long_help = crate::transfer::FORMATS_HELP)]

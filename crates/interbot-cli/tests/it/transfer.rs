@@ -352,13 +352,8 @@ fn row_under_a_false_key_does_not_replace_a_factoid() {
 #[test]
 fn import_of_factoids_names_an_unreadable_format_and_reports_line_breaks() {
     let bot = TestBot::create("ann");
-    bot.write(
-        "old.db",
-        b"** This file contains an SQLite 2.1 database **\0",
-    );
-    bot.fails("import-facts old.db", 2, "SQLite 2");
     bot.write("binary", b"tea => hot\0");
-    bot.fails("import-facts binary", 2, "neither UTF-8 text");
+    bot.fails("import-facts binary", 2, "not UTF-8 text");
     bot.write("facts.json", r#"{"tea": "hot\nwater"}"#);
     assert!(
         bot.run("import-facts facts.json")
