@@ -43,13 +43,36 @@ json_types! {
         #[serde(default = "default_prefix")]
         pub prefix: String,
         /// Commands that this bot ignores, for example because another plugin has the same name.
-        /// Disabling `karma` also disables `name++`.
+        /// Disabling `karma` also disables `name++`. Disabling `learn` or `forget` also disables
+        /// the commands that can have the same effect.
         #[serde(default)]
         pub disabled_commands: Vec<String>,
-        /// The names of the members' commands that all users may run with `call`. The others are
-        /// only for owners, because the member that runs a command sees this bot as its caller.
+        /// If `true`, all commands except those for factoids and karma need the word `interbot` in
+        /// front, which leaves their names to the bot's other plugins. Defaults to `false`.
         #[serde(default)]
-        pub public_commands: Vec<String>,
+        pub require_command_word: bool,
+        /// Whether the commands for shared factoids are on. Defaults to `true`.
+        #[serde(default = "enabled")]
+        pub factoids: bool,
+        /// Whether `karma` and `name++` are on. Defaults to `true`.
+        #[serde(default = "enabled")]
+        pub karma: bool,
+        /// Whether the commands and notices about shared bans are on. Defaults to `true`.
+        #[serde(default = "enabled")]
+        pub bans: bool,
+        /// The commands of this bot's own plugins that the users of all other bots may run. Their
+        /// names, with a space between each two, may have 255 bytes.
+        #[serde(default)]
+        pub offers: Vec<Offer>,
+        /// If `true`, a command that the session does not know runs at a member that offers it. The
+        /// integration must then leave out the commands that it handles itself. Defaults to `false`.
+        #[serde(default)]
+        pub call_offers: bool,
+        /// `true` if the integration carries out `ping` events, and reports its joins, pongs and
+        /// refused lines. Set it on IRC: otherwise a muted bot silences the others, and a channel's
+        /// replayed history is executed. Defaults to `false`.
+        #[serde(default)]
+        pub ping: bool,
         /// The channels that have factoids and karma of their own, or `*` for all. Other channels
         /// and private messages use the common ones. The bots in a channel must agree on this.
         #[serde(default)]
@@ -57,6 +80,17 @@ json_types! {
         /// Thresholds and rate limits.
         #[serde(default)]
         pub limits: Limits,
+    }
+
+    "ChatOffer":
+    /// A command that the owner wants to offer to the other bots.
+    #[serde(deny_unknown_fields)]
+    pub struct Offer {
+        /// The name without a prefix: at most 32 bytes of letters, digits, `-` and `_`. Case is
+        /// ignored.
+        pub name: String,
+        /// Why the integration refuses the offer, such as `no plugin has it`. The owners are told.
+        pub refusal: Option<String>,
     }
 
     "ChatProtocol":
@@ -136,6 +170,10 @@ json_types! {
     }
 }
 
+fn enabled() -> bool {
+    true
+}
+
 fn default_prefix() -> String {
     "!".into()
 }
@@ -154,7 +192,13 @@ impl Config {
             case_mapping: CaseMapping::default(),
             prefix: default_prefix(),
             disabled_commands: Vec::new(),
-            public_commands: Vec::new(),
+            require_command_word: false,
+            factoids: true,
+            karma: true,
+            bans: true,
+            offers: Vec::new(),
+            call_offers: false,
+            ping: false,
             separate_channels: Vec::new(),
             limits: Limits::default(),
         }

@@ -1,15 +1,19 @@
 //! Karma scores, stored as PN-counters.
 
-use interbot::api::Error;
+use std::collections::BTreeMap;
+
+use interbot::api::{BatchEntry, Error, Json};
 use interbot::client::{Bot, Counter};
 
-use crate::facts::{Key, KeyScope};
+use crate::facts::{ImportOptions, ImportReport, Key, KeyScope};
+use crate::import::Rejection;
 
 pub(crate) const NAMESPACE: &str = "chat-karma";
 
 /// The community's karma scores. Concurrent changes on different bots all count.
 #[derive(Clone, Debug)]
 pub struct Karma {
+    bot: Bot,
     counter: Counter,
     scope: KeyScope,
 }
@@ -19,6 +23,7 @@ impl Karma {
     #[must_use]
     pub fn new(bot: &Bot) -> Self {
         Self {
+            bot: bot.clone(),
             counter: bot.counter(NAMESPACE),
             scope: KeyScope::default(),
         }
@@ -50,6 +55,38 @@ impl Karma {
     /// Returns an error if the bot cannot write.
     pub async fn add(&self, key: &Key, amount: i64) -> Result<i64, Error> {
         self.counter.add(&self.scope.stored(key), amount).await
+    }
+
+    /// Stores the scores of the names that have never had one, so a second import changes nothing.
+    /// The scores of names that differ only in case are added up. If two bots import the same name
+    /// before they have synchronised, both scores count.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if this bot cannot write at all. Problems with single names are reported.
+    pub async fn import(&self, scores: Vec<(String, i64)>) -> Result<ImportReport, Error> {
+        let (mut report, mut totals) = (ImportReport::default(), BTreeMap::<_, i64>::new());
+        for (name, score) in scores {
+            match name.parse::<Key>() {
+                Ok(key) => {
+                    let total = totals.entry(self.scope.stored(&key)).or_default();
+                    *total = total.saturating_add(score);
+                }
+                Err(error) => report.rejected.push(Rejection::new(&name, error)),
+            }
+        }
+        let mut entries = Vec::new();
+        for (key, total) in totals {
+            entries.push(BatchEntry {
+                key,
+                value: Json::encode(&total)?,
+                ..BatchEntry::default()
+            });
+        }
+        report
+            .write(&self.bot, NAMESPACE, &entries, ImportOptions::default())
+            .await?;
+        Ok(report)
     }
 
     /// Returns at most `count` case-folded keys with their scores, highest first.

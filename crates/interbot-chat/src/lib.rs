@@ -33,10 +33,10 @@ pub use bans::{
     Ban, BanRequest, CaseMapping, Endorsement, InvalidMask, MAX_MASK_LEN, Mask, Objection, Scope,
     ShareReport,
 };
-pub use config::{Channel, Config, Limits, ListedBan, Protocol};
+pub use config::{Channel, Config, Limits, ListedBan, Offer, Protocol};
 pub use facts::{Fact, FactVersion, Facts, ImportOptions, ImportReport, InvalidKey, Key};
 pub use karma::Karma;
-pub use message::{ChannelBan, Event, Line, Message, Role};
+pub use message::{CALLER_PREFIX, ChannelBan, Event, Line, Message, Output, Role};
 pub use migration::{migration_failure, migration_notice};
 pub use session::{Chat, Events, Responder};
 pub use text::MAX_LINE_LEN;

@@ -5,6 +5,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::bans::Mask;
 
+/// The start of the nickname in an [`Event::Run`]. Send no line for such a nickname to the server.
+pub const CALLER_PREFIX: &str = "interbot-call-";
+
 json_types! {
     "ChatMessage":
     /// A message that the bot has received from another user.
@@ -28,10 +31,32 @@ json_types! {
         /// IRC, where not every bot receives `msgid`: messages are then identified by their
         /// content.
         pub id: Option<String>,
-        /// `true` if the integration has already removed a command prefix from `text`. Leave the
-        /// bot's name in the text, as `NICK: COMMAND`, because no other bot answers such a message.
+        /// The text without its prefix, if the integration has found by its own rules that the
+        /// message is a command for this bot.
+        pub command: Option<String>,
+        /// In a channel where only one bot's plugins should answer: a number that grows with each
+        /// message of the session. It need not agree with those of other bots.
+        pub serial: Option<u64>,
+    }
+
+    "ChatOutput":
+    /// A line that one of the bot's own plugins wants to send, and that the integration holds back.
+    #[serde(deny_unknown_fields)]
+    #[non_exhaustive]
+    pub struct Output {
+        /// A number of the integration's choice, which the verdict repeats.
+        pub id: u64,
+        /// The channel, or the nickname of the user whom the line answers.
+        pub target: String,
+        /// The text, which identifies the line if it has no cause.
+        pub text: String,
+        /// The `serial` of the observed message that the line answers. It is ignored if that message
+        /// is older than 45 seconds, or is from another channel.
+        pub cause: Option<u64>,
+        /// `true` if the line reports an error, such as an unknown command. It then waits 2 seconds
+        /// for a bot that has an answer. Defaults to `false`.
         #[serde(default)]
-        pub addressed: bool,
+        pub is_error: bool,
     }
 
     "ChatRole":
@@ -62,9 +87,40 @@ json_types! {
         Opened,
         /// Send a line.
         Say(Line),
+        /// Send or discard a line that is held back.
+        Verdict {
+            /// The `id` of the output.
+            output: u64,
+            /// `true` if this bot must send the line now, and `false` if it must discard it.
+            send: bool,
+        },
+        /// Send `PING` to the IRC server, behind the lines of all earlier events, and report its
+        /// `PONG`. It occurs only with the setting `ping`.
+        Ping {
+            /// The argument of `PING`: letters, digits and hyphens.
+            token: String,
+        },
+        /// Run an offered command for another bot's user, as if an unknown user had sent it in
+        /// private. Report each line that it sends to `nick` as its result.
+        Run {
+            /// The name of one of the `offers`, in lower case.
+            command: String,
+            /// The arguments: at most 450 bytes without control characters. They are data: never
+            /// look for nested commands in them.
+            text: String,
+            /// The sender to use, at the host `interbot.invalid`. It starts with `interbot-call-`,
+            /// is new for each call, and with 40 characters is too long for a real user.
+            nick: String,
+        },
         /// Send a line privately to each owner that is online, or log it.
         NotifyOwners {
             /// At most 350 bytes without control characters.
+            text: String,
+        },
+        /// Write a line to the bot's log. It names the bot that has answered in place of this one,
+        /// or the caller of an offered command.
+        Log {
+            /// One line of English.
             text: String,
         },
         /// Add masks to a channel's ban list.
@@ -155,7 +211,8 @@ impl Message {
             account: None,
             role: Role::Visitor,
             id: None,
-            addressed: false,
+            command: None,
+            serial: None,
         }
     }
 
@@ -164,6 +221,19 @@ impl Message {
     pub fn with_role(mut self, role: Role) -> Self {
         self.role = role;
         self
+    }
+}
+
+impl Output {
+    /// Returns output that has no cause, and is no error.
+    pub fn new(id: u64, target: impl Into<String>, text: impl Into<String>) -> Self {
+        Self {
+            id,
+            target: target.into(),
+            text: text.into(),
+            cause: None,
+            is_error: false,
+        }
     }
 }
 

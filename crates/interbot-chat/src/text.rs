@@ -61,6 +61,11 @@ pub(crate) fn excerpt(text: &str, max_len: usize) -> String {
     )
 }
 
+/// Folds the case of a channel in the same way on all bots, whichever mapping their settings name.
+pub(crate) fn fold_channel(name: &str) -> String {
+    crate::CaseMapping::Rfc1459.fold(name)
+}
+
 /// Splits off the first word. Both parts are trimmed.
 pub(crate) fn split_word(text: &str) -> (&str, &str) {
     let text = text.trim();
@@ -70,6 +75,11 @@ pub(crate) fn split_word(text: &str) -> (&str, &str) {
 
 /// Wraps `text` into at most `max_lines` plain lines of at most [`MAX_LINE_LEN`] bytes.
 pub(crate) fn wrap(text: &str, max_lines: usize) -> Vec<String> {
+    wrap_with_room(text, max_lines, 0)
+}
+
+/// Like [`wrap`], but leaves `room` bytes of each line free.
+pub(crate) fn wrap_with_room(text: &str, max_lines: usize, room: usize) -> Vec<String> {
     let mut lines: Vec<String> = Vec::new();
     for paragraph in text.lines().map(plain) {
         let mut rest = paragraph.as_str();
@@ -80,7 +90,7 @@ pub(crate) fn wrap(text: &str, max_lines: usize) -> Vec<String> {
                 }
                 return lines;
             }
-            let mut line = truncate(rest, MAX_CONTENT_LEN);
+            let mut line = truncate(rest, MAX_CONTENT_LEN - room);
             if line.len() < rest.len()
                 && let Some(space) = line.rfind(' ').filter(|&at| at > MAX_CONTENT_LEN / 2)
             {

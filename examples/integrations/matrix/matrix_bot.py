@@ -125,7 +125,7 @@ async def main(args):
         await client.sync()  # Synapse may have cached the first response before a restart.
         client.add_event_callback(matrix.on_message, nio.RoomMessageText)
         identity = {"nick": name, "account": client.user_id, "owners": [args.owner]}
-        config = ChatConfig(network=NETWORK, protocol="matrix", **identity)
+        config = ChatConfig(network=NETWORK, protocol="matrix", call_offers=True, **identity)
         events = await bot.api.chat_open(config=config)
         print(f"{client.user_id} is running.", flush=True)
         await asyncio.gather(matrix.serve(events), client.sync_forever(timeout=30_000))

@@ -64,6 +64,13 @@ impl CommunityCommand {
                 .values()
                 .map(|(name, value)| format!("{name}={value}"))
                 .join(" "),
+            Self::Invite(role)
+                if role != InvitedRole::Rejoin && bot.status().await?.addresses.is_empty() =>
+            {
+                return Err(invalid("other bots have no address at which to reach this one").with_hint(
+                    "set `listen` to 0.0.0.0:7700 in its settings, and behind a router also `advertise`",
+                ));
+            }
             Self::Invite(role) => {
                 let invitation = bot
                     .request(api::Invite {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use interbot::UnixMillis;
-use interbot::api::{self, Error, Json};
+use interbot::api::Error;
 
 use super::parse::{Command, TypedScope};
 use super::{Reply, ReplyStyle, describe, help};
@@ -27,7 +27,7 @@ pub(crate) async fn execute(
     let (bot, nick) = (chat.bot(), message.nick.as_str());
     let (facts, karma) = (chat.facts(message), chat.karma(message));
     let text = match command {
-        Command::Help(name) => help(&name, message.role, &chat.config().disabled_commands)?,
+        Command::Help(name) => chat.qualify(&help(&name, message.role, &chat.config())?),
         Command::What(key) => {
             let unknown = || {
                 facts::unknown(&key)
@@ -40,7 +40,7 @@ pub(crate) async fn execute(
         }
         Command::Learn { key, text } => format!(
             "Learned `{key}`.{}",
-            replaced(facts.learn(&key, &text, nick).await?)
+            replaced(chat, facts.learn(&key, &text, nick).await?)
         ),
         Command::Alias { key, target } => {
             // An alias of an alias could form a cycle.
@@ -56,11 +56,14 @@ pub(crate) async fn execute(
             let old = facts
                 .learn(&key, &format!("{ALIAS_TAG}{target}"), nick)
                 .await?;
-            format!("`{key}` is now an alias of `{target}`.{}", replaced(old))
+            format!(
+                "`{key}` is now an alias of `{target}`.{}",
+                replaced(chat, old)
+            )
         }
         Command::Forget(key) => format!(
             "Forgot `{key}`.{}",
-            replaced(Some(facts.forget(&key, nick).await?))
+            replaced(chat, Some(facts.forget(&key, nick).await?))
         ),
         Command::History(key) => history(chat, message, &key).await?,
         Command::Undo { key, version } => match facts.undo(&key, version, nick).await? {
@@ -84,8 +87,9 @@ pub(crate) async fn execute(
             facts.set_locked(&key, true, nick).await?;
             match facts.resolve(&key).await {
                 Ok(Some(target)) if !target.locked => format!(
-                    "Locked `{key}`. It is an alias of `{0}`, whose text can still change until you send `lock {0}`.",
-                    target.key
+                    "Locked `{key}`. It is an alias of `{}`, whose text can still change until you send {}.",
+                    target.key,
+                    chat.qualify(&format!("`lock {}`", target.key))
                 ),
                 _ => format!("Locked `{key}`."),
             }
@@ -157,31 +161,15 @@ pub(crate) async fn execute(
             }
         }
         Command::Why(subject) => describe::votes(&bot.proposal(subject).await?),
-        Command::Call {
-            bot: member,
-            command,
-            text,
-        } => {
-            let arguments = if text.is_empty() {
-                Json::NULL
-            } else {
-                Json::encode(&text)?
-            };
-            let reply = bot
-                .request(api::Call {
-                    command,
-                    arguments,
-                    member: Some(member),
-                    ..api::Call::default()
-                })
-                .await?;
-            let text = match reply.result.decode::<Option<String>>() {
-                Ok(text) => text.unwrap_or_else(|| "Done.".into()),
-                Err(_) => reply.result.to_string(),
-            };
-            return Ok(Reply::styled(ReplyStyle::Foreign, text));
+        Command::Offers => chat.describe_offers(message.role).await?,
+        Command::Call { command, text } => return chat.call_offer(message, command, text).await,
+        Command::Community(command) => {
+            let reply = command.execute(chat, nick).await?;
+            return Ok(Reply {
+                text: chat.qualify(&reply.text),
+                ..reply
+            });
         }
-        Command::Community(command) => return command.execute(chat, nick).await,
     };
     Ok(text.into())
 }
@@ -204,14 +192,14 @@ fn quote(fact: &Fact) -> String {
     format!("\"{}\"{by}", text::excerpt(&fact.text, QUOTE_LEN))
 }
 
-fn replaced(old: Option<Fact>) -> String {
+fn replaced(chat: &Chat, old: Option<Fact>) -> String {
     let Some(old) = old else { return String::new() };
     // Without a version, `undo` would take the end of a key such as `issue #7` for one.
     let version = if old.key.contains(" #") { " #2" } else { "" };
     format!(
-        " It was {}; `undo {}{version}` restores that.",
+        " It was {}; {} restores that.",
         quote(&old),
-        old.key
+        chat.qualify(&format!("`undo {}{version}`", old.key))
     )
 }
 

@@ -10,58 +10,83 @@ use interbot::api::{Error, ErrorKind};
 pub(crate) use execute::execute;
 pub(crate) use parse::Command;
 
+use crate::config::Config;
 use crate::invalid;
 use crate::message::{Event, Message, Role};
 use crate::text;
+
+/// Any command may start with this word.
+pub(crate) const WORD: &str = "interbot";
+
+/// Commands that are switched on, and can be forbidden, together.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Group {
+    Factoids,
+    Karma,
+    Bans,
+    Community,
+}
+
+impl Group {
+    fn name(self) -> &'static str {
+        match self {
+            Self::Factoids => "factoids",
+            Self::Karma => "karma",
+            Self::Bans => "bans",
+            Self::Community => "community",
+        }
+    }
+}
 
 /// One row of the command table.
 #[derive(Debug)]
 struct Spec {
     /// The name, followed by the arguments.
     usage: &'static str,
+    group: Group,
     role: Role,
     help: &'static str,
 }
 
 macro_rules! commands {
-    ($($role:ident $usage:literal $help:literal)*) => {
-        &[$(Spec { usage: $usage, role: Role::$role, help: $help }),*]
+    ($($group:ident $role:ident $usage:literal $help:literal)*) => {
+        &[$(Spec { usage: $usage, group: Group::$group, role: Role::$role, help: $help }),*]
     };
 }
 
 const COMMANDS: &[Spec] = commands! {
-    Visitor "what KEY" "shows a factoid"
-    Visitor "learn KEY = TEXT" "stores a factoid; TEXT may start with <reply> or <action>, and may contain $who"
-    Visitor "alias NAME = KEY" "makes NAME another name of the factoid KEY"
-    Visitor "forget KEY" "deletes a factoid; `undo` restores it for 30 days"
-    Visitor "history KEY" "lists the versions of a factoid, and who wrote them"
-    Visitor "undo KEY [#VERSION]" "restores the previous text of a factoid, or a version from `history`"
-    Visitor "search TEXT" "lists the factoids whose key or text contains TEXT"
-    Visitor "karma [NAME]" "shows a score, or the highest scores; NAME++ and NAME-- change one"
-    Visitor "bans [TEXT]" "lists the shared bans, or those whose mask or reason contains TEXT"
-    Visitor "why NUMBER" "shows a proposal, and who has voted on it"
-    Visitor "call BOT COMMAND [TEXT]" "runs a command that another bot has registered; visitors may run only those that this bot's settings list"
-    Visitor "status" "shows the state of this bot and its community"
-    Visitor "health" "shows whether the community can decide anything"
-    Visitor "members" "lists the members"
-    Visitor "proposals" "lists the open proposals and join requests"
-    Visitor "rules" "shows the rules of the community"
-    Visitor "help [COMMAND]" "lists the commands, or explains one"
-    Trusted "lock KEY" "prevents changes of a factoid"
-    Trusted "unlock KEY" "allows changes of a factoid again"
-    Trusted "revert NICK" "undoes a user's changes of factoids in the last 7 days"
-    Owner "ban add MASK [DURATION|permanent] [here|network=NAME|channel=NAME] REASON" "endorses a ban, for 90d unless a duration such as 2h or 30d precedes the reason; `ban remove MASK` withdraws it, and lifts it on this bot"
-    Owner "invite [learner|reader|voter|rejoin]" "creates an invitation for one bot, and sends it privately"
-    Owner "invitations" "lists this bot's open invitations"
-    Owner "revoke ID" "revokes an unused invitation"
-    Owner "vote NUMBER yes|no" "votes on a proposal"
-    Owner "propose admit|promote|demote|remove BOT [REASON]" "puts a change to the vote, and votes yes; before the reason, admit takes role= and name=, promote and demote take role=, and remove and demote take cutoff=all|none|DURATION"
-    Owner "remove BOT [REASON]" "is short for `propose remove`"
-    Owner "withdraw NUMBER" "withdraws a proposal of this bot"
-    Owner "connect BOT HOST:PORT" "tells this bot a new address of a member"
-    Owner "join INVITATION" "moves this bot to a community, with its data if it is the only member; send a long invitation in parts, each after `join`"
-    Owner "resign" "gives up this bot's vote"
-    Owner "leave" "leaves the community"
+    Factoids Visitor "what KEY" "shows a factoid"
+    Factoids Visitor "learn KEY = TEXT" "stores a factoid; TEXT may start with <reply> or <action>, and may contain $who"
+    Factoids Visitor "alias NAME = KEY" "makes NAME another name of the factoid KEY"
+    Factoids Visitor "forget KEY" "deletes a factoid; `undo` restores it for 30 days"
+    Factoids Visitor "history KEY" "lists the versions of a factoid, and who wrote them"
+    Factoids Visitor "undo KEY [#VERSION]" "restores the previous text of a factoid, or a version from `history`"
+    Factoids Visitor "search TEXT" "lists the factoids whose key or text contains TEXT"
+    Karma Visitor "karma [NAME]" "shows a score, or the highest scores; NAME++ and NAME-- change one"
+    Bans Visitor "bans [TEXT]" "lists the shared bans, or those whose mask or reason contains TEXT"
+    Community Visitor "why NUMBER" "shows a proposal, and who has voted on it"
+    Community Visitor "offers" "lists the commands that the members offer; use them like this bot's own"
+    Community Visitor "status" "shows the state of this bot and its community"
+    Community Visitor "health" "shows whether the community can decide anything"
+    Community Visitor "members" "lists the members"
+    Community Visitor "proposals" "lists the open proposals and join requests"
+    Community Visitor "rules" "shows the rules of the community"
+    Community Visitor "help [COMMAND]" "lists the commands, or explains one"
+    Factoids Trusted "lock KEY" "prevents changes of a factoid"
+    Factoids Trusted "unlock KEY" "allows changes of a factoid again"
+    Factoids Trusted "revert NICK" "undoes a user's changes of factoids in the last 7 days"
+    Bans Owner "ban add MASK [DURATION|permanent] [here|network=NAME|channel=NAME] REASON" "endorses a ban, for 90d unless a duration such as 2h or 30d precedes the reason; `ban remove MASK` withdraws it, and lifts it on this bot"
+    Community Owner "invite [learner|reader|voter|rejoin]" "creates an invitation for one bot, and sends it privately"
+    Community Owner "invitations" "lists this bot's open invitations"
+    Community Owner "revoke ID" "revokes an unused invitation"
+    Community Owner "vote NUMBER yes|no" "votes on a proposal"
+    Community Owner "propose admit|promote|demote|remove BOT [REASON]" "puts a change to the vote, and votes yes; before the reason, admit takes role= and name=, promote and demote take role=, and remove and demote take cutoff=all|none|DURATION"
+    Community Owner "remove BOT [REASON]" "is short for `propose remove`"
+    Community Owner "withdraw NUMBER" "withdraws a proposal of this bot"
+    Community Owner "connect BOT HOST:PORT" "tells this bot a new address of a member"
+    Community Owner "join INVITATION" "moves this bot to a community, with its data if it is the only member; send a long invitation in parts, each after `join`"
+    Community Owner "resign" "gives up this bot's vote"
+    Community Owner "leave" "leaves the community"
 };
 
 const SYNONYMS: &[(&str, &str)] = &[
@@ -88,6 +113,32 @@ impl Spec {
         text::split_word(self.usage).0
     }
 
+    /// Returns the command's name, and those of the commands whose effect it can have.
+    fn permissions(&self) -> Vec<&'static str> {
+        let implied: &[&str] = match self.name() {
+            "what" => &["whatis"],
+            "history" => &["what", "whatis"],
+            "alias" => &["learn"],
+            "undo" | "revert" => &["learn", "forget"],
+            _ => &[],
+        };
+        [&[self.name()], implied].concat()
+    }
+
+    fn is_enabled(&self, config: &Config) -> bool {
+        let is_on = match self.group {
+            Group::Factoids => config.factoids,
+            Group::Karma => config.karma,
+            Group::Bans => config.bans,
+            Group::Community => true,
+        };
+        let mut disabled = config
+            .disabled_commands
+            .iter()
+            .filter_map(|name| Self::find(name));
+        is_on && !disabled.any(|spec| self.permissions().contains(&spec.name()))
+    }
+
     fn usage_error(&self) -> Error {
         invalid(format!("usage: `{}`", self.usage))
             .with_hint(format!("`help {}` explains it", self.name()))
@@ -97,52 +148,125 @@ impl Spec {
 /// A message that names a command. Its arguments may be invalid.
 #[derive(Debug)]
 pub(crate) struct Invocation {
-    /// The text without the prefix.
+    /// The text without the prefix and the command word.
     pub(crate) text: String,
-    /// The role that the command requires.
-    pub(crate) role: Role,
-    /// `true` if the message addresses this bot by name, so that no other bot handles it.
-    pub(crate) is_for_this_bot: bool,
-    spec: &'static Spec,
-    is_karma_change: bool,
+    kind: Kind,
+}
+
+#[derive(Debug)]
+enum Kind {
+    BuiltIn(&'static Spec),
+    KarmaChange,
+    /// The command word, followed by no command that this bot has enabled.
+    Unknown,
+    /// A command that another member may offer, with its name in lower case.
+    Shared(String),
 }
 
 impl Invocation {
-    /// Returns `None` unless the first word of `text` is the name of a command.
-    pub(crate) fn command(text: &str) -> Option<Self> {
-        let spec = Spec::find(text::split_word(text).0)?;
+    /// Returns `None` unless `text` starts with the command word or an enabled command.
+    pub(crate) fn command(text: &str, config: &Config) -> Option<Self> {
+        let (first, rest) = text::split_word(text);
+        let has_word = first.eq_ignore_ascii_case(WORD);
+        let text = match rest {
+            _ if !has_word => text.trim(),
+            "" => "help",
+            rest => rest,
+        };
+        let needs_word = |spec: &Spec| {
+            config.require_command_word && !matches!(spec.group, Group::Factoids | Group::Karma)
+        };
+        let kind = match Spec::find(text::split_word(text).0) {
+            Some(spec) if spec.is_enabled(config) && (has_word || !needs_word(spec)) => {
+                Kind::BuiltIn(spec)
+            }
+            _ if has_word => Kind::Unknown,
+            _ => return None,
+        };
         Some(Self {
-            text: text.trim().into(),
-            role: spec.role,
-            spec,
-            is_for_this_bot: false,
-            is_karma_change: false,
+            text: text.into(),
+            kind,
         })
     }
 
-    /// Returns `None` unless `text` is a karma change.
-    pub(crate) fn karma(text: &str) -> Option<Self> {
+    /// Returns `None` unless `text` is a karma change, and karma is enabled.
+    pub(crate) fn karma(text: &str, config: &Config) -> Option<Self> {
         parse::karma_change(text)?;
-        Some(Self {
+        Spec::find("karma")?.is_enabled(config).then(|| Self {
             text: text.trim().into(),
-            role: Role::Visitor,
-            spec: Spec::find("karma")?,
-            is_for_this_bot: false,
-            is_karma_change: true,
+            kind: Kind::KarmaChange,
         })
     }
 
-    pub(crate) fn has_name(&self, name: &str) -> bool {
-        Spec::find(name).is_some_and(|spec| spec.usage == self.spec.usage)
+    /// Returns `None` if this bot would not call another member for `text`.
+    pub(crate) fn shared(text: &str, config: &Config) -> Option<Self> {
+        let name = text::split_word(text).0.to_lowercase();
+        let own = config.offers.iter().filter(|offer| offer.refusal.is_none());
+        let mut excluded = own
+            .map(|offer| &offer.name)
+            .chain(&config.disabled_commands);
+        (config.call_offers && excluded.all(|other| other.to_lowercase() != name)).then(|| Self {
+            text: text.trim().into(),
+            kind: Kind::Shared(name),
+        })
+    }
+
+    /// Returns the command's name if only another member can have it.
+    pub(crate) fn shared_name(&self) -> Option<&str> {
+        match &self.kind {
+            Kind::Shared(name) => Some(name),
+            _ => None,
+        }
+    }
+
+    /// Returns the role that the command requires.
+    pub(crate) fn role(&self) -> Role {
+        match self.kind {
+            Kind::BuiltIn(spec) => spec.role,
+            _ => Role::Visitor,
+        }
+    }
+
+    /// See [`Chat::permissions`](crate::Chat::permissions).
+    pub(crate) fn permissions(&self) -> Vec<String> {
+        let (group, commands) = match &self.kind {
+            Kind::BuiltIn(spec) => (spec.group.name(), spec.permissions()),
+            Kind::KarmaChange => (Group::Karma.name(), vec!["karma"]),
+            Kind::Unknown => (Group::Community.name(), vec!["help"]),
+            Kind::Shared(name) => ("offers", vec![name.as_str()]),
+        };
+        [group]
+            .into_iter()
+            .chain(commands)
+            .map(String::from)
+            .collect()
     }
 
     /// Checks that the sender may use the command, and parses its arguments.
     pub(crate) fn parse(&self, message: &Message) -> Result<Command, Error> {
-        let name = self.spec.name();
-        if message.role < self.role {
+        if self.text.contains(char::REPLACEMENT_CHARACTER) {
+            return Err(invalid("the message is not valid UTF-8")
+                .with_hint("set your chat client to UTF-8"));
+        }
+        let (word, arguments) = text::split_word(&self.text);
+        let spec = match &self.kind {
+            Kind::BuiltIn(spec) => spec,
+            Kind::KarmaChange => {
+                return parse::karma_change(&self.text).ok_or_else(|| unknown(word));
+            }
+            Kind::Unknown => return Err(unknown(word)),
+            Kind::Shared(name) => {
+                return Ok(Command::Call {
+                    command: name.clone(),
+                    text: arguments.into(),
+                });
+            }
+        };
+        let name = spec.name();
+        if message.role < spec.role {
             return Err(Error::new(
                 ErrorKind::PermissionDenied,
-                format!("`{name}` is {}", audience(self.role)),
+                format!("`{name}` is {}", audience(spec.role)),
             ));
         }
         if message.channel.is_some() && PRIVATE_COMMANDS.contains(&name) {
@@ -155,15 +279,33 @@ impl Invocation {
                 error
             });
         }
-        if self.text.contains(char::REPLACEMENT_CHARACTER) {
-            return Err(invalid("the message is not valid UTF-8")
-                .with_hint("set your chat client to UTF-8"));
-        }
-        match parse::karma_change(&self.text).filter(|_| self.is_karma_change) {
-            Some(command) => Ok(command),
-            None => parse::arguments(self.spec, text::split_word(&self.text).1),
-        }
+        parse::arguments(spec, arguments)
     }
+}
+
+fn unknown(name: &str) -> Error {
+    if Spec::find(name).is_some() {
+        let message = format!("`{name}` is switched off in this bot's settings");
+        return Error::new(ErrorKind::PermissionDenied, message);
+    }
+    invalid(format!("`{name}` is not a chat command"))
+        .with_hint("`help` lists them, and the `interbot` program has more")
+}
+
+/// Puts [`WORD`] in front of each command that `text` has in backticks.
+pub(crate) fn qualify(text: &str) -> String {
+    let qualify = |(index, part): (usize, &str)| {
+        if index % 2 == 1 && Spec::find(text::split_word(part).0).is_some() {
+            format!("{WORD} {part}")
+        } else {
+            part.into()
+        }
+    };
+    text.split('`')
+        .enumerate()
+        .map(qualify)
+        .collect::<Vec<_>>()
+        .join("`")
 }
 
 fn audience(role: Role) -> &'static str {
@@ -175,17 +317,11 @@ fn audience(role: Role) -> &'static str {
 }
 
 /// Lists the commands that a user with `role` may use, or explains the command `name`.
-fn help(name: &str, role: Role, disabled: &[String]) -> Result<String, Error> {
+fn help(name: &str, role: Role, config: &Config) -> Result<String, Error> {
     if name.is_empty() {
-        let is_disabled = |spec: &Spec| {
-            disabled
-                .iter()
-                .filter_map(|name| Spec::find(name))
-                .any(|it| it.usage == spec.usage)
-        };
         let names: Vec<_> = COMMANDS
             .iter()
-            .filter(|spec| spec.role <= role && !is_disabled(spec))
+            .filter(|spec| spec.role <= role && spec.is_enabled(config))
             .map(Spec::name)
             .collect();
         return Ok(format!(
@@ -193,8 +329,7 @@ fn help(name: &str, role: Role, disabled: &[String]) -> Result<String, Error> {
             names.join(", ")
         ));
     }
-    let unknown = || invalid(format!("`{name}` is not a command")).with_hint("`help` lists them");
-    let spec = Spec::find(name).ok_or_else(unknown)?;
+    let spec = Spec::find(name).ok_or_else(|| unknown(name))?;
     let audience = if spec.role == Role::Visitor {
         String::new()
     } else {
@@ -240,6 +375,8 @@ pub(crate) enum ReplyStyle {
     Action,
     /// Is sent privately, even if the command was public.
     Secret,
+    /// Consists of lines that are ready to send.
+    Wrapped,
 }
 
 impl Reply {

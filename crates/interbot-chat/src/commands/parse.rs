@@ -57,8 +57,9 @@ pub(crate) enum Command {
         scope: Option<TypedScope>,
     },
     Why(String),
+    Offers,
+    /// A command that another member offers.
     Call {
-        bot: String,
         command: String,
         text: String,
     },
@@ -73,7 +74,7 @@ pub(crate) enum TypedScope {
 }
 
 impl Command {
-    /// Returns `true` if a second bot must not repeat the command.
+    /// Returns `true` if only one bot may execute the command.
     pub(crate) fn has_effect(&self) -> bool {
         matches!(
             self,
@@ -81,6 +82,8 @@ impl Command {
                 | Self::Alias { .. }
                 | Self::Forget(_)
                 | Self::Undo { .. }
+                | Self::Lock(_)
+                | Self::Unlock(_)
                 | Self::Revert(_)
                 | Self::AddKarma { .. }
                 | Self::Call { .. }
@@ -149,14 +152,7 @@ pub(super) fn arguments(spec: &Spec, text: &str) -> Result<Command, Error> {
             })
         }
         ("why", [_]) => Ok(Command::Why(text.into())),
-        ("call", [bot, command, ..]) => {
-            let text = split_word(split_word(text).1).1.into();
-            Ok(Command::Call {
-                bot: (*bot).into(),
-                command: (*command).into(),
-                text,
-            })
-        }
+        ("offers", _) => Ok(Command::Offers),
         ("status", _) => community(CommunityCommand::Status),
         ("health", _) => community(CommunityCommand::Health),
         ("members", _) => community(CommunityCommand::Members),
@@ -305,7 +301,7 @@ mod tests {
     use crate::message::{Message, Role};
 
     fn parse(text: &str) -> Result<Command, Error> {
-        Invocation::command(text)
+        Invocation::command(text, &crate::Config::new("libera", "teabot"))
             .unwrap()
             .parse(&Message::private("ann", text).with_role(Role::Owner))
     }

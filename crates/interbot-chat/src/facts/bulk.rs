@@ -6,6 +6,7 @@ use std::time::Duration;
 use futures_util::TryStreamExt;
 use interbot::UnixMillis;
 use interbot::api::{self, Error, Json, WriteMode};
+use interbot::client::Bot;
 use serde::{Deserialize, Serialize};
 
 use super::{Fact, FactVersion, Facts, Key, KeyScope, MAX_NICK_LEN, NAMESPACE, fold};
@@ -32,11 +33,11 @@ json_types! {
     #[derive(Default)]
     #[non_exhaustive]
     pub struct ImportReport {
-        /// The number of factoids that were written.
+        /// The number of items that were written.
         pub written: u64,
-        /// The number of factoids that were skipped, because their key exists or was forgotten.
+        /// The number of items that were skipped, because their key exists or was forgotten.
         pub skipped: u64,
-        /// The factoids that are invalid, repeat an earlier key, or could not be written.
+        /// The items that are invalid, repeat an earlier key, or could not be written.
         pub rejected: Vec<Rejection>,
     }
 }
@@ -53,6 +54,41 @@ pub(crate) fn exported_entry(stored_key: &str, value: &Json) -> Result<(String, 
         return Err(invalid("the factoid has another key than its row"));
     }
     Ok((scope.stored(&key), Json::encode(&fact)?))
+}
+
+impl ImportReport {
+    /// Writes `entries`, and counts the outcomes.
+    pub(crate) async fn write(
+        &mut self,
+        bot: &Bot,
+        namespace: &str,
+        entries: &[api::BatchEntry],
+        options: ImportOptions,
+    ) -> Result<(), Error> {
+        for batch in entries.chunks(BATCH_LEN) {
+            let request = api::PutBatch {
+                namespace: namespace.into(),
+                kind: crate::import::kind(namespace).unwrap_or_default(),
+                entries: batch.to_vec(),
+                mode: if options.overwrite {
+                    WriteMode::Overwrite
+                } else {
+                    WriteMode::SkipExistingAndDeleted
+                },
+                dry_run: options.dry_run,
+            };
+            let result = bot.request(request).await?;
+            self.written += result.written;
+            self.skipped += result.skipped.len() as u64;
+            self.rejected.extend(
+                result
+                    .rejected
+                    .iter()
+                    .map(|it| Rejection::new(&it.key, &it.error)),
+            );
+        }
+        Ok(())
+    }
 }
 
 impl Facts {
@@ -93,28 +129,9 @@ impl Facts {
                 }),
             }
         }
-        for batch in entries.chunks(BATCH_LEN) {
-            let request = api::PutBatch {
-                namespace: NAMESPACE.into(),
-                entries: batch.to_vec(),
-                mode: if options.overwrite {
-                    WriteMode::Overwrite
-                } else {
-                    WriteMode::SkipExistingAndDeleted
-                },
-                dry_run: options.dry_run,
-                ..api::PutBatch::default()
-            };
-            let result = self.bot.request(request).await?;
-            report.written += result.written;
-            report.skipped += result.skipped.len() as u64;
-            report.rejected.extend(
-                result
-                    .rejected
-                    .iter()
-                    .map(|it| Rejection::new(&it.key, &it.error)),
-            );
-        }
+        report
+            .write(&self.bot, NAMESPACE, &entries, options)
+            .await?;
         Ok(report)
     }
 

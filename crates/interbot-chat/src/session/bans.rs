@@ -10,7 +10,7 @@ use futures_util::stream::{self, Stream, StreamExt};
 use interbot::UnixMillis;
 use interbot::api::{self, Error, ErrorKind, Event, MergeKind};
 
-use super::claim::TaskKey;
+use super::claim::{RETENTION, Stage};
 use super::notices::Topic;
 use super::{Chat, Signal};
 use crate::bans::{self, Ban, Objection};
@@ -56,7 +56,9 @@ impl Chat {
                 tracing::debug!(%error, "cannot delete an exemption");
             }
             let bans = self.reload_bans().await?;
-            self.report_refusals(&bans, &mut refused).await?;
+            if self.state().config.bans {
+                self.report_refusals(&bans, &mut refused).await?;
+            }
             match announcer.take() {
                 Some(changes) => self.spawn(self.clone().announce_bans(bans, changes)),
                 None => wake_announcer.raise(),
@@ -214,7 +216,7 @@ impl Chat {
                     Err(error) => return Err(error),
                 }
             }
-            let (now, wall) = (self.now().await?, self.bot().now().await?.wall);
+            let wall = self.bot().now().await?.wall;
             let (bans, mapping, channels) = {
                 let state = self.state();
                 let channels = state.channels.values().filter(|list| list.channel.announce);
@@ -239,17 +241,14 @@ impl Chat {
                     .iter()
                     .map(|(id, ban)| format!("{id} {}", ban.expires_at.map_or(0, |end| end.0)))
                     .collect();
+                let content = format!("bans\n{}", ends.join(" "));
                 let (task, chat) = (
-                    self.task(
-                        now,
-                        &channel,
-                        TaskKey::Content(&format!("bans\n{}", ends.join(" "))),
-                    ),
+                    self.task(&channel, &content, RETENTION).await?,
                     self.clone(),
                 );
                 self.spawn(async move {
-                    if let Some(claim) = task.claim().await? {
-                        chat.queue_announcement(&channel, &text, Some(claim));
+                    if let Some(claim) = task.claim(Stage::Answer).await? {
+                        chat.queue_announcement(&channel, &chat.qualify(&text), Some(claim));
                     }
                     Ok(())
                 });

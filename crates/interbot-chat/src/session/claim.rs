@@ -5,126 +5,292 @@
 //! same messages choose the same number. A bot that has missed some chooses a number whose claim is
 //! done, and stays silent.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use interbot::api::{self, Error};
+use futures_util::future::try_join_all;
+use interbot::api::{self, Error, ErrorKind, NamedBot};
 use interbot::client::{Bot, ClaimGuard, ClaimOutcome};
 
 use super::Chat;
+use super::fingerprint::{Fingerprint, redecode};
+use crate::commands::describe;
+use crate::message::{Event, Message};
+use crate::text;
 
 /// How long the other bots wait for a holder that has died.
-const LEASE: Duration = Duration::from_secs(5);
+const LEASE: Duration = Duration::from_secs(3);
 /// How long a bot may lag behind the others without repeating their answer.
-const RETENTION: Duration = Duration::from_secs(120);
-/// When an occurrence number can be used again after its claim has ended. The margin ensures that
-/// every bot has forgotten the claim.
-const REUSE_DELAY: Duration = RETENTION.saturating_add(Duration::from_secs(10));
-/// Beyond this number of ended claims, the oldest occurrence numbers are released early.
+pub(super) const RETENTION: Duration = Duration::from_secs(120);
+/// An occurrence number is used again this long after its retention, when every bot has forgotten
+/// the claim.
+const REUSE_MARGIN: Duration = Duration::from_secs(10);
+/// Beyond this number of occurrences, the one that expires first is released early.
 const MAX_REMEMBERED: usize = 4_096;
+/// The head start of the other bots over a reader, and over a bot whose last line did not arrive.
+const HEAD_START: Duration = Duration::from_secs(1);
+/// An error waits this long for a bot that has an answer.
+const ERROR_DELAY: Duration = Duration::from_secs(2);
+/// A bot that could not decode a message waits this long for one that could, even if that one first
+/// waits for [`ERROR_DELAY`].
+const UNDECODED_DELAY: Duration = Duration::from_secs(3);
 
 type Occurrence = ([u8; 32], u32);
 
 /// The occurrence numbers that are in use.
 #[derive(Default)]
-pub(super) struct Occurrences {
-    /// When each can be used again, or `None` if its claim has not ended.
-    in_use: BTreeMap<Occurrence, Option<Duration>>,
-    /// The occurrences whose claims have ended, in that order.
-    ended: VecDeque<Occurrence>,
+pub(super) struct Occurrences(BTreeMap<Occurrence, Usage>);
+
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+struct Usage {
+    open_claims: u32,
+    retained_until: Duration,
 }
 
 impl Occurrences {
-    fn allocate(&mut self, now: Duration, content: [u8; 32]) -> Occurrence {
-        while let Some(oldest) = self.ended.front()
-            && (self.ended.len() > MAX_REMEMBERED || self.in_use.get(oldest) <= Some(&Some(now)))
-        {
-            self.in_use.remove(oldest);
-            self.ended.pop_front();
-        }
+    fn allocate(&mut self, now: Duration, content: [u8; 32], retention: Duration) -> Occurrence {
+        self.0
+            .retain(|_, usage| usage.open_claims > 0 || now < usage.retained_until + REUSE_MARGIN);
         let mut occurrence = (content, 0);
-        while self.in_use.contains_key(&occurrence) {
+        while self.0.contains_key(&occurrence) {
             occurrence.1 += 1;
         }
-        self.in_use.insert(occurrence, None);
+        if self.0.len() >= MAX_REMEMBERED
+            && let Some((&first, _)) = self.0.iter().min_by_key(|(_, usage)| **usage)
+        {
+            self.0.remove(&first);
+        }
+        self.0.entry(occurrence).or_default().retained_until = now + retention;
         occurrence
     }
 
-    fn end(&mut self, now: Duration, occurrence: Occurrence) {
-        self.in_use.insert(occurrence, Some(now + REUSE_DELAY));
-        self.ended.push_back(occurrence);
+    fn begin_claim(&mut self, occurrence: Occurrence) {
+        self.0.entry(occurrence).or_default().open_claims += 1;
+    }
+
+    fn end_claim(&mut self, occurrence: Occurrence, retained_until: Duration) {
+        if let Some(usage) = self.0.get_mut(&occurrence) {
+            usage.open_claims = usage.open_claims.saturating_sub(1);
+            usage.retained_until = retained_until;
+        }
     }
 }
 
-/// What identifies a task within a channel.
-pub(super) enum TaskKey<'a> {
-    Id(&'a str),
-    Content(&'a str),
+/// The parts of a task that are claimed separately.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Stage {
+    /// Executing a command that has an effect. Another bot's answer does not replace that.
+    Run,
+    Answer,
+    /// Reporting an error. It does not replace a slower bot's answer.
+    Error,
 }
 
-/// A task that this bot has seen, and may claim.
+/// A message or announcement that this bot has seen, and may claim.
+#[derive(Clone)]
 pub(super) struct Task {
     chat: Chat,
+    channel: String,
     group: String,
     key: String,
     occurrence: Option<Occurrence>,
+    retention: Duration,
 }
 
-/// A task that this bot holds. Dropping it passes the task to the next bot.
+/// The right to carry out one stage of a task. Dropping it passes that to the next bot.
 pub(super) struct Claim {
-    guard: ClaimGuard,
+    /// `None` if this bot acts without the agreement of the others.
+    guard: Option<ClaimGuard>,
     task: Task,
+    stage: Stage,
+}
+
+/// The tasks under which the bots claim one message.
+#[derive(Clone)]
+pub(super) struct MessageTask {
+    task: Task,
+    is_decoded: bool,
+    /// The task of the bots that could not decode the message, if this one could.
+    lossy: Option<Task>,
 }
 
 impl Chat {
     /// Returns the bot that did the latest task which this one claimed in vain.
-    pub(crate) fn last_winner(&self) -> Option<api::NamedBot> {
+    pub(crate) fn last_winner(&self) -> Option<NamedBot> {
         self.state().last_winner.clone()
     }
 
-    /// Must be called for each occurrence of a task, in the order of the chat.
-    pub(super) fn task(&self, now: Duration, channel: &str, key: TaskKey<'_>) -> Task {
-        let mut state = self.state();
-        // Bots can disagree on the case mapping, but not on the spelling apart from case.
-        let group = format!(
-            "chat {} {}",
-            state.config.network.to_ascii_lowercase(),
-            crate::CaseMapping::Rfc1459.fold(channel)
-        );
-        let (key, occurrence) = match key {
-            TaskKey::Id(id) => (format!("id {id}"), None),
-            TaskKey::Content(content) => {
-                let hash = blake3::hash(format!("{group}\n{content}").as_bytes());
-                let occurrence = state.occurrences.allocate(now, hash.into());
-                (format!("{hash} {}", occurrence.1), Some(occurrence))
-            }
-        };
+    fn task_with_key(&self, channel: &str, key: String) -> Task {
+        let network = self.state().config.network.to_ascii_lowercase();
+        let channel = text::fold_channel(channel);
         Task {
             chat: self.clone(),
-            group,
+            group: format!("chat {network} {channel}"),
+            channel,
             key,
-            occurrence,
+            occurrence: None,
+            retention: RETENTION,
         }
+    }
+
+    /// Must be called for each occurrence of `content`, in the order of the chat.
+    pub(super) async fn task(
+        &self,
+        channel: &str,
+        content: &str,
+        retention: Duration,
+    ) -> Result<Task, Error> {
+        let now = self.now().await?;
+        let mut task = self.task_with_key(channel, String::new());
+        task.retention = retention;
+        let hash = blake3::hash(format!("{}\n{content}", task.group).as_bytes());
+        // The node also knows the numbers that an earlier session of this bot has used.
+        for _ in 0..MAX_REMEMBERED {
+            let occurrence = self
+                .state()
+                .occurrences
+                .allocate(now, hash.into(), retention);
+            (task.key, task.occurrence) = (format!("{hash} {}", occurrence.1), Some(occurrence));
+            let winners = task
+                .winners(&[Stage::Run, Stage::Answer, Stage::Error])
+                .await?;
+            if winners.iter().all(|winner| winner.id != self.bot().id()) {
+                break;
+            }
+        }
+        Ok(task)
+    }
+
+    /// Returns `None` for a private message, which no other bot sees. Tasks of different `kind`s
+    /// are independent.
+    pub(super) async fn message_task(
+        &self,
+        kind: &str,
+        message: &Message,
+    ) -> Result<Option<MessageTask>, Error> {
+        let Some(channel) = &message.channel else {
+            return Ok(None);
+        };
+        if let Some(id) = &message.id {
+            let task = self.task_with_key(channel, format!("{kind} id {id}"));
+            return Ok(Some(MessageTask {
+                task,
+                is_decoded: true,
+                lossy: None,
+            }));
+        }
+        let Fingerprint { exact, lossy } =
+            Fingerprint::new(&message.nick, &text::plain(&redecode(&message.text)));
+        let (is_decoded, mut tasks) = (exact.is_some(), Vec::new());
+        for form in lossy.into_iter().chain(exact) {
+            tasks.push(
+                self.task(channel, &format!("{kind} {form}"), RETENTION)
+                    .await?,
+            );
+        }
+        Ok(tasks.pop().map(|task| MessageTask {
+            task,
+            is_decoded,
+            lossy: tasks.pop(),
+        }))
+    }
+}
+
+impl MessageTask {
+    /// Like [`Task::claim`]. An error also yields to any other bot that deals with the message.
+    pub(super) async fn claim(&self, stage: Stage) -> Result<Option<Claim>, Error> {
+        let bot = self.task.bot();
+        if !self.is_decoded {
+            bot.sleep(UNDECODED_DELAY).await?;
+        }
+        if stage == Stage::Error {
+            bot.sleep(ERROR_DELAY).await?;
+            let winners = self.task.winners(&[Stage::Run, Stage::Answer]).await?;
+            if winners.iter().any(|winner| winner.id != bot.id()) {
+                return Ok(None);
+            }
+        }
+        if let Some(lossy) = self.lossy.clone() {
+            self.task.chat.spawn(async move {
+                if let Some(claim) = lossy.claim(stage).await? {
+                    claim.complete();
+                }
+                Ok(())
+            });
+        }
+        self.task.claim(stage).await
     }
 }
 
 impl Task {
-    /// Waits until this bot holds the task, or returns `None` when another bot has done it.
-    pub(super) async fn claim(self) -> Result<Option<Claim>, Error> {
-        let outcome = match self.bot().claim(&self.group, &self.key, LEASE).await {
-            // A reader leaves the task to the other bots.
-            Err(error) if error.kind == interbot::api::ErrorKind::PermissionDenied => {
-                return Ok(None);
-            }
-            result => result?,
-        };
-        match outcome {
-            ClaimOutcome::Won(guard) => Ok(Some(Claim { guard, task: self })),
-            ClaimOutcome::DoneBy(winner) => {
-                self.chat.state().last_winner = Some(winner);
-                Ok(None)
-            }
+    /// Waits until this bot may carry out `stage`, or returns `None` when another bot has. A bot
+    /// that cannot claim, such as a former member, may always act.
+    pub(super) async fn claim(&self, stage: Stage) -> Result<Option<Claim>, Error> {
+        let mut claim = Claim::new(self.clone(), stage);
+        if self.chat.state().delivery.has_failed_in(&self.channel) {
+            self.bot().sleep(HEAD_START).await?;
         }
+        let winner = match self.bot().claim(&self.group, &self.key(stage), LEASE).await {
+            Ok(ClaimOutcome::Won(guard)) => {
+                claim.guard = Some(guard);
+                None
+            }
+            // Another plugin of this bot has answered the same occurrence. An id, in contrast,
+            // recurs only if its message is delivered twice.
+            Ok(ClaimOutcome::DoneBy(winner))
+                if winner.id == self.bot().id() && self.occurrence.is_some() =>
+            {
+                None
+            }
+            Ok(ClaimOutcome::DoneBy(winner)) => Some(winner),
+            Err(error) if error.kind == ErrorKind::Stopped => return Err(error),
+            // A reader cannot claim, but sees the claims of the others.
+            Err(error) if error.kind == ErrorKind::PermissionDenied => {
+                self.bot().sleep(HEAD_START).await?;
+                self.winners(&[stage]).await?.pop()
+            }
+            Err(error) => {
+                tracing::debug!(%error, "answering without a claim");
+                None
+            }
+        };
+        let Some(winner) = winner else {
+            return Ok(Some(claim));
+        };
+        let text = format!(
+            "left an answer in {} to {}",
+            self.channel,
+            describe::bot(&winner)
+        );
+        let mut state = self.chat.state();
+        state.emit(Event::Log { text });
+        state.last_winner = Some(winner);
+        Ok(None)
+    }
+
+    /// Returns the members that hold or have completed any of `stages`.
+    async fn winners(&self, stages: &[Stage]) -> Result<Vec<NamedBot>, Error> {
+        let request = |&stage: &Stage| {
+            self.bot().request(api::GetClaimWinner {
+                group: self.group.clone(),
+                key: self.key(stage),
+            })
+        };
+        let requests: Vec<_> = stages.iter().map(request).collect();
+        Ok(try_join_all(requests)
+            .await?
+            .into_iter()
+            .flatten()
+            .collect())
+    }
+
+    fn key(&self, stage: Stage) -> String {
+        let stage = match stage {
+            Stage::Run => "run",
+            Stage::Answer => "answer",
+            Stage::Error => "error",
+        };
+        format!("{stage} {}", self.key)
     }
 
     fn bot(&self) -> &Bot {
@@ -132,38 +298,54 @@ impl Task {
     }
 }
 
-impl Drop for Task {
-    fn drop(&mut self) {
-        // The session's state may be locked here, and reading the clock is asynchronous.
-        if let Some(occurrence) = self.occurrence {
-            let chat = self.chat.clone();
-            self.chat.spawn(async move {
-                let now = chat.now().await?;
-                chat.state().occurrences.end(now, occurrence);
-                Ok(())
-            });
+impl Claim {
+    fn new(task: Task, stage: Stage) -> Self {
+        if let Some(occurrence) = task.occurrence {
+            task.chat.state().occurrences.begin_claim(occurrence);
+        }
+        Self {
+            guard: None,
+            task,
+            stage,
+        }
+    }
+
+    /// Returns the case-folded name of the task's channel.
+    pub(super) fn channel(&self) -> &str {
+        &self.task.channel
+    }
+
+    pub(super) fn is_held(&mut self) -> bool {
+        self.guard.as_mut().is_none_or(ClaimGuard::is_held)
+    }
+
+    /// Tells the other bots that the stage is done.
+    pub(super) fn complete(self) {
+        if self.guard.is_some() {
+            let request = api::CompleteClaim {
+                group: self.task.group.clone(),
+                key: self.task.key(self.stage),
+                retention_ms: Some(self.task.retention.as_secs() * 1_000),
+            };
+            // Unlike `ClaimGuard::done`, this needs no task that could be dropped with the session.
+            self.task.bot().request(request).detach();
         }
     }
 }
 
-impl Claim {
-    pub(super) fn is_held(&mut self) -> bool {
-        self.guard.is_held()
-    }
-
-    /// Tells the other bots that the task is done.
-    pub(super) fn complete(self) {
-        let (group, key) = (self.task.group.clone(), self.task.key.clone());
-        let retention_ms = Some(RETENTION.as_secs() * 1_000);
-        // Unlike `ClaimGuard::done`, this needs no task that could be dropped with the session.
-        self.task
-            .bot()
-            .request(api::CompleteClaim {
-                group,
-                key,
-                retention_ms,
-            })
-            .detach();
+impl Drop for Claim {
+    fn drop(&mut self) {
+        // The session's state may be locked here, and reading the clock is asynchronous.
+        if let Some(occurrence) = self.task.occurrence {
+            let (chat, retention) = (self.task.chat.clone(), self.task.retention);
+            self.task.chat.spawn(async move {
+                let now = chat.now().await?;
+                chat.state()
+                    .occurrences
+                    .end_claim(occurrence, now + retention);
+                Ok(())
+            });
+        }
     }
 }
 
@@ -174,23 +356,25 @@ mod tests {
     #[test]
     fn number_is_reused_only_after_its_claim_is_forgotten() {
         let mut occurrences = Occurrences::default();
-        let first = occurrences.allocate(Duration::ZERO, [1; 32]);
-        let mut next = |now| occurrences.allocate(now, [1; 32]).1;
-        assert_eq!(next(10 * REUSE_DELAY), 1, "the first claim is still open");
-        occurrences.end(10 * REUSE_DELAY, first);
-        let numbers = [10 * REUSE_DELAY + RETENTION, 11 * REUSE_DELAY]
-            .map(|now| occurrences.allocate(now, [1; 32]).1);
+        let first = occurrences.allocate(Duration::ZERO, [1; 32], RETENTION);
+        occurrences.begin_claim(first);
+        let second = occurrences.allocate(10 * RETENTION, [1; 32], RETENTION);
+        assert_eq!(second.1, 1, "the first claim is still open");
+        occurrences.end_claim(first, 11 * RETENTION);
+        let numbers = [11 * RETENTION, 11 * RETENTION + REUSE_MARGIN]
+            .map(|now| occurrences.allocate(now, [1; 32], RETENTION).1);
         assert_eq!(numbers, [2, 0]);
     }
 
     #[test]
-    fn flood_of_messages_is_bounded() {
+    fn flood_of_messages_is_bounded_and_spares_longer_retentions() {
         let mut occurrences = Occurrences::default();
-        for number in 0..2 * MAX_REMEMBERED {
-            let occurrence =
-                occurrences.allocate(Duration::ZERO, blake3::hash(&number.to_le_bytes()).into());
-            occurrences.end(Duration::ZERO, occurrence);
+        let announcement = occurrences.allocate(Duration::ZERO, [0; 32], 2 * RETENTION);
+        for number in 0..MAX_REMEMBERED + 10 {
+            let content = blake3::hash(&number.to_le_bytes()).into();
+            occurrences.allocate(Duration::ZERO, content, RETENTION);
         }
-        assert_eq!(occurrences.in_use.len(), MAX_REMEMBERED + 1);
+        assert_eq!(occurrences.0.len(), MAX_REMEMBERED);
+        assert!(occurrences.0.contains_key(&announcement));
     }
 }

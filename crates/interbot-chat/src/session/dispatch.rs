@@ -7,8 +7,7 @@ use std::time::Duration;
 use interbot::api::{Error, ErrorKind};
 
 use super::Chat;
-use super::claim::{Claim, Task, TaskKey};
-use super::fingerprint::{Fingerprint, redecode};
+use super::claim::{Claim, MessageTask, Stage};
 use super::nicks::is_own_or_marked;
 use super::outbox::{Item, Priority};
 use super::visitors::{Cost, VisitorId};
@@ -25,11 +24,6 @@ pub(super) const MAX_PRIVATE_LINES: usize = 12;
 const MAX_BACKLOG: usize = 64;
 /// Longer messages are not commands.
 const MAX_MESSAGE_LEN: usize = 8_192;
-/// A bot that would refuse a command waits this long for one that would not.
-const REFUSAL_DELAY: Duration = Duration::from_secs(2);
-/// A bot that could not decode a message waits this long for one that could, even if that one first
-/// waits for [`REFUSAL_DELAY`].
-const UNDECODED_DELAY: Duration = Duration::from_secs(3);
 /// For this long, changing one's own factoid does not count as a removal.
 const OWN_TEXT_PERIOD_MS: u64 = 86_400_000;
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
@@ -37,24 +31,25 @@ const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
 impl Chat {
     /// Handles a message from another user. Pass in every message, in the order of the chat.
     ///
-    /// Returns `true` if the message is a command or a karma change. Its answer follows as events,
-    /// unless another bot gives it, or the sender is flooding or is a bot of the community.
+    /// Returns `true` if the message is a built-in command or a karma change. Its answer follows as
+    /// events, unless another bot gives it, or the sender is flooding or is a bot of the community.
     pub fn handle_message(&self, message: Message) -> bool {
-        let config = self.state().config.clone();
-        let Some(invocation) = recognise(&message, &config) else {
+        let mut state = self.state();
+        let Some(invocation) = recognise(&message, &state.config) else {
             return false;
         };
+        let is_built_in = invocation.shared_name().is_none();
         // In a channel, another bot may grant this user the role.
-        if message.role < invocation.role && message.channel.is_some() {
-            return true;
+        let is_for_others = message.role < invocation.role() && message.channel.is_some();
+        if is_for_others || state.delivery.is_history(&message) {
+            return is_built_in;
         }
-        let mut state = self.state();
         let role = message.role;
         let backlog =
             state.running_commands[role as usize] + state.outbox.len(Priority::of_answer(role));
         if role < Role::Owner && backlog >= MAX_BACKLOG {
             tracing::debug!("ignoring a chat command: too many are waiting");
-            return true;
+            return is_built_in;
         }
         state.running_commands[role as usize] += 1;
         drop(state);
@@ -64,7 +59,34 @@ impl Chat {
             chat.state().running_commands[role as usize] -= 1;
             result
         });
-        true
+        is_built_in
+    }
+
+    /// Names what [`handle_message`](Self::handle_message) would do, so that a framework can apply
+    /// its own permissions first. The list is empty if the session would ignore the message.
+    ///
+    /// The first name is a group: `factoids`, `karma`, `bans`, `community`, or `offers` for another
+    /// member's command. The command follows, and then those whose effect it can have. For example,
+    /// `!undo tea` yields `factoids`, `undo`, `learn` and `forget`. The sender needs all of them.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the bot has stopped.
+    pub async fn permissions(&self, message: &Message) -> Result<Vec<String>, Error> {
+        let invocation = recognise(message, &self.state().config);
+        match invocation {
+            Some(invocation) if self.is_available(&invocation).await? => {
+                Ok(invocation.permissions())
+            }
+            _ => Ok(Vec::new()),
+        }
+    }
+
+    async fn is_available(&self, invocation: &Invocation) -> Result<bool, Error> {
+        match invocation.shared_name() {
+            Some(name) => self.is_offered(name).await,
+            None => Ok(true),
+        }
     }
 
     /// Asks for the right to answer a message that the integration handles itself, such as a
@@ -72,7 +94,8 @@ impl Chat {
     ///
     /// One bot gets `Some`, and may take as long as it needs. The others get `None` when it has
     /// replied. If it drops the responder, another bot takes over at once, and if it dies, after
-    /// five seconds. A private message needs no claim.
+    /// three seconds. A private message needs no claim. A reader gets `Some` if no other bot has
+    /// claimed the message after a second, and a former member always does.
     ///
     /// Each repetition of a line is a new task, so call this once for each, on every bot. A message
     /// from a bot of the community always yields `None`, which prevents loops. So does one from a
@@ -80,103 +103,99 @@ impl Chat {
     ///
     /// # Errors
     ///
-    /// Returns an error if the bot has stopped or has too many claims.
+    /// Returns an error if the bot has stopped.
     pub async fn claim(&self, message: Message) -> Result<Option<Responder>, Error> {
-        let content = format!("custom {}", text::plain(&redecode(&message.text)));
+        if self.state().delivery.is_history(&message) {
+            return Ok(None);
+        }
+        let task = self.message_task("custom", &message).await?;
         let now = self.now().await?;
-        let task = self.message_task(now, &message, &content);
         if is_own_or_marked(&message, &self.config()) || self.is_ignored(now, &message).await {
             return Ok(None);
         }
-        let claim = match task {
-            Some(task) => match task.claim(self).await? {
-                None => return Ok(None),
-                claim => claim,
-            },
-            None => None,
-        };
-        Ok(Some(Responder {
-            chat: self.clone(),
-            message,
-            claim,
-        }))
+        let mut responder = Responder::new(self, message);
+        Ok(responder
+            .claim(task.as_ref(), Stage::Run)
+            .await?
+            .then_some(responder))
     }
 
+    /// Every bot executes a command that only reads, and then claims the answer like a plugin's
+    /// output. A command with an effect is also claimed before it is executed.
     async fn run(&self, message: Message, invocation: Invocation) -> Result<(), Error> {
-        let now = self.now().await?;
         // Each bot executes its own owner's commands. Where messages have ids, as on Matrix, two
         // bots can have the same name.
-        let is_shared = !invocation.is_for_this_bot || message.id.is_some();
-        let content = shared_text(&message, &invocation, &self.state().config);
-        let task = (invocation.role < Role::Owner && is_shared)
-            .then(|| self.message_task(now, &message, &content))
-            .flatten();
-        if self.is_ignored(now, &message).await {
+        let is_named = after_name(&text::plain(&message.text), &self.state().config).is_some();
+        let is_shared = invocation.role() < Role::Owner && (!is_named || message.id.is_some());
+        let task = self.command_task(&message).await?.filter(|_| is_shared);
+        let now = self.now().await?;
+        if !self.is_available(&invocation).await? || self.is_ignored(now, &message).await {
             return Ok(());
         }
-        let mut command = invocation.parse(&message);
-        if let Ok(Command::Call { command: name, .. }) = &command
-            && message.role < Role::Owner
-            && !self.state().config.public_commands.contains(name)
-        {
-            let error = Error::new(
-                ErrorKind::PermissionDenied,
-                format!("only this bot's owners may call `{name}`"),
-            );
-            command = Err(error.with_hint("they can add it to the bot's public commands"));
-        }
-        if let Ok(accepted) = &command
-            && message.role == Role::Visitor
-        {
-            let costs = self.costs(accepted, &message).await;
-            let (visitor, limits) = (VisitorId::of(&message), self.state().config.limits);
-            if !self.state().visitors.charge(now, visitor, costs, limits) {
-                let error = Error::new(
-                    ErrorKind::QuotaExceeded,
-                    "the daily limit for such changes is reached",
-                );
-                command = Err(error.with_hint("try again later, or ask a channel operator"));
-            }
-        }
-        let is_refusal = |error: &Error| {
-            matches!(
-                error.kind,
-                ErrorKind::QuotaExceeded | ErrorKind::PermissionDenied
-            )
-        };
-        if task.is_some() && command.as_ref().is_err_and(is_refusal) {
-            self.bot().sleep(REFUSAL_DELAY).await?;
-        }
-        let mut claim = None;
-        if let Some(task) = task {
-            claim = task.claim(self).await?;
-            if claim.is_none() {
-                return Ok(());
-            }
-        }
+        let command = self.admit(now, &invocation, &message).await;
+        let mut responder = Responder::new(self, message.clone());
         let has_effect = command.as_ref().is_ok_and(Command::has_effect);
+        if has_effect && !responder.claim(task.as_ref(), Stage::Run).await? {
+            return Ok(());
+        }
         let result = async {
             self.bot()
                 .timeout(COMMAND_TIMEOUT, commands::execute(self, &message, command?))
                 .await?
         };
-        let reply = match result.await {
-            Ok(reply) => reply,
+        let (reply, stage) = match result.await {
+            Ok(reply) => (reply, Stage::Answer),
             // Another bot can still answer.
             Err(error) if error.kind == ErrorKind::Stopped => return Err(error),
-            Err(error) => Reply::from(describe::error(&error)),
+            Err(mut error) => {
+                // Another bot may have other limits or, for an observed message, other plugins.
+                let may_differ = message.serial.is_some()
+                    || matches!(
+                        error.kind,
+                        ErrorKind::QuotaExceeded | ErrorKind::PermissionDenied
+                    );
+                error.hint = error.hint.map(|hint| self.qualify(&hint));
+                let stage = if may_differ {
+                    Stage::Error
+                } else {
+                    Stage::Answer
+                };
+                (describe::error(&error).into(), stage)
+            }
         };
-        // A lost confirmation does less harm than a change that is made twice.
-        if let Some(claim) = claim.take_if(|_| has_effect) {
-            claim.complete();
+        // A lost confirmation does less harm than a change that is made twice. A call, however, is
+        // made for its result, and is repeated by another bot unless that arrives.
+        if invocation.shared_name().is_none() {
+            responder.complete();
         }
-        Responder {
-            chat: self.clone(),
-            message,
-            claim,
+        if !reply.text.is_empty() && responder.claim(task.as_ref(), stage).await? {
+            responder.send(reply);
+        } else {
+            responder.complete();
         }
-        .send(reply);
         Ok(())
+    }
+
+    /// Parses a command, and counts it towards a visitor's daily limits.
+    async fn admit(
+        &self,
+        now: Duration,
+        invocation: &Invocation,
+        message: &Message,
+    ) -> Result<Command, Error> {
+        let command = invocation.parse(message)?;
+        if message.role == Role::Visitor {
+            let costs = self.costs(&command, message).await;
+            let (visitor, limits) = (VisitorId::of(message), self.state().config.limits);
+            if !self.state().visitors.charge(now, visitor, costs, limits) {
+                let error = Error::new(
+                    ErrorKind::QuotaExceeded,
+                    "the daily limit for such changes is reached",
+                );
+                return Err(error.with_hint("try again later, or ask a channel operator"));
+            }
+        }
+        Ok(command)
     }
 
     /// Returns `true` if the sender is a bot of the community, or a visitor who is flooding.
@@ -195,21 +214,6 @@ impl Chat {
             tracing::debug!("ignoring a chat command: the sender is flooding");
         }
         is_flooding
-    }
-
-    /// Returns `None` for a private message, which no other bot sees.
-    fn message_task(&self, now: Duration, message: &Message, content: &str) -> Option<MessageTask> {
-        let channel = message.channel.as_ref()?;
-        if let Some(id) = &message.id {
-            let task = self.task(now, channel, TaskKey::Id(id));
-            return Some(MessageTask::Decoded { task, lossy: None });
-        }
-        let Fingerprint { exact, lossy } = Fingerprint::new(&message.nick, content);
-        let task = |content: String| self.task(now, channel, TaskKey::Content(&content));
-        match (exact.map(task), lossy.map(task)) {
-            (Some(task), lossy) => Some(MessageTask::Decoded { task, lossy }),
-            (None, lossy) => lossy.map(MessageTask::Undecoded),
-        }
     }
 
     async fn costs(&self, command: &Command, message: &Message) -> &'static [Cost] {
@@ -235,74 +239,34 @@ impl Chat {
     }
 }
 
-/// The tasks under which the bots claim one message.
-enum MessageTask {
-    /// `lossy` is the task of the bots that could not decode the message, if there can be any.
-    Decoded {
-        task: Task,
-        lossy: Option<Task>,
-    },
-    Undecoded(Task),
-}
-
-impl MessageTask {
-    async fn claim(self, chat: &Chat) -> Result<Option<Claim>, Error> {
-        match self {
-            Self::Decoded { task, lossy } => {
-                if let Some(lossy) = lossy {
-                    chat.spawn(async move {
-                        if let Some(claim) = lossy.claim().await? {
-                            claim.complete();
-                        }
-                        Ok(())
-                    });
-                }
-                task.claim().await
-            }
-            Self::Undecoded(task) => {
-                chat.bot().sleep(UNDECODED_DELAY).await?;
-                task.claim().await
-            }
-        }
-    }
-}
-
-/// Returns the command in a message as the other bots read it, whichever way they decode UTF-8.
-fn shared_text(message: &Message, invocation: &Invocation, config: &Config) -> String {
-    let mut redecoded = message.clone();
-    redecoded.text = redecode(&message.text);
-    recognise(&redecoded, config).map_or_else(|| invocation.text.clone(), |found| found.text)
+/// Returns the rest of `text` if it starts by addressing this bot.
+fn after_name<'a>(text: &'a str, config: &Config) -> Option<&'a str> {
+    let (mapping, (first, rest)) = (config.case_mapping, text::split_word(text));
+    (mapping.fold(first.strip_suffix([':', ','])?) == mapping.fold(&config.nick)).then_some(rest)
 }
 
 /// Finds the command in a message, or returns `None` if it has none that this bot handles.
 fn recognise(message: &Message, config: &Config) -> Option<Invocation> {
-    let mapping = config.case_mapping;
-    let is_bot = |nick: &str| mapping.fold(nick) == mapping.fold(&config.nick);
     if message.text.len() > MAX_MESSAGE_LEN || is_own_or_marked(message, config) {
         return None;
     }
-    let text = text::plain(&message.text);
-    let (first, rest) = text::split_word(&text);
-    let is_named = first.strip_suffix([':', ',']).is_some_and(is_bot);
-    let marked = match text
+    let (text, command) = (
+        text::plain(&message.text),
+        message.command.as_deref().map(text::plain),
+    );
+    let after_prefix = text
         .strip_prefix(&config.prefix)
-        .filter(|_| !config.prefix.is_empty())
-    {
-        Some(command) => Some(command),
-        None if is_named => Some(rest),
-        None => message.addressed.then_some(&*text),
-    };
-    let is_private = message.channel.is_none();
-    let command = marked
-        .or(is_private.then_some(&text))
-        .and_then(Invocation::command);
-    let mut invocation = command.or_else(|| Invocation::karma(marked.unwrap_or(&text)))?;
-    invocation.is_for_this_bot = is_named;
-    (!config
-        .disabled_commands
-        .iter()
-        .any(|name| invocation.has_name(name)))
-    .then_some(invocation)
+        .filter(|_| !config.prefix.is_empty());
+    let marked = command
+        .as_deref()
+        .or(after_prefix)
+        .or_else(|| after_name(&text, config));
+    marked
+        .or(message.channel.is_none().then_some(&text))
+        .and_then(|command| Invocation::command(command, config))
+        .or_else(|| Invocation::karma(marked.unwrap_or(&text), config))
+        // A private message without a prefix may be a mistyped login, and must not leave this bot.
+        .or_else(|| Invocation::shared(marked.filter(|command| *command != text)?, config))
 }
 
 /// The right to answer one message. Dropping it passes the message to another bot.
@@ -310,7 +274,7 @@ fn recognise(message: &Message, config: &Config) -> Option<Invocation> {
 pub struct Responder {
     chat: Chat,
     message: Message,
-    claim: Option<Claim>,
+    claims: Vec<Claim>,
 }
 
 impl Responder {
@@ -320,17 +284,37 @@ impl Responder {
     /// No other bot takes over from now on, even if the answer is never sent, because it would
     /// repeat whatever the handler has written.
     pub fn reply(mut self, text: &str) {
-        if let Some(claim) = self.claim.take() {
-            claim.complete();
-        }
+        self.complete();
         self.send(Reply::styled(ReplyStyle::Foreign, text.to_owned()));
+    }
+
+    fn new(chat: &Chat, message: Message) -> Self {
+        Self {
+            chat: chat.clone(),
+            message,
+            claims: Vec::new(),
+        }
+    }
+
+    /// Returns `false` if another bot has carried out `stage`.
+    async fn claim(&mut self, task: Option<&MessageTask>, stage: Stage) -> Result<bool, Error> {
+        let Some(task) = task else { return Ok(true) };
+        let Some(claim) = task.claim(stage).await? else {
+            return Ok(false);
+        };
+        self.claims.push(claim);
+        Ok(true)
+    }
+
+    fn complete(&mut self) {
+        self.claims.drain(..).for_each(Claim::complete);
     }
 
     fn send(self, reply: Reply) {
         let Self {
             chat,
             message,
-            claim,
+            claims,
         } = self;
         let channel = message
             .channel
@@ -355,20 +339,22 @@ impl Responder {
             Some(_) if is_foreign || index > 0 => commands::defuse(text),
             _ => text,
         };
-        let mut events: VecDeque<Event> = text::wrap(&reply.text, max_lines)
-            .into_iter()
-            .enumerate()
-            .map(defuse)
-            .map(line)
-            .map(Event::Say)
-            .collect();
+        let lines: Vec<String> = match reply.style {
+            ReplyStyle::Wrapped => reply.text.lines().map(String::from).collect(),
+            _ => text::wrap(&reply.text, max_lines)
+                .into_iter()
+                .enumerate()
+                .map(defuse)
+                .collect(),
+        };
+        let mut events: VecDeque<Event> = lines.into_iter().map(line).map(Event::Say).collect();
         events.extend(reply.event);
         let sender = Some(VisitorId::of(&message));
         chat.enqueue(
             Priority::of_answer(message.role),
             Item {
                 events,
-                claim,
+                claims,
                 sender,
             },
         );

@@ -5,10 +5,13 @@
 
 mod bans;
 mod claim;
+mod delivery;
 mod dispatch;
 mod fingerprint;
 mod nicks;
 mod notices;
+mod offers;
+mod once;
 mod outbox;
 mod visitors;
 
@@ -33,7 +36,7 @@ use crate::config::{Channel, Config};
 use crate::facts::Facts;
 use crate::karma::Karma;
 use crate::message::{Event, Message};
-use crate::text;
+use crate::{commands, text};
 use outbox::{Item, Priority};
 
 /// A bot's session on one chat network. Clones refer to the same session.
@@ -58,6 +61,9 @@ struct State {
     bans: Option<Arc<[Ban]>>,
     outbox: outbox::Outbox,
     occurrences: claim::Occurrences,
+    delivery: delivery::Delivery,
+    held: once::HeldOutput,
+    calls: offers::Calls,
     /// The bot that did the latest task which this one claimed in vain.
     last_winner: Option<interbot::api::NamedBot>,
     visitors: visitors::Visitors,
@@ -68,6 +74,7 @@ struct State {
     partial_invitation: String,
     wake_output: Signal,
     wake_bans: Signal,
+    wake_offers: Signal,
 }
 
 /// Wakes a task. Signals that the task has not received yet are merged.
@@ -96,12 +103,17 @@ impl Chat {
         let (tasks, spawned) = mpsc::unbounded();
         let ((wake_output, output_signals), (wake_bans, ban_signals)) =
             (Signal::new(), Signal::new());
+        let (wake_offers, offer_signals) = Signal::new();
+        let (held, announcements) = once::HeldOutput::new();
         let state = Mutex::new(State {
             config: Arc::new(config),
             channels: BTreeMap::new(),
             bans: None,
             outbox: outbox::Outbox::default(),
             occurrences: claim::Occurrences::default(),
+            delivery: delivery::Delivery::default(),
+            held,
+            calls: offers::Calls::default(),
             last_winner: None,
             visitors: visitors::Visitors::default(),
             notices: notices::NoticeLimits::default(),
@@ -109,6 +121,7 @@ impl Chat {
             partial_invitation: String::new(),
             wake_output,
             wake_bans,
+            wake_offers,
         });
         let chat = Self(Arc::new(Session {
             bot: bot.clone(),
@@ -118,6 +131,8 @@ impl Chat {
         chat.spawn(chat.clone().watch_bans(ban_signals));
         chat.spawn(chat.clone().watch_community(bot.events()));
         chat.spawn(chat.clone().publish_nick());
+        chat.spawn(chat.clone().serve_offers(offer_signals));
+        chat.spawn(chat.clone().decide_announcements(announcements));
 
         let work = spawned
             .for_each_concurrent(None, |task| task)
@@ -149,6 +164,9 @@ impl Chat {
         if (&state.config.network, &state.config.nick) != (&config.network, &config.nick) {
             self.spawn(self.clone().publish_nick());
         }
+        if (&state.config.network, &state.config.offers) != (&config.network, &config.offers) {
+            state.wake_offers.raise();
+        }
         if *state.config != config {
             let channels = std::mem::take(&mut state.channels).into_values();
             state.channels = channels
@@ -162,7 +180,8 @@ impl Chat {
 
     /// Reports that the bot is in a channel, or that its privileges or the ban list have changed.
     ///
-    /// This is needed only for bans and their announcements. Commands work in any channel.
+    /// This is needed only for bans and for offers, which are not run for a channel that this bot
+    /// is in. Commands work in any channel.
     pub fn update_channel(&self, channel: Channel) {
         let state = &mut *self.state();
         let mapping = state.config.case_mapping;
@@ -214,7 +233,7 @@ impl Chat {
     /// Queues a text for the bot's owners. It is wrapped into at most twelve lines. If 128 notices
     /// are waiting, it is dropped.
     pub fn notify_owners(&self, text: &str) {
-        let lines = text::wrap(text, dispatch::MAX_PRIVATE_LINES).into_iter();
+        let lines = text::wrap(&self.qualify(text), dispatch::MAX_PRIVATE_LINES).into_iter();
         let events = lines.map(|text| Event::NotifyOwners { text }).collect();
         self.enqueue(
             Priority::Notice,
@@ -269,6 +288,15 @@ impl Chat {
     /// Returns an error if the bot cannot write. Invalid bans are listed in the report.
     pub async fn share_bans(&self, list: Vec<BanRequest>) -> Result<ShareReport, Error> {
         self.ban_store().share(list).await
+    }
+
+    /// Puts the command word in front of the commands that `text` recommends, if they need it.
+    pub(crate) fn qualify(&self, text: &str) -> String {
+        if self.state().config.require_command_word {
+            commands::qualify(text)
+        } else {
+            text.into()
+        }
     }
 
     pub(crate) fn bot(&self) -> &Bot {
@@ -330,8 +358,9 @@ impl fmt::Debug for Chat {
 /// The [`Stream`] of a session's [`Event`]s. It ends when the bot stops.
 ///
 /// The session makes progress only while the stream is polled. An answer counts as given when the
-/// event after its last line is requested. Dropping the stream ends the session, and passes the
-/// messages that this bot has not answered yet to the other bots.
+/// event after its last line is requested or, with [`Config::ping`], when the server has confirmed
+/// it. Dropping the stream ends the session, and passes the messages that this bot has not answered
+/// yet to the other bots.
 #[must_use = "the session does nothing unless its events are read"]
 pub struct Events {
     chat: Chat,
@@ -358,7 +387,11 @@ impl Stream for Events {
 impl Drop for Events {
     fn drop(&mut self) {
         self.chat.0.tasks.close_channel();
-        self.chat.state().outbox.close();
+        // Tasks and claims refer to the session, which would otherwise never be freed.
+        let mut state = self.chat.state();
+        state.outbox.close();
+        state.held.close();
+        state.delivery = delivery::Delivery::default();
     }
 }
 

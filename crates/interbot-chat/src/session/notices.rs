@@ -39,7 +39,10 @@ impl Topic {
             Self::JoinRequests => ("more join request", "`proposals` lists them"),
             Self::Proposals => ("more notice", "`proposals` lists the open proposals"),
             Self::Members => ("more change", "`members` lists the members"),
-            Self::Warnings => ("more warning", "`interbot doctor` checks this bot"),
+            Self::Warnings => (
+                "more warning",
+                "In a shell, `interbot doctor` checks this bot",
+            ),
             Self::RefusedBans => ("more refused ban", "`bans` lists them"),
             Self::LiftedBans => (
                 "more lifted ban",
@@ -86,6 +89,13 @@ impl Chat {
         mut events: Subscription<Event>,
     ) -> Result<(), Error> {
         while let Some(event) = events.next().await {
+            // A reader can neither offer commands nor record its nickname.
+            if let Ok(Event::MemberAdded { member } | Event::MemberChanged { member, .. }) = &event
+                && member.id == self.bot().id()
+            {
+                self.state().wake_offers.raise();
+                self.spawn(self.clone().publish_nick());
+            }
             let (topic, text) = match event {
                 Ok(Event::Proposed { proposal }) => (
                     Topic::Proposals,

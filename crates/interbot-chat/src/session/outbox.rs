@@ -48,7 +48,7 @@ impl Priority {
 #[derive(Default)]
 pub(super) struct Item {
     pub(super) events: VecDeque<Event>,
-    pub(super) claim: Option<Claim>,
+    pub(super) claims: Vec<Claim>,
     /// The user whom the item answers. The users of one priority take turns, line by line.
     pub(super) sender: Option<VisitorId>,
 }
@@ -57,10 +57,10 @@ pub(super) struct Item {
 pub(super) struct Outbox {
     /// Indexed by [`Priority`].
     queues: [VecDeque<Item>; 5],
-    /// Events that cause no chat traffic.
+    /// Events that cause no chat traffic, or whose lines the integration has paced.
     unpaced: VecDeque<Event>,
-    /// The claim whose last line the integration is sending.
-    sending: Option<Claim>,
+    /// The claims whose last line the integration is sending.
+    sending: Vec<Claim>,
     pace: Limiter,
     lines_since_ban: u32,
     lines_since_notice: u32,
@@ -83,34 +83,23 @@ impl Outbox {
 
     /// Releases all claims on unsent output.
     pub(super) fn close(&mut self) {
-        self.finish_sending();
+        self.sending.drain(..).for_each(Claim::complete);
         *self = Self {
             is_closed: true,
             ..Self::default()
         };
     }
 
-    fn finish_sending(&mut self) {
-        if let Some(claim) = self.sending.take() {
-            claim.complete();
-        }
-    }
-
     fn pop(&mut self, priority: Priority) -> Option<Event> {
         let queue = &mut self.queues[priority as usize];
         // Another bot has taken over, for example after a partition.
-        while queue
-            .front_mut()?
-            .claim
-            .as_mut()
-            .is_some_and(|claim| !claim.is_held())
-        {
+        while !queue.front_mut()?.claims.iter_mut().all(Claim::is_held) {
             queue.pop_front();
         }
         let item = queue.front_mut()?;
         let (event, sender) = (item.events.pop_front(), item.sender);
         if item.events.is_empty() {
-            self.sending = queue.pop_front()?.claim;
+            self.sending = queue.pop_front()?.claims;
         }
         queue
             .make_contiguous()
@@ -133,6 +122,14 @@ enum Next {
 }
 
 impl State {
+    /// Queues an event ahead of all paced output.
+    pub(super) fn emit(&mut self, event: Event) {
+        if !self.outbox.is_closed {
+            self.outbox.unpaced.push_back(event);
+            self.wake_output.raise();
+        }
+    }
+
     fn next_output(&mut self, now: Duration) -> Next {
         let limits = self.config.limits;
         let rate = Rate {
@@ -197,13 +194,11 @@ impl State {
 }
 
 impl Chat {
-    /// Queues an item. If the queue is full, its claim passes to another bot.
+    /// Queues an item. If the queue is full, its claims pass to another bot.
     pub(super) fn enqueue(&self, priority: Priority, item: Item) {
         let mut state = self.state();
         if item.events.is_empty() {
-            if let Some(claim) = item.claim {
-                claim.complete();
-            }
+            item.claims.into_iter().for_each(Claim::complete);
         } else if state.outbox.is_closed || state.outbox.len(priority) >= MAX_QUEUED {
             tracing::debug!("dropping chat output: the queue is full or closed");
         } else {
@@ -221,7 +216,7 @@ impl Chat {
             Priority::Announcement,
             Item {
                 events,
-                claim,
+                claims: claim.into_iter().collect(),
                 sender: None,
             },
         );
@@ -230,7 +225,11 @@ impl Chat {
     /// Returns the paced events. The stream ends when the bot stops.
     pub(super) fn output(self, signals: Receiver<()>) -> impl Stream<Item = Event> + Send {
         stream::unfold((self, signals), |(chat, mut signals)| async move {
-            chat.state().outbox.finish_sending();
+            {
+                let state = &mut *chat.state();
+                let sent = std::mem::take(&mut state.outbox.sending);
+                chat.confirm(state, sent);
+            }
             loop {
                 let now = chat.now().await.ok()?;
                 let overflows = chat.state().take_overflows();

@@ -79,8 +79,9 @@ fn question_gets_one_answer_whatever_the_nicknames_and_prefixes() {
             )
         });
         bots[1].reconfigure(|config| config.nick = "mugbot_".into());
-        let mut stripped = Message::in_channel("#TEA", "ann", "what tea");
-        stripped.addressed = true;
+        let mut stripped = Message::in_channel("#TEA", "ann", "!what tea");
+        stripped.command = Some("what tea".into());
+        bots[0].reconfigure(|config| config.prefix.clear());
         bots[0].chat.handle_message(stripped);
         bots[1]
             .chat

@@ -434,3 +434,24 @@ fn exported_rows_of_a_channel_are_imported_into_that_channel() {
         }
     });
 }
+
+#[test]
+fn karma_import_merges_spellings_and_keeps_existing_scores() {
+    Sim::run(1, async |sim| {
+        let karma = interbot_chat::Karma::new(&sim.create("teabot").await).in_channel(Some("#tea"));
+        let scores = [("Tea", 3), ("TEA", 4), ("milk", -2), ("", 1)]
+            .map(|(name, score)| (name.to_owned(), score));
+        for counts in [(2, 0, 1), (0, 2, 1)] {
+            let report = karma.import(scores.to_vec()).await.unwrap();
+            assert_eq!(
+                (report.written, report.skipped, report.rejected.len()),
+                counts
+            );
+        }
+        assert_eq!(
+            karma.top(9).await.unwrap(),
+            [("tea".into(), 7), ("milk".into(), -2)]
+        );
+        assert_eq!(karma.in_channel(None).top(9).await.unwrap(), []);
+    });
+}

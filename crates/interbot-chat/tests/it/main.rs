@@ -5,5 +5,8 @@
 mod answers;
 mod bans;
 mod facts;
+mod offers;
+mod once;
 mod owners;
+mod plugin;
 mod support;

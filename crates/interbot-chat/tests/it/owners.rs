@@ -1,7 +1,6 @@
 //! The owner's commands and notices.
 
 use interbot::api::{self, InvitedRole};
-use interbot::client::Command;
 use interbot::sim::Sim;
 use interbot_chat::{Event, Message, Role};
 
@@ -121,7 +120,10 @@ fn mistakes_are_answered_with_the_next_step() {
                 "what caf\u{fffd}",
                 "The message is not valid UTF-8. Set your chat client to UTF-8.",
             ),
-            ("help dance", "`dance` is not a command. `help` lists them."),
+            (
+                "help dance",
+                "`dance` is not a chat command. `help` lists them",
+            ),
             (
                 "help lock",
                 "`lock KEY` prevents changes of a factoid. It is only for trusted users.",
@@ -137,42 +139,10 @@ fn mistakes_are_answered_with_the_next_step() {
             ),
             ("why 7", "no proposal"),
             ("join hello", "ibot1"),
-            ("call eve uptime", "eve"),
             ("rules", "voting-period=7d"),
             ("status", "1 member, 1 online. `invite` lets another bot in"),
         ] {
             assert_contains(bot.command(command).await, expected);
-        }
-    });
-}
-
-#[test]
-fn call_in_a_channel_runs_once_if_a_bot_lists_it_as_public() {
-    Sim::run(1, async |sim| {
-        let bots = community(&sim, ["teabot", "mugbot", "potbot"]).await;
-        let calls = bots[2].bot.counter("calls");
-        let echo = move |_, text: String| {
-            let count = calls.add("echo", 1);
-            async move { Ok(format!("{text} {}", count.await?)) }
-        };
-        bots[2]
-            .bot
-            .register(Command::new("echo"), echo)
-            .await
-            .unwrap();
-        sim.sleep(seconds(10)).await;
-        assert_eq!(
-            say(&sim, &bots, "ann", "!call potbot echo hi").await,
-            [
-                "Only this bot's owners may call `echo`. They can add it to the bot's public commands."
-            ]
-        );
-        bots[1].reconfigure(|config| config.public_commands = vec!["echo".into()]);
-        for expected in ["hello you 1", "hello you 2"] {
-            assert_eq!(
-                say(&sim, &bots, "ann", "!call potbot echo hello you").await,
-                [expected]
-            );
         }
     });
 }

@@ -648,16 +648,75 @@ export class Api {
   /**
    * Handles a chat message from another user. Pass in every message, in the order of the chat.
    *
-   * The result is `true` if the message is a command or a karma change. Its answer follows as
-   * events, unless another bot gives it or the sender is flooding.
+   * The result is `true` if the message is a built-in command or a karma change. Its answer
+   * follows as events, unless another bot gives it or the sender is flooding.
    */
   chatMessage(params: types.ChatMessageParams, options?: RequestOptions): Promise<boolean> {
     return this.#client.request("chat.message", params, options);
   }
 
   /**
+   * Names what `chat.message` would do, so that a framework can apply its own permissions
+   * first.
+   *
+   * The list is empty if the session would ignore the message. Its first name is a group:
+   * `factoids`, `karma`, `bans`, `community`, or `offers` for another member's command. The
+   * command follows, and then those whose effect it can have. The sender needs all of them.
+   */
+  chatPermissions(params: types.ChatPermissionsParams, options?: RequestOptions): Promise<Array<string>> {
+    return this.#client.request("chat.permissions", params, options);
+  }
+
+  /**
+   * Notes a message of a channel in which only one bot should answer, so that `chat.output` can
+   * name it as its cause. Pass in every message of that channel, before the plugins see it.
+   */
+  chatObserve(params: types.ChatObserveParams, options?: RequestOptions): Promise<null> {
+    return this.#client.request("chat.observe", params, options);
+  }
+
+  /**
+   * Asks whether this bot should send a line that one of its own plugins has produced.
+   *
+   * Hold the line back, after the bot's flood control, until its `verdict` event. Send it if
+   * the session ends, or has no event for 10 seconds.
+   */
+  chatOutput(params: types.ChatOutputParams, options?: RequestOptions): Promise<null> {
+    return this.#client.request("chat.output", params, options);
+  }
+
+  /**
+   * Passes on a line that a command has sent to the `nick` of a `run` event. The result of the
+   * call is its first three lines, if they are at most 250 ms apart.
+   */
+  chatResult(params: types.ChatResultParams, options?: RequestOptions): Promise<null> {
+    return this.#client.request("chat.result", params, options);
+  }
+
+  /**
+   * Reports that the bot has just joined a channel. With the setting `ping`, the channel's
+   * messages count as replayed history until the server has answered a `ping` event.
+   */
+  chatJoin(params: types.ChatJoinParams, options?: RequestOptions): Promise<null> {
+    return this.#client.request("chat.join", params, options);
+  }
+
+  /** Reports a `PONG` of the IRC server. It is ignored unless it answers a `ping` event. */
+  chatPong(params: types.ChatPongParams, options?: RequestOptions): Promise<null> {
+    return this.#client.request("chat.pong", params, options);
+  }
+
+  /**
+   * Reports that the server has refused a line to a channel, as with the numeric 404. The other
+   * bots then give the answers that it has not confirmed.
+   */
+  chatRefusal(params: types.ChatRefusalParams, options?: RequestOptions): Promise<null> {
+    return this.#client.request("chat.refusal", params, options);
+  }
+
+  /**
    * Reports that the bot is in a channel, or that its privileges or the ban list have changed.
-   * This is needed only for bans and their announcements.
+   * This is needed only for bans and offers.
    */
   chatUpdateChannel(params: types.ChatUpdateChannelParams, options?: RequestOptions): Promise<null> {
     return this.#client.request("chat.update_channel", params, options);
@@ -759,6 +818,11 @@ export class Api {
   /** Stores many factoids. By default it skips keys that exist or were forgotten. */
   chatImportFacts(params: types.ChatImportFactsParams, options?: RequestOptions): Promise<types.ChatImportReport> {
     return this.#client.request("chat.import_facts", params, options);
+  }
+
+  /** Stores the karma scores of the names that have never had one. */
+  chatImportKarma(params: types.ChatImportKarmaParams, options?: RequestOptions): Promise<types.ChatImportReport> {
+    return this.#client.request("chat.import_karma", params, options);
   }
 
   /** Returns a karma score, after changing it if an amount is given. */

@@ -1416,6 +1416,17 @@ export interface ChatLimits {
   removals_per_day?: number;
 }
 
+/** A command that the owner wants to offer to the other bots. */
+export interface ChatOffer {
+  /**
+   * The name without a prefix: at most 32 bytes of letters, digits, `-` and `_`. Case is
+   * ignored.
+   */
+  name: string;
+  /** Why the integration refuses the offer, such as `no plugin has it`. The owners are told. */
+  refusal?: string | null;
+}
+
 /** A chat protocol. */
 export type ChatProtocol =
   | "irc"
@@ -1433,17 +1444,34 @@ export interface ChatConfig {
   nick: string;
   /** The bot's services account if it is logged in, or its Matrix user id. */
   account?: string | null;
+  /** Whether the commands and notices about shared bans are on. Defaults to `true`. */
+  bans?: boolean;
+  /**
+   * If `true`, a command that the session does not know runs at a member that offers it. The
+   * integration must then leave out the commands that it handles itself. Defaults to `false`.
+   */
+  call_offers?: boolean;
   /** The server's `CASEMAPPING`. Defaults to `rfc1459`. */
   case_mapping?: ChatCaseMapping;
   /**
    * Commands that this bot ignores, for example because another plugin has the same name.
-   * Disabling `karma` also disables `name++`.
+   * Disabling `karma` also disables `name++`. Disabling `learn` or `forget` also disables the
+   * commands that can have the same effect.
    */
   disabled_commands?: Array<string>;
+  /** Whether the commands for shared factoids are on. Defaults to `true`. */
+  factoids?: boolean;
   /** The bot's `nick!user@host`. Bans by host are not set until it is known. */
   hostmask?: string | null;
+  /** Whether `karma` and `name++` are on. Defaults to `true`. */
+  karma?: boolean;
   /** Thresholds and rate limits. */
   limits?: ChatLimits;
+  /**
+   * The commands of this bot's own plugins that the users of all other bots may run. Their
+   * names, with a space between each two, may have 255 bytes.
+   */
+  offers?: Array<ChatOffer>;
   /**
    * The users that no ban may match, such as the bot's owners. Each is a list of that user's
    * hostmasks, accounts (`$a:ann`), real names (`$r:Ann`) or Matrix user ids. Add the IP
@@ -1456,19 +1484,25 @@ export interface ChatConfig {
    */
   owners?: Array<Array<string>>;
   /**
+   * `true` if the integration carries out `ping` events, and reports its joins, pongs and
+   * refused lines. Set it on IRC: otherwise a muted bot silences the others, and a channel's
+   * replayed history is executed. Defaults to `false`.
+   */
+  ping?: boolean;
+  /**
    * The text that marks a message as a command. Defaults to `!`. If it is empty, the bot must
    * be addressed.
    */
   prefix?: string;
   /** The chat protocol, which determines the masks that apply. Defaults to IRC. */
   protocol?: ChatProtocol;
-  /**
-   * The names of the members' commands that all users may run with `call`. The others are only
-   * for owners, because the member that runs a command sees this bot as its caller.
-   */
-  public_commands?: Array<string>;
   /** The bot's IRC real name. Bans by real name are not set unless it is known. */
   real_name?: string | null;
+  /**
+   * If `true`, all commands except those for factoids and karma need the word `interbot` in
+   * front, which leaves their names to the bot's other plugins. Defaults to `false`.
+   */
+  require_command_word?: boolean;
   /**
    * The channels that have factoids and karma of their own, or `*` for all. Other channels and
    * private messages use the common ones. The bots in a channel must agree on this.
@@ -1502,10 +1536,59 @@ export interface SayChatEvent extends ChatLine {
   type: "say";
 }
 
+/** Send or discard a line that is held back. */
+export interface VerdictChatEvent {
+  type: "verdict";
+  /** The `id` of the output. */
+  output: number;
+  /** `true` if this bot must send the line now, and `false` if it must discard it. */
+  send: boolean;
+}
+
+/**
+ * Send `PING` to the IRC server, behind the lines of all earlier events, and report its `PONG`.
+ * It occurs only with the setting `ping`.
+ */
+export interface PingChatEvent {
+  type: "ping";
+  /** The argument of `PING`: letters, digits and hyphens. */
+  token: string;
+}
+
+/**
+ * Run an offered command for another bot's user, as if an unknown user had sent it in private.
+ * Report each line that it sends to `nick` as its result.
+ */
+export interface RunChatEvent {
+  type: "run";
+  /** The name of one of the `offers`, in lower case. */
+  command: string;
+  /**
+   * The arguments: at most 450 bytes without control characters. They are data: never look for
+   * nested commands in them.
+   */
+  text: string;
+  /**
+   * The sender to use, at the host `interbot.invalid`. It starts with `interbot-call-`, is new
+   * for each call, and with 40 characters is too long for a real user.
+   */
+  nick: string;
+}
+
 /** Send a line privately to each owner that is online, or log it. */
 export interface NotifyOwnersChatEvent {
   type: "notify_owners";
   /** At most 350 bytes without control characters. */
+  text: string;
+}
+
+/**
+ * Write a line to the bot's log. It names the bot that has answered in place of this one, or
+ * the caller of an offered command.
+ */
+export interface LogChatEvent {
+  type: "log";
+  /** One line of English. */
   text: string;
 }
 
@@ -1570,7 +1653,11 @@ export interface MigrateChatEvent {
 export type ChatEvent =
   | OpenedChatEvent
   | SayChatEvent
+  | VerdictChatEvent
+  | PingChatEvent
+  | RunChatEvent
   | NotifyOwnersChatEvent
+  | LogChatEvent
   | BanChatEvent
   | UnbanChatEvent
   | BanExpiryChangedChatEvent
@@ -1593,13 +1680,13 @@ export interface ChatMessage {
   text: string;
   /** The sender's account, if it is logged in. */
   account?: string | null;
-  /**
-   * `true` if the integration has already removed a command prefix from `text`. Leave the bot's
-   * name in the text, as `NICK: COMMAND`, because no other bot answers such a message.
-   */
-  addressed?: boolean;
   /** The channel or room, or `null` for a private message. */
   channel?: string | null;
+  /**
+   * The text without its prefix, if the integration has found by its own rules that the message
+   * is a command for this bot.
+   */
+  command?: string | null;
   /** The sender's host, if the platform has one. */
   host?: string | null;
   /**
@@ -1609,6 +1696,31 @@ export interface ChatMessage {
   id?: string | null;
   /** What the sender may do. Defaults to a visitor. */
   role?: ChatRole;
+  /**
+   * In a channel where only one bot's plugins should answer: a number that grows with each
+   * message of the session. It need not agree with those of other bots.
+   */
+  serial?: number | null;
+}
+
+/** A line that one of the bot's own plugins wants to send, and that the integration holds back. */
+export interface ChatOutput {
+  /** A number of the integration's choice, which the verdict repeats. */
+  id: number;
+  /** The channel, or the nickname of the user whom the line answers. */
+  target: string;
+  /** The text, which identifies the line if it has no cause. */
+  text: string;
+  /**
+   * The `serial` of the observed message that the line answers. It is ignored if that message
+   * is older than 45 seconds, or is from another channel.
+   */
+  cause?: number | null;
+  /**
+   * `true` if the line reports an error, such as an unknown command. It then waits 2 seconds
+   * for a bot that has an answer. Defaults to `false`.
+   */
+  is_error?: boolean;
 }
 
 /** An entry of a channel's ban list. */
@@ -1776,12 +1888,20 @@ export interface ChatImportOptions {
 
 /** The result of an import. */
 export interface ChatImportReport {
-  /** The number of factoids that were written. */
+  /** The number of items that were written. */
   written: number;
-  /** The number of factoids that were skipped, because their key exists or was forgotten. */
+  /** The number of items that were skipped, because their key exists or was forgotten. */
   skipped: number;
-  /** The factoids that are invalid, repeat an earlier key, or could not be written. */
+  /** The items that are invalid, repeat an earlier key, or could not be written. */
   rejected: Array<ChatRejection>;
+}
+
+/** A karma score to import. */
+export interface ChatScore {
+  /** The name, in any case. */
+  name: string;
+  /** The score, which may be negative. */
+  score: number;
 }
 
 /** The parameters of `ready`. */
@@ -2334,6 +2454,64 @@ export interface ChatMessageParams {
   message: ChatMessage;
 }
 
+/** The parameters of `chat.permissions`. */
+export interface ChatPermissionsParams {
+  /** The network of a session that `chat.open` has started on this connection. */
+  network: string;
+  /** The message. */
+  message: ChatMessage;
+}
+
+/** The parameters of `chat.observe`. */
+export interface ChatObserveParams {
+  /** The network of a session that `chat.open` has started on this connection. */
+  network: string;
+  /** The message, with a `serial`. */
+  message: ChatMessage;
+}
+
+/** The parameters of `chat.output`. */
+export interface ChatOutputParams {
+  /** The network of a session that `chat.open` has started on this connection. */
+  network: string;
+  /** The line. */
+  output: ChatOutput;
+}
+
+/** The parameters of `chat.result`. */
+export interface ChatResultParams {
+  /** The network of a session that `chat.open` has started on this connection. */
+  network: string;
+  /** The nickname from the event. */
+  nick: string;
+  /** The text of the line. */
+  text: string;
+}
+
+/** The parameters of `chat.join`. */
+export interface ChatJoinParams {
+  /** The network of a session that `chat.open` has started on this connection. */
+  network: string;
+  /** The name of the channel. */
+  channel: string;
+}
+
+/** The parameters of `chat.pong`. */
+export interface ChatPongParams {
+  /** The network of a session that `chat.open` has started on this connection. */
+  network: string;
+  /** The last argument of `PONG`. */
+  token: string;
+}
+
+/** The parameters of `chat.refusal`. */
+export interface ChatRefusalParams {
+  /** The network of a session that `chat.open` has started on this connection. */
+  network: string;
+  /** The name of the channel. */
+  channel: string;
+}
+
 /** The parameters of `chat.update_channel`. */
 export interface ChatUpdateChannelParams {
   /** The network of a session that `chat.open` has started on this connection. */
@@ -2498,6 +2676,17 @@ export interface ChatImportFactsParams {
   channel?: string | null;
   /** Whether to overwrite, and whether to write at all. */
   options?: ChatImportOptions;
+}
+
+/** The parameters of `chat.import_karma`. */
+export interface ChatImportKarmaParams {
+  /** The scores. Those of names that differ only in case are added up. */
+  scores: Array<ChatScore>;
+  /**
+   * Selects the factoids or karma of this channel, which chat commands use if it is one of the
+   * `separate_channels`. Defaults to the common ones.
+   */
+  channel?: string | null;
 }
 
 /** The parameters of `chat.karma`. */

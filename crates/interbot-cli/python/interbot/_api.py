@@ -1701,8 +1701,8 @@ class Api:
         """Handles a chat message from another user. Pass in every message, in the order of the
         chat.
 
-        The result is `true` if the message is a command or a karma change. Its answer follows
-        as events, unless another bot gives it or the sender is flooding.
+        The result is `true` if the message is a built-in command or a karma change. Its
+        answer follows as events, unless another bot gives it or the sender is flooding.
 
         Args:
             network: The network of a session that `chat.open` has started on this connection.
@@ -1716,6 +1716,162 @@ class Api:
         )
         return reply
 
+    async def chat_permissions(
+        self,
+        *,
+        network: str,
+        message: types.ChatMessage,
+    ) -> list[str]:
+        """Names what `chat.message` would do, so that a framework can apply its own permissions
+        first.
+
+        The list is empty if the session would ignore the message. Its first name is a group:
+        `factoids`, `karma`, `bans`, `community`, or `offers` for another member's command.
+        The command follows, and then those whose effect it can have. The sender needs all of
+        them.
+
+        Args:
+            network: The network of a session that `chat.open` has started on this connection.
+            message: The message.
+        """
+        reply: list[str] = await self._client.request(
+            "chat.permissions",
+            {"network": network, "message": message},
+            {},
+            list[str],
+        )
+        return reply
+
+    async def chat_observe(
+        self,
+        *,
+        network: str,
+        message: types.ChatMessage,
+    ) -> None:
+        """Notes a message of a channel in which only one bot should answer, so that
+        `chat.output` can name it as its cause. Pass in every message of that channel, before
+        the plugins see it.
+
+        Args:
+            network: The network of a session that `chat.open` has started on this connection.
+            message: The message, with a `serial`.
+        """
+        reply: None = await self._client.request(
+            "chat.observe",
+            {"network": network, "message": message},
+            {},
+            None,
+        )
+        return reply
+
+    async def chat_output(
+        self,
+        *,
+        network: str,
+        output: types.ChatOutput,
+    ) -> None:
+        """Asks whether this bot should send a line that one of its own plugins has produced.
+
+        Hold the line back, after the bot's flood control, until its `verdict` event. Send it
+        if the session ends, or has no event for 10 seconds.
+
+        Args:
+            network: The network of a session that `chat.open` has started on this connection.
+            output: The line.
+        """
+        reply: None = await self._client.request(
+            "chat.output",
+            {"network": network, "output": output},
+            {},
+            None,
+        )
+        return reply
+
+    async def chat_result(
+        self,
+        *,
+        network: str,
+        nick: str,
+        text: str,
+    ) -> None:
+        """Passes on a line that a command has sent to the `nick` of a `run` event. The result of
+        the call is its first three lines, if they are at most 250 ms apart.
+
+        Args:
+            network: The network of a session that `chat.open` has started on this connection.
+            nick: The nickname from the event.
+            text: The text of the line.
+        """
+        reply: None = await self._client.request(
+            "chat.result",
+            {"network": network, "nick": nick, "text": text},
+            {},
+            None,
+        )
+        return reply
+
+    async def chat_join(
+        self,
+        *,
+        network: str,
+        channel: str,
+    ) -> None:
+        """Reports that the bot has just joined a channel. With the setting `ping`, the channel's
+        messages count as replayed history until the server has answered a `ping` event.
+
+        Args:
+            network: The network of a session that `chat.open` has started on this connection.
+            channel: The name of the channel.
+        """
+        reply: None = await self._client.request(
+            "chat.join",
+            {"network": network, "channel": channel},
+            {},
+            None,
+        )
+        return reply
+
+    async def chat_pong(
+        self,
+        *,
+        network: str,
+        token: str,
+    ) -> None:
+        """Reports a `PONG` of the IRC server. It is ignored unless it answers a `ping` event.
+
+        Args:
+            network: The network of a session that `chat.open` has started on this connection.
+            token: The last argument of `PONG`.
+        """
+        reply: None = await self._client.request(
+            "chat.pong",
+            {"network": network, "token": token},
+            {},
+            None,
+        )
+        return reply
+
+    async def chat_refusal(
+        self,
+        *,
+        network: str,
+        channel: str,
+    ) -> None:
+        """Reports that the server has refused a line to a channel, as with the numeric 404. The
+        other bots then give the answers that it has not confirmed.
+
+        Args:
+            network: The network of a session that `chat.open` has started on this connection.
+            channel: The name of the channel.
+        """
+        reply: None = await self._client.request(
+            "chat.refusal",
+            {"network": network, "channel": channel},
+            {},
+            None,
+        )
+        return reply
+
     async def chat_update_channel(
         self,
         *,
@@ -1723,7 +1879,7 @@ class Api:
         channel: types.ChatChannel,
     ) -> None:
         """Reports that the bot is in a channel, or that its privileges or the ban list have
-        changed. This is needed only for bans and their announcements.
+        changed. This is needed only for bans and offers.
 
         Args:
             network: The network of a session that `chat.open` has started on this connection.
@@ -2088,6 +2244,27 @@ class Api:
         )
         return reply
 
+    async def chat_import_karma(
+        self,
+        *,
+        scores: list[types.ChatScore],
+        channel: str | None = None,
+    ) -> types.ChatImportReport:
+        """Stores the karma scores of the names that have never had one.
+
+        Args:
+            scores: The scores. Those of names that differ only in case are added up.
+            channel: Selects the factoids or karma of this channel, which chat commands use if
+                it is one of the `separate_channels`. Defaults to the common ones.
+        """
+        reply: types.ChatImportReport = await self._client.request(
+            "chat.import_karma",
+            {"scores": scores},
+            {"channel": channel},
+            types.ChatImportReport,
+        )
+        return reply
+
     async def chat_karma(
         self,
         *,
@@ -2194,6 +2371,13 @@ class BlockingApi(Wrapper):
     chat_open = blocking_subscription(Api.chat_open)
     chat_configure = blocking(Api.chat_configure)
     chat_message = blocking(Api.chat_message)
+    chat_permissions = blocking(Api.chat_permissions)
+    chat_observe = blocking(Api.chat_observe)
+    chat_output = blocking(Api.chat_output)
+    chat_result = blocking(Api.chat_result)
+    chat_join = blocking(Api.chat_join)
+    chat_pong = blocking(Api.chat_pong)
+    chat_refusal = blocking(Api.chat_refusal)
     chat_update_channel = blocking(Api.chat_update_channel)
     chat_leave_channel = blocking(Api.chat_leave_channel)
     chat_ban_list_full = blocking(Api.chat_ban_list_full)
@@ -2211,4 +2395,5 @@ class BlockingApi(Wrapper):
     chat_fact_history = blocking(Api.chat_fact_history)
     chat_search_facts = blocking(Api.chat_search_facts)
     chat_import_facts = blocking(Api.chat_import_facts)
+    chat_import_karma = blocking(Api.chat_import_karma)
     chat_karma = blocking(Api.chat_karma)

@@ -1440,6 +1440,18 @@ class ChatLimits:
     """
 
 
+@dataclass(frozen=True, kw_only=True)
+class ChatOffer:
+    """A command that the owner wants to offer to the other bots."""
+
+    name: str
+    """The name without a prefix: at most 32 bytes of letters, digits, `-` and `_`. Case is
+    ignored.
+    """
+    refusal: str | None = None
+    """Why the integration refuses the offer, such as `no plugin has it`. The owners are told."""
+
+
 ChatProtocol: TypeAlias = Literal["irc", "matrix", "other"]
 """A chat protocol."""
 
@@ -1456,16 +1468,31 @@ class ChatConfig:
     """The bot's current nickname. A message that starts with it and `:` or `,` is a command."""
     account: str | None = None
     """The bot's services account if it is logged in, or its Matrix user id."""
+    bans: bool | None = None
+    """Whether the commands and notices about shared bans are on. Defaults to `true`."""
+    call_offers: bool | None = None
+    """If `true`, a command that the session does not know runs at a member that offers it. The
+    integration must then leave out the commands that it handles itself. Defaults to `false`.
+    """
     case_mapping: ChatCaseMapping | None = None
     """The server's `CASEMAPPING`. Defaults to `rfc1459`."""
     disabled_commands: list[str] | None = None
     """Commands that this bot ignores, for example because another plugin has the same name.
-    Disabling `karma` also disables `name++`.
+    Disabling `karma` also disables `name++`. Disabling `learn` or `forget` also disables the
+    commands that can have the same effect.
     """
+    factoids: bool | None = None
+    """Whether the commands for shared factoids are on. Defaults to `true`."""
     hostmask: str | None = None
     """The bot's `nick!user@host`. Bans by host are not set until it is known."""
+    karma: bool | None = None
+    """Whether `karma` and `name++` are on. Defaults to `true`."""
     limits: ChatLimits | None = None
     """Thresholds and rate limits."""
+    offers: list[ChatOffer] | None = None
+    """The commands of this bot's own plugins that the users of all other bots may run. Their
+    names, with a space between each two, may have 255 bytes.
+    """
     owners: list[list[str]] | None = None
     """The users that no ban may match, such as the bot's owners. Each is a list of that user's
     hostmasks, accounts (`$a:ann`), real names (`$r:Ann`) or Matrix user ids. Add the IP
@@ -1476,18 +1503,23 @@ class ChatConfig:
     if each has an account, and bans by real name only if each has a real name. An empty list
     prevents all bans.
     """
+    ping: bool | None = None
+    """`true` if the integration carries out `ping` events, and reports its joins, pongs and
+    refused lines. Set it on IRC: otherwise a muted bot silences the others, and a channel's
+    replayed history is executed. Defaults to `false`.
+    """
     prefix: str | None = None
     """The text that marks a message as a command. Defaults to `!`. If it is empty, the bot must
     be addressed.
     """
     protocol: ChatProtocol | None = None
     """The chat protocol, which determines the masks that apply. Defaults to IRC."""
-    public_commands: list[str] | None = None
-    """The names of the members' commands that all users may run with `call`. The others are only
-    for owners, because the member that runs a command sees this bot as its caller.
-    """
     real_name: str | None = None
     """The bot's IRC real name. Bans by real name are not set unless it is known."""
+    require_command_word: bool | None = None
+    """If `true`, all commands except those for factoids and karma need the word `interbot` in
+    front, which leaves their names to the bot's other plugins. Defaults to `false`.
+    """
     separate_channels: list[str] | None = None
     """The channels that have factoids and karma of their own, or `*` for all. Other channels and
     private messages use the common ones. The bots in a channel must agree on this.
@@ -1527,12 +1559,64 @@ class SayChatEvent(ChatLine):
 
 
 @dataclass(frozen=True, kw_only=True)
+class VerdictChatEvent:
+    """Send or discard a line that is held back."""
+
+    type: Literal["verdict"] = "verdict"
+    output: int
+    """The `id` of the output."""
+    send: bool
+    """`true` if this bot must send the line now, and `false` if it must discard it."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class PingChatEvent:
+    """Send `PING` to the IRC server, behind the lines of all earlier events, and report its
+    `PONG`. It occurs only with the setting `ping`.
+    """
+
+    type: Literal["ping"] = "ping"
+    token: str
+    """The argument of `PING`: letters, digits and hyphens."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class RunChatEvent:
+    """Run an offered command for another bot's user, as if an unknown user had sent it in
+    private. Report each line that it sends to `nick` as its result.
+    """
+
+    type: Literal["run"] = "run"
+    command: str
+    """The name of one of the `offers`, in lower case."""
+    text: str
+    """The arguments: at most 450 bytes without control characters. They are data: never look for
+    nested commands in them.
+    """
+    nick: str
+    """The sender to use, at the host `interbot.invalid`. It starts with `interbot-call-`, is new
+    for each call, and with 40 characters is too long for a real user.
+    """
+
+
+@dataclass(frozen=True, kw_only=True)
 class NotifyOwnersChatEvent:
     """Send a line privately to each owner that is online, or log it."""
 
     type: Literal["notify_owners"] = "notify_owners"
     text: str
     """At most 350 bytes without control characters."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class LogChatEvent:
+    """Write a line to the bot's log. It names the bot that has answered in place of this one, or
+    the caller of an offered command.
+    """
+
+    type: Literal["log"] = "log"
+    text: str
+    """One line of English."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -1595,7 +1679,7 @@ class MigrateChatEvent:
     """The nickname of the owner."""
 
 
-ChatEvent: TypeAlias = OpenedChatEvent | SayChatEvent | NotifyOwnersChatEvent | BanChatEvent | UnbanChatEvent | BanExpiryChangedChatEvent | MigrateChatEvent
+ChatEvent: TypeAlias = OpenedChatEvent | SayChatEvent | VerdictChatEvent | PingChatEvent | RunChatEvent | NotifyOwnersChatEvent | LogChatEvent | BanChatEvent | UnbanChatEvent | BanExpiryChangedChatEvent | MigrateChatEvent
 """Something that the integration must do. Its JSON form names the variant in the member `type`.
 
 The events that cause chat traffic are already paced and ordered by priority. Carry them out
@@ -1619,12 +1703,12 @@ class ChatMessage:
     """The text as it was received, with any prefix and formatting."""
     account: str | None = None
     """The sender's account, if it is logged in."""
-    addressed: bool | None = None
-    """`true` if the integration has already removed a command prefix from `text`. Leave the
-    bot's name in the text, as `NICK: COMMAND`, because no other bot answers such a message.
-    """
     channel: str | None = None
     """The channel or room, or `None` for a private message."""
+    command: str | None = None
+    """The text without its prefix, if the integration has found by its own rules that the
+    message is a command for this bot.
+    """
     host: str | None = None
     """The sender's host, if the platform has one."""
     id: str | None = None
@@ -1633,6 +1717,32 @@ class ChatMessage:
     """
     role: ChatRole | None = None
     """What the sender may do. Defaults to a visitor."""
+    serial: int | None = None
+    """In a channel where only one bot's plugins should answer: a number that grows with each
+    message of the session. It need not agree with those of other bots.
+    """
+
+
+@dataclass(frozen=True, kw_only=True)
+class ChatOutput:
+    """A line that one of the bot's own plugins wants to send, and that the integration holds
+    back.
+    """
+
+    id: int
+    """A number of the integration's choice, which the verdict repeats."""
+    target: str
+    """The channel, or the nickname of the user whom the line answers."""
+    text: str
+    """The text, which identifies the line if it has no cause."""
+    cause: int | None = None
+    """The `serial` of the observed message that the line answers. It is ignored if that message
+    is older than 45 seconds, or is from another channel.
+    """
+    is_error: bool | None = None
+    """`true` if the line reports an error, such as an unknown command. It then waits 2 seconds
+    for a bot that has an answer. Defaults to `false`.
+    """
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -1812,8 +1922,18 @@ class ChatImportReport:
     """The result of an import."""
 
     written: int
-    """The number of factoids that were written."""
+    """The number of items that were written."""
     skipped: int
-    """The number of factoids that were skipped, because their key exists or was forgotten."""
+    """The number of items that were skipped, because their key exists or was forgotten."""
     rejected: list[ChatRejection]
-    """The factoids that are invalid, repeat an earlier key, or could not be written."""
+    """The items that are invalid, repeat an earlier key, or could not be written."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class ChatScore:
+    """A karma score to import."""
+
+    name: str
+    """The name, in any case."""
+    score: int
+    """The score, which may be negative."""

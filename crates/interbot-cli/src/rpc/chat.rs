@@ -8,7 +8,7 @@ use futures_util::stream::{self, Stream};
 use interbot::api::{Error, ErrorKind};
 use interbot_chat::{
     BanRequest, Channel, Chat, Config, Event, Events, Fact, Facts, ImportOptions, Karma, Key, Mask,
-    Message, Responder, Scope,
+    Message, Output, Responder, Scope,
 };
 use interbot_host::control::{Methods, Session};
 use schemars::JsonSchema;
@@ -35,8 +35,52 @@ pub(super) fn register(methods: &mut Methods, migrator: Migrator) {
     );
     methods.add(
         "chat.message",
-        |session, ChatHandleMessage { network, message }| async move {
-            Ok(chat(&session, &network)?.handle_message(message))
+        |session, ChatHandleMessage { network, message }| {
+            ready(chat(&session, &network).map(|chat| chat.handle_message(message)))
+        },
+    );
+    methods.add(
+        "chat.permissions",
+        |session, ChatPermissions { network, message }| async move {
+            chat(&session, &network)?.permissions(&message).await
+        },
+    );
+    methods.add(
+        "chat.observe",
+        |session, ChatObserve { network, message }| {
+            ready(chat(&session, &network).map(|chat| chat.observe(message)))
+        },
+    );
+    methods.add(
+        "chat.output",
+        |session, ChatHandleOutput { network, output }| {
+            ready(chat(&session, &network).map(|chat| chat.handle_output(output)))
+        },
+    );
+    methods.add(
+        "chat.result",
+        |session,
+         ChatHandleResult {
+             network,
+             nick,
+             text,
+         }| {
+            ready(chat(&session, &network).map(|chat| chat.handle_result(&nick, &text)))
+        },
+    );
+    methods.add(
+        "chat.join",
+        |session, ChatHandleJoin { network, channel }| {
+            ready(chat(&session, &network).map(|chat| chat.handle_join(&channel)))
+        },
+    );
+    methods.add("chat.pong", |session, ChatHandlePong { network, token }| {
+        ready(chat(&session, &network).map(|chat| chat.handle_pong(&token)))
+    });
+    methods.add(
+        "chat.refusal",
+        |session, ChatHandleRefusal { network, channel }| {
+            ready(chat(&session, &network).map(|chat| chat.handle_refusal(&channel)))
         },
     );
     methods.add(
@@ -150,6 +194,16 @@ pub(super) fn register(methods: &mut Methods, migrator: Migrator) {
              options,
              channel,
          }| async move { facts_of(&session, channel).import(facts, options).await },
+    );
+    methods.add(
+        "chat.import_karma",
+        |session, ChatImportKarma { scores, channel }| async move {
+            let scores = scores.into_iter().map(|it| (it.name, it.score)).collect();
+            Karma::new(session.bot())
+                .in_channel(channel.as_deref())
+                .import(scores)
+                .await
+        },
     );
     methods.add(
         "chat.karma",
@@ -361,15 +415,70 @@ parameters! {
 
     /// Handles a chat message from another user. Pass in every message, in the order of the chat.
     ///
-    /// The result is `true` if the message is a command or a karma change. Its answer follows as
-    /// events, unless another bot gives it or the sender is flooding.
+    /// The result is `true` if the message is a built-in command or a karma change. Its answer
+    /// follows as events, unless another bot gives it or the sender is flooding.
     ChatHandleMessage in session {
         /// The message.
         message: Message,
     }
 
+    /// Names what `chat.message` would do, so that a framework can apply its own permissions first.
+    ///
+    /// The list is empty if the session would ignore the message. Its first name is a group:
+    /// `factoids`, `karma`, `bans`, `community`, or `offers` for another member's command. The
+    /// command follows, and then those whose effect it can have. The sender needs all of them.
+    ChatPermissions in session {
+        /// The message.
+        message: Message,
+    }
+
+    /// Notes a message of a channel in which only one bot should answer, so that `chat.output` can
+    /// name it as its cause. Pass in every message of that channel, before the plugins see it.
+    ChatObserve in session {
+        /// The message, with a `serial`.
+        message: Message,
+    }
+
+    /// Asks whether this bot should send a line that one of its own plugins has produced.
+    ///
+    /// Hold the line back, after the bot's flood control, until its `verdict` event. Send it if the
+    /// session ends, or has no event for 10 seconds.
+    ChatHandleOutput in session {
+        /// The line.
+        output: Output,
+    }
+
+    /// Passes on a line that a command has sent to the `nick` of a `run` event. The result of the
+    /// call is its first three lines, if they are at most 250 ms apart.
+    ChatHandleResult in session {
+        /// The nickname from the event.
+        nick: String,
+        /// The text of the line.
+        text: String,
+    }
+
+    /// Reports that the bot has just joined a channel. With the setting `ping`, the channel's
+    /// messages count as replayed history until the server has answered a `ping` event.
+    ChatHandleJoin in session {
+        /// The name of the channel.
+        channel: String,
+    }
+
+    /// Reports a `PONG` of the IRC server. It is ignored unless it answers a `ping` event.
+    ChatHandlePong in session {
+        /// The last argument of `PONG`.
+        token: String,
+    }
+
+    /// Reports that the server has refused a line to a channel, as with the numeric 404. The other
+    /// bots then give the answers that it has not confirmed.
+    ChatHandleRefusal in session {
+        /// The name of the channel.
+        channel: String,
+    }
+
     /// Reports that the bot is in a channel, or that its privileges or the ban list have changed.
-    /// This is needed only for bans and their announcements.
+    /// This is needed only for bans and offers.
     ChatUpdateChannel in session {
         /// The complete state of the channel.
         channel: Channel,
@@ -495,6 +604,20 @@ parameters! {
         /// Whether to overwrite, and whether to write at all.
         #[serde(default)]
         options: ImportOptions,
+    }
+
+    /// Stores the karma scores of the names that have never had one.
+    ChatImportKarma in channel {
+        /// The scores. Those of names that differ only in case are added up.
+        scores: Vec<ChatScore>,
+    }
+
+    /// A karma score to import.
+    ChatScore {
+        /// The name, in any case.
+        name: String,
+        /// The score, which may be negative.
+        score: i64,
     }
 
     /// Returns a karma score, after changing it if an amount is given.

@@ -38,8 +38,6 @@ pub struct Settings {
     pub bans: BanMode,
     pub prefix: Option<String>,
     #[serde(default)]
-    pub public_commands: Vec<String>,
-    #[serde(default)]
     pub separate_channels: Vec<String>,
     #[serde(default = "default_data_dir")]
     pub data_dir: PathBuf,

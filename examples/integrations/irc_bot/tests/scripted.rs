@@ -56,6 +56,9 @@ impl Bot {
         server.send(":server 422 teabot :No message of the day");
         assert_eq!(server.expect("JOIN"), "JOIN #tea,#milk");
         server.send(":teabot!~teabot@bot.example JOIN #tea");
+        // The channel's history precedes the PONG. No test expects an answer to it.
+        server.send(":eve!eve@old.example PRIVMSG #tea :history++");
+        server.expect("PING interbot-");
         server
     }
 

@@ -82,6 +82,12 @@ impl Network<'_> {
                     channel.has_complete_ban_list = this.settings.bans == BanMode::Apply;
                 })
             }
+            (
+                Response::ERR_CANNOTSENDTOCHAN
+                | Response::ERR_NOTONCHANNEL
+                | Response::ERR_NOCHANMODES,
+                [_, name, ..],
+            ) => chat.handle_refusal(name),
             (Response::ERR_BANLISTFULL, [_, name, rest @ ..]) => {
                 // Some servers name the mode instead of the mask.
                 let mask = rest
@@ -99,6 +105,7 @@ impl Network<'_> {
             name: name.to_owned(),
             ..ChannelState::default()
         };
+        chat.handle_join(name);
         self.report(chat, &channel);
         self.channels.insert(self.fold(name), channel);
         // WHO finds the owners that are already there.

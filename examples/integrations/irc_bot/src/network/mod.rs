@@ -35,7 +35,7 @@ impl<'a> Network<'a> {
     pub fn new(settings: &'a Settings, connection: &'a Connection) -> Self {
         let mut config = Config::new(DEFAULT_NETWORK, &settings.nickname);
         config.prefix = settings.prefix.clone().unwrap_or(config.prefix);
-        config.public_commands.clone_from(&settings.public_commands);
+        (config.call_offers, config.ping) = (true, true);
         config
             .separate_channels
             .clone_from(&settings.separate_channels);
@@ -70,6 +70,7 @@ impl<'a> Network<'a> {
                 .values()
                 .for_each(|channel| self.report(chat, channel)),
             Event::Say(line) => self.connection.send(privmsg(line)),
+            Event::Ping { token } => self.connection.send(Command::PING(token, None)),
             Event::NotifyOwners { text } => {
                 eprintln!("{text}");
                 self.owners.notify(self.connection, text);
@@ -112,6 +113,7 @@ impl<'a> Network<'a> {
                 self.connection
                     .send(Command::JOIN(channel.clone(), None, None))
             }
+            Command::PONG(first, second) => chat.handle_pong(second.as_ref().unwrap_or(first)),
             Command::ERROR(_) => self.owners.set_all_offline(),
             Command::Response(response, arguments) => self.handle_response(*response, arguments),
             _ => {}

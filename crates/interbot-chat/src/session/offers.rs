@@ -1,0 +1,335 @@
+//! Shared commands: a bot offers commands of its own plugins to the users of the other bots.
+//!
+//! A session registers one command with its node, whose help text is the list of its offers. The
+//! list thus reaches the other members with the bot info, and ends with the session.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures_channel::mpsc::{self, Receiver, Sender};
+use futures_util::StreamExt;
+use interbot::BotId;
+use interbot::api::{self, Allow, Error, ErrorKind, Invocation, Json, NamedBot, Presence};
+use interbot::client::Command;
+use serde::{Deserialize, Serialize};
+
+use super::Chat;
+use crate::commands::{Reply, ReplyStyle, WORD, describe};
+use crate::config::Config;
+use crate::facts::MAX_NICK_LEN;
+use crate::message::{CALLER_PREFIX, Event, Message, Role};
+use crate::rate::{Limiter, Rate};
+use crate::{invalid, text};
+
+const ENDPOINT_PREFIX: &str = "chat.run.";
+/// The limit of a help text in bot info.
+const MAX_LIST_LEN: usize = 255;
+const MAX_NAME_LEN: usize = 32;
+/// About what fits into an IRC message.
+const MAX_TEXT_LEN: usize = 450;
+const MAX_RESULT_LINES: usize = 3;
+/// The limit for each member: twelve calls a minute.
+const CALL_RATE: Rate = Rate {
+    burst: 12,
+    interval: Duration::from_secs(5),
+};
+const CALL_TIMEOUT: Duration = Duration::from_secs(10);
+/// Leaves time for the response to reach the caller.
+const FIRST_LINE_TIMEOUT: Duration = Duration::from_secs(8);
+/// No framework reports the end of a command, so a result ends with a pause of this length.
+const NEXT_LINE_TIMEOUT: Duration = Duration::from_millis(250);
+
+/// The arguments of a call. The result is a list of lines, or `null` if the callee is in `channel`.
+#[derive(Serialize, Deserialize)]
+struct Call {
+    command: String,
+    text: String,
+    network: String,
+    channel: Option<String>,
+    /// The caller's claim of who has typed the command. It is only logged.
+    user: String,
+}
+
+/// The calls that this bot serves.
+#[derive(Default)]
+pub(super) struct Calls {
+    limits: BTreeMap<BotId, Limiter>,
+    /// Where the lines of each running call go, by its nickname.
+    running: BTreeMap<String, Sender<String>>,
+}
+
+/// Another member's session that has offers.
+struct Provider {
+    member: NamedBot,
+    endpoint: String,
+    names: Vec<String>,
+}
+
+/// A bot has a session for each of its networks, so their commands need different names.
+fn endpoint(network: &str) -> String {
+    let hash = blake3::hash(network.to_ascii_lowercase().as_bytes());
+    format!("{ENDPOINT_PREFIX}{:.8}", hash.to_hex().as_str())
+}
+
+fn is_valid_name(name: &str) -> bool {
+    (1..=MAX_NAME_LEN).contains(&name.len())
+        && name.starts_with(char::is_alphanumeric)
+        && name
+            .chars()
+            .all(|c| c.is_alphanumeric() || "-_".contains(c))
+}
+
+/// Returns the names that are on offer in lower case, and a sentence about each of the others.
+fn accepted_offers(config: &Config) -> (Vec<String>, Vec<String>) {
+    let (mut names, mut refusals) = (Vec::new(), Vec::new());
+    for offer in &config.offers {
+        let name = offer.name.to_lowercase();
+        let reason = match &offer.refusal {
+            Some(reason) => reason,
+            None if name == WORD => "it administers the bot",
+            None if !is_valid_name(&name) => "a name has at most 32 letters, digits, `-` and `_`",
+            None if names.contains(&name) => "an earlier offer has the same name",
+            None if names.join(" ").len() + name.len() >= MAX_LIST_LEN => {
+                "all names together may have 255 bytes"
+            }
+            None => {
+                names.push(name);
+                continue;
+            }
+        };
+        refusals.push(format!(
+            "This bot does not offer {:?}: {reason}.",
+            offer.name
+        ));
+    }
+    (names, refusals)
+}
+
+impl Chat {
+    /// Passes on a line that a command has sent to the `nick` of an [`Event::Run`]. The result of
+    /// the call is its first three lines, if they are at most 250 ms apart.
+    pub fn handle_result(&self, nick: &str, text: &str) {
+        if let Some(lines) = self.state().calls.running.get_mut(nick) {
+            let text = text.strip_prefix("\x01ACTION ").unwrap_or(text);
+            let unaddressed = text
+                .strip_prefix(nick)
+                .and_then(|rest| rest.strip_prefix([':', ',']));
+            // Lines beyond the limit are dropped.
+            let _ = lines.try_send(text::excerpt(unaddressed.unwrap_or(text), 2 * MAX_TEXT_LEN));
+        }
+    }
+
+    /// Serves the offers of the current settings. `changes` reports new ones.
+    pub(super) async fn serve_offers(self, mut changes: Receiver<()>) -> Result<(), Error> {
+        loop {
+            let config = self.state().config.clone();
+            let (names, refusals) = accepted_offers(&config);
+            self.notify_owners(&refusals.join("\n"));
+            if !names.is_empty() {
+                let (registered, events) = self.bot().subscribe(api::RegisterCommand {
+                    name: endpoint(&config.network),
+                    help: names.join(" "),
+                    // A call has no more authority than a stranger's private message.
+                    allow: Allow::Readers,
+                });
+                if let Err(error) = registered.await {
+                    self.notify_owners(&format!("This bot offers no commands: {error}."));
+                } else {
+                    let mut events = events.take_until(changes.next());
+                    while let Some(event) = events.next().await {
+                        if let Ok(api::Event::Invocation(invocation)) = event {
+                            self.spawn(self.clone().respond(invocation));
+                        }
+                    }
+                    if events.take_result().is_some() {
+                        continue;
+                    }
+                }
+            }
+            changes.next().await.ok_or_else(Error::stopped)?;
+        }
+    }
+
+    async fn respond(self, invocation: Invocation) -> Result<(), Error> {
+        let (result, error) = match self.run_offer(&invocation).await {
+            Ok(lines) => (Json::encode(&lines)?, None),
+            Err(error) => (Json::NULL, Some(error.message)),
+        };
+        // This fails if the caller has stopped waiting.
+        self.bot()
+            .request(api::Respond {
+                invocation: invocation.id,
+                result,
+                error,
+            })
+            .detach();
+        Ok(())
+    }
+
+    async fn run_offer(&self, invocation: &Invocation) -> Result<Option<Vec<String>>, Error> {
+        let (call, now): (Call, _) = (invocation.arguments.decode()?, self.now().await?);
+        // A plugin may remember the nickname, so it must also differ from those of earlier runs.
+        let unique = format!("{} {}", self.bot().now().await?.wall.0, invocation.id);
+        let nick = format!(
+            "{CALLER_PREFIX}{:.26}",
+            blake3::hash(unique.as_bytes()).to_hex().as_str()
+        );
+        let user = text::excerpt(&call.user, MAX_NICK_LEN);
+        let (sender, mut receiver) = mpsc::channel(MAX_RESULT_LINES);
+        {
+            let state = &mut *self.state();
+            let config = state.config.clone();
+            if !accepted_offers(&config).0.contains(&call.command) {
+                return Err(invalid("that command is not on offer"));
+            }
+            let is_here = |channel: &String| {
+                state
+                    .channels
+                    .contains_key(&config.case_mapping.fold(channel))
+            };
+            if call.network.eq_ignore_ascii_case(&config.network)
+                && call.channel.as_ref().is_some_and(is_here)
+            {
+                return Ok(None);
+            }
+            if call.text.len() > MAX_TEXT_LEN {
+                return Err(invalid("the text is too long"));
+            }
+            let limits = &mut state.calls.limits;
+            limits.retain(|_, limiter| limiter.full_at() > now);
+            if !limits
+                .entry(invocation.caller.id)
+                .or_default()
+                .try_acquire(now, CALL_RATE)
+            {
+                return Err(invalid("each bot may make 12 calls a minute"));
+            }
+            let caller = describe::bot(&invocation.caller);
+            state.emit(Event::Log {
+                text: format!("running `{}` for {user:?} at {caller}", call.command),
+            });
+            state.calls.running.insert(nick.clone(), sender);
+            state.emit(Event::Run {
+                command: call.command,
+                text: text::plain(&call.text),
+                nick: nick.clone(),
+            });
+        }
+        let (mut lines, mut timeout) = (Vec::new(), FIRST_LINE_TIMEOUT);
+        while lines.len() < MAX_RESULT_LINES
+            && let Ok(Some(line)) = self.bot().timeout(timeout, receiver.next()).await
+        {
+            lines.push(line.replace(&nick, &user));
+            timeout = NEXT_LINE_TIMEOUT;
+        }
+        self.state().calls.running.remove(&nick);
+        Ok(Some(lines))
+    }
+
+    /// Returns the other online members that have offers. Of a member's sessions, the one on this
+    /// network is chosen, since only that knows whether it is in a channel.
+    async fn providers(&self) -> Result<Vec<Provider>, Error> {
+        let same_network = endpoint(&self.state().config.network);
+        let members = match self.bot().members().await {
+            Err(error) if error.kind == ErrorKind::NotAMember => Vec::new(),
+            members => members?,
+        };
+        let others = members
+            .into_iter()
+            .filter(|member| member.id != self.bot().id() && member.presence == Presence::Online);
+        let provider = |member: api::Member| {
+            let command = member
+                .commands
+                .into_iter()
+                .filter(|command| command.name.starts_with(ENDPOINT_PREFIX))
+                .min_by_key(|command| command.name != same_network)?;
+            let names = command.help.split(' ').filter(|name| is_valid_name(name));
+            Some(Provider {
+                member: NamedBot {
+                    id: member.id,
+                    name: member.name,
+                },
+                names: names.map(String::from).collect(),
+                endpoint: command.name,
+            })
+        };
+        Ok(others.filter_map(provider).collect())
+    }
+
+    async fn provider(&self, command: &str) -> Result<Option<Provider>, Error> {
+        let mut providers = self.providers().await?.into_iter();
+        Ok(providers.find(|provider| provider.names.iter().any(|name| name == command)))
+    }
+
+    pub(super) async fn is_offered(&self, command: &str) -> Result<bool, Error> {
+        Ok(self.provider(command).await?.is_some())
+    }
+
+    /// Lists the offers of all online members, and for an owner also this bot's refusals.
+    pub(crate) async fn describe_offers(&self, role: Role) -> Result<String, Error> {
+        let (own, refusals) = accepted_offers(&self.config());
+        let describe = |provider: &Provider| {
+            format!(
+                "{} (via {})",
+                provider.names.join(", "),
+                label(&provider.member)
+            )
+        };
+        let mut lists: Vec<_> = self.providers().await?.iter().map(describe).collect();
+        if !own.is_empty() {
+            lists.push(format!("{} (this bot)", own.join(", ")));
+        }
+        let mut lines = vec![match lists.len() {
+            0 => "No member that is online offers a command.".into(),
+            _ => format!("On offer: {}.", lists.join("; ")),
+        }];
+        if role == Role::Owner {
+            lines.extend(refusals);
+        }
+        Ok(lines.join("\n"))
+    }
+
+    /// Runs a command at the first member that offers it. The reply is empty if that member is in
+    /// the channel, where it has seen the message itself.
+    pub(crate) async fn call_offer(
+        &self,
+        message: &Message,
+        command: String,
+        text: String,
+    ) -> Result<Reply, Error> {
+        let provider = self.provider(&command).await?;
+        let provider = provider.ok_or_else(|| invalid("that command is no longer on offer"))?;
+        let call = Call {
+            command,
+            text,
+            network: self.config().network,
+            channel: message.channel.clone(),
+            user: message.nick.clone(),
+        };
+        let endpoint = Command::<Call, Option<Vec<String>>>::named(provider.endpoint);
+        let call = self.bot().call(endpoint, call).on(provider.member.id);
+        let result = match call.timeout(CALL_TIMEOUT).await {
+            Ok(None) => String::new(),
+            Ok(Some(lines)) if lines.is_empty() => "The command has given no answer.".into(),
+            Ok(Some(lines)) => lines.join("\n"),
+            Err(error) if error.kind == ErrorKind::Stopped => return Err(error),
+            Err(error) => format!("Error: {}", error.message),
+        };
+        // Bots look for commands and their own names at both ends of a line, so the callee
+        // controls neither.
+        let origin = format!(" (via {})", label(&provider.member));
+        let lines = text::wrap_with_room(&result, MAX_RESULT_LINES, origin.len());
+        let lines: Vec<_> = lines
+            .iter()
+            .map(|line| format!("{}{line}{origin}", text::BOT_MARK))
+            .collect();
+        Ok(Reply::styled(ReplyStyle::Wrapped, lines.join("\n")))
+    }
+}
+
+fn label(member: &NamedBot) -> String {
+    match member.name.as_str() {
+        "" => member.id.short(),
+        name => text::excerpt(name, MAX_NAME_LEN),
+    }
+}

@@ -1,0 +1,205 @@
+//! Lets one bot send what the plugins of several bots want to say.
+//!
+//! Every bot processes every message, so its plugins' data stays up to date. Only a bot that has
+//! output claims, so one that hangs or lacks the command delays nobody.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures_channel::mpsc::{self, Receiver, Sender};
+use futures_util::StreamExt;
+use futures_util::future::{BoxFuture, FutureExt, Shared};
+use interbot::api::Error;
+
+use super::Chat;
+use super::claim::{Claim, MessageTask, Stage};
+use super::fingerprint::redecode;
+use crate::message::{Event, Message, Output, Role};
+use crate::text;
+
+/// Later output counts as an announcement, so that a reminder does not depend on the bot that has
+/// acknowledged it.
+const MAX_CAUSE_AGE: Duration = Duration::from_secs(45);
+/// About an hour, because feeds are commonly polled every 30 minutes. It ends between two whole
+/// minutes, so that no timer repeats its text while the bots are forgetting it.
+const ANNOUNCEMENT_RETENTION: Duration = Duration::from_secs(59 * 60 + 25);
+/// Output that has no decision after this time is sent. It allows for two holders that fail.
+const DECISION_TIMEOUT: Duration = Duration::from_secs(8);
+const MAX_CAUSES: usize = 1_024;
+/// The number of lines that can wait for one cause, or without one. Further lines are sent.
+const MAX_WAITING: usize = 256;
+
+pub(super) struct HeldOutput {
+    /// The latest observed messages, by serial number.
+    causes: BTreeMap<u64, Cause>,
+    announcements: Sender<Output>,
+}
+
+struct Cause {
+    task: SharedTask,
+    outputs: Sender<Output>,
+}
+
+type SharedTask = Shared<BoxFuture<'static, Result<Option<MessageTask>, Error>>>;
+
+impl HeldOutput {
+    /// Also returns the argument of [`Chat::decide_announcements`].
+    pub(super) fn new() -> (Self, Receiver<Output>) {
+        let (announcements, receiver) = mpsc::channel(MAX_WAITING);
+        (
+            Self {
+                causes: BTreeMap::new(),
+                announcements,
+            },
+            receiver,
+        )
+    }
+
+    pub(super) fn close(&mut self) {
+        self.causes.clear();
+    }
+}
+
+impl Chat {
+    /// Notes a message of a channel in which only one bot should answer, so that
+    /// [output](Self::handle_output) can name it as its cause. Pass in every message of that
+    /// channel, in the order of the chat, before the bot's plugins see it.
+    ///
+    /// Does nothing unless the message has a [`serial`](Message::serial). It executes no command.
+    pub fn observe(&self, message: Message) {
+        let Some(serial) = message.serial else { return };
+        let (chat, line) = (self.clone(), message.clone());
+        let (outputs, receiver) = mpsc::channel(MAX_WAITING);
+        let state = &mut *self.state();
+        let is_history = state.delivery.is_history(&message);
+        let task = async move {
+            // The other bots do not see the history, so it must use no occurrence numbers.
+            if is_history {
+                return Ok(None);
+            }
+            chat.message_task("line", &line).await
+        };
+        let task = task.boxed().shared();
+        self.spawn(
+            self.clone()
+                .decide_answers(message, task.clone(), is_history, receiver),
+        );
+        if state.held.causes.len() >= MAX_CAUSES {
+            state.held.causes.pop_first();
+        }
+        state.held.causes.insert(serial, Cause { task, outputs });
+    }
+
+    /// Asks whether this bot should send a line that one of its own plugins has produced. Hold the
+    /// line back until its [`Event::Verdict`], which comes at most 8 seconds after the previous one.
+    /// If the session ends first, send the line.
+    ///
+    /// Call this after the bot's flood control, because a line that takes more than 3 seconds to
+    /// arrive is passed on to another bot.
+    pub fn handle_output(&self, output: Output) {
+        let (state, id) = (&mut *self.state(), output.id);
+        let cause = output
+            .cause
+            .and_then(|serial| state.held.causes.get_mut(&serial));
+        let queue = cause.map_or(&mut state.held.announcements, |cause| &mut cause.outputs);
+        if queue.try_send(output).is_err() {
+            state.emit(Event::Verdict {
+                output: id,
+                send: true,
+            });
+        }
+    }
+
+    /// Returns the task of a command, which it shares with the plugins' output if it was observed.
+    pub(super) async fn command_task(
+        &self,
+        message: &Message,
+    ) -> Result<Option<MessageTask>, Error> {
+        let observed = message
+            .serial
+            .and_then(|serial| Some(self.state().held.causes.get(&serial)?.task.clone()));
+        match observed {
+            Some(task) => task.await,
+            None => self.message_task("line", message).await,
+        }
+    }
+
+    /// Decides on the output that one message causes. All its lines share one verdict.
+    async fn decide_answers(
+        self,
+        cause: Message,
+        task: SharedTask,
+        is_history: bool,
+        mut outputs: Receiver<Output>,
+    ) -> Result<(), Error> {
+        let (task, received_at) = (task.await?, self.now().await?);
+        let (mut verdict, mut error_verdict) = (None, None);
+        while let Some(output) = outputs.next().await {
+            if is_history {
+                self.state().emit(Event::Verdict {
+                    output: output.id,
+                    send: false,
+                });
+                continue;
+            }
+            let target = text::fold_channel(&output.target);
+            let mut places = cause.channel.iter().chain([&cause.nick]);
+            let is_answer = places.any(|place| text::fold_channel(place) == target);
+            let is_recent = self.now().await? <= received_at + MAX_CAUSE_AGE;
+            let Some(task) = task.as_ref().filter(|_| is_answer && is_recent) else {
+                self.handle_output(Output {
+                    cause: None,
+                    ..output
+                });
+                continue;
+            };
+            // A single bot would not react to its own output either.
+            if verdict.is_none() && cause.role < Role::Owner && self.is_from_member(&cause).await {
+                verdict = Some(false);
+            }
+            let (stage, verdict) = match verdict {
+                None if output.is_error => (Stage::Error, &mut error_verdict),
+                _ => (Stage::Answer, &mut verdict),
+            };
+            match *verdict {
+                Some(send) => self.state().emit(Event::Verdict {
+                    output: output.id,
+                    send,
+                }),
+                None => *verdict = Some(self.decide(output.id, task.claim(stage)).await),
+            }
+        }
+        Ok(())
+    }
+
+    /// Decides on output without a cause, one line at a time, which keeps its order.
+    pub(super) async fn decide_announcements(
+        self,
+        mut outputs: Receiver<Output>,
+    ) -> Result<(), Error> {
+        while let Some(output) = outputs.next().await {
+            let content = format!("output {}", text::plain(&redecode(&output.text)));
+            let claim = async {
+                let task = self
+                    .task(&output.target, &content, ANNOUNCEMENT_RETENTION)
+                    .await?;
+                task.claim(Stage::Answer).await
+            };
+            self.decide(output.id, claim).await;
+        }
+        Ok(())
+    }
+
+    /// Emits and returns the verdict. In doubt, the line is sent.
+    async fn decide(
+        &self,
+        output: u64,
+        claim: impl Future<Output = Result<Option<Claim>, Error>>,
+    ) -> bool {
+        let outcome = self.bot().timeout(DECISION_TIMEOUT, claim).await.flatten();
+        let (state, send) = (&mut *self.state(), !matches!(outcome, Ok(None)));
+        state.emit(Event::Verdict { output, send });
+        self.confirm(state, outcome.ok().flatten());
+        send
+    }
+}

@@ -1,0 +1,252 @@
+//! An existing IRC bot with the chat layer as a plugin, and its connection to the server.
+
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+use std::time::Duration;
+
+use futures_util::stream::{AbortHandle, StreamExt, abortable};
+use interbot::api::{self, InvitedRole};
+use interbot::client::Bot;
+use interbot::sim::Sim;
+use interbot_chat::{Chat, Config, Event, Message, Output, Role};
+
+use crate::support::{CHANNEL, assert_contains, config, seconds};
+
+const ROUND_TRIP: Duration = Duration::from_millis(50);
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) enum Connection {
+    Working,
+    Muted,
+    /// Nothing that the bot sends arrives, as when it is frozen.
+    Stalled,
+}
+
+pub(crate) struct IrcBot {
+    sim: Sim,
+    pub(crate) bot: Bot,
+    pub(crate) chat: Chat,
+    pub(crate) connection: Cell<Connection>,
+    pub(crate) session: AbortHandle,
+    pub(crate) events: RefCell<Vec<Event>>,
+    last_serial: Cell<u64>,
+    outputs: RefCell<Vec<String>>,
+    /// The lines that the server has accepted.
+    said: RefCell<Vec<String>>,
+}
+
+pub(crate) async fn irc_bots<const N: usize>(sim: &Sim, names: [&str; N]) -> [Rc<IrcBot>; N] {
+    let bots = sim.community(names).await;
+    let bots = std::array::from_fn(|index| IrcBot::open(sim, &bots[index], names[index]));
+    sim.sleep(seconds(20)).await;
+    bots
+}
+
+/// Returns the lines that have arrived since the last call, after waiting `wait` seconds.
+pub(crate) async fn said(bots: &[Rc<IrcBot>], wait: u64) -> Vec<String> {
+    bots[0].sim.sleep(seconds(wait)).await;
+    bots.iter().flat_map(|bot| bot.said.take()).collect()
+}
+
+impl IrcBot {
+    pub(crate) fn open(sim: &Sim, bot: &Bot, nick: &str) -> Rc<Self> {
+        let mut config = config(nick);
+        (config.ping, config.call_offers, config.require_command_word) = (true, true, true);
+        let (chat, events) = Chat::open(bot, config).unwrap();
+        let (mut events, session) = abortable(events);
+        let this = Rc::new(Self {
+            sim: sim.clone(),
+            bot: bot.clone(),
+            chat,
+            connection: Cell::new(Connection::Working),
+            session,
+            events: RefCell::default(),
+            last_serial: Cell::default(),
+            outputs: RefCell::default(),
+            said: RefCell::default(),
+        });
+        let handler = this.clone();
+        sim.spawn(bot, async move {
+            while let Some(event) = events.next().await {
+                handler.events.borrow_mut().push(event.clone());
+                handler.handle_event(event);
+            }
+        });
+        this
+    }
+
+    /// Admits another bot. This one must be the only voter.
+    pub(crate) async fn admit(&self, nick: &str, role: InvitedRole) -> Rc<Self> {
+        let invitation = self.bot.request(api::Invite {
+            role,
+            ..api::Invite::default()
+        });
+        let bot = self.sim.join(nick, invitation.await.unwrap()).await;
+        bot.ready().await.unwrap();
+        let bot = Self::open(&self.sim, &bot, nick);
+        self.sim.sleep(seconds(20)).await;
+        bot
+    }
+
+    pub(crate) fn reconfigure(&self, change: impl FnOnce(&mut Config)) {
+        let mut config = self.chat.config();
+        change(&mut config);
+        self.chat.configure(config).unwrap();
+    }
+
+    /// Receives an operator's line in [`CHANNEL`], and returns it as a cause.
+    pub(crate) fn hear(&self, nick: &str, text: &str) -> Option<u64> {
+        self.last_serial.update(|serial| serial + 1);
+        let mut message = Message::in_channel(CHANNEL, nick, text).with_role(Role::Trusted);
+        message.serial = Some(self.last_serial.get());
+        self.chat.observe(message.clone());
+        self.chat.handle_message(message.clone());
+        message.serial
+    }
+
+    /// Lets a plugin say `text` in [`CHANNEL`].
+    pub(crate) fn output(&self, cause: Option<u64>, text: &str) {
+        let mut outputs = self.outputs.borrow_mut();
+        let mut output = Output::new(outputs.len() as u64, CHANNEL, text);
+        (output.cause, output.is_error) = (cause, text.starts_with("Error"));
+        outputs.push(text.into());
+        self.chat.handle_output(output);
+    }
+
+    pub(crate) fn answer(&self, question: &str, answer: &str) {
+        self.output(self.hear("ann", question), answer);
+    }
+
+    fn handle_event(&self, event: Event) {
+        match event {
+            Event::Say(line) => self.send(line.text),
+            Event::Verdict { output, send: true } => {
+                self.send(self.outputs.borrow()[output as usize].clone())
+            }
+            Event::Ping { token } => self.respond(move |chat| chat.handle_pong(&token)),
+            Event::Run {
+                command,
+                text,
+                nick,
+            } if command == "echo" => {
+                for line in text.split(" / ") {
+                    self.chat
+                        .handle_result(&nick, &format!("{nick}: {}", line.replace("$nick", &nick)));
+                }
+            }
+            _ => {}
+        }
+    }
+
+    fn send(&self, text: String) {
+        match self.connection.get() {
+            Connection::Working => self.said.borrow_mut().push(text),
+            _ => self.respond(|chat| chat.handle_refusal(CHANNEL)),
+        }
+    }
+
+    fn respond(&self, response: impl FnOnce(Chat) + 'static) {
+        if self.connection.get() != Connection::Stalled {
+            let (sim, chat) = (self.sim.clone(), self.chat.clone());
+            self.sim.spawn(&self.bot, async move {
+                sim.sleep(ROUND_TRIP).await;
+                response(chat);
+            });
+        }
+    }
+}
+
+#[test]
+fn plugin_takes_only_its_command_word_until_a_feature_is_on() {
+    Sim::run(1, async |sim| {
+        let bots = irc_bots(&sim, ["teabot"]).await;
+        bots[0].reconfigure(|config| {
+            (config.factoids, config.karma, config.bans) = (false, false, false)
+        });
+        for text in [
+            "!rules",
+            "!help",
+            "!learn tea = hot",
+            "!bans",
+            "tea++",
+            "teabot: members",
+        ] {
+            bots[0].hear("ann", text);
+        }
+        assert_eq!(said(&bots, 10).await, [""; 0]);
+        for (text, expected) in [
+            ("!interbot", "Commands: why, offers, status,"),
+            ("!Interbot status", "`interbot invite` lets another bot in"),
+            ("!interbot learn tea = hot", "`learn` is switched off"),
+            (
+                "!interbot recover",
+                "not a chat command. `interbot help` lists them",
+            ),
+        ] {
+            bots[0].hear("ann", text);
+            assert_contains(said(&bots, 5).await.concat(), expected);
+        }
+        bots[0].reconfigure(|config| config.factoids = true);
+        bots[0].hear("ann", "!learn rules = no spam");
+        assert_eq!(said(&bots, 5).await, ["Learned `rules`."]);
+    });
+}
+
+#[test]
+fn permission_on_a_command_covers_its_spellings_and_equivalents() {
+    Sim::run(1, async |sim| {
+        let [bot] = irc_bots(&sim, ["teabot"]).await;
+        let permissions = async |text| {
+            bot.chat
+                .permissions(&Message::private("eve", text))
+                .await
+                .unwrap()
+                .join(" ")
+        };
+        for (text, expected) in [
+            ("interbot LE\x02ARN a = b", "factoids learn"),
+            ("alias a = b", "factoids alias learn"),
+            ("undo a", "factoids undo learn forget"),
+            ("whatis a", "factoids what whatis"),
+            ("tea++", "karma karma"),
+            ("!calc 1+1", ""),
+        ] {
+            assert_eq!(permissions(text).await, expected);
+        }
+        bot.reconfigure(|config| config.disabled_commands = vec!["learn".into()]);
+        assert_eq!(permissions("alias a = b").await, "");
+    });
+}
+
+#[test]
+fn history_after_a_join_is_neither_executed_nor_answered() {
+    for (connection, wait) in [(Connection::Working, 1), (Connection::Stalled, 31)] {
+        Sim::run(1, async |sim| {
+            let bots = irc_bots(&sim, ["teabot"]).await;
+            bots[0].connection.set(connection);
+            bots[0].chat.handle_join("#TEA");
+            for token in ["interbot-2", "1", "irc.example.org"] {
+                bots[0].chat.handle_pong(token);
+            }
+            bots[0].answer("tea++", "a plugin's answer");
+            let replayed = Message::in_channel(CHANNEL, "ann", "a question");
+            assert!(bots[0].chat.claim(replayed).await.unwrap().is_none());
+            assert_eq!(said(&bots, wait).await, [""; 0]);
+            bots[0].connection.set(Connection::Working);
+            bots[0].hear("ann", "tea++");
+            assert_eq!(said(&bots, 1).await, ["`tea` now has karma 1."]);
+        });
+    }
+}
+
+#[test]
+fn history_at_one_bot_does_not_make_the_bots_answer_a_repetition_twice() {
+    Sim::run(1, async |sim| {
+        let bots = irc_bots(&sim, ["teabot", "mugbot"]).await;
+        bots[0].chat.handle_join(CHANNEL);
+        bots[0].answer("!dice", "6");
+        sim.sleep(seconds(1)).await;
+        bots.iter().for_each(|bot| bot.answer("!dice", "4"));
+        assert_eq!(said(&bots, 10).await, ["4"]);
+    });
+}
