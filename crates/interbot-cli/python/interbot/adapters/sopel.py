@@ -1,133 +1,321 @@
-"""Shares factoids and karma with a community of bots. Send the bot `help` in private."""
+"""Links this bot with others, to answer once and to share commands. See `interbot help`."""
 
+import ast
+import contextlib
+import re
 import threading
-from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from sopel import plugin, tools
-from sopel.config.types import ListAttribute, StaticSection, ValidatedAttribute
+from sopel.bot import SopelWrapper
+from sopel.config.types import BooleanAttribute, ListAttribute, StaticSection, ValidatedAttribute
+from sopel.plugins.rules import Command
+from sopel.trigger import PreTrigger, Trigger
 
-import interbot
-from interbot.types import ChatMessage, NotifyOwnersChatEvent, SayChatEvent
+from interbot.types import ChatChannel, ChatConfig, ChatMessage, ChatOffer
 
-LOGGER = tools.get_logger("community")
+from . import base
+
+LOGGER = tools.get_logger("interbot")
+ADMINISTRATIVE_PLUGINS = ("admin", "adminchannel", "announce", "coretasks", "interbot", "reload")
+PRIVILEGES = {"account", "admin", "owner", "privileges"}
+# The tag of an observed message. No server can send a name with a space.
+SERIAL = "interbot serial"
 
 
 class Settings(StaticSection):
-    listen = ValidatedAttribute("listen", default="0.0.0.0:7700")
+    listen = ValidatedAttribute("listen")
     advertise = ListAttribute("advertise")
+    answer_once = ListAttribute("answer_once")
+    offer = ListAttribute("offer")
+    factoids = BooleanAttribute("factoids")
+    karma = BooleanAttribute("karma")
+    bans = BooleanAttribute("bans")
+    disabled_commands = ListAttribute("disabled_commands")
+    admin_commands = ListAttribute("admin_commands")
     separate_channels = ListAttribute("separate_channels")
 
 
-class Community:
-    """Other plugins find this in `bot.memory["community"]`. `bot` is an `interbot.blocking.Bot`."""
+class Cause(threading.local):
+    """What the current thread is responding to."""
+
+    trigger, is_error = None, False
+
+
+class Interbot:
+    """Other plugins find this in `bot.memory["interbot"]`.
+
+    Sopel has no hook for output or its cause, so this wraps four methods of the bot's instance.
+    """
 
     def __init__(self, sopel):
-        self.sopel, self.chat, settings = sopel, None, sopel.settings.community
-        # One thread keeps the order of the messages, and never blocks Sopel's connection.
-        self.worker = ThreadPoolExecutor(1, "community")
-        self.bot = interbot.blocking.open(
+        self.sopel, self.settings, self.session = sopel, sopel.settings.interbot, None
+        self._cause, self._wrappers = Cause(), contextlib.ExitStack()
+        self.program = base.Program(
+            LOGGER,
             Path(sopel.settings.homedir) / f"{sopel.settings.basename}.interbot",
             name=str(sopel.settings.core.nick),
-            listen=settings.listen,
-            advertise=settings.advertise,
-            wait=False,
+            listen=self.settings.listen,
+            advertise=self.settings.advertise,
         )
+        self._dispatch = self._wrap(sopel, "dispatch", self._on_dispatch)
+        self._call_rule = self._wrap(sopel, "call_rule", self._on_call_rule)
+        self._error = self._wrap(sopel, "error", self._on_error)
+        if sopel.connection_registered:
+            self._open_session()
+
+    @property
+    def bot(self):
+        """An `interbot.blocking.Bot`, or `None` unless the program has started."""
+        return self.program.bot
 
     def answer(self, trigger, handler):
         """Runs `handler()` on one of the bots that have seen `trigger`, and sends its result."""
-        return bool(self.chat) and self.chat.answer(self.message(trigger), lambda _: handler())
+        if (claim := self.session.call("claim", message=self._message(trigger))) is None:
+            return
+        try:
+            text = handler()
+        except BaseException:
+            self.bot.api.chat_release(claim=claim)
+            raise
+        self.bot.api.chat_reply(claim=claim, text=text or "")
 
-    def message(self, trigger):
+    def close(self):
+        self._wrappers.close()
+        if self.session:
+            self.session.close()
+        self.program.close()
+
+    def handle_command(self, trigger, command):
+        def is_permitted(group, commands):
+            forbidden = [] if trigger.admin else list(self.settings.admin_commands)
+            if not trigger.is_privmsg and trigger.sender in self.sopel.settings:
+                section = self.sopel.settings[trigger.sender]
+                if "disable_commands" in section:
+                    forbidden += ast.literal_eval(section.disable_commands).get("interbot", [])
+            return {"interbot", group, *commands}.isdisjoint(forbidden)
+
+        if self.session and self.session.is_open:
+            self.session.handle_command(self._message(trigger, command), is_permitted)
+        elif trigger.owner and (command or trigger).startswith("interbot"):
+            self.sopel.notice(f"interbot is not running: {self.program.problem}.", trigger.nick)
+
+    def _message(self, trigger, command=None):
         channel = None if trigger.is_privmsg else self.sopel.channels.get(trigger.sender)
-        role = "trusted" if channel and channel.is_op(trigger.nick) else "visitor"
+        is_trusted = trigger.admin or (channel and channel.is_op(trigger.nick))
         return ChatMessage(
             channel=None if trigger.is_privmsg else str(trigger.sender),
             nick=str(trigger.nick),
             host=trigger.host,
             account=trigger.account,
-            role="owner" if trigger.owner else role,
+            role="owner" if trigger.owner else "trusted" if is_trusted else "visitor",
             text=str(trigger),
+            command=command,
+            serial=trigger.tags.get(SERIAL),
         )
 
-    def submit(self, function, *arguments):
-        def run():
-            try:
-                function(*arguments)
-            except interbot.Error as error:
-                LOGGER.warning("%s", error)
+    def _wrap(self, target, name, wrapper):
+        original = getattr(target, name)
+        setattr(target, name, wrapper)
+        self._wrappers.callback(setattr, target, name, original)
+        return original
 
-        self.worker.submit(run)
+    def _open_session(self):
+        self._send = self._wrap(self.sopel.backend, "send_command", self._on_send)
+        self.session = Session(self.program, self.sopel, self._send)
 
-    def open_chat(self):
-        if self.chat:
-            self.chat.close()
-        self.chat = self.bot.chat(
-            self.sopel.memory.get("community_network") or "irc",
-            str(self.sopel.nick),
-            prefix=self.sopel.settings.core.help_prefix,
-            separate_channels=self.sopel.settings.community.separate_channels,
-        )
-        threading.Thread(target=self.send_events, args=[self.chat], daemon=True).start()
+    def _answers_once(self, channel):
+        names = map(self.sopel.make_identifier, self.settings.answer_once)
+        return self.sopel.make_identifier(channel) in names
 
-    def receive(self, message):
-        if self.chat:
-            if self.chat.config.nick != str(self.sopel.nick):
-                self.chat.configure(nick=str(self.sopel.nick))
-            self.chat.receive(message)
+    def _on_dispatch(self, line):
+        session, is_own = self.session, line.nick == self.sopel.nick
+        if session:
+            session.track_delivery(line.event, line.args, is_own)
+            is_chat = line.event == "PRIVMSG" and line.ctcp in (None, "ACTION") and not is_own
+            if is_chat and self._answers_once(line.sender):
+                line.tags[SERIAL] = session.observe(
+                    lambda serial: ChatMessage(
+                        channel=str(line.sender), nick=str(line.nick), text=line.text, serial=serial
+                    )
+                )
+        self._dispatch(line)
+        if line.event == "005":
+            # `bot.isupport` misses the name if a server words this line differently, like ngIRCd.
+            for name, _, value in (argument.partition("=") for argument in line.args):
+                if name == "NETWORK":
+                    self.sopel.memory["interbot_network"] = value
+        elif line.event in ("376", "422") and not session:
+            self._open_session()
+        elif session and (
+            line.event == "KICK" or is_own and line.event in ("JOIN", "PART", "NICK")
+        ):
+            session.synchronise()
 
-    def send_events(self, chat):
-        for event in chat:
-            if not self.sopel.connection_registered:
-                continue
-            if isinstance(event, SayChatEvent) and event.action:
-                self.sopel.action(event.text, event.target)
-            elif isinstance(event, SayChatEvent):
+    def _on_call_rule(self, rule, sopel, trigger):
+        outer, self._cause.trigger = self._cause.trigger, trigger
+        try:
+            self._call_rule(rule, sopel, trigger)
+        finally:
+            self._cause.trigger, self._cause.is_error = outer, False
+
+    def _on_error(self, *arguments, **options):
+        self._cause.is_error = self._cause.trigger is not None
+        self._error(*arguments, **options)
+
+    def _on_send(self, *arguments, text=None):
+        if self.session and text and len(arguments) == 2 and arguments[0] in ("PRIVMSG", "NOTICE"):
+            target, trigger = str(arguments[1]), self._cause.trigger
+            if self.session.capture(target, text):
+                return
+            serial = None if trigger is None else trigger.tags.get(SERIAL)
+            if self._answers_once(target) or (serial and trigger.nick == target):
+                line = arguments[0], target, text
+                if self.session.hold(line, target, text, serial, self._cause.is_error):
+                    return
+        self._send(*arguments, text=text)
+
+
+class Session(base.Session):
+    def __init__(self, program, sopel, send):
+        self._sopel, self._send, self._channels = sopel, send, set()
+        announced = sopel.memory.get("interbot_network") or sopel.isupport.get("NETWORK")
+        self.network = announced or base.DEFAULT_NETWORK
+        super().__init__(program, self._config())
+
+    def synchronise(self):
+        self.configure(self._config())
+        earlier, self._channels = self._channels, set(map(str, list(self._sopel.channels)))
+        for name in earlier - self._channels:
+            self.request("leave_channel", channel=name)
+        for name in self._channels:
+            self.request("update_channel", channel=ChatChannel(name=name))
+
+    def send(self, line):
+        command, target, text = line
+        self._send(command, target, text=text)
+
+    def refund(self, line):
+        command, target, _ = line
+        bucket = self._sopel.stack.get(self._sopel.make_identifier(target))
+        if bucket and command == "PRIVMSG":
+            burst = self._sopel.settings.core.flood_burst_lines
+            bucket["flood_left"] = min(bucket["flood_left"] + 1, burst)
+
+    def handle_event(self, event):
+        match event.type:
+            case "opened":
+                self.synchronise()
+            case "ping":
+                self._send("PING", event.token)
+            case "say" if event.action:
+                self._send("PRIVMSG", event.target, text=f"\x01ACTION {event.text}\x01")
+            case "say":
                 address = f"{event.addressee}: " if event.addressee else ""
-                self.sopel.say(address + event.text, event.target)
-            elif isinstance(event, NotifyOwnersChatEvent):
+                self._send("PRIVMSG", event.target, text=address + event.text)
+            case "notify_owners":
                 LOGGER.info("%s", event.text)
-                self.sopel.notice(event.text, self.sopel.settings.core.owner.split("@")[0])
+                self._send("NOTICE", self._sopel.settings.core.owner.split("@")[0], text=event.text)
+            case "run":
+                threading.Thread(target=self._run, args=[event], daemon=True).start()
+
+    def _config(self):
+        settings = self._sopel.settings.interbot
+        return ChatConfig(
+            network=self.network,
+            nick=str(self._sopel.nick),
+            # Sopel's prefix is a regular expression.
+            prefix="",
+            require_command_word=True,
+            ping=True,
+            call_offers=True,
+            offers=[ChatOffer(name=name, refusal=self._refusal(name)) for name in settings.offer],
+            factoids=settings.factoids,
+            karma=settings.karma,
+            bans=settings.bans,
+            disabled_commands=settings.disabled_commands,
+            separate_channels=settings.separate_channels,
+        )
+
+    def _rules(self, name):
+        return [
+            rule
+            for _, rules in list(self._sopel.rules.get_all_commands())
+            for rule in rules.values()
+            if name.lower() in map(str.lower, [rule.name, *rule.aliases])
+        ]
+
+    def _refusal(self, name):
+        match self._rules(name):
+            case []:
+                return "no plugin has such a command"
+            case [rule] if rule.get_plugin_name() in ADMINISTRATIVE_PLUGINS:
+                return "it administers the bot"
+            case [rule] if _needs_privilege(rule):
+                return "it needs a privilege that strangers do not have"
+            case [_, _, *_]:
+                return "several plugins have such a command"
+
+    def _run(self, call):
+        """Calls only the offered rule, whereas `dispatch` would call all that match the text."""
+        sopel = self._sopel
+        if refusal := self._refusal(call.command):
+            self.capture(call.nick, f"Error: {refusal}")
+            return
+        [rule], prefix = self._rules(call.command), sopel.settings.core.help_prefix
+        text = f"{prefix}{call.command} {call.text}".strip()
+        line = f":{call.nick}!interbot@{base.CALLER_HOST} PRIVMSG {sopel.nick} :{text}"
+        parsed = PreTrigger(sopel.nick, line, identifier_factory=sopel.make_identifier)
+        for match in Command(call.command, prefix=re.escape(prefix)).parse(text):
+            trigger = Trigger(sopel.settings, parsed, match)
+            sopel.call_rule(rule, SopelWrapper(sopel, trigger, rule.get_output_prefix()), trigger)
+        # Sopel never forgets the rate limits of a nickname.
+        sopel.stack.pop(parsed.nick, None)
+        for name in "_metrics_nick", "_metrics_sender":
+            getattr(rule, name, {}).pop(parsed.nick, None)
+
+
+def _needs_privilege(rule):
+    """Finds guards such as `require_admin`, for the owner's message. They apply in any case."""
+    handler = getattr(rule, "_handler", None)
+    while code := getattr(handler, "__code__", None):
+        if code.co_filename == plugin.__file__ and PRIVILEGES & set(code.co_names):
+            return True
+        handler = getattr(handler, "__wrapped__", None)
+    return False
 
 
 def setup(bot):
-    bot.settings.define_section("community", Settings)
-    community = bot.memory["community"] = Community(bot)
-    if bot.connection_registered:  # The plugin has been reloaded.
-        community.submit(community.open_chat)
+    bot.settings.define_section("interbot", Settings)
+    bot.memory["interbot"] = Interbot(bot)
 
 
 def shutdown(bot):
-    if community := bot.memory.pop("community", None):
-        community.worker.shutdown(cancel_futures=True)
-        community.bot.close()
+    if instance := bot.memory.pop("interbot", None):
+        instance.close()
 
 
-@plugin.event(tools.events.RPL_ISUPPORT)
+@plugin.interval(30)
+def synchronise(bot):
+    """Sopel has no event for changes of its settings and plugins."""
+    if session := bot.memory["interbot"].session:
+        session.synchronise()
+
+
+@plugin.command("interbot")
 @plugin.thread(False)
-@plugin.unblockable
-def on_isupport(bot, trigger):
-    """`bot.isupport` misses the name if a server words this line differently, as ngIRCd does."""
-    for argument in trigger.args:
-        if argument.startswith("NETWORK="):
-            bot.memory["community_network"] = argument.removeprefix("NETWORK=")
+def on_command_word(bot, trigger):
+    """Runs a command of the community of bots. `interbot help` lists them."""
+    bot.memory["interbot"].handle_command(trigger, f"interbot {trigger.group(2) or ''}")
 
 
-@plugin.event(tools.events.RPL_ENDOFMOTD, tools.events.ERR_NOMOTD)
-@plugin.thread(False)
-@plugin.unblockable
-def on_connected(bot, trigger):
-    """The name of the network is known only now."""
-    community = bot.memory["community"]
-    community.submit(community.open_chat)
-
-
-@plugin.rule(".+")
+@plugin.rule(r".*\S")
 @plugin.thread(False)
 def on_message(bot, trigger):
-    word = (trigger.split() or [""])[0]
-    name = word.removeprefix(bot.settings.core.help_prefix)
-    # Another plugin keeps its commands.
-    if not trigger.ctcp and not (name != word and bot.rules.has_command(name)):
-        community = bot.memory["community"]
-        community.submit(community.receive, community.message(trigger))
+    # The bot's own commands win.
+    parsed = PreTrigger(bot.nick, trigger.raw, identifier_factory=bot.make_identifier)
+    plugins = [*bot.rules.get_all_commands(), *bot.rules.get_all_nick_commands()]
+    if trigger.ctcp or any(any(r.match(bot, parsed)) for _, rs in plugins for r in rs.values()):
+        return
+    prefix = re.match(bot.settings.core.prefix, trigger, re.IGNORECASE)
+    bot.memory["interbot"].handle_command(trigger, prefix and trigger[prefix.end() :])

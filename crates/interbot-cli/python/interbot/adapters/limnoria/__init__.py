@@ -1,14 +1,6 @@
-"""Makes the bot a member of an interbot community, which shares factoids, karma and bans."""
+"""Links this bot with others, to answer once and to share commands. See `interbot help`."""
 
-from importlib import reload
+from . import config, plugin
 
-from . import config, plugin, session
-
-# `reload Interbot` must pick up changed files.
-reload(session)
-reload(plugin)
-
-__version__ = "0.1.0"
-
-Class = plugin.Class
+Class = plugin.Interbot
 configure = config.configure

@@ -2,8 +2,6 @@
 
 from supybot import conf, registry
 
-RELOAD = "Takes effect after `reload Interbot`."
-
 
 class BanMode(registry.OnlySomeStrings):
     validStrings = ("apply", "announce", "ignore")
@@ -20,14 +18,14 @@ conf.registerGlobalValue(
     Interbot,
     "listen",
     registry.String(
-        "0.0.0.0:7700",
-        f"Where other bots connect to this one. Each bot needs its own port. {RELOAD}",
+        "",
+        "Where other bots connect to this one, such as 0.0.0.0:7700. A bot needs this to invite.",
     ),
 )
 conf.registerGlobalValue(
     Interbot,
     "advertise",
-    registry.String("", f"The public HOST:PORT, if the bot is behind a router. {RELOAD}"),
+    registry.String("", "The public HOST:PORT, if the bot is behind a router."),
 )
 conf.registerGlobalValue(
     Interbot,
@@ -43,15 +41,31 @@ conf.registerGlobalValue(
 )
 conf.registerGlobalValue(
     Interbot,
-    "publicCommands",
+    "offer",
     registry.SpaceSeparatedListOfStrings(
-        [], "The commands of other bots that all users may run with `call`. Owners may run all."
+        [],
+        "The commands that all users of the other bots may run here, each as COMMAND or "
+        "PLUGIN.COMMAND. They can do all that a stranger could do with them in private: `whatis` "
+        "reads any channel's factoids, and `title` fetches pages from this computer's network.",
     ),
 )
 conf.registerChannelValue(
     Interbot,
+    "answerOnce",
+    registry.Boolean(False, "Whether only one of the linked bots answers in the channel."),
+    # It lets the other members silence this bot there, which only its owner may allow.
+    opSettable=False,
+)
+conf.registerGlobalValue(
+    Interbot, "factoids", registry.Boolean(False, "Whether the shared factoids are on.")
+)
+conf.registerGlobalValue(
+    Interbot, "karma", registry.Boolean(False, "Whether the shared karma is on.")
+)
+conf.registerChannelValue(
+    Interbot,
     "bans",
-    BanMode("announce", "Whether shared bans are applied, only announced, or ignored."),
+    BanMode("ignore", "Whether shared bans are applied, only announced, or ignored."),
     # An operator who could change this could make the bot act on other people's bans.
     opSettable=False,
 )

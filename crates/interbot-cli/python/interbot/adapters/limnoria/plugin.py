@@ -1,136 +1,207 @@
-"""Starts the bot, and decides which messages are for it."""
+"""Limnoria's hooks, and its permissions."""
 
 from concurrent import futures
 
-from supybot import callbacks, conf, ircdb, ircmsgs, schedule, world
+from supybot import callbacks, conf, ircdb, ircmsgs, ircutils, schedule, world
 
-import interbot
+from .. import base
+from . import databases, offers
+from .session import RELEASED, SERIAL, Session, call_on_main_thread, is_owner, network_name
 
-from .session import Session, call_on_main_thread, guarded, is_owner
-
-# The seconds for which Limnoria's main loop waits to learn whether a message is a command.
+# The seconds for which Limnoria waits to learn whether an unknown command is the community's.
 DISPATCH_TIMEOUT = 2
-# Limnoria has no event for changes of its users and settings, so they are reported periodically.
+# Limnoria has no event for changes of its users and plugins, so they are reported periodically.
 SYNC_INTERVAL = 30
 SYNC_EVENT = "Interbot.synchronise"
+# The main loop notices the output of other threads only every `drivers.poll` seconds.
+POLL_INTERVAL = 0.02
 
 
 class Interbot(callbacks.Plugin):
-    """Shares factoids, karma and bans with a community of bots. `interbot help` lists the commands.
-    The word `interbot` is needed only if another plugin has a command with the same name."""
+    """Links this bot with others, so that one of them answers and they share commands. `interbot
+    help` lists the commands, and `config list plugins.Interbot` the settings."""
 
     def __init__(self, irc):
         super().__init__(irc)
-        self.bot = None
-        self.problem = "it is still starting"
-        # Requests run on one thread, which keeps their order and never blocks the main loop.
-        self.requests = futures.ThreadPoolExecutor(1, "Interbot")
-        self._sessions, self._is_unloaded = {}, False
-        self.requests.submit(self._start)
+        self.program, self._addresses, self._sessions, self._previous_poll = None, None, {}, None
+        # Reading a setting can also call this, on any thread.
+        self._on_change = lambda: call_on_main_thread(lambda: self.program and self._synchronise())
+        self._synchronise()
+        for _, setting in conf.supybot.plugins.Interbot.getValues():
+            setting.addCallback(self._on_change)
         schedule.addPeriodicEvent(self._synchronise, SYNC_INTERVAL, SYNC_EVENT, now=False)
+        self.pre_command_callbacks.append(offers.refuse_administration)
 
     def die(self):
-        self._is_unloaded = True
+        self.pre_command_callbacks.remove(offers.refuse_administration)
         schedule.removePeriodicEvent(SYNC_EVENT)
-        for session in self._sessions.values():
-            session.close()
-        self.requests.submit(guarded, lambda: self.bot and self.bot.close())
-        self.requests.shutdown(wait=False)
+        for _, setting in conf.supybot.plugins.Interbot.getValues():
+            setting.removeCallback(self._on_change)
+        if self._previous_poll and conf.supybot.drivers.poll() == POLL_INTERVAL:
+            conf.supybot.drivers.poll.setValue(self._previous_poll)
+        self._stop()
         super().die()
 
-    def _start(self):
-        try:
-            self.bot = interbot.blocking.open(
-                conf.supybot.directories.data.dirize("Interbot"),
-                name=conf.supybot.nick(),
-                listen=self.registryValue("listen"),
-                advertise=self.registryValue("advertise") or (),
-                wait=False,
-            )
-        except interbot.Error as error:
-            self.problem = f"{error}. Correct that, and send `reload Interbot`"
-            self.log.error("Interbot cannot start: %s", error)
-            return
-        call_on_main_thread(self._synchronise)
+    def callPrecedence(self, irc):
+        """Comes late, to get only the commands that no plugin knows, and unfiltered output."""
+        others = [plugin for plugin in irc.callbacks if plugin is not self]
+        later = [it for it in others if it.name() == "Dunno" or self in it.callPrecedence(irc)[0]]
+        return [plugin for plugin in others if plugin not in later], later
+
+    def poll_often(self):
+        if conf.supybot.drivers.poll() > POLL_INTERVAL:
+            self._previous_poll = conf.supybot.drivers.poll()
+            conf.supybot.drivers.poll.setValue(POLL_INTERVAL)
+
+    def _stop(self):
+        while self._sessions:
+            self._sessions.popitem()[1].close()
+        if self.program:
+            self.program.close()
+            self.program = None
 
     def _synchronise(self):
-        """Keeps one session for each connected network, and reports its state."""
-        if self._is_unloaded:
-            return
+        """Keeps the program and one session for each network running, and reports their state."""
+        listen, advertise = self.registryValue("listen"), self.registryValue("advertise")
+        if self._addresses != (listen, advertise):
+            self._addresses = listen, advertise
+            self._stop()
+            self.program = base.Program(
+                self.log,
+                conf.supybot.directories.data.dirize("Interbot"),
+                name=conf.supybot.nick(),
+                listen=listen or None,
+                advertise=advertise or (),
+            )
+        # A session outlasts a reconnection, because it knows which lines are repetitions.
         for irc, session in list(self._sessions.items()):
-            if irc not in world.ircs or not irc.afterConnect:
+            if irc not in world.ircs or (irc.afterConnect and network_name(irc) != session.network):
                 self._sessions.pop(irc).close()
             else:
                 session.synchronise()
         for irc in world.ircs:
-            if self.bot and irc.afterConnect and irc not in self._sessions:
+            if irc.afterConnect and irc not in self._sessions:
                 self._sessions[irc] = Session(self, irc)
 
     def __call__(self, irc, msg):
         super().__call__(irc, msg)
         if msg.command in ("376", "422"):
-            # After a reconnection, the server may belong to another network.
-            if session := self._sessions.pop(irc, None):
-                session.close()
             self._synchronise()
         elif session := self._sessions.get(irc):
             session.track(msg)
 
     def inFilter(self, irc, msg):
-        """Takes the community's commands before Limnoria can interpret brackets and quotes."""
-        if msg.command != "PRIVMSG" or not self._may_use(irc, msg):
+        session = self._sessions.get(irc)
+        if not session or msg.command != "PRIVMSG" or not _is_from_user(irc, msg):
             return msg
-        session, text = self._sessions.get(irc), callbacks.addressed(irc, msg)
-        if not text:
-            if session and not irc.getCallback("Karma"):
-                session.handle_message(msg, msg.args[1], addressed=False)
+        is_chat = ircmsgs.isAction(msg) or not ircmsgs.isCtcp(msg)
+        if is_chat and self._answers_once(irc, msg.channel):
+            msg.tag(SERIAL, session.observe(lambda serial: session.message(msg, serial=serial)))
+        if not self._may_use(irc, msg):
             return msg
-        word, _, rest = text.partition(" ")
-        if word.lower() == "interbot":
+        text = callbacks.addressed(irc, msg)
+        if text.lower().split()[:1] == ["interbot"]:
+            # This keeps Limnoria from interpreting brackets and quotes.
             msg.tag("addressed", "")
-            if session:
-                self._dispatch_explicit(session, msg, rest.strip() or "help")
-            elif is_owner(self, msg.prefix):
-                irc.queueMsg(ircmsgs.notice(msg.nick, f"Interbot is not running: {self.problem}."))
-        elif session and not _is_limnoria_command(irc, word):
-            is_command = session.handle_message(msg, text, addressed=True)
-            # If the result is late, staying silent is better than answering twice.
-            if not futures.wait([is_command], DISPATCH_TIMEOUT).done or is_command.result():
-                msg.tag("addressed", "")
+            self._handle_command_word(callbacks.SimpleProxy(irc, msg), session, msg, text)
+        elif not text and session.is_open and self.registryValue("karma"):
+            if not irc.getCallback("Karma"):
+                session.handle_command(session.message(msg), self._implicit_permission(msg))
         return msg
+
+    def outFilter(self, irc, msg):
+        session = self._sessions.get(irc)
+        if not session or msg.command not in ("PRIVMSG", "NOTICE") or msg.tagged(RELEASED):
+            return msg
+        (target, text), cause = msg.args, msg.tagged("inReplyTo")
+        if session.capture(target, text):
+            session.refund(msg)
+            offers.forget_caller(target)
+            return None
+        serial = cause and cause.tagged(SERIAL)
+        is_answer = serial and ircutils.strEqual(target, cause.nick)
+        # The lines of a batch must follow its start at once.
+        if (is_answer or self._answers_once(irc, msg.channel)) and "batch" not in msg.server_tags:
+            self.poll_often()
+            is_error = bool(cause and cause.tagged("isError"))
+            if session.hold(msg, msg.channel or target, text, serial, is_error):
+                return None
+        return msg
+
+    def invalidCommand(self, irc, msg, tokens):
+        session = self._sessions.get(irc.getRealIrc())
+        if not (session and session.is_open) or irc.nested or not self._may_use(irc, msg):
+            return
+        has_prefix = callbacks.addressed(irc, msg) != msg.args[1]
+        message = session.message(msg, command=" ".join(tokens) if has_prefix else None)
+        is_handled = session.handle_command(message, self._implicit_permission(msg))
+        if futures.wait([is_handled], DISPATCH_TIMEOUT).done and is_handled.result():
+            self.poll_often()
+            irc.noReply()
+            irc.repliedTo = True
 
     def interbot(self, irc, msg, args):
         """<command> [<arguments>]
 
-        Runs a command of the community of bots. `interbot help` lists them.
+        Runs a command of the community of bots. `interbot help` lists them. In addition, `interbot
+        import CHANNEL...` copies the data of Factoids and Karma into the community.
         """
         # `inFilter` has taken all direct uses.
         irc.error("The community's commands cannot be nested or used in aliases.")
 
-    def _dispatch_explicit(self, session, msg, text):
-        def explain(is_command):
-            if is_command.result() is False:
-                session.handle_message(msg, f"help {text.split()[0]}", addressed=True)
+    def _handle_command_word(self, irc, session, msg, text):
+        def is_permitted(group, commands):
+            if refusal := self._refusal(msg, group, commands):
+                irc.error(refusal)
+            return not refusal
 
-        session.handle_message(msg, text, addressed=True).add_done_callback(explain)
+        words = text.split()[1:]
+        if not session.is_open:
+            if is_owner(self, msg.prefix):
+                irc.reply(f"Interbot is not running: {self.program.problem}.", private=True)
+        elif words[:1] != ["import"]:
+            session.handle_command(session.message(msg, command=text), is_permitted)
+        elif not is_owner(self, msg.prefix):
+            irc.error("`import` is only for this bot's owners.")
+        elif not words[1:] or not all(map(irc.isChannel, words[1:])):
+            irc.error("Usage: `interbot import CHANNEL...`. All members can then read that data.")
+        else:
+            world.SupyThread(target=databases.copy, args=[self, irc, words[1:]]).start()
+
+    def _answers_once(self, irc, channel):
+        return channel and self.registryValue("answerOnce", channel, irc.network)
 
     def _may_use(self, irc, msg):
-        return not (
-            not msg.user
-            or msg.nick == irc.nick
-            or ircmsgs.isCtcp(msg)
+        return (
+            msg.command == "PRIVMSG"
+            and _is_from_user(irc, msg)
+            and not ircmsgs.isCtcp(msg)
             # Batches replay a channel's history.
-            or "batch" in msg.server_tags
-            or ircdb.checkIgnored(msg.prefix, msg.channel)
-            or callbacks.checkCommandCapability(msg, self, "interbot")
+            and "batch" not in msg.server_tags
+            and not ircdb.checkIgnored(msg.prefix, msg.channel)
+            and not self.isDisabled("interbot")
         )
 
+    def _implicit_permission(self, msg):
+        """An alias must not be able to vote or ban in the name of an owner who triggers it."""
+        return lambda group, commands: (
+            group not in ("community", "bans") and not self._refusal(msg, group, commands)
+        )
 
-def _is_limnoria_command(irc, word):
-    name = [callbacks.canonicalName(word)]
-    return bool(irc.getCallback(word)) or any(
-        hasattr(plugin, "getCommand") and plugin.getCommand(name) for plugin in irc.callbacks
-    )
+    def _refusal(self, msg, group, commands):
+        """Applies Limnoria's rules as if the commands were in this plugin, and in one that has the
+        group's name. The owner's rules for Factoids and Karma thus cover their shared forms."""
+        for command in map(callbacks.canonicalName, commands):
+            for plugin in "interbot", group:
+                if self._disabled.disabled(command, plugin):
+                    return f"The command {command} is disabled."
+                for name in command, plugin, f"{plugin}.{command}":
+                    if callbacks.checkCommandCapability(msg, self, name):
+                        return f"You don't have the {name} capability."
+        return None
 
 
-Class = Interbot
+def _is_from_user(irc, msg):
+    """Excludes the callers of shared commands, so that a call is never forwarded."""
+    is_user = ircutils.isUserHostmask(msg.prefix) and msg.host != base.CALLER_HOST
+    return is_user and msg.nick != irc.nick

@@ -2,7 +2,6 @@
 
 import json
 import re
-import threading
 import time
 from pathlib import Path
 
@@ -10,18 +9,16 @@ from supybot import conf, ircdb, ircmsgs, ircutils, log, schedule, utils
 
 import interbot
 
-# The name of a network whose server does not announce one. All integrations use the same.
-DEFAULT_NETWORK = "irc"
+from .. import base
+from . import offers
+
 CASE_MAPPINGS = ("ascii", "strict-rfc1459", "rfc7613", "rfc8265")
-NICK = re.compile(r"[\w\[\]\\`^{|}-]+")
+# The tag of an observed message, and that of output which needs no further verdict.
+SERIAL, RELEASED = "interbotSerial", "interbotReleased"
 
 
-def guarded(function, **arguments):
-    """Calls `function`, and logs a failed request instead of raising it."""
-    try:
-        return function(**arguments)
-    except interbot.Error as error:
-        log.warning("Interbot: %s", error)
+def network_name(irc):
+    return irc.state.supported.get("network") or base.DEFAULT_NETWORK
 
 
 def call_on_main_thread(function, *arguments):
@@ -35,58 +32,64 @@ def is_owner(plugin, hostmask):
     return ircdb.checkCapability(hostmask, capability, ignoreDefaultAllow=True)
 
 
-class Session:
-    """A chat session. Its methods run on Limnoria's main thread, unless they say otherwise."""
-
+class Session(base.Session):
     def __init__(self, plugin, irc):
-        self._plugin, self._irc, self._api = plugin, irc, plugin.bot.api
-        self._network = irc.state.supported.get("network") or DEFAULT_NETWORK
+        self._plugin, self._irc, self.network = plugin, irc, network_name(irc)
         self._managed = ManagedBans(irc.network)
-        # The channels whose ban lists have not arrived yet.
-        self._loading = ircutils.IrcSet()
+        # The channels that the session knows, and those whose ban lists have not arrived yet.
+        self._reported, self._loading = ircutils.IrcSet(), ircutils.IrcSet()
         # The owners of whom no mask is known.
         self._unknown_owners = set()
-        self._is_closed = False
-        self._events = plugin.requests.submit(self._api.chat_open, config=self._config())
-        threading.Thread(target=guarded, args=[self._read_events], daemon=True).start()
-
-    def close(self):
-        self._is_closed = True
-        self._plugin.requests.submit(lambda: self._events.result().close())
+        super().__init__(plugin.program, self._config())
 
     def synchronise(self):
-        self._submit(self._api.chat_configure, config=self._config())
+        self.configure(self._config())
+        for channel in [name for name in self._reported if name not in self._irc.state.channels]:
+            self._reported.discard(channel)
+            self.request("leave_channel", channel=channel)
         for channel in self._irc.state.channels:
             self._report(channel)
 
-    def handle_message(self, msg, text, addressed):
-        """Returns a future that is true if `text` is a command. It may run on any thread."""
+    def message(self, msg, command=None, serial=None):
         state = self._irc.state.channels.get(msg.channel or "")
         role = "trusted" if state and state.isOp(msg.nick) else "visitor"
-        # Limnoria has removed the bot's name, which shows that no other bot answers.
-        address = msg.args[1].replace(text, "", 1)
-        words = NICK.findall(address.lower())
-        if addressed and msg.channel and self._irc.nick.lower() in words:
-            text = f"{self._irc.nick}: {text}"
-        message = interbot.types.ChatMessage(
+        return interbot.types.ChatMessage(
             channel=msg.channel,
             nick=msg.nick,
             host=msg.host,
             account=msg.server_tags.get("account"),
             role="owner" if is_owner(self._plugin, msg.prefix) else role,
-            text=text,
-            addressed=addressed,
+            text=msg.args[1],
+            command=command,
+            serial=serial or msg.tagged(SERIAL),
         )
-        return self._request(self._api.chat_message, message=message)
+
+    def send(self, line):
+        line.tag(RELEASED)
+        self._irc.sendMsg(line)
+
+    def refund(self, line):
+        self._irc.lastTake = 0
+
+    def handle_event(self, event):
+        match event.type:
+            case "say":
+                self.send(self._format(event))
+            case "ping":
+                self.send(ircmsgs.ping(event.token))
+            case _:
+                call_on_main_thread(self._handle_event, event)
 
     def track(self, msg):
         """Reports what a message from the server has changed."""
         is_own = msg.nick == self._irc.nick
+        self.track_delivery(msg.command, msg.args, is_own)
         if msg.command == "JOIN" and is_own:
             self._loading.add(msg.args[0])
-            self._submit(self._api.chat_configure, config=self._config())
+            self._report(msg.args[0])
+            self.configure(self._config())
         elif msg.command in ("PART", "KICK") and msg.args[0] not in self._irc.state.channels:
-            self._request(self._api.chat_leave_channel, channel=msg.args[0])
+            self.synchronise()
         elif msg.command == "MODE" and msg.channel in self._irc.state.channels:
             for mode, mask in ircutils.separateModes(msg.args[1:]):
                 if mode == "-b" and mask:
@@ -98,15 +101,9 @@ class Session:
         elif msg.command == "478":
             # Some servers name the mode instead of the mask.
             mask = msg.args[2] if len(msg.args[2]) > 1 else None
-            self._request(self._api.chat_ban_list_full, channel=msg.args[1], mask=mask)
+            self.request("ban_list_full", channel=msg.args[1], mask=mask)
         elif msg.command == "NICK" and msg.args[0] == self._irc.nick or msg.command == "396":
             self.synchronise()
-
-    def _submit(self, method, **params):
-        return self._plugin.requests.submit(guarded, method, **params)
-
-    def _request(self, method, **params):
-        return self._submit(method, network=self._network, **params)
 
     def _config(self):
         irc, owners = self._irc, {}
@@ -118,17 +115,26 @@ class Session:
             if capabilities & set(user.capabilities):
                 masks = owners.setdefault(user.name.lower(), [])
                 masks += [*user.hostmasks, *(hostmask for _, hostmask in user.auth)]
-        self._warn_about({name for name, masks in owners.items() if not masks})
+        setting = self._plugin.registryValue
+        modes = {setting("bans", name, irc.network) for name in [None, *irc.state.channels]}
+        if "apply" in modes:
+            self._warn_about({name for name, masks in owners.items() if not masks})
         mapping = irc.state.supported.get("casemapping")
         return interbot.types.ChatConfig(
-            network=self._network,
+            network=self.network,
             nick=irc.nick,
             hostmask=irc.prefix if "unset.domain" not in irc.prefix else None,
             account=irc.state.nicksToAccounts.get(irc.nick) or conf.supybot.nick(),
             real_name=irc.user,
             owners=list(owners.values()),
-            public_commands=list(self._plugin.registryValue("publicCommands")),
-            separate_channels=list(self._plugin.registryValue("separateChannels")),
+            require_command_word=True,
+            ping=True,
+            call_offers=True,
+            offers=[offers.describe(irc, item) for item in setting("offer")],
+            factoids=setting("factoids"),
+            karma=setting("karma"),
+            bans=modes != {"ignore"},
+            separate_channels=list(setting("separateChannels")),
             case_mapping=mapping if mapping in CASE_MAPPINGS else "rfc1459",
             # Limnoria decides which messages address the bot.
             prefix="",
@@ -157,20 +163,17 @@ class Session:
             ],
             max_bans=irc.state.supported.get("maxlist", {}).get("b"),
         )
-        self._request(self._api.chat_update_channel, channel=channel)
-
-    def _read_events(self):
-        """Runs on a thread of its own."""
-        for event in self._events.result():
-            call_on_main_thread(self._handle_event, event)
+        self._reported.add(name)
+        self.request("update_channel", channel=channel)
 
     def _handle_event(self, event):
         irc = self._irc
-        match None if self._is_closed else getattr(event, "type", None):
+        match event.type if self.is_open else None:
             case "opened":
                 self.synchronise()
-            case "say":
-                irc.queueMsg(self._format(event))
+            case "run":
+                self._plugin.poll_often()
+                offers.run(irc, self._plugin.registryValue("offer"), event)
             case "notify_owners":
                 log.info("Interbot: %s", event.text)
                 for nick in {nick for state in irc.state.channels.values() for nick in state.users}:
