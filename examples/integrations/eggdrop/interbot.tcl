@@ -1,7 +1,7 @@
-# Makes an eggdrop a member of an interbot community, which shares factoids, karma and bans.
+# Links an eggdrop with other bots, so that one of them answers and they share commands.
 #
 # Copy this file to the directory `scripts`, and add these lines to eggdrop.conf:
-#     set interbot(bans) apply        ;# any settings that differ from the defaults below
+#     set interbot(answer-once) {#tea}    ;# any settings that differ from the defaults below
 #     source scripts/interbot.tcl
 #
 # The script runs the `interbot` program, which implements the commands, and talks JSON-RPC with
@@ -16,8 +16,8 @@ namespace eval interbot {
     default program interbot
     # The directory for the bot's key and state. Keep it private.
     default data-dir interbot
-    # Where other bots connect to this one. Each bot on a computer needs its own port.
-    default listen 0.0.0.0:7700
+    # Where other bots connect to this one, such as 0.0.0.0:7700. A bot needs this to invite.
+    default listen ""
     # The public HOST:PORT, if the bot is behind a router.
     default advertise ""
     # The text that starts a command.
@@ -28,21 +28,29 @@ namespace eval interbot {
     # as in {ann=$a:ann}.
     default protected {}
     # What to do with shared bans: apply, announce or ignore.
-    default bans announce
+    default bans ignore
     # If 1, the bot endorses the bans in its global list that last for a day or longer.
-    default share-bans 1
+    default share-bans 0
     # The channels in which shared bans are announced and applied. If empty, all channels.
     default channels {}
-    # Procedures that all bots may run with `call BOT PROCEDURE [TEXT]`. Each takes the text, and
-    # returns the answer.
-    default commands {}
-    # The commands of any bot that this bot's users may run with `call`. Owners may run all.
-    default public-commands {}
+    # The channels in which only one of the linked bots answers.
+    default answer-once {}
+    # The public commands, without their prefix, that all users of the other bots may run.
+    default offer {}
+    # The channel that is passed to those commands. By default it is the caller's nickname.
+    default offer-channel ""
+    # If 1, the shared factoids or the shared karma are on.
+    default factoids 0
+    default karma 0
+    # The flags that this script's commands and those of other bots require, as in {learn o|o}.
+    default flags {}
+    # The commands of this script and of other bots that are ignored.
+    default disabled-commands {}
     # The channels that have factoids and karma of their own, or * for all.
     default separate-channels {}
 
     # A rehash reads this file again, and must keep the state.
-    if {![info exists pipe]} {
+    if {![info exists ::interbot::pipe]} {
         # The channel to the program, its command line, and the timing of its restarts.
         variable pipe "" command_line "" started_at 0 restart_delay 1
         # Whether the program accepts requests, and if not, why.
@@ -57,6 +65,14 @@ namespace eval interbot {
         variable session "" session_network ""
         # The channels whose ban lists have not arrived yet, as the keys of a dictionary.
         variable loading {}
+        # The serial number of the last observed message, and that and its sender while it is handled.
+        variable last_serial 0 cause {}
+        # The lines that are held back, by id, and when flood control would have sent the last.
+        variable last_output 0 held {} busy_until 0
+        # The outputs that wait for flood control, and the seconds in which the program was silent.
+        variable waiting {} silence 0
+        # Whether this script is sending, and the nickname of the call that it is running.
+        variable is_sending 0 caller ""
     }
 }
 
@@ -136,6 +152,7 @@ proc interbot::stop {} {
     variable pipe
     catch {close $pipe}
     variable pipe "" has_started 0 session "" session_network "" on_result {} on_event {}
+    send_held
 }
 
 proc interbot::schedule_restart {} {
@@ -153,6 +170,7 @@ proc interbot::read_log {log} {
 proc interbot::read_messages {} {
     variable pipe
     while {[gets $pipe line] >= 0} {
+        variable silence 0
         if {[catch {dispatch [json_decode $line]} error]} { putlog "interbot: $error" }
     }
     # The program also exits after a move to another community.
@@ -180,7 +198,6 @@ proc interbot::dispatch {message} {
         }
         started {
             variable has_started 1 problem "it is restarting"
-            register_commands
             synchronise
         }
         event {
@@ -229,6 +246,7 @@ proc interbot::synchronise {args} {
     } elseif {$session_network ne $network} {
         request cancel [list request $session]
         set session [set session_network ""]
+        send_held
         synchronise
     } else {
         request chat.configure [list config [config]]
@@ -263,7 +281,12 @@ proc interbot::config {} {
         account [json_string [expr {$account ne "" ? $account : $::nick}]] \
         real_name [json_string $::realname] \
         owners [json_array [lmap masks [dict values $owners] { json_array $masks }]] \
-        public_commands [json_array [lmap name $::interbot(public-commands) { json_string $name }]] \
+        require_command_word true ping true call_offers true \
+        offers [json_array [lmap name $::interbot(offer) { describe_offer $name }]] \
+        factoids [json_bool $::interbot(factoids)] \
+        karma [json_bool $::interbot(karma)] \
+        bans [json_bool [expr {$::interbot(bans) ne "ignore"}]] \
+        disabled_commands [json_array [lmap name $::interbot(disabled-commands) { json_string $name }]] \
         separate_channels [json_array [lmap name $::interbot(separate-channels) { json_string $name }]] \
         case_mapping [json_string $mapping] \
         prefix [json_string $::interbot(prefix)]]
@@ -272,6 +295,10 @@ proc interbot::config {} {
 proc interbot::handle_event {event} {
     switch -- [dict get $event type] {
         opened { synchronise }
+        log { putlog "interbot: [dict get $event text]" }
+        ping { send "PING :[dict get $event token]" }
+        verdict { handle_verdict [dict get $event output] [dict get $event send] }
+        run { run_offer [dict get $event command] [dict get $event text] [dict get $event nick] }
         say {
             set text [dict get $event text]
             if {[dict get $event action]} {
@@ -303,39 +330,157 @@ proc interbot::handle_event {event} {
     }
 }
 
-proc interbot::send {line} {
-    # Tcl 8 stores an emoji as two surrogates, which eggdrop would send separately.
-    if {$::tcl_version < 9} {
-        set line [encoding convertfrom identity [encoding convertto utf-8 $line]]
-    }
-    putserv $line
+# Sends a line of the session, which has paced it.
+proc interbot::send {line} { send_now [to_eggdrop $line] }
+
+# Tcl 8 stores an emoji as two surrogates, which eggdrop would send separately.
+proc interbot::to_eggdrop {text} {
+    if {$::tcl_version >= 9} { return $text }
+    encoding convertfrom identity [encoding convertto utf-8 $text]
 }
 
-# Passes a message to the session. `channel` is empty for a private one.
-proc interbot::handle_message {nick uhost handle channel text} {
+proc interbot::send_now {line} {
+    if {$::server eq ""} return
+    variable is_sending 1
+    try { putnow $line } finally { set is_sending 0 }
+}
+
+# Runs before the binds of other scripts.
+proc interbot::handle_message {from keyword arguments} {
+    variable last_serial; variable problem
+    variable cause {}
+    if {![regexp {^([^!]+)!.*@(.+)$} $from -> nick host]} { return 0 }
+    if {![regexp {^[@%]?(\S+) +:?(.*)$} $arguments -> channel text]} { return 0 }
+    if {[isbotnick $channel]} { set channel "" } elseif {![validchan $channel]} { return 0 }
+    set is_ctcp [string match \001* $text]
+    set handle [finduser $from]
     set role visitor
     if {[matchattr $handle $::interbot(owner-flag)]} {
         set role owner
     } elseif {$channel ne "" && ([isop $nick $channel] || [matchattr $handle o|o $channel])} {
         set role trusted
     }
-    chat message [list message [json_object \
-        channel [expr {$channel eq "" ? "null" : [json_string $channel]}] \
-        nick [json_string $nick] \
-        host [json_string [lindex [split $uhost @] end]] \
-        role [json_string $role] \
-        text [json_string $text]]]
+    set fields [list channel [expr {$channel eq "" ? "null" : [json_string $channel]}] \
+        nick [json_string $nick] host [json_string $host] role [json_string $role] \
+        text [json_string $text]]
+    if {[answers_once $channel] && (!$is_ctcp || [string match "\001ACTION *" $text])} {
+        lappend fields serial [incr last_serial]
+        chat observe [list message [json_object {*}$fields]]
+        set cause [list $last_serial $nick]
+        after 0 [list interbot::forget_cause $cause]
+    }
+
+    # The commands of other scripts win. In private, they can contain passwords.
+    set word [lindex [split [string trimleft $text]] 0]
+    set type [expr {$channel eq "" ? "msg" : "pub"}]
+    if {$is_ctcp || [isignore $from] || [find_bind $type $word] ne ""} { return 0 }
+    if {[is_open]} {
+        set message [list message [json_object {*}$fields]]
+        chat permissions $message [list interbot::pass_if_permitted $message $handle $channel]
+    } elseif {$role eq "owner" && $word in [list interbot $::interbot(prefix)interbot]} {
+        puthelp "NOTICE $nick :The interbot program is not running: $problem."
+    }
     return 0
 }
 
-# Private messages without the prefix are for eggdrop, and may contain passwords.
-proc interbot::handle_private_message {nick uhost handle text} {
-    variable session; variable problem
-    if {[string first $::interbot(prefix) $text] != 0} { return 0 }
-    if {$session eq "" && [matchattr $handle $::interbot(owner-flag)]} {
-        send "NOTICE $nick :The interbot program is not running: $problem."
+proc interbot::pass_if_permitted {message handle channel names} {
+    dict for {name flags} $::interbot(flags) {
+        if {$name ni $names || $flags in {- -|-}} continue
+        set where [expr {$channel eq "" ? {} : [list $channel]}]
+        if {![matchattr $handle $flags {*}$where]} return
     }
-    handle_message $nick $uhost $handle "" $text
+    if {$names ne ""} { chat message $message }
+}
+
+# Returns the type, flags, name, hits and procedure of a bind, or an empty list.
+proc interbot::find_bind {type name} {
+    lsearch -exact -nocase -inline -index 2 [lsearch -all -inline -index 0 [binds $type] $type] $name
+}
+
+# ---- answering once ----
+
+proc interbot::answers_once {channel} {
+    expr {[lsearch -exact -nocase $::interbot(answer-once) $channel] >= 0}
+}
+
+# Returns 0 unless the program runs and responds. The bot then works as without this script.
+proc interbot::is_open {} {
+    variable session; variable silence
+    expr {$session ne "" && $silence < 10}
+}
+
+proc interbot::forget_cause {handled} {
+    variable cause
+    if {$cause eq $handled} { set cause {} }
+}
+
+# Returns 1 to keep a line out of eggdrop's queues.
+proc interbot::handle_output {queue line status} {
+    variable is_sending; variable caller; variable cause
+    variable last_output; variable held; variable waiting
+    if {$is_sending || ![regexp -nocase {^(?:PRIVMSG|NOTICE) +(\S+) +:?(.*)$} $line -> target text]} {
+        return 0
+    }
+    if {$caller ne "" && [string equal -nocase $target $::interbot(offer-channel)]} {
+        set target $caller
+    }
+    if {[string match interbot-call-* $target]} {
+        chat result [list nick [json_string $target] text [json_string $text]]
+        return 1
+    }
+    lassign $cause serial sender
+    if {![is_open] || !([answers_once $target] || [string equal -nocase $target $sender])} { return 0 }
+    if {[dict size $held] >= ${::max-queue-msg}} { return 0 }
+    if {[dict size $held] == 0} {
+        after cancel interbot::watch_program
+        after 1000 interbot::watch_program
+    }
+    set cost [expr {$queue eq "noqueue" ? 0 : 1000 * ${::msg-rate}}]
+    dict set held [incr last_output] [list $line $cost]
+    lappend waiting $cost [json_object id $last_output target [json_string $target] \
+        text [json_string $text] cause [expr {$serial eq "" ? "null" : $serial}]]
+    submit_waiting
+    return 1
+}
+
+# A bot may bid only for a line that it can send at once, so this takes the place of eggdrop's flood
+# control: each line costs `msg-rate` seconds, and the bot may be 8 seconds in debt.
+proc interbot::submit_waiting {} {
+    variable waiting; variable busy_until
+    after cancel interbot::submit_waiting
+    while {[llength $waiting]} {
+        set now [clock milliseconds]
+        # The upper bound matters after the clock was set back.
+        set debt [expr {min(max($busy_until - $now, 0), 8000 + 1000 * ${::msg-rate})}]
+        set busy_until [expr {$now + $debt}]
+        if {$debt > 8000} { return [after [expr {$debt - 8000}] interbot::submit_waiting] }
+        set waiting [lassign $waiting cost output]
+        incr busy_until $cost
+        chat output [list output $output]
+    }
+}
+
+proc interbot::handle_verdict {output must_send} {
+    variable held; variable busy_until
+    if {![dict exists $held $output]} return
+    lassign [dict get $held $output] line cost
+    dict unset held $output
+    if {$must_send} { send_now $line } else { incr busy_until -$cost }
+    submit_waiting
+}
+
+proc interbot::watch_program {} {
+    variable held; variable silence
+    if {[dict size $held] == 0} return
+    incr silence
+    if {[is_open]} { after 1000 interbot::watch_program } else send_held
+}
+
+# Returns the lines to eggdrop's queue. The session must not be open.
+proc interbot::send_held {} {
+    variable held
+    foreach item [dict values $held] { putserv [lindex $item 0] }
+    variable held {} waiting {}
 }
 
 # ---- the state of the IRC connection ----
@@ -370,6 +515,16 @@ proc interbot::handle_numeric {from code text} {
     return 0
 }
 
+proc interbot::handle_pong {from keyword text} {
+    chat pong [list token [json_string [string trimleft [lindex [split $text] end] :]]]
+    return 0
+}
+
+proc interbot::handle_refusal {from code text} {
+    chat refusal [list channel [json_string [lindex [split $text] 1]]]
+    return 0
+}
+
 # Bindings run before eggdrop has updated its own state, so the report must wait.
 proc interbot::schedule_synchronise {args} {
     foreach timer [utimers] {
@@ -382,6 +537,7 @@ proc interbot::schedule_synchronise {args} {
 proc interbot::handle_join {nick uhost handle channel} {
     variable loading
     if {[isbotnick $nick]} {
+        chat join [list channel [json_string $channel]]
         dict set loading [string tolower $channel] 1
         chat leave_channel [list channel [json_string $channel]]
     }
@@ -416,10 +572,11 @@ proc interbot::report_channel {channel} {
     set is_selected [expr {
         $::interbot(channels) eq "" || [lsearch -exact -nocase $::interbot(channels) $channel] >= 0
     }]
-    if {!$is_selected || ![botonchan $channel]} {
+    if {![botonchan $channel]} {
         chat leave_channel [list channel [json_string $channel]]
         return
     }
+    set mode [expr {$is_selected ? $::interbot(bans) : "ignore"}]
     set stored [stored_masks $channel]
     set bans [lmap ban [chanbans $channel] {
         lassign $ban mask setter
@@ -435,8 +592,8 @@ proc interbot::report_channel {channel} {
     }
     chat update_channel [list channel [json_object \
         name [json_string $channel] \
-        announce [json_bool [expr {$::interbot(bans) ne "ignore"}]] \
-        apply_bans [json_bool [expr {$::interbot(bans) eq "apply" && $may_apply}]] \
+        announce [json_bool [expr {$mode ne "ignore"}]] \
+        apply_bans [json_bool [expr {$mode eq "apply" && $may_apply}]] \
         bans [json_array $bans] \
         max_bans $max_bans]]
 }
@@ -498,34 +655,53 @@ proc interbot::log_share_report {report} {
 
 # ---- commands for other bots ----
 
-proc interbot::register_commands {} {
-    foreach name $::interbot(commands) {
-        subscribe register_command [list name [json_string $name]] interbot::handle_invocation
-    }
+# Returns the procedure of a command that may be offered, or raises the reason why it may not.
+proc interbot::offered_procedure {name} {
+    set bind [find_bind pub $::interbot(prefix)$name]
+    if {$bind eq ""} { set bind [find_bind pub $name] }
+    if {$bind eq ""} { error "no script has such a public command" }
+    # A direct call of the procedure skips the flags.
+    if {[regexp {[[:alnum:]]} [lindex $bind 1]]} { error "it needs the flags [lindex $bind 1]" }
+    lindex $bind 4
 }
 
-proc interbot::handle_invocation {event} {
-    if {[dict get $event type] ne "invocation"} return
-    set has_failed [catch {
-        if {[dict get $event command] ni $::interbot(commands)} { error "unknown command" }
-        uplevel #0 [list [dict get $event command] [dict get $event arguments]]
-    } answer]
-    request respond [list invocation [dict get $event id] \
-        [expr {$has_failed ? "error" : "result"}] [json_string $answer]]
+proc interbot::describe_offer {name} {
+    set is_refused [catch {offered_procedure $name} reason]
+    json_object name [json_string $name] refusal [expr {$is_refused ? [json_string $reason] : "null"}]
+}
+
+proc interbot::run_offer {name text nick} {
+    variable caller $nick cause {}
+    set channel [expr {$::interbot(offer-channel) ne "" ? $::interbot(offer-channel) : $nick}]
+    try {
+        set arguments [list $nick interbot@interbot.invalid * $channel [to_eggdrop $text]]
+        uplevel #0 [list {*}[offered_procedure $name] {*}$arguments]
+    } on error reason {
+        # The reason could show the script's secrets to the caller.
+        putlog "interbot: the offered command $name has failed: $reason"
+        chat result [list nick [json_string $nick] text {"Error: the command has failed"}]
+    } finally {
+        set caller ""
+    }
 }
 
 # ---- start ----
 
-bind pubm - * interbot::handle_message
-bind msgm - * interbot::handle_private_message
+# With `exclusive-binds`, a `pubm` bind would disable the commands of all other scripts.
+bind raw - PRIVMSG interbot::handle_message
+bind raw - PONG interbot::handle_pong
+bind out - "% queued" interbot::handle_output
 bind join - * interbot::handle_join
 bind mode - * interbot::handle_mode
 bind time - * interbot::synchronise
 bind evnt - disconnect-server interbot::schedule_synchronise
 
 namespace eval interbot {
+    # Otherwise the loops would overwrite global variables with these names.
+    variable type; variable code; variable option
     foreach type {part kick nick} { bind $type - * interbot::handle_user_change }
     foreach code {005 368 376 396 422 478 900} { bind raw - $code interbot::handle_numeric }
+    foreach code {403 404 442 477 489} { bind raw - $code interbot::handle_refusal }
 
     if {$::interbot(bans) ni {apply announce ignore}} {
         putlog "interbot: interbot(bans) must be apply, announce or ignore. Bans are announced."
@@ -537,9 +713,9 @@ namespace eval interbot {
     }
 
     variable new_command_line [list $::interbot(program) create --rpc \
-        --data-dir=$::interbot(data-dir) --name=$::nick --listen=$::interbot(listen)]
-    if {$::interbot(advertise) ne ""} {
-        lappend new_command_line --advertise=$::interbot(advertise)
+        --data-dir=$::interbot(data-dir) --name=$::nick]
+    foreach option {listen advertise} {
+        if {$::interbot($option) ne ""} { lappend new_command_line --$option=$::interbot($option) }
     }
     if {$new_command_line ne $command_line} {
         set command_line $new_command_line
@@ -547,7 +723,6 @@ namespace eval interbot {
         # The timer runs after eggdrop has forked into the background.
         utimer 1 interbot::start
     } else {
-        register_commands
         schedule_synchronise
     }
 }
