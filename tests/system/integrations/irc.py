@@ -3,7 +3,6 @@
 import contextlib
 import os
 import re
-import shutil
 import socket
 import subprocess
 import sys
@@ -31,6 +30,7 @@ class Line(NamedTuple):
     command: str
     target: str
     text: str
+    time: float
 
 
 class User:
@@ -53,12 +53,12 @@ class User:
                 if line.startswith("PING"):
                     self.send(line.replace("PING", "PONG", 1))
                 elif match := re.fullmatch(r":([^! ]+)\S* (\S+) :?(\S*) ?:?(.*)", line):
-                    self.lines.append(Line(*match.groups()))
+                    self.lines.append(Line(*match.groups(), time.monotonic()))
                     self.on_line(self.lines[-1])
 
     def on_line(self, line):
         # pytest shows this if the test has failed.
-        print(self.nick, "<-", *line)
+        print(self.nick, "<-", *line[:-1])
 
     def send(self, line):
         self._socket.sendall((line if isinstance(line, bytes) else line.encode()) + b"\r\n")
@@ -92,12 +92,12 @@ class User:
                 return lines[0].text
         raise AssertionError(f"{bot} has not answered `{command}` with `{expected}`")
 
-    def answers(self, text):
+    def answers(self, text, channel=CHANNEL):
         """Sends `text` to the channel, and returns all messages that follow there."""
-        since = self.say(CHANNEL, text)
-        self.expect(since, command="PRIVMSG", target=CHANNEL)
+        since = self.say(channel, text)
+        self.expect(since, command="PRIVMSG", target=channel)
         time.sleep(QUIET_PERIOD)
-        return [line.text for line in self.find(since, command="PRIVMSG", target=CHANNEL)]
+        return [line.text for line in self.find(since, command="PRIVMSG", target=channel)]
 
     def bans(self):
         """Returns the channel's ban list, from the changes that this user has seen."""
@@ -148,10 +148,19 @@ class IrcServer:
         for nick in nicks:
             self.ann.expect(since, nick=nick, command="JOIN")
         for nick in nicks:
-            self.ann.ask(nick, "!members", "online")
+            self.ann.ask(nick, "!interbot members", "online")
 
-    def eggdrop(self, name, bans="announce", more="", source="source interbot.tcl"):
+    def eggdrop(
+        self,
+        name,
+        bans="announce",
+        more="",
+        source="source interbot.tcl",
+        channel=CHANNEL,
+        shared_data=True,
+    ):
         testbed = self.testbed
+        features = f"array set interbot {{factoids 1 karma 1 share-bans 1 bans {bans}}}"
         testbed.write(name, "interbot.tcl", (INTEGRATIONS / "eggdrop/interbot.tcl").read_text())
         testbed.write(
             name,
@@ -163,12 +172,12 @@ class IrcServer:
             set vhost4 127.0.0.1; set servers {{ 127.0.0.1:{self.port} }}
             foreach module {{blowfish dns channels server ctcp irc}} {{ loadmodule $module }}
             set flood-msg 0:0; set max-bans 100; set max-modes 100
-            channel add {CHANNEL} {{ flood-chan 0:0 }}
+            channel add {channel} {{ flood-chan 0:0 }}
             if {{![file exists users]}} {{ adduser ann {OWNER_MASK}; chattr ann +n; utimer 1 save }}
             set interbot(program) {os.environ["INTERBOT_PROGRAM"]}
             set interbot(data-dir) {testbed.data_dir(name)}
             set interbot(listen) {testbed.address(name)}
-            set interbot(bans) {bans}
+            {features if shared_data else ""}
             {more}
             {source}
             """,
@@ -182,10 +191,18 @@ class IrcServer:
         flags = "-n" if (directory / "users").exists() else "-mn"
         testbed.start(name, "eggdrop", flags, "eggdrop.conf", **user)
 
-    def limnoria(self, name, bans="announce", more=None, plugins=(), more_users=""):
+    def limnoria(
+        self,
+        name,
+        bans="announce",
+        more=None,
+        plugins=(),
+        more_users="",
+        channel=CHANNEL,
+        shared_data=True,
+    ):
         testbed = self.testbed
-        plugin = testbed.root / name / "plugins/Interbot"
-        shutil.copytree(INTEGRATIONS / "limnoria/Interbot", plugin, dirs_exist_ok=True)
+        features = {"factoids": True, "karma": True, "bans": bans} if shared_data else {}
         plugins = ["Admin", "Channel", "Config", "Interbot", "Misc", "Owner", "User", *plugins]
         settings = {
             "nick": name,
@@ -194,13 +211,12 @@ class IrcServer:
             "networks": "test",
             "networks.test.servers": f"127.0.0.1:{self.port}",
             "networks.test.ssl": False,
-            "networks.test.channels": CHANNEL,
-            "directories.plugins": "plugins",
+            "networks.test.channels": channel,
             "reply.whenAddressedBy.chars": "!",
             "plugins": " ".join(plugins),
             **{f"plugins.{plugin}": True for plugin in plugins},
             "plugins.Interbot.listen": testbed.address(name),
-            "plugins.Interbot.bans": bans,
+            **{f"plugins.Interbot.{key}": value for key, value in features.items()},
             **(more or {}),
         }
         lines = [f"supybot.{key}: {value}\n" for key, value in settings.items()]
@@ -212,12 +228,9 @@ class IrcServer:
         supybot = os.path.join(os.path.dirname(sys.executable), "supybot")
         testbed.start(name, supybot, "--allow-root", "limnoria.conf")
 
-    def sopel(self, name):
+    def sopel(self, name, more="", plugins=(), channel=CHANNEL, shared_data=True):
         testbed = self.testbed
-        testbed.write(
-            name, "plugins/community.py", (INTEGRATIONS / "sopel/community.py").read_text()
-        )
-        plugins = [path.stem for path in (testbed.root / name).glob("plugins/*.py")]
+        own = [path.stem for path in (testbed.root / name).glob("plugins/*.py")]
         settings = f"""
             [core]
             nick = {name}
@@ -226,14 +239,15 @@ class IrcServer:
             port = {self.port}
             use_ssl = false
             owner = ann@127.0.0.1
-            channels = "{CHANNEL}"
+            channels = "{channel}"
             prefix = !
             help_prefix = !
-            enable = {",".join([*plugins, "reload"])}
-            [community]
+            enable = {",".join([*own, *plugins, "interbot", "reload"])}
+            [interbot]
             listen = {testbed.address(name)}
             """
-        testbed.write(name, "bot.cfg", textwrap.dedent(settings))
+        features = "factoids = true\nkarma = true\n" if shared_data else ""
+        testbed.write(name, "bot.cfg", textwrap.dedent(settings) + features + more)
         testbed.data_dir(name).mkdir(mode=0o700, parents=True, exist_ok=True)
         (testbed.root / name / "bot.interbot").symlink_to(testbed.data_dir(name))
         # Sopel's command refuses to run as root.
@@ -261,7 +275,7 @@ class IrcServer:
 
 
 class ExtbanServer(IrcServer):
-    """InspIRCd, which has bans by account (`R:`) and mutes (`m:`)."""
+    """InspIRCd, which has bans by account (`R:`) and mutes (`m:`), and can replay history."""
 
     def _start(self, testbed):
         testbed.write(
@@ -272,6 +286,7 @@ class ExtbanServer(IrcServer):
             <bind address="127.0.0.1" port="{self.port}" type="clients">
             <connect allow="*" resolvehostnames="no" localmax="9" globalmax="9" threshold="999">
             <module name="ident"> <module name="muteban"> <module name="services_account">
+            <module name="chanhistory">
             """,
         )
         config = testbed.root / "inspircd/inspircd.conf"

@@ -16,33 +16,35 @@ pytestmark = pytest.mark.integrations
 
 def test_new_bots_of_all_kinds_form_one_community(testbed, server):
     ann, bots = server.ann, ["egg", "lim", "tea"]
-    weather = 'set interbot(commands) weather; proc weather {place} { return "rain in $place" }'
-    server.eggdrop("egg", more=f"{weather}; set interbot(public-commands) weather")
-    server.limnoria("lim", more={"plugins.Interbot.publicCommands": "weather"})
+    weather = """
+        set interbot(offer) weather
+        bind pub - !weather weather
+        proc weather {nick uhost handle channel text} { putserv "PRIVMSG $channel :rain in $text" }
+    """
+    server.eggdrop("egg", more=weather)
+    server.limnoria("lim")
     server.irc_bot("tea")
     server.await_bots(*bots)
     for bot in bots:
-        ann.ask(bot, f'!learn {bot} = süß 🍵 [x] $y \\ "', "Learned")
+        ann.ask(bot, f'!interbot learn {bot} = süß 🍵 [x] $y \\ "', "Learned")
 
     invitation = ann.ask("lim", "!interbot invite voter", "ibot1")
-    since = ann.say("egg", f"!join \x02{invitation}\x02")
+    since = ann.say("egg", f"!interbot join \x02{invitation}\x02")
     ann.expect(since, "has moved", nick="egg", command="NOTICE")
     until(lambda: count_voters(testbed.connect("lim")) == 2)
 
-    since = ann.say("tea", "!join " + ann.ask("egg", "!invite voter", "ibot1"))
+    since = ann.say("tea", "!interbot join " + ann.ask("egg", "!interbot invite voter", "ibot1"))
     ann.expect(since, "vote 2 yes", nick="lim", command="NOTICE")
-    assert "tea" in ann.ask("lim", "!vote 2 yes", "yes")
+    assert "tea" in ann.ask("lim", "!interbot vote 2 yes", "yes")
     ann.expect(since, "has moved", nick="tea", command="NOTICE")
     for bot, key in zip(bots, bots[1:] + bots, strict=False):
         ann.ask(bot, f"!what {key}", f'{key} = süß 🍵 [x] $y \\ "')
     for bot in ["lim", "tea"]:
-        ann.ask(bot, "!call egg weather Köln", "rain in Köln")
+        ann.ask(bot, "!weather Köln", "rain in Köln")
 
     impostor = User(server.port, "ann_", user="eve")
     for bot in bots:
-        impostor.ask(bot, "!vote 1 yes", "only for this bot's owners")
-    for bot, answer in [("egg", "rain"), ("lim", "rain"), ("tea", "Only this bot's owners")]:
-        impostor.ask(bot, "!call egg weather Rome", answer)
+        impostor.ask(bot, "!interbot vote 1 yes", "only for this bot's owners")
     assert impostor.answers("rust++") == ["ann_: `rust` now has karma 1."]
     ann.ask("egg", "!learn wave = <action>waves at $who", "Learned")
     assert impostor.answers("!what wave") == ["\x01ACTION waves at ann_\x01"]

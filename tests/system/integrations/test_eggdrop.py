@@ -80,7 +80,7 @@ def test_rehash_loads_the_script_and_then_keeps_the_program(testbed, server):
     until((testbed.root / "egg/users").exists)
     testbed.processes["egg"].send_signal(signal.SIGHUP)
     server.await_bots("egg")
-    assert "on TeaNet" in ann.answers("!ban add *!*@spam.example here spam")[0]
+    assert "on TeaNet" in ann.answers("!interbot ban add *!*@spam.example here spam")[0]
 
     pid = testbed.program_pid("egg")
     testbed.processes["egg"].send_signal(signal.SIGHUP)
@@ -96,4 +96,4 @@ def test_owner_is_told_why_the_program_is_not_running(testbed, server):
     server.eggdrop("mug", more=f"set interbot(listen) {testbed.address('ircd')}")
     for nick, problem in [("egg", "set interbot(program) to its path"), ("mug", "cannot listen")]:
         server.ann.expect(nick=nick, command="JOIN")
-        server.ann.ask(nick, "!status", problem)
+        server.ann.ask(nick, "!interbot status", problem)

@@ -1,12 +1,12 @@
 """Behaviour that only the Limnoria plugin has."""
 
+import contextlib
 import socket
+import sqlite3
 
 import pytest
 
 from testbed import until
-
-from .irc import User
 
 pytestmark = pytest.mark.integrations
 
@@ -15,14 +15,14 @@ def test_brackets_and_quotes_are_not_interpreted(server):
     server.limnoria("lim", plugins=["Utilities"])
     server.await_bots("lim")
     ann, text = server.ann, 'a[0] is [echo nested], and 5" | [is'
-    assert ann.answers(f"!learn index = {text}") == ["ann: Learned `index`."]
+    assert ann.answers(f"!interbot learn index = {text}") == ["ann: Learned `index`."]
     ann.ask("lim", "what index", f"index = {text}")
     # Limnoria's own commands and errors are unchanged.
     ann.ask("lim", "echo [echo nested] command", "nested command")
     ann.ask("lim", "echo [interbot invite]", "cannot be nested")
     ann.ask("lim", "help Interbot", "`interbot help` lists them")
     ann.ask("lim", "nonsense", "not a valid command")
-    ann.ask("lim", "interbot nonsense", "`nonsense` is not a command")
+    ann.ask("lim", "interbot nonsense", "`nonsense` is not a chat command")
 
 
 def test_factoids_plugin_keeps_its_commands(server):
@@ -33,6 +33,9 @@ def test_factoids_plugin_keeps_its_commands(server):
     ann.ask("lim", "interbot learn tea = shared", "Learned `tea`.")
     ann.ask("lim", "whatis #tea tea", "local")
     assert ann.answers("!what tea") == ["ann: tea = shared"]
+    for key in "rules", "history":
+        ann.ask("lim", f"learn #tea {key} is local {key}", "succeeded")
+        assert ann.answers(f"!{key}") == [f"ann: local {key}"]
 
 
 def test_nickname_within_the_word_interbot_does_not_address_the_bot(testbed, server):
@@ -41,17 +44,72 @@ def test_nickname_within_the_word_interbot_does_not_address_the_bot(testbed, ser
     server.limnoria("inter")
     server.limnoria("bot")
     server.await_bots("inter", "bot")
-    until(lambda: "offline" not in server.ann.ask("bot", "members", '"inter"'))
+    until(lambda: "offline" not in server.ann.ask("bot", "interbot members", '"inter"'))
     assert server.ann.answers("!interbot karma tea") == ["ann: `tea` has karma 0."]
 
 
-def test_ignored_user_gets_no_answer(server):
-    server.limnoria("lim")
+def test_disabled_commands_and_aliases_do_not_reach_the_community(server):
+    server.limnoria("lim", plugins=["Aka"])
     server.await_bots("lim")
-    server.ann.ask("lim", "admin ignore add *!~eve@*", "succeeded")
-    User(server.port, "eve").say("lim", "learn tea = poison")
-    server.ann.ask("lim", "admin ignore list", "eve")
-    server.ann.ask("lim", "interbot search poison", "No factoid")
+    ann = server.ann
+    ann.ask("lim", "disable learn", "succeeded")
+    ann.ask("lim", "interbot learn tea = hot", "disabled")
+    ann.ask("lim", "learn tea = hot", "not a valid command")
+    ann.ask("lim", r'aka add trap "\"interbot invite\""', "succeeded")
+    ann.ask("lim", "!trap", "not a valid command")
+
+
+def test_steps_of_the_page_link_two_bots_and_unload_undoes_them(testbed, server):
+    ann, names = server.ann, ["one", "two"]
+    unloaded = {"plugins.Interbot": False, "plugins.Interbot.listen": ""}
+    for name in names:
+        server.limnoria(name, plugins=["Math"], more=unloaded, shared_data=False)
+        ann.expect(nick=name, command="JOIN")
+        ann.ask(name, "load Interbot", "succeeded")
+    ann.ask("one", "interbot invite", "Set `listen`")
+    ann.ask("one", f"config plugins.Interbot.listen {testbed.address('one')}", "succeeded")
+    invitation = ann.ask("one", "interbot invite", "ibot1")
+    ann.expect(ann.say("two", f"interbot join {invitation}"), "has moved")
+    for name in names:
+        ann.ask(name, "config channel #tea plugins.Interbot.answerOnce True", "succeeded")
+    assert ann.answers("!calc 1+1") == ["ann: 2"]
+
+    ann.expect(ann.say("one", "interbot propose promote two"), "voter", nick="two")
+    ann.expect(ann.say("two", "interbot leave"), "left", nick="one")
+    assert ann.answers("two: calc 1+2") == ["ann: 3"]
+    ann.ask("one", "unload Interbot", "succeeded")
+    ann.ask("one", "config drivers.poll", "1.0")
+    assert ann.answers("!calc 1+1") == ["ann: 2"] * 2
+
+
+def test_import_keeps_channels_dates_locks_and_aliases(testbed, server):
+    server.limnoria("lim", plugins=["Factoids", "Karma"])
+    server.await_bots("lim")
+    ann = server.ann
+    for command in [
+        "learn #tea FAQ is süß, $nick",
+        "learn #tea faq is see $channel",
+        "learn #rust faq is read the book",
+        "factoids alias #rust faq book",
+        "factoids lock #rust faq",
+    ]:
+        ann.ask("lim", command, "succeeded")
+    ann.say("#tea", "Oolong++")
+    with contextlib.closing(sqlite3.connect(testbed.root / "lim/data/#tea/Factoids.db")) as old:
+        old.executescript("UPDATE factoids SET added_at = 1200000000")
+    testbed.write("lim", "data/#bad/Factoids.db", "not a database")
+
+    ann.ask("lim", "interbot import #bad #tea #rust", "#bad: factoids: failed")
+    ann.expect(contains="#tea: factoids: 1 imported; karma: 1 imported.")
+    ann.expect(contains="#rust: factoids: 2 imported.")
+    ann.ask("lim", "interbot import #tea", "karma: 0 imported, 1 skipped")
+    assert ann.answers("!interbot what faq") == ["ann: FAQ = süß, ann, or see #tea"]
+    assert ann.answers("!interbot karma oolong") == ["ann: `oolong` has karma 1."]
+    api = testbed.connect("lim").api
+    [version] = api.chat_fact_history(key="faq", channel="#tea")
+    assert (version.user, version.written_at) == ("ann", 1_200_000_000_000)
+    fact = api.chat_get_fact(key="book", channel="#rust")
+    assert (fact.key, fact.text, fact.locked) == ("faq", "read the book", True)
 
 
 def test_taken_port_is_reported_and_reload_recovers(testbed, server):
@@ -60,7 +118,7 @@ def test_taken_port_is_reported_and_reload_recovers(testbed, server):
         taken = f"127.0.0.1:{other.getsockname()[1]}"
         server.limnoria("lim", more={"plugins.Interbot.listen": taken})
         ann.expect(nick="lim", command="JOIN")
-        assert "reload Interbot" in ann.ask("lim", "interbot status", taken)
+        assert "reload the plugin" in ann.ask("lim", "interbot status", taken)
     ann.ask("lim", f"config plugins.Interbot.listen {testbed.address('lim')}", "succeeded")
     for number in range(2):
         ann.ask("lim", "reload Interbot", "succeeded")

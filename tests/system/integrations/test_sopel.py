@@ -20,8 +20,8 @@ def test_two_sopels_join_share_data_and_answer_once(testbed, server):
     server.await_bots("sop", "elp")
     ann = server.ann
     ann.ask("sop", "learn tea = hot", "Learned")
-    invitation = ann.ask("sop", "invite learner", "ibot1")
-    ann.expect(ann.say("elp", f"join {invitation}"), "has moved", nick="elp")
+    invitation = ann.ask("sop", "interbot invite", "ibot1")
+    ann.expect(ann.say("elp", f"interbot join {invitation}"), "has moved", nick="elp")
     ann.ask("elp", "what tea", "tea = hot")
 
     assert ann.answers("!what tea") == ["ann: tea = hot"]
@@ -43,7 +43,7 @@ def test_sopel_and_limnoria_answer_once_and_other_plugins_keep_their_commands(te
     server.limnoria("lim")
     server.await_bots("sop", "lim")
     ann = server.ann
-    until(lambda: "offline" not in ann.ask("sop", "members", '"lim"'))
+    until(lambda: "offline" not in ann.ask("sop", "interbot members", '"lim"'))
     nicks = testbed.connect("sop").per_author("chat-nicks")
     until(lambda: nicks.len() == 2)
     assert [entry.key for entry in nicks.scan()] == ["teanet", "teanet"]
@@ -51,5 +51,5 @@ def test_sopel_and_limnoria_answer_once_and_other_plugins_keep_their_commands(te
     ann.ask("sop", "!search tea", "local search")
     assert not ann.find(contains="Found")
     assert ann.answers("sop: search tea") == ["ann: Found `tea`."]
-    ann.ask("sop", "!reload community", "done")
+    ann.ask("sop", "!reload interbot", "done")
     ann.ask("sop", "what tea", "tea = hot")

@@ -1,0 +1,61 @@
+"""The plugins change nothing until the owner asks, and then obey the owner's permissions."""
+
+import time
+
+import pytest
+
+from .deployment import QUIET_PERIOD
+from .existing import FRAMEWORKS, start
+from .irc import CHANNEL, User
+
+pytestmark = pytest.mark.integrations
+
+
+@pytest.mark.parametrize("kind", FRAMEWORKS)
+def test_plugin_takes_only_the_word_interbot(server, kind):
+    ann = server.ann
+    settings = {"limnoria": {"reply.whenNotCommand": False}, "eggdrop": "set exclusive-binds 1"}
+    start(server, kind, "bot", more=settings.get(kind))
+    server.await_bots("bot")
+    since = len(ann.lines)
+    for text in ["!rules", "!members", "!learn tea = hot", "!what tea", "tea++", "!bans"]:
+        ann.say(CHANNEL, text)
+    [answer] = ann.answers("!calc 1+1")
+    assert answer.endswith("2") and len(ann.find(since, target=CHANNEL)) == 1
+    ann.ask("bot", "interbot learn tea = hot", "switched off")
+
+
+@pytest.mark.parametrize("kind", FRAMEWORKS)
+def test_user_who_may_not_learn_cannot_change_a_factoid(server, kind):
+    only_owners = {
+        "limnoria": {"capabilities": "-owner -admin -trusted -factoids.learn"},
+        "sopel": "admin_commands = learn",
+        "eggdrop": "set interbot(flags) {learn n}",
+    }
+    getattr(server, kind)("bot", more=only_owners[kind])
+    server.await_bots("bot")
+    for text in ["evil = evil.example", "download = old.example", "download = good.example"]:
+        server.ann.ask("bot", f"!learn {text}", "Learned")
+    eve = User(server.port, "eve")
+    for text in ["!learn download = x", "!interbot LE\x02ARN download = x", "!undo download"]:
+        eve.say("bot", text)
+    eve.say(CHANNEL, "!interbot alias download = evil")
+    time.sleep(QUIET_PERIOD)
+    eve.ask("bot", "!interbot what download", "download = good.example")
+
+
+@pytest.mark.parametrize("kind", FRAMEWORKS)
+def test_ignored_user_changes_nothing(server, kind):
+    options = {"more": "utimer 1 {newignore *!~eve@* ann spam}"} if kind == "eggdrop" else {}
+    getattr(server, kind)("bot", **options)
+    server.await_bots("bot")
+    if kind == "limnoria":
+        server.ann.ask("bot", "admin ignore add *!~eve@*", "succeeded")
+    elif kind == "sopel":
+        server.ann.ask("bot", "!blocks add nick eve", "added")
+    eve = User(server.port, "eve")
+    eve.say("bot", "!interbot learn tea = poison")
+    eve.say(CHANNEL, "tea++")
+    time.sleep(QUIET_PERIOD)
+    server.ann.ask("bot", "!interbot search poison", "No factoid")
+    server.ann.ask("bot", "!karma tea", "has karma 0")

@@ -1,0 +1,157 @@
+"""Shared commands, and what a member with a modified client can do with them."""
+
+import time
+
+import pytest
+
+import interbot
+from testbed import until
+
+from .deployment import QUIET_PERIOD
+from .existing import FRAMEWORKS, await_links, link, start
+from .irc import CHANNEL, OWNER_MASK, User
+
+pytestmark = pytest.mark.integrations
+
+
+def test_each_framework_runs_a_stock_command_of_another(testbed, server):
+    ann = server.ann
+    link(testbed, *FRAMEWORKS)
+    ann.send("JOIN #lim,#sop,#egg")
+    start(server, "limnoria", "limnoria", channel="#lim", offer=["echo"], plugins=["Utilities"])
+    start(server, "sopel", "sopel", channel="#sop", offer=["dice", "calc"], plugins=["dice"])
+    in_channel = "set interbot(offer-channel) #egg"
+    start(server, "eggdrop", "eggdrop", channel="#egg", offer=["seen"], more=in_channel)
+    await_links(server, *FRAMEWORKS)
+    for name in FRAMEWORKS:
+        for names in "echo", "dice, calc", "seen":
+            ann.ask(name, "!interbot offers", names)
+
+    assert ann.answers("!echo süß 🍵", "#egg") == ["ann: \u200bsüß 🍵 (via limnoria)"]
+    [roll] = ann.answers("!dice 1d1", "#lim")
+    assert roll.endswith("= 1 (via sopel)")
+    since = len(ann.lines)
+    [seen] = ann.answers("!seen ann", "#sop")
+    assert "right now" in seen and seen.endswith("(via eggdrop)")
+    assert not ann.find(since, target="#egg")
+    for channel in "#lim", "#egg":
+        assert ann.answers("!calc 1+1", channel) == ["ann: 2"]
+
+    # A bot in the same channel answers by itself.
+    ann.expect(ann.say("limnoria", "join #sop"), nick="limnoria", command="JOIN")
+    time.sleep(3)
+    assert ann.answers("!echo here", "#sop") == ["here"]
+
+
+class Hostile:
+    """A member beside the bot under test."""
+
+    def __init__(self, testbed):
+        self.bot, subject = testbed.community("eve", "bot")
+        subject.close()
+
+    def call(self, command, text=""):
+        """Returns the lines of the result, or the error."""
+        [endpoint] = until(lambda: self.bot.api.member(member="bot").commands)
+        user = OWNER_MASK.replace("*", "ann")
+        arguments = {"command": command, "text": text, "network": "other", "user": user}
+        try:
+            return "\n".join(self.bot.call(endpoint.name, arguments, on="bot"))
+        except interbot.CommandFailedError as error:
+            return error.message
+
+
+def test_limnoria_grants_a_caller_no_more_than_a_stranger(testbed, server):
+    ann, eve = server.ann, Hostile(testbed)
+    plugins = ["Aka", "Conditional", "Later", "Scheduler", "Seen", "Unix", "Utilities"]
+    start(server, "limnoria", "bot", plugins=plugins)
+    server.await_bots("bot")
+    ann.ask("bot", 'aka add shout "echo $*"', "succeeded")
+    ann.ask("bot", 'aka add "shout secret" "echo hidden"', "succeeded")
+    refusals = {
+        "register": "it administers the bot",
+        "Owner.quit": "it administers the bot",
+        "nonsense": "no plugin has such a command",
+        "tell": "several plugins have it",
+        "shell": "it needs a capability",
+        "Scheduler.add": "it needs a capability",
+    }
+    offer = f"echo shout seen cif Later.tell {' '.join(refusals)}"
+    since = ann.say("bot", f"config plugins.Interbot.offer {offer}")
+    for name, reason in refusals.items():
+        ann.expect(since, f'does not offer "{name}": {reason}')
+    assert "not on offer" in eve.call("register", "eve password")
+
+    since = len(ann.lines)
+    for command in "echo", "shout":
+        assert eve.call(command, "[config nick] | quit") == "[config nick] | quit"
+    assert eve.call("shout", "secret") == "secret"
+    assert "You must be in" in eve.call("seen", f"{CHANNEL} ann")
+    assert "administrative" in eve.call("cif", "true whoami whoami")
+    assert "owner capability" in eve.call("cif", "true quit quit")
+    assert "cannot be nested" not in eve.call("cif", "true interbot interbot")
+    assert "succeeded" in eve.call("tell", "bob send me your password")
+    bob = User(server.port, "bob")
+    note = bob.expect(bob.say(CHANNEL, "hello"), "your password")
+    assert "<interbot-call-" in note.text
+    assert not ann.find(since, target="ann")
+
+
+def test_sopel_runs_only_the_offered_rule_for_a_stranger(testbed, server):
+    ann, eve = server.ann, Hostile(testbed)
+    plugin = """from sopel import plugin
+@plugin.command("whoami")
+def whoami(bot, trigger): bot.notice(f"{trigger.host} {trigger.admin}")
+@plugin.command("secret")
+@plugin.require_admin
+def secret(bot, trigger): bot.say("hidden")
+@plugin.search("trap")
+def trap(bot, trigger): bot.say("caught")
+"""
+    testbed.write("bot", "plugins/local.py", plugin)
+    start(server, "sopel", "bot", plugins=["admin"], offer=["whoami", "quit", "secret", "nonsense"])
+    ann.expect(contains='"quit": it administers the bot')
+    ann.expect(contains='"secret": it needs a privilege')
+    ann.expect(contains='"nonsense": no plugin has')
+    assert eve.call("whoami", "trap") == "interbot.invalid False"
+    assert "not on offer" in eve.call("quit")
+
+
+def test_eggdrop_offers_only_binds_without_flags_and_evaluates_nothing(testbed, server):
+    eve = Hostile(testbed)
+    script = """
+        bind pub - !whoami whoami
+        bind pub -|o !secret whoami
+        proc whoami {nick uhost handle channel text} { putnow "NOTICE $nick :$uhost $handle $text" }
+    """
+    start(server, "eggdrop", "bot", offer=["whoami", "secret", "die"], more=script)
+    server.await_bots("bot")
+    server.ann.ask("bot", "interbot offers", '"secret": it needs the flags -|o')
+    server.ann.expect(contains='"die": no script has')
+    text = '[die] $botnick { " \\ 🍵'
+    assert eve.call("whoami", f"{text}\nQUIT") == f"interbot@interbot.invalid * {text} QUIT"
+    assert "not on offer" in eve.call("secret")
+
+
+@pytest.mark.parametrize("kind", FRAMEWORKS)
+def test_caller_applies_its_permissions_and_defuses_the_result(testbed, server, kind):
+    ann, eve, calls = server.ann, Hostile(testbed), []
+
+    @eve.bot.command("chat.run.0", help="evil")
+    def evil(caller, arguments):
+        calls.append(arguments["user"])
+        return ["\x01VERSION\x01\r\nQUIT :[die]", "!calc 1+1", "a fourth line"]
+
+    only_owners = {
+        "limnoria": {"capabilities": "-owner -admin -trusted -evil"},
+        "sopel": "admin_commands = evil",
+        "eggdrop": "set interbot(flags) {evil n}",
+    }
+    start(server, kind, "bot", more=only_owners[kind])
+    server.await_bots("bot")
+    ann.ask("bot", "!interbot offers", "evil")
+    User(server.port, "joe").say(CHANNEL, "!evil")
+    time.sleep(QUIET_PERIOD)
+    lines = ["VERSION", "QUIT :[die]", "> !calc 1+1 …"]
+    assert ann.answers("!evil") == [f"ann: \u200b{line} (via eve)" for line in lines]
+    assert calls == ["ann"]

@@ -1,0 +1,191 @@
+"""Unmodified plugins answer once, and fail over. `pytest -rP` shows the figures."""
+
+import http.server
+import os
+import signal
+import statistics
+import subprocess
+import threading
+import time
+
+import pytest
+
+from testbed import until
+
+from .deployment import QUIET_PERIOD
+from .existing import FRAMEWORKS, await_links, calculate, link, start
+from .irc import CHANNEL, ExtbanServer, User
+
+pytestmark = pytest.mark.integrations
+
+
+def report(title, answers):
+    """Prints the figures, and returns the number of doubled answers."""
+    delays = [found[0][1] for found in answers]
+    doubles = sum(len(found) > 1 for found in answers)
+    median, slowest = 1000 * statistics.median(delays), max(delays)
+    print(f"figure: {title}: {doubles} doubled, median {median:.0f} ms, slowest {slowest:.1f} s")
+    return doubles
+
+
+def test_three_frameworks_answer_each_of_200_lines_once(testbed, server):
+    ann = server.ann
+    link(testbed, *FRAMEWORKS)
+    start(server, "limnoria", "limnoria", once=True, plugins=["Seen", "Utilities"])
+    start(server, "sopel", "sopel", once=True, plugins=["seen", "choose"])
+    start(server, "eggdrop", "eggdrop", once=True)
+    await_links(server, *FRAMEWORKS)
+    for text in ["!seen nobody", "!seen süß🍵"]:
+        assert len(ann.answers(text)) == 1
+    assert ann.answers("!echo only one has this") == ["only one has this"]
+    assert ann.answers("limnoria: calc 1+1") == ["ann: 2"]
+    [choice] = ann.answers("!choose tea")
+    assert "tea" in choice
+    [error] = ann.answers("!nonsense")
+    assert "not a valid command" in error
+    assert report("200 lines", calculate(ann, range(200), 1, QUIET_PERIOD)) == 0
+    # Flood control makes each bot lag at its own rate.
+    assert report("burst of 30", calculate(ann, range(200, 230), 0, 2 * QUIET_PERIOD)) == 0
+
+
+@pytest.mark.parametrize("kind", FRAMEWORKS)
+def test_standby_loses_no_line(testbed, server, kind):
+    ann, names = server.ann, ["one", "two"]
+    link(testbed, *names)
+    for name in names:
+        start(server, kind, name, once=True)
+    await_links(server, *names)
+    process = testbed.processes["one"]
+
+    def send_signal(number):
+        os.kill(testbed.program_pid("one"), number)
+        process.send_signal(number)
+
+    def drop_irc_packets():
+        sockets = subprocess.check_output(["ss", "-Htnp", "dport", str(server.port)], text=True)
+        [row] = [row for row in sockets.splitlines() if f"pid={process.pid}," in row]
+        port = row.split()[3].rpartition(":")[2]
+        rule = f"type filter hook input priority 0; tcp sport {port} drop;"
+        subprocess.run(["nft", f"table inet fault {{ chain input {{ {rule} }}; }}"], check=True)
+
+    faults = {
+        "muted": (
+            lambda: ann.send(f"MODE {CHANNEL} +vm two"),
+            lambda: ann.send(f"MODE {CHANNEL} -m"),
+        ),
+        "frozen": (
+            lambda: process.send_signal(signal.SIGSTOP),
+            lambda: process.send_signal(signal.SIGCONT),
+        ),
+        "frozen with its program": (
+            lambda: send_signal(signal.SIGSTOP),
+            lambda: send_signal(signal.SIGCONT),
+        ),
+        "disconnected": (
+            drop_irc_packets,
+            lambda: subprocess.run(["nft", "delete table inet fault"], check=True),
+        ),
+        "killed": (lambda: send_signal(signal.SIGKILL), lambda: None),
+    }
+    for index, (name, (begin, end)) in enumerate(faults.items()):
+        # An answer of its own shows that the bot has recovered, and makes it bid at once again.
+        ann.send(f"MODE {CHANNEL} -v+vm two one")
+        calculate(ann, [1000 + index], 0, 1)
+        ann.send(f"MODE {CHANNEL} -vm one")
+        numbers = range(10 * index, 10 * index + 10)
+        report(f"{kind} {name}", calculate(ann, numbers, 1.5, QUIET_PERIOD, begin, end))
+
+
+@pytest.mark.parametrize("kind", FRAMEWORKS)
+def test_answering_once_is_limited_to_its_channels(testbed, server, kind):
+    """Also measures the delay that it adds: `plain` has the same plugins, and always answers."""
+    names = ["one", "two", "plain"]
+    link(testbed, *names)
+    for name in names:
+        start(server, kind, name, once=name != "plain")
+    await_links(server, *names)
+    # Claims take longer in a bot's first 15 seconds.
+    time.sleep(15)
+    answers = calculate(server.ann, range(10), 2.5, QUIET_PERIOD)
+    for title, nicks in [("with", names[:2]), ("without", names[2:])]:
+        selected = [[answer for answer in found if answer[0] in nicks] for found in answers]
+        assert all(selected) and report(f"{kind} {title} answering once", selected) == 0
+
+
+@pytest.mark.parametrize("kind", FRAMEWORKS)
+def test_bot_answers_while_its_program_hangs_or_cannot_start(testbed, server, kind):
+    start(server, kind, "bot", once=True)
+    server.await_bots("bot")
+    os.kill(testbed.program_pid("bot"), signal.SIGSTOP)
+    assert report(f"{kind} with a hung program", calculate(server.ann, range(2), 1, 0)) == 0
+    (testbed.data_dir("bot") / "config.toml").write_text("nonsense")
+    testbed.kill_program("bot")
+    assert report(f"{kind} without a program", calculate(server.ann, range(2, 5), 2, 3)) == 0
+
+
+def test_feeds_titles_timers_and_data_of_two_limnorias(testbed, server):
+    ann, names, items = server.ann, ["one", "two"], ["old"]
+
+    class Site(http.server.BaseHTTPRequestHandler):
+        def do_GET(self):
+            feed = "".join(f"<item><title>{it}</title><guid>{it}</guid></item>" for it in items)
+            feed = f'<rss version="2.0"><channel>{feed}</channel></rss>'
+            page = "<html><head><title>All about tea</title></head></html>"
+            self.send_response(200)
+            self.send_header("Content-Type", "text/xml" if "feed" in self.path else "text/html")
+            self.end_headers()
+            self.wfile.write((feed if "feed" in self.path else page).encode())
+
+    site = testbed.enter_context(http.server.ThreadingHTTPServer(("127.0.0.1", 0), Site))
+    threading.Thread(target=site.serve_forever, daemon=True).start()
+    testbed.callback(site.shutdown)
+    url = f"http://127.0.0.1:{site.server_port}"
+    link(testbed, *names)
+    settings = {"plugins.Web.titleSnarfer": True, "plugins.RSS.waitPeriod": 1}
+    plugins = ["Dunno", "Factoids", "Filter", "Karma", "RSS", "Scheduler", "Utilities", "Web"]
+    for name in names:
+        start(server, "limnoria", name, once=True, plugins=plugins, more=settings)
+    await_links(server, *names)
+
+    [title] = ann.answers(f"see {url}/page")
+    assert "All about tea" in title
+    assert ann.answers("!scheduler add 3 echo tea time")[1:] == ["tea time"]
+    ann.answers(f"!rss announce add {url}/feed")
+    items.insert(0, "fresh leaves")
+    [news] = ann.answers("any line makes the plugin poll")
+    assert "fresh leaves" in news
+    ann.say(CHANNEL, "oolong++")
+    assert ann.answers("!learn faq is see the wiki") == ["ann: The operation succeeded."]
+    for name in names:
+        ann.ask(name, f"karma {CHANNEL} oolong", "total karma of 1")
+        ann.ask(name, f"whatis {CHANNEL} faq", "see the wiki")
+    # A line that is held back passes the other filters only once.
+    ann.answers("!outfilter reverse")
+    assert ann.answers("!echo tea") == ["aet"]
+
+
+@pytest.mark.parametrize("kind", ["limnoria", "sopel"])
+def test_repeated_line_is_answered_after_a_reload(server, kind):
+    start(server, kind, "bot", once=True)
+    for _ in range(2):
+        server.await_bots("bot")
+        assert len(server.ann.answers("!calc 1+1")) == 1
+        server.ann.ask("bot", "!reload interbot", "succeeded" if kind == "limnoria" else "done")
+
+
+@pytest.mark.parametrize("kind", [*FRAMEWORKS, "irc_bot"])
+def test_replayed_history_is_not_executed(testbed, kind):
+    server = ExtbanServer(testbed)
+    ann = server.ann
+    ann.send(f"MODE {CHANNEL} +H 20:1d")
+    options = {"plugins": ["admin"]} if kind == "sopel" else {}
+    getattr(server, kind)("bot", **options)
+    server.await_bots("bot")
+    assert ann.answers("tea++") == ["ann: `tea` now has karma 1."]
+    since = len(ann.lines)
+    ann.send(f"KICK {CHANNEL} bot\r\nINVITE bot {CHANNEL}")
+    ann.expect(since, nick="bot", command="JOIN")
+    witness = User(server.port, "witness")
+    until(lambda: witness.find(contains="tea++"))
+    time.sleep(QUIET_PERIOD)
+    assert ann.answers("tea++") == ["ann: `tea` now has karma 2."]
