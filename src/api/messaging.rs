@@ -152,6 +152,23 @@ request_types! {
         /// How long the other claimants wait for a holder that has fallen silent, from 1 second to
         /// 24 hours.
         pub lease_ms: u64,
+        /// If `true`, the claim is also lost when `lease_ms` has passed since it was won, or since
+        /// the latest `renew_claim`. An application that freezes then loses it, although its node
+        /// runs on.
+        #[cfg_attr(feature = "serde", serde(default))]
+        pub needs_renewal: bool,
+    }
+
+    /// Keeps a claim that was made with `needs_renewal` for another lease.
+    ///
+    /// Send it after each third of the lease. The result is `false` if this bot holds no such
+    /// claim.
+    #[derive(Default)]
+    pub struct RenewClaim {
+        /// The group of the claim.
+        pub group: String,
+        /// The key of the claim.
+        pub key: String,
     }
 
     /// Reports that the task of a claim which this bot holds is done, so that no other member takes

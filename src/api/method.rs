@@ -198,6 +198,7 @@ methods! {
     "call": Call -> CallReply;
     "call_all": CallAll -> () | subscription;
     "claim": Claim -> ClaimResult | subscription;
+    "renew_claim": RenewClaim -> bool;
     "complete_claim": CompleteClaim -> ();
     "claim_winner": GetClaimWinner -> Option<NamedBot>;
 

@@ -56,15 +56,20 @@ impl Bot {
         key: &str,
         lease: Duration,
     ) -> Result<ClaimOutcome, Error> {
-        let completion = api::CompleteClaim {
-            group: group.into(),
-            key: key.into(),
-            retention_ms: None,
-        };
-        let request = api::Claim {
+        self.request_claim(api::Claim {
             group: group.into(),
             key: key.into(),
             lease_ms: millis(lease),
+            needs_renewal: false,
+        })
+        .await
+    }
+
+    pub(super) async fn request_claim(&self, request: api::Claim) -> Result<ClaimOutcome, Error> {
+        let completion = api::CompleteClaim {
+            group: request.group.clone(),
+            key: request.key.clone(),
+            retention_ms: None,
         };
         let (result, losses) =
             self.open(

@@ -3,13 +3,69 @@
 
 use core::time::Duration;
 
-use super::{Reply, RequestContext};
+use super::{Reply, RequestContext, Waiting};
 use crate::api::{self, Error, RequestId, Response};
 use crate::node::core::Core;
 use crate::protocol::claims::{ClaimUpdate, TaskId, Ticket};
+use crate::time::Instant;
+
+/// The claims that the application has to renew. Each has a deadline once it is won.
+#[derive(Default)]
+pub(super) struct Renewals(Waiting<Renewal>);
+
+struct Renewal {
+    task: TaskId,
+    lease: Duration,
+    is_won: bool,
+}
+
+impl Renewals {
+    pub(super) fn renew(&mut self, cx: &RequestContext<'_>, params: &api::RenewClaim) -> Response {
+        let task = TaskId::new(&params.group, &params.key);
+        let mut won = self
+            .0
+            .take_where(|claim| claim.is_won && claim.task == task);
+        let Some((id, claim)) = won.pop() else {
+            return Response::RenewClaim(false);
+        };
+        self.start_lease(cx.now(), id, claim);
+        Response::RenewClaim(true)
+    }
+
+    pub(super) fn handle_update(&mut self, now: Instant, ticket: Ticket, update: ClaimUpdate) {
+        let id = RequestId(ticket.0);
+        if let Some(mut claim) = self.0.remove(id)
+            && update == ClaimUpdate::Won
+        {
+            claim.is_won = true;
+            self.start_lease(now, id, claim);
+        }
+    }
+
+    pub(super) fn remove(&mut self, id: RequestId) {
+        self.0.remove(id);
+    }
+
+    pub(super) fn wake_at(&self) -> Option<Instant> {
+        self.0.wake_at()
+    }
+
+    pub(super) fn handle_timeout(&mut self, cx: &mut RequestContext<'_>) {
+        for (id, _) in self.0.take_due(cx.now()) {
+            release(cx.core, id);
+            handle_update(cx, Ticket(id.0), ClaimUpdate::Lost(None));
+        }
+    }
+
+    fn start_lease(&mut self, now: Instant, id: RequestId, claim: Renewal) {
+        let deadline = now + claim.lease;
+        self.0.wait(id, claim, Some(deadline));
+    }
+}
 
 pub(super) fn claim(
     cx: &mut RequestContext<'_>,
+    renewals: &mut Renewals,
     id: RequestId,
     params: &api::Claim,
 ) -> Result<Reply, Error> {
@@ -17,6 +73,14 @@ pub(super) fn claim(
     let (now, task) = (cx.core.now(), TaskId::new(&params.group, &params.key));
     let lease = Duration::from_millis(params.lease_ms);
     cx.core.claims().claim(now, task, Ticket(id.0), lease)?;
+    if params.needs_renewal {
+        let claim = Renewal {
+            task,
+            lease,
+            is_won: false,
+        };
+        renewals.0.wait(id, claim, None);
+    }
     Ok(Reply::Later)
 }
 

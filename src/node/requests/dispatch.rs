@@ -104,7 +104,8 @@ impl Requests {
             Request::SendMessage(params) => self.inboxes.send(cx, &params),
             Request::Inbox(_) => Ok(self.inboxes.subscribe(cx, id)),
             Request::Acknowledge(params) => self.inboxes.acknowledge(cx, &params),
-            Request::Claim(params) => claims::claim(cx, id, &params),
+            Request::Claim(params) => claims::claim(cx, &mut self.renewals, id, &params),
+            Request::RenewClaim(params) => Ok(Reply::Now(self.renewals.renew(cx, &params))),
             Request::CompleteClaim(params) => claims::complete(cx, &params),
             Request::GetClaimWinner(params) => Ok(Reply::Now(claims::winner(cx.core, &params))),
 

@@ -55,7 +55,10 @@ impl Requests {
                 }
             },
             Event::Head(event) => cx.report_head_event(&event),
-            Event::Claim(ticket, update) => claims::handle_update(cx, ticket, update),
+            Event::Claim(ticket, update) => {
+                self.renewals.handle_update(cx.now(), ticket, update);
+                claims::handle_update(cx, ticket, update);
+            }
             Event::StorageCorrupted { keys } => cx.warn(Notice::DamagedItems(keys.len())),
         }
     }

@@ -57,6 +57,7 @@ pub(super) use peers::{check_address, check_advertised};
 
 use self::blobs::{BlobLoads, IncompleteReads};
 use self::calls::Calls;
+use self::claims::Renewals;
 use self::feed::EventFeed;
 use self::handlers::Handlers;
 use self::held::HeldRequests;
@@ -120,6 +121,7 @@ pub(super) struct Requests {
     inboxes: Inboxes,
     calls: Calls,
     handlers: Handlers,
+    renewals: Renewals,
     voting: Voting,
     recoveries: Recoveries,
     stop: Stopping,
@@ -143,6 +145,7 @@ impl Requests {
             inboxes: Inboxes::restore(core, marks),
             calls: Calls::default(),
             handlers: Handlers::default(),
+            renewals: Renewals::default(),
             voting: Voting::default(),
             recoveries: Recoveries::default(),
             stop: Stopping::default(),
@@ -223,6 +226,7 @@ impl Requests {
             self.connects.wake_at(),
             self.inboxes.wake_at(),
             self.handlers.wake_at(),
+            self.renewals.wake_at(),
             self.voting.wake_at(),
             self.recoveries.wake_at(),
             self.stop.wake_at(),
@@ -243,6 +247,7 @@ impl Requests {
         self.connects.handle_timeout(cx);
         self.inboxes.handle_timeout(cx);
         self.handlers.handle_timeout(cx);
+        self.renewals.handle_timeout(cx);
         self.voting.handle_timeout(cx);
         self.recoveries.handle_timeout(cx);
         cx.check_presence();
@@ -266,6 +271,7 @@ impl Requests {
         self.inboxes.remove(id);
         self.calls.remove(id);
         self.handlers.remove(core, id);
+        self.renewals.remove(id);
         self.voting.remove(id);
         self.recoveries.remove(id);
         self.stop.remove(id);

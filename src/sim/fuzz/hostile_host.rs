@@ -133,6 +133,7 @@ async fn application(bot: Bot) -> Result<(), Error> {
             group: "tasks".into(),
             key: "a".into(),
             lease_ms: 5_000,
+            needs_renewal: false,
         }),
     );
     let _ = bot

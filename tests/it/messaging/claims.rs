@@ -10,7 +10,7 @@ use futures_util::future::join_all;
 use interbot::client::{ClaimGuard, ClaimOutcome};
 use interbot::prelude::*;
 use interbot::sim::{BotRef, Sim};
-use interbot::{Action, Monitor, Output};
+use interbot::{Action, Monitor, Output, api};
 
 use super::{MINUTE, SECOND};
 
@@ -319,6 +319,43 @@ fn thousands_of_groups_with_any_names_get_one_winner_each_and_cause_no_write() {
         sim.sleep(2 * LEASE).await;
         assert_eq!(*counts.borrow(), vec![1; groups.len()]);
         assert_eq!(writes.0.load(Ordering::Relaxed), writes_before);
+    });
+}
+
+#[test]
+fn claim_that_needs_renewal_is_lost_one_lease_after_the_last() {
+    Sim::run(1, async |sim| {
+        let ann = sim.create("ann").await;
+        let renew = async |key: &str| {
+            let (group, key) = ("#rust".into(), key.into());
+            let renewal = ann.request(api::RenewClaim { group, key });
+            renewal.await.expect("the bot runs")
+        };
+        let earlier = win(&ann, "1").await;
+        let (won, mut events) = ann.subscribe(api::Claim {
+            group: "#rust".into(),
+            key: "1".into(),
+            lease_ms: 5_000,
+            needs_renewal: true,
+        });
+        assert!(!renew("1").await, "the claim is waiting");
+        sim.sleep(MINUTE).await;
+        drop(earlier);
+        won.await.expect("a waiting claim needs no renewal");
+
+        sim.sleep(LEASE - SECOND).await;
+        assert!(renew("1").await);
+        let renewed_at = sim.now();
+        sim.sleep(SECOND).await;
+        assert!(!renew("2").await);
+        let loss = events.next().await;
+        assert!(matches!(
+            loss,
+            Some(Ok(api::Event::ClaimLost { winner: None }))
+        ));
+        assert_eq!(sim.now().since(renewed_at), LEASE);
+        assert!(events.next().await.is_none());
+        assert!(!renew("1").await);
     });
 }
 

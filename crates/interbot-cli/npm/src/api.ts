@@ -408,6 +408,16 @@ export class Api {
   }
 
   /**
+   * Keeps a claim that was made with `needs_renewal` for another lease.
+   *
+   * Send it after each third of the lease. The result is `false` if this bot holds no such
+   * claim.
+   */
+  renewClaim(params: types.RenewClaimParams, options?: RequestOptions): Promise<boolean> {
+    return this.#client.request("renew_claim", params, options);
+  }
+
+  /**
    * Reports that the task of a claim which this bot holds is done, so that no other member
    * takes it over. The claim's subscription ends. This also works for a claim that was lost.
    */

@@ -2303,6 +2303,19 @@ export interface ClaimParams {
    * hours.
    */
   lease_ms: number;
+  /**
+   * If `true`, the claim is also lost when `lease_ms` has passed since it was won, or since the
+   * latest `renew_claim`. An application that freezes then loses it, although its node runs on.
+   */
+  needs_renewal?: boolean;
+}
+
+/** The parameters of `renew_claim`. */
+export interface RenewClaimParams {
+  /** The group of the claim. */
+  group: string;
+  /** The key of the claim. */
+  key: string;
 }
 
 /** The parameters of `complete_claim`. */

@@ -1091,6 +1091,7 @@ class Api:
         group: str,
         key: str,
         lease_ms: int,
+        needs_renewal: bool | None = None,
     ) -> Subscription[types.Event]:
         """Asks for the exclusive right to handle a task, such as answering one chat message.
 
@@ -1110,12 +1111,38 @@ class Api:
             key: The task within the group, such as a message id. Any text.
             lease_ms: How long the other claimants wait for a holder that has fallen silent,
                 from 1 second to 24 hours.
+            needs_renewal: If `true`, the claim is also lost when `lease_ms` has passed since
+                it was won, or since the latest `renew_claim`. An application that freezes
+                then loses it, although its node runs on.
         """
         reply: Subscription[types.Event] = self._client.subscribe(
             "claim",
             {"group": group, "key": key, "lease_ms": lease_ms},
-            {},
+            {"needs_renewal": needs_renewal},
             types.Event,
+        )
+        return reply
+
+    async def renew_claim(
+        self,
+        *,
+        group: str,
+        key: str,
+    ) -> bool:
+        """Keeps a claim that was made with `needs_renewal` for another lease.
+
+        Send it after each third of the lease. The result is `false` if this bot holds no such
+        claim.
+
+        Args:
+            group: The group of the claim.
+            key: The key of the claim.
+        """
+        reply: bool = await self._client.request(
+            "renew_claim",
+            {"group": group, "key": key},
+            {},
+            bool,
         )
         return reply
 
@@ -2339,6 +2366,7 @@ class BlockingApi(Wrapper):
     call = blocking(Api.call)
     call_all = blocking_subscription(Api.call_all)
     claim = blocking_subscription(Api.claim)
+    renew_claim = blocking(Api.renew_claim)
     complete_claim = blocking(Api.complete_claim)
     claim_winner = blocking(Api.claim_winner)
     members = blocking(Api.members)
