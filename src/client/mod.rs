@@ -12,6 +12,7 @@
 //! | reach one member, even if it is offline | [`Bot::send`], [`Bot::inbox`] |
 //! | run code on other members | [`Bot::register`], [`Bot::call`], [`Bot::call_all`] |
 //! | let one of several bots handle a task | [`Bot::claim`] |
+//! | keep something running on one bot, with the others as standbys | [`Bot::hold`] |
 //! | admit and remove members | [`Bot::invite`], [`Bot::propose`], [`Bot::vote`] |
 //! | observe the bot | [`Bot::events`], [`Bot::status`], [`Bot::health`], [`Bot::metrics`] |
 //! | do anything else in [`api`] | [`Bot::request`], [`Bot::subscribe`] |
@@ -61,6 +62,7 @@ mod command;
 mod data;
 mod decoding;
 mod driver;
+mod hold;
 mod member_ref;
 mod membership;
 mod messaging;

@@ -2,6 +2,7 @@
 
 mod claims;
 mod direct;
+mod hold;
 mod privacy;
 
 use std::time::Duration;
