@@ -18,12 +18,14 @@ from ._codec import Duration, decode, millis, optional_millis
 from ._commands import Allow, Command, Handler, allow_list
 from ._connection import Connection
 from ._handles import Counter, Endorsements, Log, Map, PerAuthor, Set, Topic
+from ._hold import Hold
 from ._launch import wait_for_data
 from ._subscription import GapHandler, Subscription, only
 from ._transport import Transport, dial, spawn
 from .errors import Error
 
 H = TypeVar("H", bound=Handler)
+T = TypeVar("T")
 MemberRef: TypeAlias = str | types.NamedBot | types.Member
 """A member, or its id, name or id prefix."""
 
@@ -315,6 +317,30 @@ class Bot:
                 await claim.done()
         finally:
             claim._release()
+
+    async def hold(self, name: str, task: Callable[[], Awaitable[T]], *, lease: Duration = 10) -> T:
+        """Runs `task()` on one of the connected members that call this with the same `name`.
+
+            await bot.hold("discord", run_client)
+
+        The others wait. One takes over at once if the holder stops, and after at most `lease`
+        seconds and a bid if it dies, is cut off or freezes. Blocking the event loop for more than a
+        third of `lease` may count as freezing. A frozen standby can add another `lease`.
+
+        If this bot loses the hold, the task is cancelled. If it raises an exception, that is
+        logged. In both cases this bot stands by again two seconds after the task has ended. If the
+        task returns, so does `hold`, with its result, and a standby takes over.
+
+        A bot that reaches no other runs the task, so each side of a partition does. A holder that
+        has been frozen can also act once more before it is cancelled.
+
+        Raises:
+            PermissionDeniedError: This bot is or becomes a reader.
+            NotAMemberError: It is not a member, or no longer.
+            StoppedError: It has stopped for good. A restart of the program only loses the hold.
+            InvalidArgumentError: `lease` is not between 1 second and 24 hours.
+        """
+        return await Hold(self._client, name, lease).run(task)
 
     async def status(self) -> types.Status:
         """Returns the state of this bot: its membership, addresses and synchronisation."""

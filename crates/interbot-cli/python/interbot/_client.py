@@ -47,6 +47,11 @@ class Client:
         self._failure: Error | None = None
         self._supervisor = asyncio.create_task(self._supervise())
 
+    @property
+    def is_closing(self) -> bool:
+        """Whether the client is being closed, or has ended for good."""
+        return self._is_closing
+
     async def request(
         self, method: str, params: dict[str, Any], optional: dict[str, Any], result_type: Any
     ) -> Any:

@@ -16,7 +16,7 @@ from .errors import Error, InvalidStateError, IoError, StoppedError
 EventHandler = Callable[[Any, int], None]
 
 # The bot refuses requests beyond 64 MiB of open ones, and counts each as at least 4 KiB. Half of
-# that is left to subscriptions and to the results of commands, which must not wait.
+# that is left to subscriptions, the results of commands and renewals, which must not wait.
 WINDOW_BYTES = 32 << 20
 MIN_REQUEST_BYTES = 4 << 10
 
@@ -74,7 +74,7 @@ class Connection:
         self._responses[id] = response
         if on_event:
             self._subscribers[id] = on_event
-        if on_event or method == "respond":
+        if on_event or method in ("respond", "renew_claim"):
             self._write(line)
         else:
             self._waiting[id] = line

@@ -12,11 +12,12 @@ import asyncio
 import contextlib
 import functools
 import re
+import threading
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any, ParamSpec, TypeVar
 
-from . import _bot, _chat, _commands, _handles, types
+from . import _bot, _chat, _commands, _handles, _hold, types
 from ._api import BlockingApi as Api
 from ._codec import Duration
 from ._commands import Allow, Handler
@@ -42,6 +43,7 @@ __all__ = [
 ]
 
 P = ParamSpec("P")
+T = TypeVar("T")
 H = TypeVar("H", bound=Handler)
 C = TypeVar("C", bound=_chat.ChatHandler)
 
@@ -288,6 +290,33 @@ class Bot(Wrapper):
         finally:
             # A claim that has been released is not completed.
             run(lambda: manager.__aexit__(None, None, None))
+
+    def hold(self, name: str, task: Callable[[threading.Event], T], *, lease: Duration = 10) -> T:
+        """Like `interbot.Bot.hold`, but calls `task(lost)` on this thread.
+
+            def poll(lost):
+                while not lost.wait(60):
+                    announce_news()
+
+            bot.hold("news", poll)
+
+        A thread cannot be cancelled, so the task must return once the event `lost` is set. The
+        package's own thread renews the hold. It therefore moves if the process freezes, but not if
+        only the task hangs.
+        """
+        hold = _hold.Hold(self._bot._client, name, lease)
+        while True:
+            lost = threading.Event()
+            try:
+                run(functools.partial(hold.acquire, lost.set))
+                with hold.logging_failure():
+                    result = task(lost)
+                    if not lost.is_set():
+                        return result
+            finally:
+                lost.set()
+                call(hold.release)
+            run(hold.pause)
 
     def close(self) -> None:
         """Disconnects. A child process stops, after making its state durable."""
