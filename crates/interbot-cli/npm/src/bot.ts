@@ -3,6 +3,7 @@ import { Chat, type ChatSettings } from "./chat.js";
 import type { Client, RequestOptions } from "./client.js";
 import { serve, type Command, type CommandOptions, type Handler } from "./commands.js";
 import { Counter, Endorsements, Log, PerAuthor, SharedMap, SharedSet, Topic } from "./handles.js";
+import { hold, type HoldOptions, type HoldTask } from "./hold.js";
 import type { GapOptions, Subscription } from "./subscription.js";
 import type * as types from "./types.js";
 
@@ -213,6 +214,28 @@ export class Bot {
     } finally {
       events.close();
     }
+  }
+
+  /**
+   * Runs `task` on one of the connected members that call this with the same `name`.
+   *
+   * The others wait. One takes over at once if the holder stops, and after at most `leaseMs` and a
+   * bid if it dies, is cut off or freezes. Blocking the event loop for more than a third of the
+   * lease may count as freezing. A frozen standby can add another lease.
+   *
+   * If this bot loses the hold, the task's `signal` aborts, and the task must end. If it throws,
+   * that becomes a warning. In both cases this bot stands by again two seconds after the task has
+   * ended. If it completes by itself, `hold` resolves to its result, and a standby takes over.
+   *
+   * A bot that reaches no other runs the task, so each side of a partition does. A holder that has
+   * been frozen can also act once more before its signal aborts.
+   *
+   * Rejects with a `PermissionDeniedError` if this bot is or becomes a reader, a `NotAMemberError`
+   * if it is not a member or no longer, and a `StoppedError` if it has stopped for good. A restart
+   * of the program only loses the hold.
+   */
+  hold<T>(name: string, task: HoldTask<T>, options: HoldOptions = {}): Promise<T> {
+    return hold(this.#client, name, task, options);
   }
 
   /** Resolves to the state of this bot: its membership, addresses and synchronisation. */

@@ -6,7 +6,7 @@ import type * as types from "./types.js";
 
 /**
  * The bot refuses requests beyond 64 MiB of open ones, and counts each as at least 4 KiB. Half of
- * that is left to subscriptions and to the results of commands, which must not wait.
+ * that is left to subscriptions, the results of commands and renewals, which must not wait.
  */
 const WINDOW_BYTES = 32 << 20;
 const MIN_REQUEST_BYTES = 4 << 10;
@@ -77,7 +77,7 @@ export class Connection {
       const line = toLine({ id, method, params });
       this.#responses.set(id, response);
       if (onEvent) this.#subscribers.set(id, onEvent);
-      if (onEvent || method === "respond") {
+      if (onEvent || method === "respond" || method === "renew_claim") {
         this.#write(line);
       } else {
         this.#waiting.set(id, { line, size: Math.max(Buffer.byteLength(line), MIN_REQUEST_BYTES) });

@@ -14,6 +14,7 @@ export type { Command, CommandOptions, Handler } from "./commands.js";
 export { InterbotError } from "./error.js";
 export * from "./errors.js";
 export type * from "./handles.js";
+export type { HoldOptions, HoldTask } from "./hold.js";
 export { RawNumber } from "./json.js";
 export { connect, open, type ConnectOptions, type OpenOptions } from "./open.js";
 export type { GapOptions, Subscription } from "./subscription.js";
