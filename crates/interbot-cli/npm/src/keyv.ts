@@ -10,6 +10,7 @@
 
 import { EventEmitter } from "node:events";
 import type { Bot } from "./bot.js";
+import { InvalidArgumentError } from "./errors.js";
 import type { SharedMap } from "./handles.js";
 
 /**
@@ -21,14 +22,32 @@ import type { SharedMap } from "./handles.js";
 export class KeyvInterbot extends EventEmitter {
   /** Keyv offers `iterator` only for the dialects that it knows. */
   readonly opts = { dialect: "redis", url: "interbot" };
-  /** Keyv sets this. */
-  namespace?: string;
   readonly #map: SharedMap<any>;
+  /** Set by the first Keyv, whose namespace can be `undefined`. */
+  #owner?: { namespace?: string };
 
   /** Uses the map `name` of `bot`, which stays open when Keyv disconnects. */
   constructor(bot: Bot, name = "keyv") {
     super();
     this.#map = bot.map(name);
+  }
+
+  /**
+   * Keyv sets this. A second namespace throws an `InvalidArgumentError`, because Keyv does not tell
+   * `clear` which one it means. Give each its own store; they can use the same map.
+   */
+  get namespace(): string | undefined {
+    return this.#owner?.namespace;
+  }
+
+  set namespace(namespace: string | undefined) {
+    this.#owner ??= { namespace };
+    if (namespace !== this.namespace) {
+      throw new InvalidArgumentError(
+        `this store already serves the Keyv namespace \`${this.namespace}\``,
+        "create a KeyvInterbot for each namespace, and pass the namespace to Keyv's constructor",
+      );
+    }
   }
 
   get(key: string): Promise<any> {

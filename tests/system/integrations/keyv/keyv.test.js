@@ -19,7 +19,27 @@ test.afterAll(async () => {
 
 const store = () => new KeyvInterbot(ann);
 keyvTestSuite(test, Keyv, store);
-keyvIteratorTests(test, Keyv, store);
+// One test of the suite gives a store two namespaces, which this store refuses.
+const SHARES_A_STORE = "iterator() doesn't yield values from other namespaces";
+const refused = (body) => (t) => t.expect(body(t)).rejects.toThrow("already serves");
+const it = (name, body) => test.it(name, name === SHARES_A_STORE ? refused(body) : body);
+keyvIteratorTests({ ...test, it }, Keyv, store);
+
+test.it("a store refuses a second namespace, and keeps to its first", async ({ expect }) => {
+  const cache = new Keyv({ store: store(), namespace: "cache" });
+  for (const namespace of ["users", undefined]) {
+    expect(() => new Keyv({ store: cache.store, namespace })).toThrow("already serves");
+  }
+  const sameCache = new Keyv({ store: cache.store, namespace: "cache" });
+  const users = new Keyv({ store: store(), namespace: "users" });
+  await Promise.all([sameCache.set("page", "old"), users.set("bob", "kept")]);
+
+  const cached = [];
+  for await (const entry of cache.iterator()) cached.push(entry);
+  expect(cached).toEqual([["page", "old"]]);
+  await cache.clear();
+  expect([await cache.get("page"), await users.get("bob")]).toEqual([undefined, "kept"]);
+});
 
 test.it("another member reads a value, and sees it expire", async ({ expect }) => {
   const [anns, bobs] = [ann, bob].map((bot) => new Keyv(new KeyvInterbot(bot, "other")));
