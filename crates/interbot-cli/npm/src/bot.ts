@@ -79,7 +79,7 @@ export class Bot {
 
   /**
    * Starts a session on a chat network. It has the commands for factoids, karma, bans and voting,
-   * and lets one bot answer.
+   * and lets one bot answer. It formats its output for IRC and Matrix.
    *
    * All bots on a network must give it the same name, or each answers. On IRC, use the server's
    * `NETWORK`, or `irc` if it has none.

@@ -182,7 +182,8 @@ class Bot:
     def chat(self, network: str, nick: str, **settings: Any) -> Chat:
         """Starts a session on a chat network. Use it with `async with` or `await`.
 
-        It has the commands for factoids, karma, bans and voting, and lets one bot answer.
+        It has the commands for factoids, karma, bans and voting, and lets one bot answer. It
+        formats its output for IRC and Matrix.
 
         Args:
             network: The name of the network. All bots on it must use the same, or each answers. On
