@@ -89,7 +89,8 @@ impl Migration {
     ///
     /// Fails with [`ErrorKind::InvalidArgument`] if the invitation is malformed, the bot is in that
     /// community, or `dir` is not the bot's, and with [`ErrorKind::InUse`] if another migration is
-    /// running. Otherwise it fails like [`Builder::start`].
+    /// running. Fails with [`ErrorKind::InvalidState`] if it would leave other members without a
+    /// voter. Otherwise it fails like [`Builder::start`].
     pub async fn start(
         dir: impl Into<PathBuf>,
         bot: &Bot,
@@ -113,6 +114,7 @@ impl Migration {
             configure: Box::new(configure),
         };
         if community != status.community {
+            refuse_last_voter(bot, &status).await?;
             let builder = migration.staged(&migration.staging).await?;
             let builder = (migration.configure)(builder.name(status.bot.name));
             migration.applicant = Some(builder.join(invitation).start().await?);
@@ -319,6 +321,27 @@ pub async fn wait_for_admission(bot: &Bot, mut on_delay: impl FnMut(&str)) -> Re
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
+}
+
+/// The last voter cannot leave (M-13), so its fellow members would need a recovery.
+async fn refuse_last_voter(bot: &Bot, status: &Status) -> Result<(), Error> {
+    let is_voter = |status: Option<MemberStatus>| status.is_some_and(MemberStatus::is_voter);
+    if is_voter(status.status)
+        && status.members > 1
+        && bot
+            .members()
+            .await?
+            .iter()
+            .filter(|it| is_voter(it.status))
+            .count()
+            == 1
+    {
+        let message =
+            "this bot is the only voter, and its fellow members would be left without one";
+        return Err(Error::new(ErrorKind::InvalidState, message)
+            .with_hint("let them move first, or promote or remove them"));
+    }
+    Ok(())
 }
 
 const fn is_sole_member(status: &Status) -> bool {

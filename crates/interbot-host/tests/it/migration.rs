@@ -300,3 +300,12 @@ async fn member_that_saturates_a_counter_does_not_erase_the_migrated_amount() {
     eve.counter("karma").add("rust", -i64::MAX).await.unwrap();
     assert_karma(&start(dirs.bot("ann")).await, 100).await;
 }
+
+#[tokio::test]
+async fn only_voter_does_not_abandon_its_fellow_members() {
+    let dirs = Dirs::new();
+    let (ann, friend) = (dirs.create("ann").await, dirs.create("friend").await);
+    let _bob = start(dirs.bot("bob").join(invite_learner(&ann).await)).await;
+    let result = Migration::start(dirs.path("ann"), &ann, &invite(&friend).await, identity).await;
+    assert!(result.unwrap_err().message.contains("only voter"));
+}
