@@ -18,8 +18,9 @@ pub fn migration_notice(status: &Status, invitation: &Invitation) -> &'static st
          `interbot export`."
     } else {
         "This bot is not the only member of its community, so it takes no data along. It applies \
-         now, and moves once it is admitted. Its old state stays on disk. To copy data, use \
-         `interbot export` and `interbot import`; see `interbot help migrate`."
+         now, and leaves this community once it is admitted; stop it to cancel that. If all \
+         members move, the last takes the data along. Otherwise use `interbot export` in a shell; \
+         see `interbot help migrate`."
     }
 }
 
@@ -27,5 +28,5 @@ pub fn migration_notice(status: &Status, invitation: &Invitation) -> &'static st
 #[must_use]
 pub fn migration_failure(error: &Error) -> String {
     let cause = describe::error(error);
-    format!("{cause} This bot stays in its current community, with all its data.")
+    format!("{cause} This bot stays where it was, with all its data.")
 }

@@ -25,7 +25,7 @@ pub(crate) const NEXT_STATE: &str = "state.next";
 /// | `control.sock` | The socket through which the `interbot` program reaches the running bot. |
 /// | `state/` | The membership ledger and the shared data; see [`FileStorage`]. |
 /// | `migration/` | The state of an unfinished move to another community. |
-/// | `state.previous-N/` | The state from before a move or a restore. It is never read, and may be deleted. |
+/// | `state.previous-N/` | The state from before a move or a restore. It is never read, and is needed only to export from it. |
 ///
 /// Only the owner can read new files. If the process runs as root, they are given to the owner of
 /// the directory.

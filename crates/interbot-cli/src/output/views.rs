@@ -99,7 +99,7 @@ pub(crate) fn membership(status: &Status) -> Cell {
         _ if status.is_member && status.has_fixed_members => "member of a fixed list".into(),
         _ if status.is_member => role(status.status),
         Some(joining) => Tone::Warning.cell(describe_progress(joining)),
-        None => Tone::Bad.cell("not a member; to return, join with a new invitation"),
+        None => Tone::Bad.cell("not a member; to return, give `interbot migrate -` an invitation"),
     }
 }
 

@@ -73,13 +73,19 @@ impl Migrator {
         let outcome = async {
             if bot.status().await?.community != community {
                 let message = "the move was interrupted, because the bot stopped";
-                return Err(Error::new(ErrorKind::InvalidState, message)
-                    .with_hint("to continue it, use the same invitation again"));
+                return Err(Error::new(ErrorKind::InvalidState, message).with_hint(
+                    "use the same invitation again, or ask that community to remove this bot if \
+                     it has admitted it",
+                ));
             }
             wait_for_admission(bot, |delay| self.publish(delay, log)).await
         };
         match outcome.await {
-            Ok(()) => self.conclude("The community has admitted this bot.", log),
+            Ok(()) => self.conclude(
+                "The community has admitted this bot. If it was stopped while it moved there, its \
+                 old community may still list it.",
+                log,
+            ),
             Err(error) if error.kind == ErrorKind::Stopped => {}
             Err(error) => self.conclude(&migration_failure(&error), log),
         }
@@ -170,7 +176,7 @@ impl Applications {
         log: &Log,
     ) -> Result<(Migration, &'static str)> {
         let (dir, status) = (&self.migrator.data_dir, bot.status().await?);
-        let _ = std::fs::remove_file(dir.join(REPORT_FILE));
+        let _ = write_file(dir, REPORT_FILE, "The bot is applying.");
         let parsed = parse_invitation(invitation)?;
         let notice = migration_notice(&status, &parsed);
         log.notice(notice);

@@ -127,10 +127,13 @@ pub(crate) enum MembershipVerb {
     /// Move the running bot to another community, or back into the one that it has left
     ///
     /// The bot keeps working in its current community until the other has admitted it. It then
-    /// leaves, and restarts. If the move fails, it says why, and runs on where it was.
+    /// leaves, and restarts. If the move fails, it says why, and runs on where it was. To cancel
+    /// it, stop the bot.
     ///
-    /// Only a community's sole member takes the data along, and not as a reader. For any other bot,
-    /// run `interbot export` before the move, and `interbot import` after it.
+    /// Only a community's sole member takes the data along, and not as a reader. If all members
+    /// move, the last one therefore does, and an import would count the counters twice. If a member
+    /// stays, run `interbot export` for each namespace of `interbot list` before the move, and
+    /// `interbot import` once `interbot migrate` reports it.
     ///
     /// The old state stays in the data directory as `state.previous-N`. To export it later, copy it
     /// to `old/state` and the file `key` to `old/key`. Then start `interbot -d old run --no-listen`,
@@ -529,7 +532,11 @@ async fn migrate(session: &Session, invitation: Option<String>) -> Result<()> {
     let Some(invitation) = invitation else {
         let report: Option<String> = client.call("migration_report", json!({})).await?;
         return output.print(&report, || {
-            escape_lines(report.as_deref().unwrap_or("No migration has ended yet."))
+            escape_lines(
+                report
+                    .as_deref()
+                    .unwrap_or("This bot has not tried to move."),
+            )
         });
     };
     let invitation = crate::run::read_invitation(&invitation, *output)?;
