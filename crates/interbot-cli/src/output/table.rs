@@ -56,10 +56,10 @@ impl<T: AsRef<str>> From<T> for Cell {
 #[derive(Clone, Debug, Default, Serialize)]
 pub(crate) struct Table {
     /// The titles of the columns, or none for a list of properties.
-    pub(crate) header: &'static [&'static str],
-    pub(crate) rows: Vec<Vec<Cell>>,
+    header: &'static [&'static str],
+    rows: Vec<Vec<Cell>>,
     /// The sentence that is shown if there are no rows.
-    pub(crate) placeholder: &'static str,
+    placeholder: &'static str,
 }
 
 impl Table {
