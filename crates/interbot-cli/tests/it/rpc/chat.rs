@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::{Connection, failure};
-use crate::support::{ROOT, TestBot, wait_until};
+use crate::support::{TestBot, wait_until};
 
 /// A connection with a chat session, whose events can arrive between responses.
 struct Session {
@@ -227,10 +227,15 @@ fn exported_facts_karma_and_bans_work_in_another_community() {
 #[test]
 fn imported_facts_are_found_in_any_case_and_later_edits_are_kept() {
     let bot = TestBot::create("teabot");
-    let database = format!("import-facts '{ROOT}/crates/interbot-cli/tests/data/Factoids.db'");
+    bot.write(
+        "old.fact",
+        "OpenTea => a free recipe
+FAQ => see the wiki
+",
+    );
     assert!(
-        bot.run(&database)
-            .starts_with("154 written, 0 skipped, 0 rejected")
+        bot.run("import-facts old.fact")
+            .starts_with("2 written, 0 skipped, 0 rejected")
     );
     bot.write(
         "tea.fact",
@@ -250,10 +255,13 @@ fn imported_facts_are_found_in_any_case_and_later_edits_are_kept() {
     assert_eq!(session.ask("what kettle"), "Kettle = on the shelf");
     assert_eq!(session.ask("what SUGAR"), "Sugar = in the tin");
     session.ask("forget opentea");
-    assert!(bot.run(&database).starts_with("0 written, 154 skipped"));
+    assert!(
+        bot.run("import-facts old.fact")
+            .starts_with("0 written, 2 skipped")
+    );
     bot.run("export chat-facts backup.jsonl");
     assert!(
         bot.run("import-facts backup.jsonl --overwrite")
-            .starts_with("155 written, 0 skipped, 0 rejected")
+            .starts_with("3 written, 0 skipped, 0 rejected")
     );
 }
