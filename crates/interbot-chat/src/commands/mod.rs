@@ -375,8 +375,10 @@ pub(crate) enum ReplyStyle {
     Action,
     /// Is sent privately, even if the command was public.
     Secret,
-    /// Consists of lines that are ready to send.
-    Wrapped,
+    /// The result of a shared command, in lines that are ready to send.
+    Call,
+    /// Like `Call`, but yields to an answer.
+    FailedCall,
 }
 
 impl Reply {

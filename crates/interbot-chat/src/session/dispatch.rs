@@ -144,6 +144,11 @@ impl Chat {
                 .await?
         };
         let (reply, stage) = match result.await {
+            // The callee has declined, and needs the message for its own answer or error.
+            Ok(reply) if reply.text.is_empty() => return Ok(()),
+            Ok(reply) if reply.style == ReplyStyle::FailedCall && message.serial.is_some() => {
+                (reply, Stage::Error)
+            }
             Ok(reply) => (reply, Stage::Answer),
             // Another bot can still answer.
             Err(error) if error.kind == ErrorKind::Stopped => return Err(error),
@@ -168,7 +173,7 @@ impl Chat {
         if invocation.shared_name().is_none() {
             responder.complete();
         }
-        if !reply.text.is_empty() && responder.claim(task.as_ref(), stage).await? {
+        if responder.claim(task.as_ref(), stage).await? {
             responder.send(reply);
         } else {
             responder.complete();
@@ -240,7 +245,7 @@ impl Chat {
 }
 
 /// Returns the rest of `text` if it starts by addressing this bot.
-fn after_name<'a>(text: &'a str, config: &Config) -> Option<&'a str> {
+pub(super) fn after_name<'a>(text: &'a str, config: &Config) -> Option<&'a str> {
     let (mapping, (first, rest)) = (config.case_mapping, text::split_word(text));
     (mapping.fold(first.strip_suffix([':', ','])?) == mapping.fold(&config.nick)).then_some(rest)
 }
@@ -340,7 +345,9 @@ impl Responder {
             _ => text,
         };
         let lines: Vec<String> = match reply.style {
-            ReplyStyle::Wrapped => reply.text.lines().map(String::from).collect(),
+            ReplyStyle::Call | ReplyStyle::FailedCall => {
+                reply.text.lines().map(String::from).collect()
+            }
             _ => text::wrap(&reply.text, max_lines)
                 .into_iter()
                 .enumerate()

@@ -14,6 +14,7 @@ use interbot::client::Command;
 use serde::{Deserialize, Serialize};
 
 use super::Chat;
+use super::dispatch::after_name;
 use crate::commands::{Reply, ReplyStyle, WORD, describe};
 use crate::config::Config;
 use crate::facts::MAX_NICK_LEN;
@@ -299,21 +300,32 @@ impl Chat {
     ) -> Result<Reply, Error> {
         let provider = self.provider(&command).await?;
         let provider = provider.ok_or_else(|| invalid("that command is no longer on offer"))?;
+        // The callee does not answer a message that addresses this bot.
+        let is_named = after_name(&text::plain(&message.text), &self.config()).is_some();
         let call = Call {
-            command,
+            command: command.clone(),
             text,
             network: self.config().network,
-            channel: message.channel.clone(),
+            channel: message.channel.clone().filter(|_| !is_named),
             user: message.nick.clone(),
         };
-        let endpoint = Command::<Call, Option<Vec<String>>>::named(provider.endpoint);
+        let endpoint = Command::<Call, Option<Vec<String>>>::named(&provider.endpoint);
         let call = self.bot().call(endpoint, call).on(provider.member.id);
-        let result = match call.timeout(CALL_TIMEOUT).await {
-            Ok(None) => String::new(),
-            Ok(Some(lines)) if lines.is_empty() => "The command has given no answer.".into(),
-            Ok(Some(lines)) => lines.join("\n"),
+        let (style, result) = match call.timeout(CALL_TIMEOUT).await {
+            Ok(None) => (ReplyStyle::Call, String::new()),
+            Ok(Some(lines)) if lines.is_empty() => (
+                ReplyStyle::FailedCall,
+                "The command has given no answer.".into(),
+            ),
+            Ok(Some(lines)) => (ReplyStyle::Call, lines.join("\n")),
             Err(error) if error.kind == ErrorKind::Stopped => return Err(error),
-            Err(error) => format!("Error: {}", error.message),
+            Err(error) => (
+                ReplyStyle::FailedCall,
+                format!(
+                    "Error: {}",
+                    error.message.replace(&provider.endpoint, &command)
+                ),
+            ),
         };
         // Bots look for commands and their own names at both ends of a line, so the callee
         // controls neither.
@@ -323,7 +335,7 @@ impl Chat {
             .iter()
             .map(|line| format!("{}{line}{origin}", text::BOT_MARK))
             .collect();
-        Ok(Reply::styled(ReplyStyle::Wrapped, lines.join("\n")))
+        Ok(Reply::styled(style, lines.join("\n")))
     }
 }
 

@@ -83,7 +83,25 @@ fn callee_that_is_in_the_channel_declines() {
         sim.sleep(seconds(2)).await;
         bots[1].answer("!echo hello", "hello");
         assert_eq!(said(&bots, 15).await, ["hello"]);
+        bots[0].hear("ann", "!echo");
+        bots[1].answer("!echo", "Error: no text");
+        assert_eq!(said(&bots, 15).await, ["Error: no text"]);
         assert_eq!(runs(&bots[1]), []);
+        bots[0].hear("ann", "teabot: echo hello");
+        assert_eq!(said(&bots, 15).await, ["\u{200b}hello (via mugbot)"]);
+    });
+}
+
+#[test]
+fn failed_call_yields_to_another_bots_own_answer() {
+    Sim::run(1, async |sim| {
+        let bots = irc_bots(&sim, ["teabot", "mugbot", "potbot"]).await;
+        offer(&sim, &bots[2], &["echo"]).await;
+        let too_long = format!("!echo {}", "x".repeat(451));
+        bots[0].hear("ann", &too_long);
+        sim.sleep(seconds(1)).await;
+        bots[1].answer(&too_long, "fine");
+        assert_eq!(said(&bots, 15).await, ["fine"]);
     });
 }
 
