@@ -208,7 +208,6 @@ impl Chat {
     async fn is_ignored(&self, now: Duration, message: &Message) -> bool {
         // A member must not be able to silence an owner by recording the owner's nickname.
         if message.role < Role::Owner && self.is_from_member(message).await {
-            tracing::debug!("ignoring a chat command: a member has recorded the sender as its own");
             return true;
         }
         let (mut state, visitor) = (self.state(), VisitorId::of(message));

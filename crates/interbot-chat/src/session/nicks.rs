@@ -7,8 +7,9 @@ use interbot::api::Error;
 use interbot::client::PerAuthor;
 
 use super::Chat;
+use crate::commands::describe;
 use crate::config::Config;
-use crate::message::Message;
+use crate::message::{Event, Message};
 use crate::text;
 
 /// Each member's nickname, under the name of the network in lower case.
@@ -49,6 +50,10 @@ impl Chat {
             if config.case_mapping.fold(&entry.value) == sender
                 && self.bot().member(entry.author.id).await.is_ok()
             {
+                // A member can also record the nickname of a user.
+                let member = describe::bot(&entry.author);
+                let text = format!("not answering {:?}, the nickname of {member}", message.nick);
+                self.state().emit(Event::Log { text });
                 return true;
             }
         }

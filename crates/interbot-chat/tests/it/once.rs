@@ -164,6 +164,8 @@ fn plugins_do_not_answer_another_member() {
         let bots = irc_bots(&sim, ["teabot", "mugbot"]).await;
         bots[0].output(bots[0].hear("mugbot", "https://tea.example"), "Title: Tea");
         assert_eq!(said(&bots, 10).await, [""; 0]);
+        let names_member = |event: &Event| matches!(event, Event::Log { text } if text.contains(&bots[1].bot.id().short()));
+        assert!(bots[0].events.borrow().iter().any(names_member));
     });
 }
 
