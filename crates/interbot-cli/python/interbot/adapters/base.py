@@ -4,6 +4,7 @@ import abc
 import itertools
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from dataclasses import replace
 
 import interbot
 from interbot.types import ChatOutput
@@ -121,10 +122,10 @@ class Session(abc.ABC):
         elif command in REFUSALS and len(arguments) > 1:
             self.request("refusal", channel=arguments[1])
 
-    def observe(self, make_message):
-        """Reports `make_message(serial)` as a possible cause of output, and returns the serial."""
+    def observe(self, message):
+        """Reports a possible cause of output, and returns its serial number."""
         serial = next(_numbers)
-        self.request("observe", message=make_message(serial))
+        self.request("observe", message=replace(message, serial=serial))
         return serial
 
     def handle_command(self, message, is_permitted):

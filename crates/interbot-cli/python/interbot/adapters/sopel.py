@@ -4,6 +4,7 @@ import ast
 import contextlib
 import re
 import threading
+from dataclasses import replace
 from pathlib import Path
 
 from sopel import plugin, tools
@@ -71,6 +72,10 @@ class Interbot:
 
     def answer(self, trigger, handler):
         """Runs `handler()` on one of the bots that have seen `trigger`, and sends its result."""
+        if not (self.session and self.session.is_open):
+            if text := handler():
+                self.sopel.reply(text, trigger.sender, trigger.nick)
+            return
         if (claim := self.session.call("claim", message=self._message(trigger))) is None:
             return
         try:
@@ -134,11 +139,10 @@ class Interbot:
             session.track_delivery(line.event, line.args, is_own)
             is_chat = line.event == "PRIVMSG" and line.ctcp in (None, "ACTION") and not is_own
             if is_chat and self._answers_once(line.sender):
-                line.tags[SERIAL] = session.observe(
-                    lambda serial: ChatMessage(
-                        channel=str(line.sender), nick=str(line.nick), text=line.text, serial=serial
-                    )
-                )
+                user = self.sopel.users.get(line.nick)
+                trigger = Trigger(self.sopel.settings, line, None, user and user.account)
+                # Sopel removes `ACTION` from a trigger's text, which the other bots do not.
+                line.tags[SERIAL] = session.observe(replace(self._message(trigger), text=line.text))
         self._dispatch(line)
         if line.event == "005":
             # `bot.isupport` misses the name if a server words this line differently, like ngIRCd.

@@ -96,7 +96,7 @@ class Interbot(callbacks.Plugin):
             return msg
         is_chat = ircmsgs.isAction(msg) or not ircmsgs.isCtcp(msg)
         if is_chat and self._answers_once(irc, msg.channel):
-            msg.tag(SERIAL, session.observe(lambda serial: session.message(msg, serial=serial)))
+            msg.tag(SERIAL, session.observe(session.message(msg)))
         if not self._may_use(irc, msg):
             return msg
         text = callbacks.addressed(irc, msg)

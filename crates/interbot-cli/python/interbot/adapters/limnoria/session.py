@@ -50,7 +50,7 @@ class Session(base.Session):
         for channel in self._irc.state.channels:
             self._report(channel)
 
-    def message(self, msg, command=None, serial=None):
+    def message(self, msg, command=None):
         state = self._irc.state.channels.get(msg.channel or "")
         role = "trusted" if state and state.isOp(msg.nick) else "visitor"
         return interbot.types.ChatMessage(
@@ -61,7 +61,7 @@ class Session(base.Session):
             role="owner" if is_owner(self._plugin, msg.prefix) else role,
             text=msg.args[1],
             command=command,
-            serial=serial or msg.tagged(SERIAL),
+            serial=msg.tagged(SERIAL),
         )
 
     def send(self, line):
