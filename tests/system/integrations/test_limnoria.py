@@ -8,6 +8,8 @@ import pytest
 
 from testbed import until
 
+from .irc import User
+
 pytestmark = pytest.mark.integrations
 
 
@@ -124,3 +126,12 @@ def test_taken_port_is_reported_and_reload_recovers(testbed, server):
         ann.ask("lim", "reload Interbot", "succeeded")
         ann.ask("lim", f"learn key{number} = value", "Learned")
     ann.ask("lim", "what key0", "key0 = value")
+
+
+def test_flood_protection_covers_the_command_word(server):
+    server.limnoria("lim")
+    server.await_bots("lim")
+    eve = User(server.port, "eve")
+    for _ in range(15):
+        eve.say("lim", "interbot import")
+    eve.expect(contains="now ignoring you")

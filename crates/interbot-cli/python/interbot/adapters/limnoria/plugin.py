@@ -13,6 +13,8 @@ DISPATCH_TIMEOUT = 2
 # Limnoria has no event for changes of its users and plugins, so they are reported periodically.
 SYNC_INTERVAL = 30
 SYNC_EVENT = "Interbot.synchronise"
+# The tag with the whole text of a message that starts with the command word.
+COMMAND = "interbotCommand"
 # The main loop notices the output of other threads only every `drivers.poll` seconds.
 POLL_INTERVAL = 0.02
 
@@ -24,6 +26,7 @@ class Interbot(callbacks.Plugin):
     def __init__(self, irc):
         super().__init__(irc)
         self.program, self._addresses, self._sessions, self._previous_poll = None, None, {}, None
+        self._overdue = None
         # Reading a setting can also call this, on any thread.
         self._on_change = lambda: call_on_main_thread(lambda: self.program and self._synchronise())
         self._synchronise()
@@ -102,8 +105,8 @@ class Interbot(callbacks.Plugin):
         text = callbacks.addressed(irc, msg)
         if text.lower().split()[:1] == ["interbot"]:
             # This keeps Limnoria from interpreting brackets and quotes.
-            msg.tag("addressed", "")
-            self._handle_command_word(callbacks.SimpleProxy(irc, msg), session, msg, text)
+            msg.tag("addressed", "interbot")
+            msg.tag(COMMAND, text)
         elif not text and session.is_open and self.registryValue("karma"):
             if not irc.getCallback("Karma"):
                 session.handle_command(session.message(msg), self._implicit_permission(msg))
@@ -132,10 +135,15 @@ class Interbot(callbacks.Plugin):
         session = self._sessions.get(irc.getRealIrc())
         if not (session and session.is_open) or irc.nested or not self._may_use(irc, msg):
             return
+        # A program that hangs delays the bot only once.
+        if self._overdue and not self._overdue.done():
+            return
         has_prefix = callbacks.addressed(irc, msg) != msg.args[1]
         message = session.message(msg, command=" ".join(tokens) if has_prefix else None)
         is_handled = session.handle_command(message, self._implicit_permission(msg))
-        if futures.wait([is_handled], DISPATCH_TIMEOUT).done and is_handled.result():
+        if not futures.wait([is_handled], DISPATCH_TIMEOUT).done:
+            self._overdue = is_handled
+        elif is_handled.result():
             self.poll_often()
             irc.noReply()
             irc.repliedTo = True
@@ -146,8 +154,10 @@ class Interbot(callbacks.Plugin):
         Runs a command of the community of bots. `interbot help` lists them. In addition, `interbot
         import CHANNEL...` copies the data of Factoids and Karma into the community.
         """
-        # `inFilter` has taken all direct uses.
-        irc.error("The community's commands cannot be nested or used in aliases.")
+        if text := msg.tags.pop(COMMAND, None):
+            self._handle_command_word(irc, self._sessions[irc.getRealIrc()], msg, text)
+        else:
+            irc.error("The community's commands cannot be nested or used in aliases.")
 
     def _handle_command_word(self, irc, session, msg, text):
         def is_permitted(group, commands):
