@@ -55,8 +55,8 @@ namespace eval interbot {
         variable pipe "" command_line "" started_at 0 restart_delay 1
         # Whether the program accepts requests, and if not, why.
         variable has_started 0 problem "it is still starting"
-        # The id of the last request, and the callbacks of requests and subscriptions by id.
-        variable last_id 0 on_result {} on_event {}
+        # The id of the last request, and the callbacks of requests by id.
+        variable last_id 0 on_result {}
         # The network's name, which is empty until the bot is on IRC, and the server's ISUPPORT.
         variable network "" isupport {}
         # The services account of the bot, if the server has named it.
@@ -151,7 +151,7 @@ proc interbot::start {} {
 proc interbot::stop {} {
     variable pipe
     catch {close $pipe}
-    variable pipe "" has_started 0 session "" session_network "" on_result {} on_event {}
+    variable pipe "" has_started 0 session "" session_network "" on_result {}
     send_held
 }
 
@@ -181,12 +181,15 @@ proc interbot::read_messages {} {
 }
 
 proc interbot::dispatch {message} {
-    variable on_result; variable on_event
+    variable on_result; variable session
     if {[dict exists $message id]} {
         set id [dict get $message id]
-        set callback [expr {[dict exists $on_result $id] ? [dict get $on_result $id] : ""}]
+        lassign [expr {[dict exists $on_result $id] ? [dict get $on_result $id] : ""}] callback on_error
         dict unset on_result $id
-        if {[dict exists $message error]} { error [dict get $message error message] }
+        if {[dict exists $message error]} {
+            {*}$on_error
+            error [dict get $message error message]
+        }
         if {$callback ne ""} { {*}$callback [dict get $message result] }
         return
     }
@@ -201,36 +204,28 @@ proc interbot::dispatch {message} {
             synchronise
         }
         event {
-            set id [dict get $params subscription]
-            if {[dict exists $on_event $id]} { [dict get $on_event $id] [dict get $params event] }
+            if {[dict get $params subscription] eq $session} { handle_event [dict get $params event] }
         }
     }
 }
 
 # Sends a request, and returns its id. `params` alternates names and encoded values. An error is
-# logged, and a result is passed to `callback`.
-proc interbot::request {method params {callback ""}} {
+# logged and runs `on_error`, and a result is passed to `callback`.
+proc interbot::request {method params {callback ""} {on_error ""}} {
     variable pipe; variable last_id; variable on_result
     incr last_id
     set json [json_object jsonrpc {"2.0"} id $last_id method "\"$method\"" \
         params [json_object {*}$params]]
     # If the program has exited, read_messages restarts it.
-    if {![catch {puts $pipe $json}] && $callback ne ""} { dict set on_result $last_id $callback }
+    if {![catch {puts $pipe $json}]} { dict set on_result $last_id [list $callback $on_error] }
     return $last_id
 }
 
-proc interbot::subscribe {method params callback} {
-    variable on_event
-    set id [request $method $params]
-    dict set on_event $id $callback
-    return $id
-}
-
 # Sends a request to the chat session, if there is one.
-proc interbot::chat {method params {callback ""}} {
+proc interbot::chat {method params {callback ""} {on_error ""}} {
     variable session_network
     if {$session_network eq ""} return
-    request chat.$method [list network [json_string $session_network] {*}$params] $callback
+    request chat.$method [list network [json_string $session_network] {*}$params] $callback $on_error
 }
 
 # ---- the chat session ----
@@ -242,7 +237,7 @@ proc interbot::synchronise {args} {
     if {!$has_started || $network eq ""} return
     if {$session eq ""} {
         set session_network $network
-        set session [subscribe chat.open [list config [config]] interbot::handle_event]
+        set session [request chat.open [list config [config]] "" interbot::handle_refused_session]
     } elseif {$session_network ne $network} {
         request cancel [list request $session]
         set session [set session_network ""]
@@ -253,6 +248,11 @@ proc interbot::synchronise {args} {
         foreach channel [channels] { report_channel $channel }
         if {$::interbot(share-bans)} share_bans
     }
+}
+
+proc interbot::handle_refused_session {} {
+    variable session "" session_network "" problem "it has refused the settings; the log says why"
+    send_held
 }
 
 proc interbot::config {} {
@@ -437,7 +437,7 @@ proc interbot::handle_output {queue line status} {
     }
     set cost [expr {$queue eq "noqueue" ? 0 : 1000 * ${::msg-rate}}]
     dict set held [incr last_output] [list $line $cost]
-    lappend waiting $cost [json_object id $last_output target [json_string $target] \
+    lappend waiting $last_output $cost [json_object id $last_output target [json_string $target] \
         text [json_string $text] cause [expr {$serial eq "" ? "null" : $serial}]]
     submit_waiting
     return 1
@@ -454,9 +454,9 @@ proc interbot::submit_waiting {} {
         set debt [expr {min(max($busy_until - $now, 0), 8000 + 1000 * ${::msg-rate})}]
         set busy_until [expr {$now + $debt}]
         if {$debt > 8000} { return [after [expr {$debt - 8000}] interbot::submit_waiting] }
-        set waiting [lassign $waiting cost output]
+        set waiting [lassign $waiting id cost output]
         incr busy_until $cost
-        chat output [list output $output]
+        chat output [list output $output] "" [list interbot::handle_verdict $id 1]
     }
 }
 

@@ -8,6 +8,7 @@ import pytest
 from interbot.types import ChatConfig
 from testbed import until
 
+from .existing import start
 from .irc import CHANNEL
 from .test_bans import Voters, start_as_operator
 
@@ -97,3 +98,10 @@ def test_owner_is_told_why_the_program_is_not_running(testbed, server):
     for nick, problem in [("egg", "set interbot(program) to its path"), ("mug", "cannot listen")]:
         server.ann.expect(nick=nick, command="JOIN")
         server.ann.ask(nick, "!interbot status", problem)
+
+
+def test_bot_answers_although_the_program_refuses_its_settings(server):
+    start(server, "eggdrop", "egg", once=True, more="set interbot(protected) ann=a,b")
+    server.ann.expect(nick="egg", command="JOIN")
+    server.ann.ask("egg", "interbot status", "refused the settings")
+    assert server.ann.answers("!calc 1+1") == ["ann: 2"]
