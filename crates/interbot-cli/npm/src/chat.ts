@@ -77,7 +77,7 @@ export class Chat implements AsyncIterable<types.ChatEvent> {
     this.#handlers.push([new RegExp(`^(?:${source})$`, flags.replace(/[gmy]/g, "")), handler]);
   }
 
-  /** Handles a message, without waiting for its answer. Resolves to whether it is a command. */
+  /** Handles a message, and resolves at once to whether a handler or built-in command takes it. */
   async receive(message: types.ChatMessage): Promise<boolean> {
     for (const [pattern, handler] of this.#handlers) {
       const match = pattern.exec(message.text.trim());

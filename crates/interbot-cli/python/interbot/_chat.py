@@ -69,7 +69,7 @@ class Chat(Subscription[types.ChatEvent]):
         return decorate
 
     async def receive(self, message: types.ChatMessage) -> bool:
-        """Handles a message, without waiting for its answer. Returns whether it is a command."""
+        """Handles a message, and returns at once whether a handler or built-in command takes it."""
         for pattern, handler in self._handlers:
             if match := pattern.fullmatch(message.text.strip()):
                 self._client.spawn(self._answer_or_log(message, handler, match.groups()))
