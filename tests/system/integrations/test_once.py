@@ -189,3 +189,14 @@ def test_replayed_history_is_not_executed(testbed, kind):
     until(lambda: witness.find(contains="tea++"))
     time.sleep(QUIET_PERIOD)
     assert ann.answers("tea++") == ["ann: `tea` now has karma 2."]
+
+
+def test_notes_at_two_bots_and_an_answer_all_arrive(testbed, server):
+    link(testbed, "lim", "sop")
+    start(server, "limnoria", "lim", once=True, plugins=["Later"])
+    start(server, "sopel", "sop", once=True, plugins=["tell"])
+    await_links(server, "lim", "sop")
+    server.ann.ask("lim", "later tell joe bring cake", "succeeded")
+    server.ann.ask("sop", "!tell joe bring milk", "pass that on")
+    answers = User(server.port, "joe").answers("!calc 1+1")
+    assert sorted(line.split()[-1] for line in answers) == ["2", "cake", "milk"]

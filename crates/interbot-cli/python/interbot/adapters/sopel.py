@@ -40,7 +40,7 @@ class Settings(StaticSection):
 class Cause(threading.local):
     """What the current thread is responding to."""
 
-    trigger, is_error = None, False
+    rule, trigger, is_error = None, None, False
 
 
 class Interbot:
@@ -157,11 +157,12 @@ class Interbot:
             session.synchronise()
 
     def _on_call_rule(self, rule, sopel, trigger):
-        outer, self._cause.trigger = self._cause.trigger, trigger
+        cause = self._cause
+        outer, cause.rule, cause.trigger = (cause.rule, cause.trigger), rule, trigger
         try:
             self._call_rule(rule, sopel, trigger)
         finally:
-            self._cause.trigger, self._cause.is_error = outer, False
+            (cause.rule, cause.trigger), cause.is_error = outer, False
 
     def _on_error(self, *arguments, **options):
         self._cause.is_error = self._cause.trigger is not None
@@ -174,7 +175,13 @@ class Interbot:
                 return
             serial = None if trigger is None else trigger.tags.get(SERIAL)
             if self._answers_once(target) or (serial and trigger.nick == target):
-                line = arguments[0], target, text
+                line, rule = (arguments[0], target, text), self._cause.rule
+                if serial and (rule.get_plugin_name(), rule.get_rule_label()) == (
+                    "tell",
+                    "message",
+                ):
+                    # No other answer replaces a note, so it is matched by its text.
+                    serial = None
                 if self.session.hold(line, target, text, serial, self._cause.is_error):
                     return
         self._send(*arguments, text=text)

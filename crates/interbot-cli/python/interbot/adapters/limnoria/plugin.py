@@ -15,6 +15,8 @@ SYNC_INTERVAL = 30
 SYNC_EVENT = "Interbot.synchronise"
 # The tag with the whole text of a message that starts with the command word.
 COMMAND = "interbotCommand"
+# The tag with the notes that an observed message makes the plugin Later deliver.
+NOTES = "interbotNotes"
 # The main loop notices the output of other threads only every `drivers.poll` seconds.
 POLL_INTERVAL = 0.02
 
@@ -100,6 +102,7 @@ class Interbot(callbacks.Plugin):
         is_chat = ircmsgs.isAction(msg) or not ircmsgs.isCtcp(msg)
         if is_chat and self._answers_once(irc, msg.channel):
             msg.tag(SERIAL, session.observe(session.message(msg)))
+            msg.tag(NOTES, _waiting_notes(irc, msg.nick))
         if not self._may_use(irc, msg):
             return msg
         text = callbacks.addressed(irc, msg)
@@ -127,6 +130,9 @@ class Interbot(callbacks.Plugin):
         if (is_answer or self._answers_once(irc, msg.channel)) and "batch" not in msg.server_tags:
             self.poll_often()
             is_error = bool(cause and cause.tagged("isError"))
+            if serial and any(note in text for note in cause.tagged(NOTES)):
+                # No other answer replaces a note, so it is matched by its text.
+                serial, is_error = None, False
             if session.hold(msg, msg.channel or target, text, serial, is_error):
                 return None
         return msg
@@ -209,6 +215,12 @@ class Interbot(callbacks.Plugin):
                     if callbacks.checkCommandCapability(msg, self, name):
                         return f"You don't have the {name} capability."
         return None
+
+
+def _waiting_notes(irc, nick):
+    """Returns the start of each note as Later shows it. Output does not name its plugin."""
+    notes = getattr(irc.getCallback("Later"), "_notes", {})
+    return [f"<{sender}> {text[:20]}" for _, sender, text in (notes[nick] if nick in notes else ())]
 
 
 def _is_from_user(irc, msg):
