@@ -24,7 +24,6 @@ def start(server, kind, name, *, channel=CHANNEL, once=False, offer=(), plugins=
     if kind == "limnoria":
         settings = {
             "abuse.flood.command": False,
-            "abuse.flood.command.invalid": False,
             f"plugins.Interbot.answerOnce.{channel}": once,
             "plugins.Interbot.offer": " ".join(offer),
         }

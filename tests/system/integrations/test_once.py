@@ -200,3 +200,12 @@ def test_notes_at_two_bots_and_an_answer_all_arrive(testbed, server):
     server.ann.ask("sop", "!tell joe bring milk", "pass that on")
     answers = User(server.port, "joe").answers("!calc 1+1")
     assert sorted(line.split()[-1] for line in answers) == ["2", "cake", "milk"]
+
+
+def test_limnoria_does_not_punish_the_use_of_another_bots_commands(server):
+    start(server, "limnoria", "lim", once=True)
+    server.await_bots("lim")
+    joe = User(server.port, "joe")
+    for number in range(7):
+        joe.say(CHANNEL, f"!choose {number}")
+    joe.ask("lim", "calc 6*7", "42")

@@ -138,6 +138,9 @@ class Interbot(callbacks.Plugin):
         return msg
 
     def invalidCommand(self, irc, msg, tokens):
+        if msg.tagged(SERIAL) and (misc := irc.getCallback("Misc")):
+            # Another bot may have the command, so only the limit on all commands applies.
+            misc.invalidCommands.getQueue(msg).reset()
         session = self._sessions.get(irc.getRealIrc())
         if not (session and session.is_open) or irc.nested or not self._may_use(irc, msg):
             return
