@@ -122,10 +122,14 @@ impl Chat {
 
     /// Serves the offers of the current settings. `changes` reports new ones.
     pub(super) async fn serve_offers(self, mut changes: Receiver<()>) -> Result<(), Error> {
+        let mut reported = Vec::new();
         loop {
             let config = self.state().config.clone();
             let (names, refusals) = accepted_offers(&config);
-            self.notify_owners(&refusals.join("\n"));
+            for refusal in refusals.iter().filter(|it| !reported.contains(*it)) {
+                self.notify_owners(refusal);
+            }
+            reported = refusals;
             if !names.is_empty() {
                 let (registered, events) = self.bot().subscribe(api::RegisterCommand {
                     name: endpoint(&config.network),

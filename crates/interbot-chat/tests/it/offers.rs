@@ -170,6 +170,8 @@ fn refused_offer_is_explained_and_cannot_be_called() {
             );
         }
         assert_eq!(runs(&callee), []);
+        offer(&sim, &callee, &["quit"]).await;
+        assert_eq!(callee.events.take(), [], "a refusal is reported once");
     });
 }
 

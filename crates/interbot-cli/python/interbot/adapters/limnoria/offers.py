@@ -87,7 +87,7 @@ def _resolve(irc, item):
     if all(plugin.name() in ADMINISTRATIVE_PLUGINS for plugin in plugins):
         raise Refusal("it administers the bot")
     if len(plugins) > 1:
-        choices = " or ".join(f"{plugin.name()}.{command}" for plugin in plugins)
+        choices = " or ".join(sorted(f"{plugin.name()}.{command}" for plugin in plugins))
         raise Refusal(f"several plugins have it, so write {choices}")
     [plugin], stranger = plugins, _message(irc, CALLER_PREFIX, command)
     names = command, plugin.canonicalName(), f"{plugin.canonicalName()}.{command}"
