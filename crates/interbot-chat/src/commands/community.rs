@@ -68,7 +68,8 @@ impl CommunityCommand {
                 if role != InvitedRole::Rejoin && bot.status().await?.addresses.is_empty() =>
             {
                 return Err(invalid("other bots have no address at which to reach this one").with_hint(
-                    "set `listen` to 0.0.0.0:7700 in its settings, and behind a router also `advertise`",
+                    "set `listen` in its settings, as in 0.0.0.0:7700; if that is set, also set \
+                     `advertise` to the HOST:PORT that they should use",
                 ));
             }
             Self::Invite(role) => {
