@@ -2,7 +2,6 @@
 
 use std::collections::HashMap;
 
-use futures_util::future::try_join_all;
 use interbot::api::{self, BatchEntry, Error, Json, MergeKind, WriteMode};
 use interbot::client::Bot;
 
@@ -12,8 +11,6 @@ use crate::transfer;
 /// The per-author namespace whose keys are the communities from which a bot has added counters. It
 /// is replicated, so that it outlasts a restored backup. A bot reads only its own markers.
 const MARKERS: &str = "migrated-counters";
-/// The number of increments that wait for one commit.
-const CONCURRENT_INCREMENTS: usize = 100;
 
 /// Copies the data of `source` to `target`, which has the same key in another community.
 ///
@@ -34,23 +31,27 @@ pub(super) async fn copy_data(source: &Bot, target: &Bot) -> Result<MigrationRep
         }
         let (mut entries, left_behind) = read(source, &namespace, kind).await?;
         report.left_behind += left_behind;
-        if kind == MergeKind::Counter && !is_repeated {
-            markers.put(&community, &Json::from_raw("{}")).await?;
-            add(target, &namespace, &entries).await?;
-            report.taken += entries.len() as u64;
-            continue;
-        }
         let (existing, _) = read(target, &namespace, kind).await?;
         let existing: HashMap<_, _> = existing.into_iter().map(|it| (it.key, it.value)).collect();
-        // An equal value is no conflict.
-        let count = entries.len();
-        entries.retain(|entry| existing.get(&entry.key) != Some(&entry.value));
-        report.taken += (count - entries.len()) as u64;
+        let mode = if kind == MergeKind::Counter && !is_repeated {
+            markers.put(&community, &Json::from_raw("{}")).await?;
+            for entry in &mut entries {
+                let total: i64 = existing.get(&entry.key).map_or(Ok(0), Json::decode)?;
+                entry.value = Json::encode(&total.saturating_add(entry.value.decode()?))?;
+            }
+            WriteMode::Overwrite
+        } else {
+            // An equal value is no conflict.
+            let count = entries.len();
+            entries.retain(|entry| existing.get(&entry.key) != Some(&entry.value));
+            report.taken += (count - entries.len()) as u64;
+            WriteMode::SkipExistingAndDeleted
+        };
         let batch = api::PutBatch {
             namespace,
             kind,
             entries,
-            mode: WriteMode::SkipExistingAndDeleted,
+            mode,
             dry_run: false,
         };
         write(target, batch, &mut report).await?;
@@ -85,23 +86,6 @@ async fn read(
         sequence: None,
     });
     Ok((values.collect(), others.len() as u64))
-}
-
-/// Adds `totals` to the counters without reading those, which another member may have saturated.
-async fn add(bot: &Bot, namespace: &str, totals: &[BatchEntry]) -> Result<(), Error> {
-    let counters = bot.counter(namespace);
-    for part in totals.chunks(CONCURRENT_INCREMENTS) {
-        let mut increments = Vec::new();
-        for total in part {
-            increments.push(
-                counters
-                    .add(&total.key, total.value.decode()?)
-                    .into_future(),
-            );
-        }
-        try_join_all(increments).await?;
-    }
-    Ok(())
 }
 
 /// Imports `batch`, and fails if an entry is rejected.

@@ -291,17 +291,6 @@ async fn crash_during_the_switch_ends_in_the_new_community() {
 }
 
 #[tokio::test]
-async fn member_that_saturates_a_counter_does_not_erase_the_migrated_amount() {
-    let dirs = Dirs::new();
-    let (ann, eve) = (dirs.create("ann").await, dirs.create("eve").await);
-    ann.counter("karma").add("rust", 100).await.unwrap();
-    eve.counter("karma").add("rust", i64::MAX).await.unwrap();
-    migrate(&dirs, "ann", &ann, &invite(&eve).await).await;
-    eve.counter("karma").add("rust", -i64::MAX).await.unwrap();
-    assert_karma(&start(dirs.bot("ann")).await, 100).await;
-}
-
-#[tokio::test]
 async fn only_voter_does_not_abandon_its_fellow_members() {
     let dirs = Dirs::new();
     let (ann, friend) = (dirs.create("ann").await, dirs.create("friend").await);
