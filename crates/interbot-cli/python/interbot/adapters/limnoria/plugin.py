@@ -140,7 +140,7 @@ class Interbot(callbacks.Plugin):
     def invalidCommand(self, irc, msg, tokens):
         if msg.tagged(SERIAL) and (misc := irc.getCallback("Misc")):
             # Another bot may have the command, so only the limit on all commands applies.
-            misc.invalidCommands.getQueue(msg).reset()
+            misc.invalidCommands.queues.pop(misc.invalidCommands.key(msg), None)
         session = self._sessions.get(irc.getRealIrc())
         if not (session and session.is_open) or irc.nested or not self._may_use(irc, msg):
             return
@@ -223,7 +223,7 @@ class Interbot(callbacks.Plugin):
 def _waiting_notes(irc, nick):
     """Returns the start of each note as Later shows it. Output does not name its plugin."""
     notes = getattr(irc.getCallback("Later"), "_notes", {})
-    return [f"<{sender}> {text[:20]}" for _, sender, text in (notes[nick] if nick in notes else ())]
+    return [f"> {text[:20]}" for _, _, text in (notes[nick] if nick in notes else ())]
 
 
 def _is_from_user(irc, msg):
