@@ -47,7 +47,7 @@ class Members(BotTest):
         with self.assertRaisesRegex(interbot.NotAMemberError, "revoked"):
             await self.open("bob", invitation=revoked)
 
-    async def test_reader_reads_and_answers_only_in_private(self) -> None:
+    async def test_reader_reads_and_answers(self) -> None:
         ann = await self.open("ann")
         await ann.map("facts").put("tea", "hot")
         bob = await self.open("bob", invitation=await ann.invite("reader"))
@@ -64,9 +64,9 @@ class Members(BotTest):
                 await write
 
         async with bob.chat("test", "mugbot") as chat:
-            for channel, is_answered in [("#tea", False), (None, True)]:
+            for channel in ["#tea", None]:
                 message = types.ChatMessage(channel=channel, nick="eve", text="hello")
-                self.assertEqual(await chat.answer(message, lambda _: "hi"), is_answered)
+                self.assertTrue(await chat.answer(message, lambda _: "hi"))
 
     async def test_member_is_renamed_demoted_and_removed_with_a_cutoff(self) -> None:
         ann = await self.open("ann")
