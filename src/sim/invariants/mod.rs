@@ -78,7 +78,7 @@ pub enum Invariant {
     /// report) of every other.
     HeadsConverge,
     /// Liveness, after ten minutes without faults: no bot has dialled more links than it has
-    /// targets, apart from those that were asked for with [`Connect`](api::Connect).
+    /// targets, apart from those that were asked for with [`Connect`](crate::api::Connect).
     BoundedDegree,
     /// Liveness: every bot can read a confirmed write, unless it has expired, was overwritten or
     /// deleted, or was only on disks that are lost.
@@ -93,7 +93,7 @@ pub enum Invariant {
     /// Liveness: all bots have the same Merkle root, and report that they are synchronised.
     DataConverges,
     /// Safety: a yes is counted only for a bot that has proposed or voted so, and each decided
-    /// removal has a valid [proof](api::GetProof).
+    /// removal has a valid [proof](crate::api::GetProof).
     MembershipIsVoted,
     /// Safety: no two bots commit different blocks at one height, unless an owner has confirmed a
     /// recovery. No honest bot signs conflicting consensus messages, unless it has lost stored
