@@ -29,6 +29,8 @@ const REUSE_MARGIN: Duration = Duration::from_secs(10);
 const MAX_REMEMBERED: usize = 4_096;
 /// The head start of the other bots over a reader, and over a bot whose last line did not arrive.
 const HEAD_START: Duration = Duration::from_secs(1);
+/// How often a reader checks whether the holder of a task has failed.
+const WATCH_INTERVAL: Duration = Duration::from_millis(500);
 /// An error waits this long for a bot that has an answer.
 const ERROR_DELAY: Duration = Duration::from_secs(2);
 /// A bot that could not decode a message waits this long for one that could, even if that one first
@@ -244,11 +246,7 @@ impl Task {
             }
             Ok(ClaimOutcome::DoneBy(winner)) => Some(winner),
             Err(error) if error.kind == ErrorKind::Stopped => return Err(error),
-            // A reader cannot claim, but sees the claims of the others.
-            Err(error) if error.kind == ErrorKind::PermissionDenied => {
-                self.bot().sleep(HEAD_START).await?;
-                self.winners(&[stage]).await?.pop()
-            }
+            Err(error) if error.kind == ErrorKind::PermissionDenied => self.watch(stage).await?,
             Err(error) => {
                 tracing::debug!(%error, "answering without a claim");
                 None
@@ -266,6 +264,22 @@ impl Task {
         state.emit(Event::Log { text });
         state.last_winner = Some(winner);
         Ok(None)
+    }
+
+    /// Returns the member that carries out `stage`, for a reader, which sees claims but cannot make
+    /// one. A holder that is muted, stalled or dead is gone after a lease, so only one that stays
+    /// for longer counts.
+    async fn watch(&self, stage: Stage) -> Result<Option<NamedBot>, Error> {
+        self.bot().sleep(HEAD_START).await?;
+        let mut watched = Duration::ZERO;
+        loop {
+            let winner = self.winners(&[stage]).await?.pop();
+            if winner.is_none() || watched > LEASE {
+                return Ok(winner);
+            }
+            self.bot().sleep(WATCH_INTERVAL).await?;
+            watched += WATCH_INTERVAL;
+        }
     }
 
     /// Returns the members that hold or have completed any of `stages`.

@@ -94,8 +94,8 @@ impl Chat {
     ///
     /// One bot gets `Some`, and may take as long as it needs. The others get `None` when it has
     /// replied. If it drops the responder, another bot takes over at once, and if it dies, after
-    /// three seconds. A private message needs no claim. A reader gets `Some` if no other bot has
-    /// claimed the message after a second, and a former member always does.
+    /// three seconds. A private message needs no claim. A reader gets `Some` if no other bot
+    /// holds the message after a second, or drops it soon after. A former member always does.
     ///
     /// Each repetition of a line is a new task, so call this once for each, on every bot. A message
     /// from a bot of the community always yields `None`, which prevents loops. So does one from a

@@ -185,6 +185,24 @@ fn reader_answers_unless_another_member_does() {
 }
 
 #[test]
+fn reader_answers_if_the_holder_fails() {
+    for crashes in [false, true] {
+        Sim::run(1, async |sim| {
+            let [voter] = irc_bots(&sim, ["teabot"]).await;
+            let bots = [voter.admit("mugbot", InvitedRole::Reader).await, voter];
+            bots[1].connection.set(Connection::Stalled);
+            bots[0].answer("!dice", "reader");
+            bots[1].answer("!dice", "voter");
+            assert_eq!(said(&bots, 1).await, [""; 0]);
+            if crashes {
+                sim.crash(&bots[1].bot);
+            }
+            assert_eq!(said(&bots, 4).await, ["reader"], "{crashes}");
+        });
+    }
+}
+
+#[test]
 fn former_member_answers() {
     Sim::run(1, async |sim| {
         let [voter] = irc_bots(&sim, ["teabot"]).await;
