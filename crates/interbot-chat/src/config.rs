@@ -44,7 +44,7 @@ json_types! {
         pub prefix: String,
         /// Commands that this bot ignores, for example because another plugin has the same name.
         /// Disabling `karma` also disables `name++`. Disabling `learn` or `forget` also disables
-        /// the commands that can have the same effect.
+        /// the commands that can have the same effect, and `offers` those of all other members.
         #[serde(default)]
         pub disabled_commands: Vec<String>,
         /// If `true`, all commands except those for factoids and karma need the word `interbot` in

@@ -202,10 +202,10 @@ impl Invocation {
     pub(crate) fn shared(text: &str, config: &Config) -> Option<Self> {
         let name = text::split_word(text).0.to_lowercase();
         let own = config.offers.iter().filter(|offer| offer.refusal.is_none());
-        let mut excluded = own
-            .map(|offer| &offer.name)
-            .chain(&config.disabled_commands);
-        (config.call_offers && excluded.all(|other| other.to_lowercase() != name)).then(|| Self {
+        let disabled = &config.disabled_commands;
+        let is_on = config.call_offers && !disabled.iter().any(|it| it.to_lowercase() == "offers");
+        let mut excluded = own.map(|offer| &offer.name).chain(disabled);
+        (is_on && excluded.all(|other| other.to_lowercase() != name)).then(|| Self {
             text: text.trim().into(),
             kind: Kind::Shared(name),
         })

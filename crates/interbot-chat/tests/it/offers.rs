@@ -144,6 +144,9 @@ fn disabled_command_and_private_line_without_a_prefix_stay_at_this_bot() {
             bots[0].chat.handle_message(Message::private("ann", text));
         }
         assert_eq!(said(&bots, 15).await, ["\u{200b}hello (via mugbot)"]);
+        bots[0].reconfigure(|config| config.disabled_commands = vec!["Offers".into()]);
+        bots[0].hear("ann", "!echo hello");
+        assert_eq!(said(&bots, 15).await, [""; 0]);
         assert_eq!(runs(&bots[1]).len(), 1);
     });
 }

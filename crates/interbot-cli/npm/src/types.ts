@@ -1456,7 +1456,7 @@ export interface ChatConfig {
   /**
    * Commands that this bot ignores, for example because another plugin has the same name.
    * Disabling `karma` also disables `name++`. Disabling `learn` or `forget` also disables the
-   * commands that can have the same effect.
+   * commands that can have the same effect, and `offers` those of all other members.
    */
   disabled_commands?: Array<string>;
   /** Whether the commands for shared factoids are on. Defaults to `true`. */

@@ -1479,7 +1479,7 @@ class ChatConfig:
     disabled_commands: list[str] | None = None
     """Commands that this bot ignores, for example because another plugin has the same name.
     Disabling `karma` also disables `name++`. Disabling `learn` or `forget` also disables the
-    commands that can have the same effect.
+    commands that can have the same effect, and `offers` those of all other members.
     """
     factoids: bool | None = None
     """Whether the commands for shared factoids are on. Defaults to `true`."""
