@@ -193,8 +193,10 @@ impl Chat {
                 list.set_shared(state.bans.as_deref().unwrap_or_default(), &state.config);
                 list
             });
+        // Some refusals of bans are reported only while the bot applies bans.
+        let starts_to_apply = channel.apply_bans && !list.channel.apply_bans;
         list.update(channel);
-        if !list.unsaved_lifts.is_empty() {
+        if starts_to_apply || !list.unsaved_lifts.is_empty() {
             state.wake_bans.raise();
         }
         state.wake_output.raise();

@@ -211,6 +211,21 @@ fn ban_that_can_match_an_owner_is_not_set_or_is_removed() {
 }
 
 #[test]
+fn unverifiable_ban_is_reported_when_the_bot_becomes_an_operator() {
+    Sim::run(1, async |sim| {
+        let bots = community(&sim, NAMES).await;
+        bots[0].chat.leave_channel(CHANNEL);
+        bots[0].reconfigure(|config| config.owners = vec![Vec::new()]);
+        endorse(&sim, &bots[1..], &["*!*@spam.example"]).await;
+        assert_eq!(bots[0].notices(), NONE);
+        bots[0].chat.update_channel(moderated(CHANNEL));
+        sim.sleep(seconds(10)).await;
+        assert_contains(bots[0].notices().join("\n"), "does not set the ban");
+        assert_eq!(bots[0].banned(), NONE);
+    });
+}
+
+#[test]
 fn endorsements_count_only_while_their_authors_are_voters() {
     Sim::run(1, async |sim| {
         let [voter] = community(&sim, ["teabot"]).await;
