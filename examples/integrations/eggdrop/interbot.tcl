@@ -63,7 +63,8 @@ namespace eval interbot {
         variable account ""
         # The id of the chat session, and its network. Both are empty if there is none.
         variable session "" session_network ""
-        # The channels whose ban lists have not arrived yet, as the keys of a dictionary.
+        # The channels that the bot has just joined, as the keys of a dictionary. Eggdrop asks for
+        # their bans and then their users, and knows that it is in them only at the end of WHO.
         variable loading {}
         # The serial number of the last observed message, and that and its sender while it is handled.
         variable last_serial 0 cause {}
@@ -500,9 +501,10 @@ proc interbot::handle_numeric {from code text} {
             }
         }
         376 - 422 {
+            set loading {}
             set network [expr {[isupport NETWORK] ne "" ? [isupport NETWORK] : "irc"}]
         }
-        368 { dict unset loading [string tolower $first] }
+        315 { dict unset loading [string tolower $first] }
         478 {
             # Some servers name the mode instead of the mask.
             set params [list channel [json_string $first]]
@@ -540,6 +542,7 @@ proc interbot::handle_join {nick uhost handle channel} {
         chat join [list channel [json_string $channel]]
         dict set loading [string tolower $channel] 1
         chat leave_channel [list channel [json_string $channel]]
+        schedule_synchronise
     }
 }
 
@@ -572,7 +575,8 @@ proc interbot::report_channel {channel} {
     set is_selected [expr {
         $::interbot(channels) eq "" || [lsearch -exact -nocase $::interbot(channels) $channel] >= 0
     }]
-    if {![botonchan $channel]} {
+    set is_loading [dict exists $loading [string tolower $channel]]
+    if {!$is_loading && ![botonchan $channel]} {
         chat leave_channel [list channel [json_string $channel]]
         return
     }
@@ -584,7 +588,7 @@ proc interbot::report_channel {channel} {
         set is_managed [expr {$is_own_extban || [string tolower $mask] in $stored}]
         json_object mask [json_string $mask] managed [json_bool $is_managed]
     }]
-    set may_apply [expr {[botisop $channel] && ![dict exists $loading [string tolower $channel]]}]
+    set may_apply [expr {[botisop $channel] && !$is_loading}]
     # Eggdrop silently drops a ban that exceeds one of its own limits.
     set max_bans [expr {min(${::max-bans}, ${::max-modes})}]
     if {[regexp {b[A-Za-z]*:(\d+)} [isupport MAXLIST] -> server_limit]} {
@@ -700,7 +704,7 @@ namespace eval interbot {
     # Otherwise the loops would overwrite global variables with these names.
     variable type; variable code; variable option
     foreach type {part kick nick} { bind $type - * interbot::handle_user_change }
-    foreach code {005 368 376 396 422 478 900} { bind raw - $code interbot::handle_numeric }
+    foreach code {005 315 376 396 422 478 900} { bind raw - $code interbot::handle_numeric }
     foreach code {403 404 442 477 489} { bind raw - $code interbot::handle_refusal }
 
     if {$::interbot(bans) ni {apply announce ignore}} {
