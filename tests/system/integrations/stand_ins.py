@@ -61,7 +61,9 @@ class Discord(StandIn):
     USER = {"id": "1", "username": "ann", "discriminator": "0", "avatar": None}
     BOT = USER | {"id": "2", "username": "teabot", "bot": True}
     LAUNCHER = """
-import runpy, sys, discord, yarl
+import runpy, signal, sys, discord, yarl
+# A shell's background jobs inherit an ignored SIGINT.
+signal.signal(signal.SIGINT, signal.default_int_handler)
 discord.http.Route.BASE = sys.argv[1]
 discord.gateway.DiscordWebSocket.DEFAULT_GATEWAY = yarl.URL(sys.argv[1]) / "gateway"
 runpy.run_path(sys.argv[2])
