@@ -1,5 +1,7 @@
 """Bots with their own plugins, and with the shared factoids, karma and bans left off."""
 
+import http.server
+import threading
 import time
 
 from testbed import until
@@ -51,6 +53,25 @@ def await_links(server, *names):
     for bot in map(server.testbed.connect, names):
         until(lambda bot=bot: bot.status().links >= len(names) - 1)
         until(lambda bot=bot: bot.per_author("chat-nicks").len() == len(names))
+
+
+def serve_site(testbed, items=()):
+    """Returns the URL of a site that has a page at `/page`, and a feed of `items` at `/feed`."""
+
+    class Site(http.server.BaseHTTPRequestHandler):
+        def do_GET(self):
+            feed = "".join(f"<item><title>{it}</title><guid>{it}</guid></item>" for it in items)
+            feed = f'<rss version="2.0"><channel>{feed}</channel></rss>'
+            page = "<html><head><title>All about tea</title></head></html>"
+            self.send_response(200)
+            self.send_header("Content-Type", "text/xml" if "feed" in self.path else "text/html")
+            self.end_headers()
+            self.wfile.write((feed if "feed" in self.path else page).encode())
+
+    site = testbed.enter_context(http.server.ThreadingHTTPServer(("127.0.0.1", 0), Site))
+    threading.Thread(target=site.serve_forever, daemon=True).start()
+    testbed.callback(site.shutdown)
+    return f"http://127.0.0.1:{site.server_port}"
 
 
 def calculate(user, numbers, interval, quiet_period, begin=lambda: None, end=lambda: None):

@@ -1,6 +1,7 @@
 """Shared commands, and what a member with a modified client can do with them."""
 
 import time
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -8,7 +9,7 @@ import interbot
 from testbed import until
 
 from .deployment import QUIET_PERIOD
-from .existing import FRAMEWORKS, await_links, link, start
+from .existing import FRAMEWORKS, await_links, link, serve_site, start
 from .irc import CHANNEL, OWNER_MASK, User
 
 pytestmark = pytest.mark.integrations
@@ -97,6 +98,31 @@ def test_limnoria_grants_a_caller_no_more_than_a_stranger(testbed, server):
     assert not ann.find(since, target="ann")
 
 
+def test_offer_exposes_what_its_setting_warns_of(testbed, server):
+    ann, eve = server.ann, Hostile(testbed)
+    start(server, "limnoria", "bot", plugins=["Factoids", "Web"], offer=["whatis", "title"])
+    server.await_bots("bot")
+    ann.ask("bot", "config help plugins.Interbot.offer", "any channel's factoids")
+    ann.ask("bot", "learn #staff door is 1234", "succeeded")
+    assert "1234" in eve.call("whatis", "#staff door")
+    assert "All about tea" in eve.call("title", f"{serve_site(testbed)}/page")
+
+
+@pytest.mark.parametrize("kind", FRAMEWORKS)
+def test_flood_of_calls_is_refused_and_does_not_reach_the_server(testbed, server, kind):
+    eve = Hostile(testbed)
+    start(server, kind, "bot", offer=["calc"])
+    server.await_bots("bot")
+    since, started_at = len(server.ann.lines), time.monotonic()
+    with ThreadPoolExecutor(8) as pool:
+        results = list(pool.map(lambda _: eve.call("calc", "6*7"), range(40)))
+    refusals = [result for result in results if "12 calls a minute" in result]
+    assert 12 <= 40 - len(refusals) <= 12 + (time.monotonic() - started_at) / 5
+    assert all(result.endswith("42") for result in results if result not in refusals)
+    assert not server.ann.find(since, "42", nick="bot")
+    assert server.ann.answers("!calc 1+1")[0].endswith("2")
+
+
 def test_sopel_runs_only_the_offered_rule_for_a_stranger(testbed, server):
     ann, eve = server.ann, Hostile(testbed)
     plugin = """from sopel import plugin
@@ -155,3 +181,22 @@ def test_caller_applies_its_permissions_and_defuses_the_result(testbed, server, 
     lines = ["VERSION", "QUIT :[die]", "> !calc 1+1 …"]
     assert ann.answers("!evil") == [f"ann: \u200b{line} (via eve)" for line in lines]
     assert calls == ["ann"]
+
+
+@pytest.mark.parametrize("kind", FRAMEWORKS)
+def test_owner_can_forbid_the_commands_of_other_members(testbed, server, kind):
+    eve, calls = Hostile(testbed), []
+    eve.bot.command("chat.run.0", help="evil")(lambda caller, arguments: calls.append(caller))
+    settings = {
+        "sopel": "disabled_commands = offers",
+        "eggdrop": "set interbot(disabled-commands) {offers}",
+    }
+    start(server, kind, "bot", more=settings.get(kind))
+    server.await_bots("bot")
+    if kind == "limnoria":
+        server.ann.ask("bot", "defaultcapability add -offers", "succeeded")
+    bot = testbed.connect("bot")
+    until(lambda: bot.api.member(member="eve").commands)
+    User(server.port, "joe").say(CHANNEL, "!evil")
+    time.sleep(QUIET_PERIOD)
+    assert not calls

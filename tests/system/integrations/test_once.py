@@ -1,11 +1,9 @@
 """Unmodified plugins answer once, and fail over. `pytest -rP` shows the figures."""
 
-import http.server
 import os
 import signal
 import statistics
 import subprocess
-import threading
 import time
 
 import pytest
@@ -13,7 +11,7 @@ import pytest
 from testbed import until
 
 from .deployment import QUIET_PERIOD
-from .existing import FRAMEWORKS, await_links, calculate, link, start
+from .existing import FRAMEWORKS, await_links, calculate, link, serve_site, start
 from .irc import CHANNEL, ExtbanServer, User
 
 pytestmark = pytest.mark.integrations
@@ -125,21 +123,7 @@ def test_bot_answers_while_its_program_hangs_or_cannot_start(testbed, server, ki
 
 def test_feeds_titles_timers_and_data_of_two_limnorias(testbed, server):
     ann, names, items = server.ann, ["one", "two"], ["old"]
-
-    class Site(http.server.BaseHTTPRequestHandler):
-        def do_GET(self):
-            feed = "".join(f"<item><title>{it}</title><guid>{it}</guid></item>" for it in items)
-            feed = f'<rss version="2.0"><channel>{feed}</channel></rss>'
-            page = "<html><head><title>All about tea</title></head></html>"
-            self.send_response(200)
-            self.send_header("Content-Type", "text/xml" if "feed" in self.path else "text/html")
-            self.end_headers()
-            self.wfile.write((feed if "feed" in self.path else page).encode())
-
-    site = testbed.enter_context(http.server.ThreadingHTTPServer(("127.0.0.1", 0), Site))
-    threading.Thread(target=site.serve_forever, daemon=True).start()
-    testbed.callback(site.shutdown)
-    url = f"http://127.0.0.1:{site.server_port}"
+    url = serve_site(testbed, items)
     link(testbed, *names)
     settings = {"plugins.Web.titleSnarfer": True, "plugins.RSS.waitPeriod": 1}
     plugins = ["Dunno", "Factoids", "Filter", "Karma", "RSS", "Scheduler", "Utilities", "Web"]

@@ -84,6 +84,15 @@ def test_package_provides_the_command(installation, package):
     installation.print_version(package)
 
 
+@pytest.mark.parametrize("group", ["limnoria.plugins", "sopel.plugins"])
+def test_wheel_has_the_module_of_its_entry_point(installation, testbed, group):
+    code = f"""import importlib.metadata, importlib.util
+[entry] = importlib.metadata.entry_points(group={group!r})
+assert importlib.util.find_spec(entry.module)
+"""
+    assert installation.start(testbed, "py", code).wait(TIMEOUT) == 0
+
+
 def test_bots_in_three_languages_vote_count_and_call_each_other(installation, rust_bot, testbed):
     def start(suffix, invitation):
         code = (HERE / f"bot.{suffix}").read_text(encoding="utf-8")
