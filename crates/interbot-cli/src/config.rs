@@ -323,21 +323,13 @@ fn default_data_dir() -> Result<PathBuf> {
     Ok(platform.data_dir().join("interbot"))
 }
 
-/// Writes the file `name` in `dir` atomically, so that only its owner can read it. If the process
-/// runs as root, the file is given to the owner of `dir`.
+/// Writes the file `name` in `dir` atomically, so that only its owner can read it.
 pub(crate) fn write_file(dir: &Path, name: &str, text: &str) -> io::Result<()> {
     let unfinished = dir.join(format!("{name}.new"));
-    // The directory may belong to another user, so an existing name must not be followed.
     let _ = fs::remove_file(&unfinished);
     let mut file = File::create_new(&unfinished)?;
     #[cfg(unix)]
-    {
-        use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown};
-        file.set_permissions(fs::Permissions::from_mode(0o600))?;
-        let owner = dir.metadata()?;
-        // This fails, and is not needed, unless the process runs as root.
-        let _ = fchown(&file, Some(owner.uid()), Some(owner.gid()));
-    }
+    file.set_permissions(std::os::unix::fs::PermissionsExt::from_mode(0o600))?;
     file.write_all(text.as_bytes())?;
     file.sync_all()?;
     fs::rename(unfinished, dir.join(name))

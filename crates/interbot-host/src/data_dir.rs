@@ -27,8 +27,8 @@ pub(crate) const NEXT_STATE: &str = "state.next";
 /// | `migration/` | The state of an unfinished move to another community. |
 /// | `state.previous-N/` | The state from before a move or a restore. It is never read, and is needed only to export from it. |
 ///
-/// Only the owner can read new files. If the process runs as root, they are given to the owner of
-/// the directory.
+/// Only the user who runs the bot can read new files. On Unix, the directory must belong to that
+/// user or to root. Its parent directories are trusted.
 ///
 /// # Examples
 ///
@@ -71,8 +71,8 @@ impl DataDir {
     /// # Errors
     ///
     /// Fails with [`ErrorKind::InUse`] if the directory is locked, with [`ErrorKind::Io`] if it
-    /// cannot be accessed, and with [`ErrorKind::StorageCorrupted`] if its key is invalid or lost.
-    /// A new key is never generated next to stored state.
+    /// cannot be accessed or belongs to another user, and with [`ErrorKind::StorageCorrupted`] if
+    /// its key is invalid or lost. A new key is never generated next to stored state.
     pub fn open_or_create(path: impl AsRef<Path>) -> Result<Self, Error> {
         let io_error = |error| files::error(path.as_ref(), &error);
         // The program may change its working directory later.

@@ -21,7 +21,10 @@ pub(crate) struct DirLock {
 }
 
 impl DirLock {
+    /// Fails if `dir` belongs to another user, or is locked.
     pub(crate) fn acquire(dir: &Path) -> Result<Self, Error> {
+        #[cfg(unix)]
+        check_owner(dir)?;
         let path = dir.join("lock");
         let file = match create_private(&path) {
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
@@ -47,15 +50,30 @@ impl DirLock {
     }
 }
 
+/// The owner of a directory can replace its files with symbolic links, and would thus read and
+/// write with the privileges of this process. Root gains nothing by that, and often owns a mount.
+#[cfg(unix)]
+fn check_owner(dir: &Path) -> Result<(), Error> {
+    let metadata = dir.metadata().map_err(|cause| error(dir, &cause))?;
+    let owner = std::os::unix::fs::MetadataExt::uid(&metadata);
+    let (user, dir) = (rustix::process::geteuid().as_raw(), dir.display());
+    if owner == user || owner == 0 {
+        return Ok(());
+    }
+    let message = format!("{dir} belongs to another user, whose id is {owner}");
+    Err(Error::new(ErrorKind::Io, message).with_hint(format!(
+        "run this as that user, for example with `sudo -u '#{owner}'`, or take the directory over \
+         with `chown -R {user} {dir}`"
+    )))
+}
+
 /// Creates a file that only its owner can read. Fails if the file exists.
 pub(crate) fn create_private(path: &Path) -> io::Result<File> {
     let mut options = OpenOptions::new();
     options.read(true).write(true).create_new(true);
     #[cfg(unix)]
     std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
-    let file = options.open(path)?;
-    inherit_owner(path)?;
-    Ok(file)
+    options.open(path)
 }
 
 /// Creates a private file atomically and durably, with the contents that `write` produces.
@@ -86,26 +104,7 @@ pub(crate) fn create_private_dir(path: &Path) -> io::Result<()> {
     std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700);
     // Recursive mode tolerates that another process has just created the directory.
     builder.recursive(true).create(path)?;
-    inherit_owner(path)?;
     sync_parent(path)
-}
-
-/// Gives a file that root has created to the owner of its directory, so that a service's user can
-/// still open the files after root has run the bot.
-#[cfg(unix)]
-fn inherit_owner(path: &Path) -> io::Result<()> {
-    use std::os::unix::fs::{MetadataExt, lchown};
-    let dir = parent(path).metadata()?;
-    if path.symlink_metadata()?.uid() == 0 && dir.uid() != 0 {
-        // Some file systems and containers do not permit this. The file is usable regardless.
-        let _ = lchown(path, Some(dir.uid()), Some(dir.gid()));
-    }
-    Ok(())
-}
-
-#[cfg(not(unix))]
-fn inherit_owner(_: &Path) -> io::Result<()> {
-    Ok(())
 }
 
 /// Renames a file or directory durably.

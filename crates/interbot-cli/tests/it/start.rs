@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::net::TcpListener;
-use std::os::unix::fs::{MetadataExt, PermissionsExt};
+use std::os::unix::fs::PermissionsExt;
 use std::os::unix::process::CommandExt;
 use std::process::Stdio;
 
@@ -298,20 +298,17 @@ fn migration_to_unreachable_community_can_be_replaced() {
 
 #[test]
 #[ignore = "only root can act as two users; .ci/run runs it"]
-fn privileged_files_that_root_creates_belong_to_the_service_user() {
+fn privileged_root_asks_the_bot_of_another_user_but_does_not_open_its_directory() {
     const NOBODY: u32 = 65_534;
     assert!(geteuid().is_root(), "this test needs root");
-    let mut bot = TestBot::new();
+    let bot = TestBot::new();
     fs::set_permissions(bot.path(""), PermissionsExt::from_mode(0o755)).unwrap();
     fs::create_dir(bot.path("bot")).unwrap();
     std::os::unix::fs::chown(bot.path("bot"), Some(NOBODY), Some(NOBODY)).unwrap();
-    bot.start("create --no-listen");
-    bot.run(&format!("put facts long {}", "x".repeat(40_000)));
-    bot.stop();
-    assert_eq!(
-        bot.path("bot/config.toml").metadata().unwrap().uid(),
-        NOBODY
-    );
+    for line in ["keygen", "create --no-listen", "create --rpc --embedded"] {
+        bot.fails(line, 1, "belongs to another user");
+    }
+    assert_eq!(fs::read_dir(bot.path("bot")).unwrap().count(), 0);
 
     // The build directory may be out of that user's reach.
     fs::hard_link(PROGRAM, bot.path("interbot"))
@@ -320,13 +317,22 @@ fn privileged_files_that_root_creates_belong_to_the_service_user() {
     let mut command = isolated(bot.path("interbot"), &bot.path(""));
     let mut process = Process::spawn(
         command
-            .args(["--json", "-d", "bot", "run"])
+            .args(["--json", "-d", "bot", "create", "--no-listen"])
             .uid(NOBODY)
             .gid(NOBODY),
     );
     process.first_json();
-    assert_eq!(bot.run("get facts long").len(), 40_001);
+    bot.run("backup running.backup");
     let checks = bot.json("doctor");
     let mut checks = checks.as_array().unwrap().iter();
     assert!(checks.any(|one| one["check"] == "permissions" && one["outcome"] == "ok"));
+    bot.run("stop");
+    process.wait();
+    for line in [
+        "run",
+        "backup stopped.backup",
+        "restore running.backup --replace",
+    ] {
+        bot.fails(line, 1, "belongs to another user");
+    }
 }

@@ -1,8 +1,8 @@
 //! The control socket, through which the `interbot` program administers a running bot.
 //!
 //! Every bot with a [data directory](crate::DataDir) listens there, so `interbot -d DIR status`,
-//! `vote`, `doctor`, `backup` and `web` work without any code in the application. Only the owner of
-//! the directory and root can connect, and they have full control of the bot.
+//! `vote`, `doctor`, `backup` and `web` work without any code in the application. Only the user
+//! who runs the bot and root can connect, and they have full control of the bot.
 //!
 //! The protocol is JSON-RPC 2.0 with one message per line, as described in `RPC.md` of
 //! `interbot-cli`. Its methods are the requests of [`interbot::api`], and a few that concern the

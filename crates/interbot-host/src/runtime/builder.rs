@@ -361,7 +361,7 @@ impl Builder {
     /// | [`InUse`](ErrorKind::InUse) | Another bot or program has the directory or the port. |
     /// | [`UnsupportedVersion`](ErrorKind::UnsupportedVersion) | A newer version wrote the stored state. |
     /// | [`StorageCorrupted`](ErrorKind::StorageCorrupted) | The key is lost, or damage cannot be repaired. |
-    /// | [`StorageFull`](ErrorKind::StorageFull), [`Io`](ErrorKind::Io) | The system refused an operation. |
+    /// | [`StorageFull`](ErrorKind::StorageFull), [`Io`](ErrorKind::Io) | The system refused an operation, or the directory belongs to another user. |
     pub async fn start(self) -> Result<Bot, Error> {
         let (bot, server) = self.start_with_server().await?;
         if server.is_listening() {

@@ -126,14 +126,11 @@ async fn lost_or_foreign_key_or_other_community_is_refused_and_loses_nothing() {
 
 #[cfg(unix)]
 #[tokio::test]
-async fn new_files_are_private_and_belong_to_the_owner_of_the_directory() {
-    use std::os::unix::fs::{MetadataExt, chown};
+async fn new_files_are_private() {
+    use std::os::unix::fs::MetadataExt;
 
     let dirs = Dirs::new();
-    // This succeeds only for root, which is the interesting case.
-    let _ = chown(dirs.root(), Some(65_534), Some(65_534));
     dirs.create("ann").await.stop().await.unwrap();
-    let owner = dirs.root().metadata().unwrap().uid();
     for name in [
         "",
         "key",
@@ -143,10 +140,32 @@ async fn new_files_are_private_and_belong_to_the_owner_of_the_directory() {
         "state/backup.v3.redb",
     ] {
         let metadata = dirs.path("ann").join(name).metadata().unwrap();
-        assert_eq!(
-            (metadata.uid(), metadata.mode() & 0o077),
-            (owner, 0),
-            "{name}"
-        );
+        assert_eq!(metadata.mode() & 0o077, 0, "{name}");
     }
+}
+
+#[cfg(unix)]
+#[tokio::test]
+#[ignore = "only root can give a directory to another user; .ci/run runs it"]
+async fn privileged_directory_of_another_user_is_refused_and_stays_empty() {
+    use interbot_host::{Backup, DataDir, MemoryStorage};
+
+    let dirs = Dirs::new();
+    let [dir, link, file] = ["ann", "link", "backup"].map(|name| dirs.path(name));
+    fs::create_dir(&dir).unwrap();
+    std::os::unix::fs::chown(&dir, Some(65_534), None).unwrap();
+    std::os::unix::fs::symlink(&dir, &link).unwrap();
+    let custom = Builder::with_storage(new_identity(), MemoryStorage::default());
+    for builder in [
+        Builder::new(&dir),
+        Builder::new(link),
+        custom.control_dir(&dir),
+    ] {
+        assert_refused(builder.create(), ErrorKind::Io, "another user").await;
+    }
+    let bob = DataDir::open_or_create(dirs.path("bob")).unwrap();
+    bob.back_up(&file).unwrap();
+    let error = Backup::open(file).unwrap().restore(&dir).unwrap_err();
+    assert!(error.message.contains("another user"), "{error:?}");
+    assert_eq!(fs::read_dir(dir).unwrap().count(), 0);
 }

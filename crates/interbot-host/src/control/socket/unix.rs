@@ -3,7 +3,6 @@
 use std::fs::{self, File};
 use std::io;
 use std::os::fd::AsRawFd;
-use std::os::unix::fs::{MetadataExt, lchown};
 use std::os::unix::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
@@ -18,7 +17,7 @@ pub(super) fn socket_path(dir: &Path) -> PathBuf {
     dir.join(FILE_NAME)
 }
 
-/// A listening control socket, to which only the data directory's owner and root can connect.
+/// A listening control socket, to which only the bot's user and root can connect.
 ///
 /// Its file stays after the bot has stopped. The directory is unlocked by then, so the file may
 /// already be that of the next process.
@@ -33,8 +32,6 @@ impl ControlSocket {
             _ => {}
         }
         let socket = UnixSocket::new_stream()?;
-        // The directory's owner can replace the file with a symbolic link, which root must not
-        // follow.
         let mode = Mode::RUSR | Mode::WUSR;
         if cfg!(any(target_os = "linux", target_os = "android")) {
             // Linux creates the file with the mode of the socket.
@@ -44,10 +41,6 @@ impl ControlSocket {
             // No client can connect before `listen`.
             socket.bind(&address.path)?;
             chmodat(CWD, &address.path, mode, AtFlags::SYMLINK_NOFOLLOW)?;
-        }
-        if fs::symlink_metadata(&address.path)?.uid() == 0 {
-            // Root may lack the capability, and can then still use the socket itself.
-            let _ = lchown(&address.path, Some(address.dir.metadata()?.uid()), None);
         }
         socket.listen(BACKLOG).map(Self)
     }
@@ -67,7 +60,7 @@ pub(crate) async fn connect(dir: &Path) -> io::Result<UnixStream> {
 struct Address {
     path: PathBuf,
     /// On Linux, a long path is replaced with one through this descriptor.
-    dir: File,
+    _dir: File,
 }
 
 impl Address {
@@ -76,6 +69,6 @@ impl Address {
         if cfg!(target_os = "linux") && SocketAddr::from_pathname(&path).is_err() {
             path = format!("/proc/self/fd/{}/{FILE_NAME}", dir.as_raw_fd()).into();
         }
-        Ok(Self { path, dir })
+        Ok(Self { path, _dir: dir })
     }
 }
