@@ -1,7 +1,6 @@
 //! The subcommands `backup` and `restore`.
 
 use std::fs::{self, File};
-use std::io;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
@@ -29,14 +28,19 @@ pub(crate) async fn back_up(config: &Config, file: &Path, output: Output) -> Res
         return Err(invalid(format_args!("{} already exists", file.display()))
             .with_hint("a backup overwrites nothing; choose another name"));
     }
-    match connect(&config.data_dir).await {
+    let backup = match connect(&config.data_dir).await {
         Ok(client) => fetch(&client, &config.data_dir, file).await?,
         Err(error) if error.kind == ErrorKind::Stopped => {
-            DataDir::open(&config.data_dir)?.back_up(file)?;
+            let dir = DataDir::open(&config.data_dir)?;
+            dir.back_up(file)?;
+            if !dir.path().join("state").exists() {
+                output.warning("the data directory has no stored state, so the backup has no data");
+            }
+            Backup::open(file)?
         }
         Err(error) => return Err(error),
-    }
-    let bot = Backup::open(file)?.bot();
+    };
+    let bot = backup.bot();
     output.print(
         &json!({ "bot": bot, "file": file.to_string_lossy() }),
         || format!("Wrote {}.", file.display()),
@@ -49,24 +53,14 @@ pub(crate) async fn back_up(config: &Config, file: &Path, output: Output) -> Res
 }
 
 /// Lets the running bot write to its own directory, because a service may write nowhere else.
-async fn fetch(client: &Client, data_dir: &Path, file: &Path) -> Result<()> {
-    let name = format!("backup-{}", hex::encode(&interbot_host::random_seed()[..8]));
-    let () = client.call("backup", json!({ "file": name })).await?;
-    let written = data_dir.join(name);
-    let copied = copy_private(&written, file);
+async fn fetch(client: &Client, data_dir: &Path, file: &Path) -> Result<Backup> {
+    let name: PathBuf = client.call("backup", json!({})).await?;
+    // The bot may be another user's, and must not make root touch a file elsewhere.
+    let written = data_dir.join(name.file_name().unwrap_or_default());
+    let source = File::open(&written).context(format_args!("cannot read {}", written.display()))?;
+    // The bot would remove it too, but may be killed first.
     let _ = fs::remove_file(written);
-    copied.context(format_args!("cannot write {}", file.display()))
-}
-
-fn copy_private(from: &Path, to: &Path) -> io::Result<()> {
-    let mut options = File::options();
-    #[cfg(unix)]
-    std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
-    let mut source = File::open(from)?;
-    let mut target = options.write(true).create_new(true).open(to)?;
-    io::copy(&mut source, &mut target)
-        .and_then(|_| target.sync_all())
-        .inspect_err(|_| drop(fs::remove_file(to)))
+    Backup::save(source, file)
 }
 
 pub(crate) fn restore(data_dir: &Path, args: &RestoreArgs, output: Output) -> Result<()> {

@@ -7,7 +7,7 @@
 //! ```
 
 use std::fs::{self, File};
-use std::io::{self, BufReader, BufWriter, Read, Write};
+use std::io::{self, BufReader, BufWriter, Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
@@ -17,9 +17,12 @@ use zeroize::Zeroizing;
 
 use crate::data_dir::{CONFIG, KEY, NEXT_STATE, STATE, exists, install_next_state};
 use crate::files::{self, DirLock};
+use crate::storage::Visit;
 use crate::{FileStorage, Storage, read_key, write_key};
 
 const MAGIC: &[u8; 16] = b"interbot backup\n";
+/// The secret key is within this many bytes at the start of a backup.
+const SECRET_PREFIX_LEN: u64 = 1024;
 /// The subdirectory of a data directory in which a restore builds the state.
 const STAGING: &str = "state.restoring";
 /// The number of bytes that a restore commits in one transaction.
@@ -29,7 +32,9 @@ const BATCH_LEN: usize = 4 << 20;
 ///
 /// It holds a bot's secret key, its stored state and the `config.toml` in its data directory, and
 /// is not encrypted. [`DataDir::back_up`](crate::DataDir::back_up) writes one for a stopped bot,
-/// and the method `backup` of the [control socket](crate::control) for a running one.
+/// and the method `backup` of the [control socket](crate::control) for a running one. Both
+/// change nothing, and fail if an item that they read is damaged. A backup that is interrupted,
+/// even by `SIGKILL`, leaves no copy of the key.
 ///
 /// # Examples
 ///
@@ -69,6 +74,27 @@ impl Backup {
             created_at: header.created_at,
             file,
         })
+    }
+
+    /// Copies the backup that `source` yields to the new `file`, which only its owner can read, and
+    /// verifies it. Blocks.
+    ///
+    /// # Errors
+    ///
+    /// Fails with [`ErrorKind::InvalidArgument`] if the file exists, with
+    /// [`ErrorKind::StorageFull`] if its disk is full, and otherwise like [`open`](Self::open). No
+    /// file remains then.
+    pub fn save(mut source: impl Read, file: impl AsRef<Path>) -> Result<Self, Error> {
+        let (file, mut prefix) = (file.as_ref(), Vec::new());
+        let read = source
+            .by_ref()
+            .take(SECRET_PREFIX_LEN)
+            .read_to_end(&mut prefix);
+        read.map_err(|cause| write_error(file, &cause))?;
+        create(file, &Zeroizing::new(prefix), |output| {
+            io::copy(&mut source, output).map(drop)
+        })?;
+        Self::open(file).inspect_err(|_| drop(fs::remove_file(file)))
     }
 
     /// Returns the bot whose backup this is.
@@ -153,57 +179,85 @@ impl Backup {
     }
 }
 
-/// Writes the backup of the bot with the data directory `dir` to the new `file`. Blocks.
+/// Writes the backup of the bot with the data directory `dir` to the new `file`. `for_each` supplies
+/// the items, like [`Storage::for_each`]. Blocks.
 pub(crate) fn write(
     file: &Path,
     dir: Option<&Path>,
     identity: &Identity,
-    storage: &mut dyn Storage,
+    for_each: impl FnOnce(Visit<'_>) -> io::Result<()>,
 ) -> Result<(), Error> {
-    if file.symlink_metadata().is_ok() {
-        let message = format!("{} already exists", file.display());
-        return Err(Error::new(ErrorKind::InvalidArgument, message)
-            .with_hint("a backup overwrites nothing; choose another name"));
-    }
     let mut config = Vec::new();
     if let Some(path) = dir.map(|dir| dir.join(CONFIG))
         && exists(&path)?
     {
         config = fs::read(&path).map_err(|error| files::error(&path, &error))?;
     }
-    let written = files::write_new(file, |file| {
-        let mut writer = Writer(BufWriter::new(file), blake3::Hasher::new());
-        writer.bytes(MAGIC)?;
-        writer.bytes(&[StorageItem::FORMAT_VERSION])?;
-        writer.bytes(&UnixMillis::from(SystemTime::now()).0.to_be_bytes())?;
-        writer.field(identity.secret_text().as_bytes())?;
+    let mut prefix = Zeroizing::new(Vec::new());
+    let mut header = Writer(&mut *prefix, blake3::Hasher::new());
+    header
+        .header(identity)
+        .map_err(|cause| write_error(file, &cause))?;
+    let hasher = header.1;
+    create(file, &prefix, |output| {
+        let mut writer = Writer(BufWriter::new(output), hasher);
         writer.field(&config)?;
-        for StorageItem { key, value } in storage.load()? {
-            let is_placeholder = key.starts_with(StorageItem::BLOB_PREFIX.as_bytes());
-            let value = match is_placeholder {
-                true => storage.read(&key)?,
-                false => Some(value),
-            };
-            // The node fetches a damaged value again, as it would without a restore.
-            if let Some(value) = value {
-                writer.field(&key)?;
-                writer.field(&value)?;
-            }
-        }
+        let visited = for_each(&mut |key, value| {
+            let written = writer.field(key).and_then(|()| writer.field(value));
+            written.map_err(|cause| io::Error::other(write_error(file, &cause)))
+        });
+        visited
+            .map_err(|cause| io::Error::other(files::storage_error("the stored state", &cause)))?;
         writer.field(&[])?;
         let checksum = writer.1.finalize();
         writer.0.write_all(checksum.as_bytes())?;
         writer.0.flush()
-    });
-    written.map_err(|cause| {
-        let error = files::error(file, &cause);
-        Error::new(error.kind, error.message)
     })
+}
+
+/// Creates `file` from `prefix`, which has the secret key, and what `write_rest` appends. The prefix
+/// is written last, because some systems keep an [unfinished](files::write_new) file.
+fn create(
+    file: &Path,
+    prefix: &[u8],
+    write_rest: impl FnOnce(&mut File) -> io::Result<()>,
+) -> Result<(), Error> {
+    if file.symlink_metadata().is_ok() {
+        let message = format!("{} already exists", file.display());
+        return Err(Error::new(ErrorKind::InvalidArgument, message)
+            .with_hint("a backup overwrites nothing; choose another name"));
+    }
+    let written = files::write_new(file, |output| {
+        output.seek(SeekFrom::Start(prefix.len() as u64))?;
+        write_rest(output)?;
+        output.sync_data()?;
+        output.rewind()?;
+        output.write_all(prefix)
+    });
+    written.map_err(|cause| write_error(file, &cause))
+}
+
+fn write_error(file: &Path, cause: &io::Error) -> Error {
+    let error = files::error(file, cause);
+    let kind = match cause.kind() {
+        _ if cause.get_ref().is_some_and(|inner| inner.is::<Error>()) => return error,
+        io::ErrorKind::NotFound => ErrorKind::NotFound,
+        io::ErrorKind::PermissionDenied => ErrorKind::PermissionDenied,
+        _ => error.kind,
+    };
+    Error::new(kind, format!("cannot write {}: {cause}", file.display()))
 }
 
 struct Writer<W>(W, blake3::Hasher);
 
 impl<W: Write> Writer<W> {
+    fn header(&mut self, identity: &Identity) -> io::Result<()> {
+        self.bytes(MAGIC)?;
+        self.bytes(&[StorageItem::FORMAT_VERSION])?;
+        self.bytes(&UnixMillis::from(SystemTime::now()).0.to_be_bytes())?;
+        self.field(identity.secret_text().as_bytes())
+    }
+
     fn bytes(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.1.update(bytes);
         self.0.write_all(bytes)
@@ -334,6 +388,8 @@ fn read_error(path: &Path, cause: &io::Error) -> Error {
 
 #[cfg(test)]
 mod tests {
+    use interbot::internal::storage::encode_item;
+
     use super::*;
     use crate::DataDir;
 
@@ -345,7 +401,7 @@ mod tests {
         let page = format!("{}1", StorageItem::HISTORY_PREFIX);
         let items = ["membership/genesis", "data/entry/1", &blob, &page].map(|key| StorageItem {
             key: key.to_owned().into(),
-            value: format!("the value of {key}").into(),
+            value: encode_item(&dir.identity().id(), key.as_bytes(), b"a value"),
         });
         dir.storage().unwrap().write(&items).unwrap();
         fs::write(dir.path().join(CONFIG), "no-listen = true").unwrap();
@@ -392,6 +448,31 @@ mod tests {
             };
             assert_eq!(kind, expected);
         }
+    }
+
+    #[test]
+    fn key_is_written_last_and_a_failure_leaves_no_file() {
+        let temp = tempfile::tempdir().unwrap();
+        let error = create(&temp.path().join("backup"), b"secret", |output| {
+            output.write_all(b"rest")?;
+            output.rewind()?;
+            assert_eq!(io::read_to_string(output)?, "\0\0\0\0\0\0rest");
+            Err(io::ErrorKind::StorageFull.into())
+        });
+        assert_eq!(error.unwrap_err().kind, ErrorKind::StorageFull);
+        assert_eq!(fs::read_dir(temp.path()).unwrap().count(), 0);
+    }
+
+    #[test]
+    fn only_a_complete_backup_is_saved() {
+        let (temp, _) = backed_up();
+        let (bytes, copy) = (
+            fs::read(temp.path().join("backup")).unwrap(),
+            temp.path().join("copy"),
+        );
+        Backup::save(&bytes[..bytes.len() - 1], &copy).unwrap_err();
+        Backup::save(&bytes[..], &copy).unwrap();
+        assert_eq!(fs::read(copy).unwrap(), bytes);
     }
 
     #[test]

@@ -7,10 +7,13 @@ use interbot::Identity;
 use interbot::api::{Error, ErrorKind};
 
 use crate::files::{self, DirLock};
+use crate::storage::for_each_stored;
 use crate::{FileStorage, random_seed, read_key, write_key};
 
 /// The configuration file of the `interbot` program. This crate only backs it up.
 pub(crate) const CONFIG: &str = "config.toml";
+/// The start of the name of a backup that is deleted when its client has gone.
+pub(crate) const TEMPORARY_BACKUP: &str = "temporary-backup-";
 pub(crate) const KEY: &str = "key";
 pub(crate) const STATE: &str = "state";
 /// The state of a finished migration or restore that has yet to replace [`STATE`].
@@ -23,6 +26,7 @@ pub(crate) const NEXT_STATE: &str = "state.next";
 /// | `key` | The bot's secret key; see [`read_key`]. It cannot be replaced, so back it up. |
 /// | `lock` | An empty file that is locked while the directory is in use. |
 /// | `control.sock` | The socket through which the `interbot` program reaches the running bot. |
+/// | `temporary-backup-N` | A backup that a client of that socket is copying. |
 /// | `state/` | The membership ledger and the shared data; see [`FileStorage`]. |
 /// | `migration/` | The state of an unfinished move to another community. |
 /// | `state.previous-N/` | The state from before a move or a restore. It is never read, and is needed only to export from it. |
@@ -80,6 +84,7 @@ impl DataDir {
         files::create_private_dir(&path).map_err(io_error)?;
         let lock = DirLock::acquire(&path)?;
         install_next_state(&path).map_err(io_error)?;
+        remove_temporary_backups(&path);
         let key = path.join(KEY);
         if !exists(&key)? {
             if exists(&path.join(STATE))? {
@@ -116,28 +121,44 @@ impl DataDir {
     /// # Errors
     ///
     /// Fails with [`ErrorKind::UnsupportedVersion`] if a newer version of this crate wrote the
-    /// state, with [`ErrorKind::WrongCommunity`] if it belongs to another key, and with
+    /// state, with [`ErrorKind::WrongCommunity`] if it belongs to another key, with
+    /// [`ErrorKind::StorageCorrupted`] if it is damaged and no other member has the data, and with
     /// [`ErrorKind::StorageFull`] or [`ErrorKind::Io`] if it cannot be written.
     pub fn storage(&self) -> Result<FileStorage, Error> {
         FileStorage::open(self.path.join(STATE), &self.identity, self.lock.clone())
     }
 
     /// Writes a [`Backup`](crate::Backup) to the new `file`, which only its owner can read. The
-    /// [storage](Self::storage) must not be open. Blocks.
+    /// [storage](Self::storage) must not be open, and is neither repaired nor changed. Blocks.
     ///
     /// # Errors
     ///
-    /// Fails with [`ErrorKind::InvalidArgument`] if the file exists, and otherwise like
-    /// [`storage`](Self::storage). No partial file remains.
+    /// Fails with [`ErrorKind::InvalidArgument`] if the file exists, with
+    /// [`ErrorKind::StorageCorrupted`] if any part of the stored state is damaged, and otherwise
+    /// like [`storage`](Self::storage). No partial file remains.
     pub fn back_up(&self, file: impl AsRef<Path>) -> Result<(), Error> {
-        let (file, storage) = (file.as_ref(), &mut self.storage()?);
-        crate::backup::write(file, Some(&self.path), &self.identity, storage)
+        crate::backup::write(file.as_ref(), Some(&self.path), &self.identity, |visit| {
+            for_each_stored(self.path.join(STATE), &self.identity, visit)
+        })
     }
 }
 
 pub(crate) fn exists(path: &Path) -> Result<bool, Error> {
     path.try_exists()
         .map_err(|error| files::error(path, &error))
+}
+
+/// Removes the temporary backups that a killed bot has left in the locked directory `dir`.
+pub(crate) fn remove_temporary_backups(dir: &Path) {
+    for entry in dir.read_dir().into_iter().flatten().flatten() {
+        if entry
+            .file_name()
+            .to_string_lossy()
+            .starts_with(TEMPORARY_BACKUP)
+        {
+            let _ = std::fs::remove_file(entry.path());
+        }
+    }
 }
 
 /// Replaces the state in the locked directory `dir` by [`NEXT_STATE`], if that exists.

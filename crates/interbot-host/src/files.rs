@@ -77,10 +77,21 @@ pub(crate) fn create_private(path: &Path) -> io::Result<File> {
 }
 
 /// Creates a private file atomically and durably, with the contents that `write` produces.
+///
+/// If the process is killed meanwhile, nothing remains on most file systems of Linux. Elsewhere the
+/// part written so far stays as `PATH.unfinished`, until this is called again.
 pub(crate) fn write_new(
     path: &Path,
     write: impl FnOnce(&mut File) -> io::Result<()>,
 ) -> io::Result<()> {
+    #[cfg(target_os = "linux")]
+    if let Some((mut file, handle)) = create_unnamed(parent(path)) {
+        use rustix::fs::{AtFlags, CWD, linkat};
+        write(&mut file)?;
+        file.sync_all()?;
+        linkat(CWD, handle, CWD, path, AtFlags::SYMLINK_FOLLOW)?;
+        return sync_parent(path);
+    }
     let mut unfinished = path.as_os_str().to_owned();
     unfinished.push(".unfinished");
     let unfinished = Path::new(&unfinished);
@@ -91,6 +102,17 @@ pub(crate) fn write_new(
     written
         .and_then(|()| rename(unfinished, path))
         .inspect_err(|_| drop(fs::remove_file(unfinished)))
+}
+
+/// Creates a private file that has no name yet, if the file system of `dir` can. Also returns the
+/// path through which it can be given one.
+#[cfg(target_os = "linux")]
+fn create_unnamed(dir: &Path) -> Option<(File, String)> {
+    use rustix::fs::{Mode, OFlags};
+    let flags = OFlags::TMPFILE | OFlags::RDWR | OFlags::CLOEXEC;
+    let file = File::from(rustix::fs::open(dir, flags, Mode::RUSR | Mode::WUSR).ok()?);
+    let handle = format!("/proc/self/fd/{}", std::os::fd::AsRawFd::as_raw_fd(&file));
+    Path::new(&handle).exists().then_some((file, handle))
 }
 
 /// Creates a directory that only its owner can enter, and its missing parents, unless it exists.
@@ -140,9 +162,16 @@ pub(crate) fn error(path: &Path, cause: &io::Error) -> Error {
     storage_error(&path.display().to_string(), cause)
 }
 
-/// Returns the error for a failed operation on `subject`, with advice for the bot's owner.
+/// Returns the error for a failed operation on `subject`, with advice for the bot's owner. If
+/// `cause` wraps an [`Error`], that is the result.
 pub(crate) fn storage_error(subject: &str, cause: &io::Error) -> Error {
     use io::ErrorKind::{FileTooLarge, QuotaExceeded, StorageFull};
+    if let Some(error) = cause
+        .get_ref()
+        .and_then(|inner| inner.downcast_ref::<Error>())
+    {
+        return error.clone();
+    }
     let (kind, hint) = match cause.kind() {
         StorageFull | QuotaExceeded | FileTooLarge => (
             ErrorKind::StorageFull,

@@ -578,9 +578,12 @@ export class Api {
 
   /**
    * Writes the bot's secret key, its stored state and its configuration to one file, from which
-   * `interbot restore` restores it. The bot's writes wait until the file is complete.
+   * `interbot restore` restores it. Responds with the name of the file.
+   *
+   * The bot's writes wait until the file is complete. If a stored item is damaged, this fails
+   * with the error kind `storage_corrupted`, and changes nothing.
    */
-  backup(params: types.BackupParams, options?: RequestOptions): Promise<null> {
+  backup(params: types.BackupParams = {}, options?: RequestOptions): Promise<string> {
     return this.#client.request("backup", params, options);
   }
 

@@ -2437,8 +2437,12 @@ export interface ConfirmCheckpointParams {
 
 /** The parameters of `backup`. */
 export interface BackupParams {
-  /** A new file, absolute or relative to the data directory. Only its owner can read it. */
-  file: string;
+  /**
+   * A new file, absolute or relative to the data directory. Only its owner can read it.
+   * Defaults to a temporary file in the data directory, which is deleted when this connection
+   * closes.
+   */
+  file?: string | null;
 }
 
 /** The parameters of `migrate`. */

@@ -1570,21 +1570,24 @@ class Api:
     async def backup(
         self,
         *,
-        file: str,
-    ) -> None:
+        file: str | None = None,
+    ) -> str:
         """Writes the bot's secret key, its stored state and its configuration to one file, from
-        which `interbot restore` restores it. The bot's writes wait until the file is
-        complete.
+        which `interbot restore` restores it. Responds with the name of the file.
+
+        The bot's writes wait until the file is complete. If a stored item is damaged, this
+        fails with the error kind `storage_corrupted`, and changes nothing.
 
         Args:
             file: A new file, absolute or relative to the data directory. Only its owner can
-                read it.
+                read it. Defaults to a temporary file in the data directory, which is deleted
+                when this connection closes.
         """
-        reply: None = await self._client.request(
+        reply: str = await self._client.request(
             "backup",
-            {"file": file},
             {},
-            None,
+            {"file": file},
+            str,
         )
         return reply
 

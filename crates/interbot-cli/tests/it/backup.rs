@@ -1,9 +1,13 @@
 //! `backup` and `restore`. `tests/system/test_guide.py` restores bots in a community.
 
+use std::collections::BTreeSet;
+use std::ffi::OsString;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 
-use crate::support::TestBot;
+use rustix::process::{Pid, Signal, kill_process};
+
+use crate::support::{TestBot, wait_until};
 
 /// Returns a running bot, whose `bot.backup` has the value `old` and lacks the value `new`.
 fn backed_up() -> TestBot {
@@ -73,4 +77,124 @@ fn truncated_or_foreign_backup_changes_nothing() {
     bot.fails("-d other restore bot.backup --replace", 2, other.trim());
     assert_eq!(bot.run("-d other id"), other);
     assert!(!bot.path("other/state").exists());
+}
+
+/// Returns the names in the bot's working directory and in its data directory.
+fn names(bot: &TestBot) -> BTreeSet<OsString> {
+    let entries = ["", "bot"].map(|dir| fs::read_dir(bot.path(dir)).unwrap());
+    entries
+        .into_iter()
+        .flatten()
+        .map(|entry| entry.unwrap().file_name())
+        .collect()
+}
+
+/// Returns a running bot with 6 MB of data, which exceeds its cache.
+fn filled() -> TestBot {
+    let bot = TestBot::create("ann");
+    for number in 0..100 {
+        bot.run(&format!(
+            "put facts {number} {}",
+            format!("tea{number:03}").repeat(10_000)
+        ));
+    }
+    bot
+}
+
+#[test]
+fn backup_of_a_damaged_bot_fails_and_repairs_nothing() {
+    use std::os::unix::fs::FileExt;
+
+    let mut bot = filled();
+    let (path, before) = (bot.path("bot/state/items.v3.redb"), names(&bot));
+    let file = fs::File::options().write(true).open(&path).unwrap();
+    for (page, bytes) in (0..).zip(fs::read(&path).unwrap().chunks(4096)) {
+        if bytes[100..].starts_with(b"tea0") || bytes[101..].starts_with(b"tea0") {
+            file.write_all_at(b"sea", page * 4096 + 100).unwrap();
+        }
+    }
+    bot.fails("backup bot.backup", 1, "is damaged");
+    bot.run("put facts coffee hot");
+    bot.stop();
+    let bytes = fs::read(&path).unwrap();
+    bot.fails("backup bot.backup", 1, "is damaged");
+    bot.fails("run", 1, "interbot restore FILE --replace");
+    assert!(fs::read(&path).unwrap() == bytes);
+    assert_eq!(names(&bot), before);
+}
+
+/// Starts a backup, and sends `signal` to it or to the bot as soon as that process has opened a
+/// file without a name.
+#[cfg(target_os = "linux")]
+fn interrupt_backup(bot: &TestBot, is_bot_hit: bool, is_bot_watched: bool, signal: Signal) {
+    let mut client = bot.spawn("backup bot.backup");
+    let [hit, watched] = [is_bot_hit, is_bot_watched].map(|is_bot| match is_bot {
+        true => bot.process.as_ref().unwrap().child.id(),
+        false => client.child.id(),
+    });
+    let is_writing = || {
+        let files = fs::read_dir(format!("/proc/{watched}/fd"))
+            .into_iter()
+            .flatten()
+            .flatten();
+        files
+            .filter_map(|file| file.path().read_link().ok())
+            .any(|path| {
+                path.file_name()
+                    .is_some_and(|name| name.as_encoded_bytes()[0] == b'#')
+            })
+    };
+    while !is_writing() && client.child.try_wait().unwrap().is_none() {}
+    if client.child.try_wait().unwrap().is_none() {
+        kill_process(Pid::from_raw(hit.try_into().unwrap()).unwrap(), signal).unwrap();
+    }
+    client.wait();
+    // The signal may have come too late.
+    if bot.path("bot.backup").exists() {
+        interbot_host::Backup::open(bot.path("bot.backup")).unwrap();
+        fs::remove_file(bot.path("bot.backup")).unwrap();
+    }
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn interrupted_backup_leaves_no_file() {
+    let mut bot = filled();
+    let before = names(&bot);
+    for is_bot_watched in [true, false] {
+        for signal in [Signal::TERM, Signal::KILL] {
+            interrupt_backup(&bot, false, is_bot_watched, signal);
+            // This write waits for the bot's part of the backup.
+            bot.run("put facts tea hot");
+            wait_until(|| names(&bot) == before);
+        }
+    }
+    interrupt_backup(&bot, true, true, Signal::KILL);
+    bot.process = None;
+    // This remains if the bot is killed before its client has opened the file.
+    bot.write("bot/temporary-backup-0123456789abcdef", "a backup");
+    interrupt_backup(&bot, false, false, Signal::KILL);
+    assert_eq!(names(&bot), before);
+}
+
+#[test]
+fn backup_to_a_full_disk_leaves_no_file() {
+    let mut bot = TestBot::create("ann");
+    bot.run(&format!("put facts tea {}", "x".repeat(60_000)));
+    let before = names(&bot);
+    for is_running in [true, false] {
+        // A limit on the file size fails writes like a full disk, and needs no privileges.
+        let mut command = crate::support::isolated("sh", &bot.path(""));
+        let script = "trap '' XFSZ; ulimit -f 20; exec \"$0\" -d bot backup bot.backup";
+        let output = command
+            .args(["-c", script, crate::support::PROGRAM])
+            .output()
+            .unwrap();
+        let stderr = String::from_utf8(output.stderr).unwrap();
+        assert!(stderr.contains("cannot write bot.backup"), "{stderr}");
+        assert_eq!(names(&bot), before);
+        if is_running {
+            bot.stop();
+        }
+    }
 }

@@ -1,22 +1,39 @@
 //! The method `backup`.
 
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use interbot::Identity;
-use interbot::api::Error;
+use interbot::api::{Error, ErrorKind};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
+use super::Session;
+use super::requests::lock;
+use crate::data_dir::TEMPORARY_BACKUP;
+use crate::random_seed;
 use crate::runtime::StorageHandle;
 
 /// Writes the bot's secret key, its stored state and its configuration to one file, from which
-/// `interbot restore` restores it. The bot's writes wait until the file is complete.
+/// `interbot restore` restores it. Responds with the name of the file.
+///
+/// The bot's writes wait until the file is complete. If a stored item is damaged, this fails with
+/// the error kind `storage_corrupted`, and changes nothing.
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct WriteBackup {
-    /// A new file, absolute or relative to the data directory. Only its owner can read it.
-    file: String,
+    /// A new file, absolute or relative to the data directory. Only its owner can read it. Defaults
+    /// to a temporary file in the data directory, which is deleted when this connection closes.
+    file: Option<String>,
+}
+
+/// A file that is deleted when the value is dropped.
+struct TemporaryFile(PathBuf);
+
+impl Drop for TemporaryFile {
+    fn drop(&mut self) {
+        let _ = std::fs::remove_file(&self.0);
+    }
 }
 
 /// What a backup is made from.
@@ -28,11 +45,33 @@ pub(crate) struct BackupSource {
 }
 
 impl BackupSource {
-    pub(super) async fn write(self, request: WriteBackup) -> Result<(), Error> {
+    pub(super) async fn write(
+        self,
+        session: Session,
+        request: WriteBackup,
+    ) -> Result<String, Error> {
         let (dir, identity) = (self.dir, self.identity);
-        let file = dir.clone().unwrap_or_default().join(request.file);
-        self.storage
-            .run(move |storage| crate::backup::write(&file, dir.as_deref(), &identity, storage))
-            .await
+        let (name, temporary) = match (request.file, &dir) {
+            (Some(name), _) => (name, None),
+            (None, Some(dir)) => {
+                let name = format!("{TEMPORARY_BACKUP}{}", hex::encode(&random_seed()[..8]));
+                let temporary = Arc::new(TemporaryFile(dir.join(&name)));
+                lock(&session.state::<Mutex<Vec<_>>>()).push(temporary.clone());
+                (name, Some(temporary))
+            }
+            (None, None) => {
+                let message = "`file` is required, because this bot has no directory";
+                return Err(Error::new(ErrorKind::InvalidArgument, message));
+            }
+        };
+        let file = dir.clone().unwrap_or_default().join(&name);
+        let written = self.storage.run(move |storage| {
+            // The connection may close before the file exists.
+            let _temporary = temporary;
+            crate::backup::write(&file, dir.as_deref(), &identity, |visit| {
+                storage.for_each(visit)
+            })
+        });
+        written.await.map(|()| name)
     }
 }

@@ -49,7 +49,9 @@ impl Server {
     ) -> Self {
         let (bot, journal) = (bot.detached(), Arc::<Mutex<Journal>>::default());
         let mut methods = Methods::of_api();
-        methods.add("backup", move |_, request| backups.clone().write(request));
+        methods.add("backup", move |session, request| {
+            backups.clone().write(session, request)
+        });
         let recorded = journal.clone();
         methods.add("recent_events", move |_, _: RecentEvents| {
             std::future::ready(Ok(lock(&recorded).events()))

@@ -17,6 +17,7 @@ use super::network::NetworkSettings;
 use super::storage_thread::StorageThread;
 use super::{shutdown_signal, unblock};
 use crate::control::{BackupSource, ControlSocket, Server};
+use crate::data_dir::remove_temporary_backups;
 use crate::files::{self, DirLock, storage_error};
 use crate::transport::{BoxFuture, BuiltinTransport, Proxy, Transport};
 use crate::{Clock, DataDir, Storage, StorageBatch, blocking, check_address, has_aes, random_seed};
@@ -49,7 +50,7 @@ impl Location {
             Self::Custom(identity, storage) => {
                 let lock = control_dir.as_deref().map(|dir| {
                     files::create_private_dir(dir).map_err(|error| files::error(dir, &error))?;
-                    DirLock::acquire(dir)
+                    DirLock::acquire(dir).inspect(|_| remove_temporary_backups(dir))
                 });
                 return Ok(Home {
                     identity,
@@ -360,7 +361,7 @@ impl Builder {
     /// | [`WrongCommunity`](ErrorKind::WrongCommunity) | The stored state belongs to another community or key. |
     /// | [`InUse`](ErrorKind::InUse) | Another bot or program has the directory or the port. |
     /// | [`UnsupportedVersion`](ErrorKind::UnsupportedVersion) | A newer version wrote the stored state. |
-    /// | [`StorageCorrupted`](ErrorKind::StorageCorrupted) | The key is lost, or damage cannot be repaired. |
+    /// | [`StorageCorrupted`](ErrorKind::StorageCorrupted) | The key is lost, or the stored state is damaged and no other member can replace it. |
     /// | [`StorageFull`](ErrorKind::StorageFull), [`Io`](ErrorKind::Io) | The system refused an operation, or the directory belongs to another user. |
     pub async fn start(self) -> Result<Bot, Error> {
         let (bot, server) = self.start_with_server().await?;

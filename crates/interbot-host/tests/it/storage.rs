@@ -1,13 +1,14 @@
 //! Storage faults in a running bot: damage, a full disk, a slow disk, and `kill -9`.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::io::{BufRead, BufReader, Seek, SeekFrom, Write};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
 use interbot::prelude::*;
-use interbot_host::Builder;
+use interbot_host::{Backup, Builder, DataDir};
 
 use crate::support::*;
 
@@ -30,27 +31,158 @@ fn long_value(number: usize) -> String {
     format!("{number:08} ").repeat(5_000)
 }
 
+/// Returns the contents of all files below `dir`.
+fn contents(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
+    let mut files = BTreeMap::new();
+    for path in dir.read_dir().unwrap().map(|entry| entry.unwrap().path()) {
+        if path.is_dir() {
+            files.append(&mut contents(&path));
+        } else if path.is_file() {
+            files.insert(path.clone(), fs::read(path).unwrap());
+        }
+    }
+    files
+}
+
+/// Asserts that the damaged bot `name` neither starts nor is backed up, and that no file changes.
+async fn assert_kept(dirs: &Dirs, name: &str) {
+    let before = contents(dirs.root());
+    let backup = DataDir::open(dirs.path(name))
+        .unwrap()
+        .back_up(dirs.path("damaged.backup"));
+    assert_eq!(backup.unwrap_err().kind, ErrorKind::StorageCorrupted);
+    for builder in [dirs.client(name), dirs.client(name).create()] {
+        let error = builder.start().await.unwrap_err();
+        assert_eq!(error.kind, ErrorKind::StorageCorrupted);
+        assert!(error.message.contains("no other member"), "{error:?}");
+        let hint = error.hint.unwrap();
+        assert!(hint.contains("interbot restore") && hint.contains("items.v3.damaged"));
+    }
+    assert!(contents(dirs.root()) == before);
+}
+
 #[tokio::test]
-async fn lone_bot_with_damaged_database_keeps_its_membership() {
+async fn lone_bot_with_damaged_database_keeps_its_files_until_it_is_restored() {
+    const ITEMS: &str = "state/items.v3.redb";
+    let dirs = Dirs::new();
+    let (dir, file) = (dirs.path("ann"), dirs.path("backup"));
+    let ann = dirs.create("ann").await;
+    put(&ann, "tea", "a hot drink").await;
+    put(&ann, "long", &long_value(7)).await;
+    ann.stop().await.unwrap();
+    DataDir::open(&dir).unwrap().back_up(&file).unwrap();
+    let damages: [fn(&Path); 5] = [
+        |dir| flip_bits(dir, b"a hot drink"),
+        |dir| flip_bits(dir, b"00000007 00000007"),
+        |dir| flip_bits(dir, b"membership/genesis"),
+        |dir| {
+            fs::write(
+                dir.join(ITEMS),
+                &fs::read(dir.join(ITEMS)).unwrap()[..5_000],
+            )
+            .unwrap()
+        },
+        |dir| fs::remove_file(dir.join(ITEMS)).unwrap(),
+    ];
+    for damage in damages {
+        damage(&dir);
+        assert_kept(&dirs, "ann").await;
+        Backup::open(&file).unwrap().replace(&dir).unwrap();
+    }
+    let ann = start(dirs.bot("ann")).await;
+    assert_eq!(get(&ann, "tea").await.unwrap(), "a hot drink");
+}
+
+#[tokio::test]
+async fn lone_bot_whose_owner_gives_up_the_data_keeps_its_membership() {
     let dirs = Dirs::new();
     let ann = dirs.create("ann").await;
     put(&ann, "tea", "a hot drink").await;
     let community = ann.status().await.unwrap().community;
     ann.stop().await.unwrap();
+    let file = dirs.path("ann/state/items.v3.redb");
+    // The file from the first time does not stand for the second.
     for text in ["a hot drink", "membership/genesis"] {
         flip_bits(&dirs.path("ann"), text.as_bytes());
+        assert_kept(&dirs, "ann").await;
+        fs::rename(&file, file.with_extension("damaged")).unwrap();
         let ann = start(dirs.bot("ann")).await;
-        assert!(
-            damage_warning(&ann)
-                .await
-                .message
-                .contains("items.v3.damaged")
-        );
+        damage_warning(&ann).await;
         assert_eq!(ann.status().await.unwrap().community, community);
         assert_eq!(get(&ann, "tea").await, None);
         ann.stop().await.unwrap();
     }
     join(dirs.bot("bob"), &start(dirs.bot("ann")).await).await;
+}
+
+#[tokio::test]
+async fn former_member_and_the_one_that_remains_keep_their_damaged_files() {
+    let dirs = Dirs::new();
+    let ann = dirs.create("ann").await;
+    let bob = start(dirs.bot("bob").join(invite_learner(&ann).await)).await;
+    put(&ann, "tea", "a hot drink").await;
+    assert_replicated(&bob, "tea", "a hot drink").await;
+    bob.leave().await.unwrap();
+    for (name, bot) in [("bob", bob), ("ann", ann)] {
+        eventually(async || (bot.status().await.unwrap().members == 1).then_some(())).await;
+        bot.stop().await.unwrap();
+        flip_bits(&dirs.path(name), b"a hot drink");
+        assert_kept(&dirs, name).await;
+    }
+}
+
+#[tokio::test]
+async fn damaged_database_is_replaced_only_if_the_fixed_list_has_another_member() {
+    for others in [vec![], vec![new_identity().id()]] {
+        let dirs = Dirs::new();
+        let id = DataDir::open_or_create(dirs.path("ann"))
+            .unwrap()
+            .identity()
+            .id();
+        let members = [&[id], &others[..]].concat();
+        let ann = dirs
+            .client("ann")
+            .fixed_members("tea", members)
+            .start()
+            .await
+            .unwrap();
+        put(&ann, "tea", "a hot drink").await;
+        ann.stop().await.unwrap();
+        flip_bits(&dirs.path("ann"), b"a hot drink");
+        if others.is_empty() {
+            assert_kept(&dirs, "ann").await;
+        } else {
+            damage_warning(&dirs.client("ann").start().await.unwrap()).await;
+        }
+    }
+}
+
+#[tokio::test]
+async fn unreadable_history_is_skipped_at_a_change_of_members() {
+    let dirs = Dirs::new();
+    let ann = dirs.create("ann").await;
+    for version in 0..3 {
+        let values = (0..300).map(|key| (key.to_string(), format!("{version:500}")));
+        ann.map("facts").put_many(values).await.unwrap();
+    }
+    ann.stop().await.unwrap();
+    let pages = contents(&dirs.path("ann/state/history"));
+    assert!(!pages.is_empty());
+    for page in pages.keys() {
+        fs::remove_file(page).unwrap();
+        fs::create_dir(page).unwrap();
+    }
+    let ann = start(dirs.bot("ann")).await;
+    let mut events = ann.events();
+    let bob = join(dirs.bot("bob"), &ann).await;
+    while !matches!(
+        soon(events.next()).await.unwrap(),
+        Ok(api::Event::Warning(warning)) if warning.message.contains("cannot be read")
+    ) {}
+    put(&ann, "tea", "hot").await;
+    assert_replicated(&bob, "tea", "hot").await;
+    ann.stop().await.unwrap();
+    put(&start(dirs.bot("ann")).await, "tea", "cold").await;
 }
 
 #[tokio::test]

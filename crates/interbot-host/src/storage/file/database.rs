@@ -1,6 +1,6 @@
 //! One redb file of storage items.
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
@@ -8,9 +8,14 @@ use std::path::Path;
 use interbot::bytes::{Bytes, BytesMut};
 use interbot::{BotId, StorageItem};
 use redb::backends::FileBackend;
-use redb::{CompactionMode, ReadableDatabase, ReadableTable, TableDefinition};
+use redb::{
+    CompactionMode, ReadableDatabase, ReadableTable, ReadableTableMetadata, StorageBackend,
+    TableDefinition,
+};
 
+use super::overlay::Overlay;
 use crate::files;
+use crate::storage::Visit;
 
 /// A table of values by key, each with its [`checksum`].
 type Table = TableDefinition<'static, &'static [u8], (u64, &'static [u8])>;
@@ -124,6 +129,13 @@ impl Occupancy {
     }
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Access {
+    /// Not a byte of the file changes.
+    ReadOnly,
+    ReadWrite,
+}
+
 pub(super) struct Database {
     redb: redb::Database,
     /// The id of the bot that wrote the file.
@@ -138,7 +150,7 @@ impl Database {
     pub(super) fn create(path: &Path, owner: BotId) -> Result<Self, Failure> {
         files::remove_if_exists(path)?;
         let (redb, owner) = (
-            Self::open_redb(files::create_private(path)?)?,
+            Self::open_redb(FileBackend::new(files::create_private(path)?))?,
             *owner.as_bytes(),
         );
         let transaction = redb.begin_write()?;
@@ -159,13 +171,17 @@ impl Database {
 
     /// Opens a database and verifies the checksums of all its pages. Returns `None` if the file
     /// does not exist.
-    pub(super) fn open(path: &Path) -> Result<Option<Self>, Failure> {
-        let file = match fs::OpenOptions::new().read(true).write(true).open(path) {
+    pub(super) fn open(path: &Path, access: Access) -> Result<Option<Self>, Failure> {
+        let is_writable = access == Access::ReadWrite;
+        let file = match File::options().read(true).write(is_writable).open(path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             file => file?,
         };
         catch_damage(|| {
-            let redb = Self::open_redb(file)?;
+            let redb = match access {
+                Access::ReadOnly => Self::open_redb(Overlay::new(file)?)?,
+                Access::ReadWrite => Self::open_redb(FileBackend::new(file))?,
+            };
             let header = redb
                 .begin_read()?
                 .open_table(HEADER)?
@@ -182,11 +198,11 @@ impl Database {
         })
     }
 
-    fn open_redb(file: File) -> Result<redb::Database, Failure> {
+    fn open_redb(backend: impl StorageBackend) -> Result<redb::Database, Failure> {
         Ok(redb::Builder::new()
             .set_cache_size(CACHE_SIZE)
             .set_check_integrity_on_open(true)
-            .create_with_backend(FileBackend::new(file))?)
+            .create_with_backend(backend)?)
     }
 
     /// Returns all items, with a placeholder for each blob.
@@ -228,6 +244,38 @@ impl Database {
             });
         }
         Ok(items)
+    }
+
+    /// Passes every item to `visit`. The pages may have been damaged since the file was opened, so
+    /// this verifies each item, and that none is missing.
+    pub(super) fn for_each(&self, visit: Visit<'_>) -> Result<(), Failure> {
+        let transaction = self.redb.begin_read()?;
+        let miscounted = || Failure::Damaged("a table has the wrong number of items".into());
+        for (table, has_blobs) in [
+            (ENTRIES, false),
+            (ITEMS, false),
+            (ESSENTIAL, false),
+            (BLOBS, true),
+        ] {
+            let table = transaction.open_table(table)?;
+            let mut remaining = table.len()?;
+            for row in table.iter()? {
+                remaining = remaining.checked_sub(1).ok_or_else(miscounted)?;
+                let (key, stored) = row?;
+                let (key, (expected, value)) = (key.value(), stored.value());
+                if checksum(key, value) != expected {
+                    return Err(damaged_item(key));
+                }
+                // The other rows are placeholders.
+                if is_blob(key) == has_blobs {
+                    visit(key, value).map_err(Failure::Io)?;
+                }
+            }
+            if remaining != 0 {
+                return Err(miscounted());
+            }
+        }
+        Ok(())
     }
 
     /// Returns the value of `key`, or `None` if it is missing or damaged. The node reports a

@@ -5,9 +5,11 @@
 //! Each batch is committed to the first database, and then its essential items to the second.
 //!
 //! A damaged file is renamed, and a new one is built from the essential items of the other. Every
-//! step can be repeated, so a repair survives a crash or a full disk.
+//! step can be repeated, so a repair survives a crash or a full disk. The first database is
+//! replaced only if another member can refill it, or if the owner has renamed it.
 
 mod database;
+mod overlay;
 mod pages;
 #[cfg(test)]
 mod tests;
@@ -16,14 +18,15 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::{fmt, fs, io};
 
-use interbot::api::{Error, ErrorKind};
+use interbot::api::{Error, ErrorKind, GetStatus, Method};
 use interbot::bytes::Bytes;
-use interbot::{BotId, Identity, StorageItem};
+use interbot::{Action, Identity, Node, Options, Output, StorageItem};
 
-use self::database::{Database, Failure, catch_damage};
+use self::database::{Access, Database, Failure, catch_damage};
 use self::pages::{PageDir, page_name};
-use super::Storage;
+use super::{Storage, Visit};
 use crate::files::{self, DirLock};
+use crate::{Clock, random_seed};
 
 const FORMAT_VERSION: u8 = StorageItem::FORMAT_VERSION;
 
@@ -38,14 +41,16 @@ const FORMAT_VERSION: u8 = StorageItem::FORMAT_VERSION;
 /// finds its items damaged, it stops with an error. The [essential](StorageItem::is_essential) items
 /// are stored twice, in separate files, so the bot keeps its membership. The other items of a damaged
 /// file are discarded, and the node fetches the shared data from other members. Writes that no other
-/// member has received are then lost, so back up a bot that is the only member.
+/// member has received are then lost. If the stored member list has no other member, or no longer has
+/// this bot, nothing is discarded: opening fails, and the error names the ways out.
+///
+/// After a crash, damage in the very last commit looks like an unfinished write, and that commit is
+/// dropped without a report.
 pub struct FileStorage {
     dir: StateDir,
     /// `None` after damage that was not repaired.
     files: Option<Databases>,
     damage_reports: Vec<String>,
-    /// `true` once a node has been given the items, and so relies on them.
-    is_loaded: bool,
     /// Declared last, so that the databases are closed before the lock is released.
     _lock: DirLock,
 }
@@ -53,64 +58,29 @@ pub struct FileStorage {
 impl FileStorage {
     /// Opens or creates the databases in the directory `path`, and repairs them if necessary.
     pub(crate) fn open(path: PathBuf, identity: &Identity, lock: DirLock) -> Result<Self, Error> {
-        let dir = StateDir {
-            path,
-            owner: identity.id(),
-        };
-        let io_error = |error| files::error(&dir.path, &error);
-        files::create_private_dir(&dir.path).map_err(io_error)?;
-        if let Some(version) = dir.other_version().map_err(io_error)? {
-            let message = format!(
-                "{} has storage format {version}, but this program supports only format {FORMAT_VERSION}",
-                dir.path.display()
-            );
-            return Err(
-                Error::new(ErrorKind::UnsupportedVersion, message).with_hint(
-                    "start the version of this program that wrote it; nothing was changed",
-                ),
-            );
-        }
+        let dir = StateDir::new(path, identity);
+        files::create_private_dir(&dir.path).map_err(|error| dir.error(&error))?;
+        dir.check_version()?;
         let mut damage_reports = Vec::new();
-        let files = match dir.open(&mut damage_reports) {
-            Ok(files) => files,
-            Err(OpenError::Failure(failure)) => return Err(io_error(failure.into_io())),
-            Err(OpenError::BothDamaged) => {
-                let message = format!("both databases in {} are damaged", dir.path.display());
-                return Err(Error::new(ErrorKind::StorageCorrupted, message).with_hint(
-                    "restore this directory from a backup, or move it away and join again with an \
-                     invitation from any member",
-                ));
-            }
-            Err(OpenError::WrongIdentity) => {
-                let message = format!(
-                    "the stored state in {} was not written with the key of {}",
-                    dir.path.display(),
-                    dir.owner
-                );
-                return Err(Error::new(ErrorKind::WrongCommunity, message)
-                    .with_hint("put this bot's own key file back, or use another data directory"));
-            }
-        };
+        let files = dir
+            .open(&mut damage_reports)
+            .map_err(|error| dir.error(&error))?;
         Ok(Self {
             dir,
             files: Some(files),
             damage_reports,
-            is_loaded: false,
             _lock: lock,
         })
     }
 
-    /// Runs `operation`. If it finds damage, sets the damaged database aside and, if `loss` permits,
-    /// rebuilds it and runs the operation once more.
+    /// Runs `operation`. If it finds damage, sets the damaged database aside unless it is
+    /// irreplaceable. If `loss` permits, then rebuilds it and runs the operation once more.
     fn with_repair<T>(
         &mut self,
         loss: ItemLoss,
         operation: impl Fn(&mut Databases) -> Result<T, Failure>,
     ) -> io::Result<T> {
-        let files = self
-            .files
-            .as_mut()
-            .ok_or_else(|| io::Error::other("the storage is closed because of damage"))?;
+        let files = self.files.as_mut().ok_or_else(closed)?;
         files.last_used = ITEMS;
         let symptom = match catch_damage(|| operation(files)) {
             Err(Failure::Damaged(symptom)) => symptom,
@@ -118,51 +88,40 @@ impl FileStorage {
         };
         let damaged = files.last_used;
         self.close();
-        self.dir
-            .set_aside(damaged, &symptom, &mut self.damage_reports)?;
+        let defect = Defect::Damaged(symptom);
+        let permission = match damaged {
+            ITEMS => self.dir.permit_item_loss(&defect),
+            _ => Ok(()),
+        };
+        if permission.is_ok() {
+            self.dir
+                .set_aside(damaged, &defect, &mut self.damage_reports)?;
+        }
         if damaged == ITEMS && loss == ItemLoss::Fatal {
-            let message = format!(
-                "{} is damaged ({symptom}); check the disk, and start the bot again to repair it",
-                self.dir.file(ITEMS, "redb").display()
-            );
+            let problem = self.dir.describe(ITEMS, &defect);
+            let message = format!("{problem}; check the disk, and start the bot again");
             return Err(Failure::Damaged(message).into_io());
         }
-        let files = self
-            .dir
-            .open(&mut self.damage_reports)
-            .map_err(|error| match error {
-                OpenError::Failure(failure) => failure.into_io(),
-                OpenError::WrongIdentity => io::Error::other("the stored state was replaced"),
-                OpenError::BothDamaged => {
-                    Failure::Damaged("both databases are damaged".into()).into_io()
-                }
-            })?;
+        permission?;
+        let files = self.dir.open(&mut self.damage_reports)?;
         catch_damage(|| operation(self.files.insert(files))).map_err(Failure::into_io)
     }
 
     fn close(&mut self) {
-        // redb commits once more when it is dropped, which can meet a damaged page.
-        let _ = catch_damage(|| {
-            self.files = None;
-            Ok(())
-        });
+        close(self.files.take());
     }
 }
 
 impl Storage for FileStorage {
     fn load(&mut self) -> io::Result<Vec<StorageItem>> {
-        let loss = match std::mem::replace(&mut self.is_loaded, true) {
-            false => ItemLoss::Acceptable,
-            true => ItemLoss::Fatal,
-        };
-        let mut items = self.with_repair(loss, |files| files.items.list())?;
+        let mut items = self.with_repair(ItemLoss::Acceptable, |files| files.items.list())?;
         items.splice(..0, self.dir.pages().list()?);
         Ok(items)
     }
 
     fn read(&mut self, key: &[u8]) -> io::Result<Option<Bytes>> {
         match page_name(key) {
-            Some(name) => self.dir.pages().read(name),
+            Some(name) => self.dir.pages().read(name, &mut self.damage_reports),
             None => self.with_repair(ItemLoss::Fatal, |files| files.items.get(key)),
         }
     }
@@ -180,7 +139,14 @@ impl Storage for FileStorage {
             Ok(())
         };
         let pages = self.dir.pages();
-        pages.write_around(items, || self.with_repair(ItemLoss::Fatal, commit))
+        let reports = pages.write_around(items, || self.with_repair(ItemLoss::Fatal, commit))?;
+        self.damage_reports.extend(reports);
+        Ok(())
+    }
+
+    fn for_each(&mut self, visit: Visit<'_>) -> io::Result<()> {
+        let files = self.files.as_ref().ok_or_else(closed)?;
+        self.dir.for_each(&files.items, RUNNING_HINT, visit)
     }
 
     fn take_damage_reports(&mut self) -> Vec<String> {
@@ -200,6 +166,83 @@ impl fmt::Debug for FileStorage {
             .field("path", &self.dir.path)
             .finish_non_exhaustive()
     }
+}
+
+/// Like [`Storage::for_each`], for the state in the locked directory `path`, which is not open. It
+/// fails if a start would repair anything, and changes no file.
+pub(crate) fn for_each_stored(
+    path: PathBuf,
+    identity: &Identity,
+    visit: Visit<'_>,
+) -> io::Result<()> {
+    let dir = StateDir::new(path, identity);
+    // The bot has only a key so far.
+    if !dir.path.try_exists()? {
+        return Ok(());
+    }
+    dir.check_version().map_err(io::Error::other)?;
+    let open = |name| {
+        let database = dir.open_intact(name, Access::ReadOnly)?;
+        database.map_err(|defect| corrupted(dir.describe(name, &defect), STOPPED_HINT))
+    };
+    let (items, backup) = (open(ITEMS)?, open(BACKUP)?);
+    let essential = |database: &Database| database.list_essential().map_err(Failure::into_io);
+    if backup.sequence > items.sequence && essential(&backup)? != essential(&items)? {
+        let message = format!("{} is outdated", dir.file(ITEMS, "redb").display());
+        return Err(corrupted(message, STOPPED_HINT));
+    }
+    let result = dir.for_each(&items, STOPPED_HINT, visit);
+    close((items, backup));
+    result
+}
+
+/// The advice after a backup has met damage.
+const STOPPED_HINT: &str = "nothing was changed; keep your earlier backups, check the disk, and \
+    start the bot, which repairs the damage or names the ways out";
+const RUNNING_HINT: &str = "nothing was changed; keep your earlier backups, save the data with \
+    `interbot export`, check the disk, and then restart the bot";
+
+/// Returns an error about damage that [`files::storage_error`] passes on as it is.
+fn corrupted(message: String, hint: impl fmt::Display) -> io::Error {
+    let error = Error::new(ErrorKind::StorageCorrupted, message).with_hint(hint.to_string());
+    io::Error::new(io::ErrorKind::InvalidData, error)
+}
+
+fn closed() -> io::Error {
+    io::Error::other("the storage is closed because of damage")
+}
+
+fn close(databases: impl Sized) {
+    // redb commits once more when it is dropped, which can meet a damaged page.
+    let _ = catch_damage(|| {
+        drop(databases);
+        Ok(())
+    });
+}
+
+/// Returns `true` if a bot with the `essential` items has no other member from which it could
+/// fetch the shared data. The node that tells this is never connected, and stores nothing.
+fn is_alone(identity: &Identity, essential: Vec<StorageItem>) -> bool {
+    let now = Clock::start().now();
+    // Another protocol may have written the items.
+    let Ok(mut node) = Node::open(Options::default(), identity, random_seed(), now, essential)
+    else {
+        return false;
+    };
+    node.request(now, GetStatus {});
+    while let Output::Do(action) = node.poll() {
+        if let Action::Respond {
+            result: Ok(response),
+            ..
+        } = action
+        {
+            return GetStatus::output(response).is_none_or(|status| match status.is_member {
+                true => status.members == 1,
+                false => status.joining.is_none(),
+            });
+        }
+    }
+    true
 }
 
 /// Whether a repair may discard the items that are not essential.
@@ -224,25 +267,37 @@ const ITEMS: &str = "items";
 /// The name of the database with the second copy of the essential items.
 const BACKUP: &str = "backup";
 
-enum OpenError {
-    Failure(Failure),
-    WrongIdentity,
-    BothDamaged,
-}
-
-impl From<Failure> for OpenError {
-    fn from(failure: Failure) -> Self {
-        Self::Failure(failure)
-    }
+/// Why a database cannot be used.
+enum Defect {
+    Missing,
+    /// Holds the symptom.
+    Damaged(String),
 }
 
 /// The directory of the databases.
 struct StateDir {
     path: PathBuf,
-    owner: BotId,
+    owner: Identity,
 }
 
 impl StateDir {
+    fn new(path: PathBuf, owner: &Identity) -> Self {
+        let owner = owner.duplicate();
+        Self { path, owner }
+    }
+
+    fn error(&self, cause: &io::Error) -> Error {
+        files::error(&self.path, cause)
+    }
+
+    fn describe(&self, name: &str, defect: &Defect) -> String {
+        let path = self.file(name, "redb");
+        match defect {
+            Defect::Missing => format!("{} is missing", path.display()),
+            Defect::Damaged(symptom) => format!("{} is damaged ({symptom})", path.display()),
+        }
+    }
+
     /// The format version is part of the file name, where damage to the contents cannot change it.
     fn file(&self, name: &str, extension: &str) -> PathBuf {
         self.path
@@ -253,34 +308,55 @@ impl StateDir {
         PageDir(self.path.join("history"))
     }
 
-    /// Returns the format version of a database that this program cannot read, if there is one.
-    fn other_version(&self) -> io::Result<Option<u64>> {
+    /// Fails if there is a database in a format that this program cannot read.
+    fn check_version(&self) -> Result<(), Error> {
         let version = |path: &Path| -> Option<u64> {
             let name = path.file_name()?.to_str()?.strip_suffix(".redb")?;
             name.rsplit_once(".v")?.1.parse().ok()
         };
         let mut newest = None;
-        for entry in fs::read_dir(&self.path)? {
-            newest = newest.max(version(&entry?.path()));
+        for entry in fs::read_dir(&self.path).map_err(|error| self.error(&error))? {
+            newest = newest.max(version(&entry.map_err(|error| self.error(&error))?.path()));
         }
-        Ok(newest.filter(|version| *version != u64::from(FORMAT_VERSION)))
+        let Some(version) = newest.filter(|version| *version != u64::from(FORMAT_VERSION)) else {
+            return Ok(());
+        };
+        let message = format!(
+            "{} has storage format {version}, but this program supports only format {FORMAT_VERSION}",
+            self.path.display()
+        );
+        Err(Error::new(ErrorKind::UnsupportedVersion, message)
+            .with_hint("start the version of this program that wrote it; nothing was changed"))
     }
 
     /// Opens both databases, rebuilds those that are damaged or missing, and makes their essential
     /// items equal.
-    fn open(&self, reports: &mut Vec<String>) -> Result<Databases, OpenError> {
-        let backup = self.open_intact(BACKUP, reports)?;
-        let items = self.open_intact(ITEMS, reports)?;
+    fn open(&self, reports: &mut Vec<String>) -> io::Result<Databases> {
+        let items = self.open_intact(ITEMS, Access::ReadWrite)?;
+        if let Err(defect) = &items {
+            self.permit_item_loss(defect)?;
+        }
+        let backup = self.open_intact(BACKUP, Access::ReadWrite)?;
+        for (name, database) in [(BACKUP, &backup), (ITEMS, &items)] {
+            if let Err(defect) = database {
+                self.set_aside(name, defect, reports)?;
+            }
+        }
+        self.reconcile(items.ok(), backup.ok(), reports)
+            .map_err(Failure::into_io)
+    }
+
+    fn reconcile(
+        &self,
+        items: Option<Database>,
+        backup: Option<Database>,
+        reports: &mut Vec<String>,
+    ) -> Result<Databases, Failure> {
         if items.is_none() && backup.is_some() && reports.is_empty() {
             reports.push(format!(
                 "{} was missing or damaged, and has been rebuilt. Shared data is fetched from other members.",
                 self.file(ITEMS, "redb").display()
             ));
-        }
-        // Starting empty would make the bot forget its community, or found another one.
-        let was_set_aside = |name| self.file(name, "damaged").exists();
-        if items.is_none() && backup.is_none() && [ITEMS, BACKUP].into_iter().any(was_set_aside) {
-            return Err(OpenError::BothDamaged);
         }
         let mut items = match items {
             Some(items) => items,
@@ -310,13 +386,10 @@ impl StateDir {
         })
     }
 
-    /// Opens the database `name`. Returns `None` if it is missing, or damaged and now set aside.
-    fn open_intact(
-        &self,
-        name: &str,
-        reports: &mut Vec<String>,
-    ) -> Result<Option<Database>, OpenError> {
-        let opened = Database::open(&self.file(name, "redb")).and_then(|database| {
+    /// Opens and verifies the database `name`. Fails if it belongs to another key.
+    fn open_intact(&self, name: &str, access: Access) -> io::Result<Result<Database, Defect>> {
+        let opened = catch_damage(|| {
+            let database = Database::open(&self.file(name, "redb"), access)?;
             database
                 .as_ref()
                 .map(Database::list_essential)
@@ -324,19 +397,81 @@ impl StateDir {
             Ok(database)
         });
         match opened {
-            Ok(Some(database)) if database.owner != *self.owner.as_bytes() => {
-                Err(OpenError::WrongIdentity)
+            Ok(Some(database)) if database.owner != *self.owner.id().as_bytes() => {
+                let message = format!(
+                    "the stored state in {} was not written with the key of {}",
+                    self.path.display(),
+                    self.owner.id()
+                );
+                Err(io::Error::other(
+                    Error::new(ErrorKind::WrongCommunity, message).with_hint(
+                        "put this bot's own key file back, or use another data directory",
+                    ),
+                ))
             }
-            Err(Failure::Damaged(symptom)) => {
-                self.set_aside(name, &symptom, reports)
-                    .map_err(Failure::Io)?;
-                Ok(None)
-            }
-            opened => Ok(opened?),
+            Ok(database) => Ok(database.ok_or(Defect::Missing)),
+            Err(Failure::Damaged(symptom)) => Ok(Err(Defect::Damaged(symptom))),
+            Err(Failure::Io(error)) => Err(error),
         }
     }
 
-    fn set_aside(&self, name: &str, symptom: &str, reports: &mut Vec<String>) -> io::Result<()> {
+    /// Fails unless the bot can do without the first database, which has `defect`. Changes nothing.
+    fn permit_item_loss(&self, defect: &Defect) -> io::Result<()> {
+        let is_missing = matches!(defect, Defect::Missing);
+        let was_set_aside = |name| self.file(name, "damaged").exists();
+        let backup = match self.open_intact(BACKUP, Access::ReadOnly)? {
+            Ok(backup) => backup,
+            // The directory is new.
+            Err(Defect::Missing)
+                if is_missing && !was_set_aside(ITEMS) && !was_set_aside(BACKUP) =>
+            {
+                return Ok(());
+            }
+            // Starting empty would make the bot forget its community, or found another one.
+            Err(_) => {
+                return Err(corrupted(
+                    format!("both databases in {} are damaged", self.path.display()),
+                    "run `interbot restore FILE --replace` with a backup, or move this directory \
+                     away and join again with an invitation from any member",
+                ));
+            }
+        };
+        let essential = backup.list_essential().map_err(Failure::into_io)?;
+        // An interrupted repair has renamed the file, or the owner has.
+        if is_missing && was_set_aside(ITEMS) || !is_alone(&self.owner, essential) {
+            return Ok(());
+        }
+        let problem = self.describe(ITEMS, defect);
+        let action = match is_missing {
+            true => "create an empty file",
+            false => "rename that file to",
+        };
+        Err(corrupted(
+            format!("{problem}, and there is no other member to fetch the data from"),
+            format_args!(
+                "nothing was changed; check the disk, and run `interbot restore FILE --replace` \
+                 with a backup. Without one, the bot can keep its community but loses all shared \
+                 data: for that, {action} {}",
+                self.file(ITEMS, "damaged").display()
+            ),
+        ))
+    }
+
+    /// Passes the pages of the history and the items of `database` to `visit`.
+    fn for_each(&self, database: &Database, hint: &str, visit: Visit<'_>) -> io::Result<()> {
+        catch_damage(|| database.for_each(visit)).map_err(|failure| match failure {
+            Failure::Damaged(symptom) => {
+                corrupted(self.describe(ITEMS, &Defect::Damaged(symptom)), hint)
+            }
+            Failure::Io(error) => error,
+        })?;
+        self.pages().for_each(&self.owner.id(), visit)
+    }
+
+    fn set_aside(&self, name: &str, defect: &Defect, reports: &mut Vec<String>) -> io::Result<()> {
+        let Defect::Damaged(symptom) = defect else {
+            return Ok(());
+        };
         let (path, damaged) = (self.file(name, "redb"), self.file(name, "damaged"));
         files::rename(&path, &damaged)?;
         let remedy = if name == ITEMS {
@@ -357,7 +492,7 @@ impl StateDir {
     /// Builds the database `name` from the essential items of the `intact` other one, if any.
     fn rebuild(&self, name: &str, intact: Option<&Database>) -> Result<Database, Failure> {
         let unfinished = self.file(name, "new");
-        let mut database = Database::create(&unfinished, self.owner)?;
+        let mut database = Database::create(&unfinished, self.owner.id())?;
         if let Some(intact) = intact {
             copy_essential(intact, &mut database)?;
         }

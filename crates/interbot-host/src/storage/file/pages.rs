@@ -9,11 +9,14 @@ use std::io::Write;
 use std::path::PathBuf;
 use std::{fs, io};
 
-use interbot::StorageItem;
+use interbot::api::{Error, ErrorKind};
 use interbot::bytes::Bytes;
+use interbot::internal::storage::decode_item;
+use interbot::{BotId, StorageItem};
 
 use super::database::BLOB_PLACEHOLDER;
 use crate::files;
+use crate::storage::Visit;
 
 /// Returns the file name for the storage key `key`, or `None` if it is not that of a page.
 pub(super) fn page_name(key: &[u8]) -> Option<&str> {
@@ -30,7 +33,7 @@ impl PageDir {
     pub(super) fn list(&self) -> io::Result<Vec<StorageItem>> {
         let entries = match fs::read_dir(&self.0) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
-            entries => entries?,
+            entries => entries.map_err(|cause| io::Error::other(files::error(&self.0, &cause)))?,
         };
         let mut items = Vec::new();
         for entry in entries {
@@ -47,30 +50,57 @@ impl PageDir {
         Ok(items)
     }
 
-    /// An unreadable page is an error, because the node deletes a page that is reported as missing.
-    pub(super) fn read(&self, name: &str) -> io::Result<Option<Bytes>> {
+    /// Returns a page. One that cannot be read is set aside and reported, and then counts as
+    /// missing, so that the node skips it like a damaged one.
+    pub(super) fn read(&self, name: &str, reports: &mut Vec<String>) -> io::Result<Option<Bytes>> {
         let path = self.0.join(name);
         match fs::read(&path) {
             Ok(bytes) => Ok(Some(bytes.into())),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            // The page is intact, and the node would forget it for good.
+            Err(error) if is_shortage(&error) => Err(error),
             Err(error) => {
-                let message = format!(
-                    "cannot read {}: {error}; check its permissions and the disk, or move it away, \
-                     which loses only some overwritten or voided values",
+                // If this fails, so does the deletion that follows, which is reported.
+                let _ = fs::rename(&path, path.with_extension("damaged"));
+                reports.push(format!(
+                    "{} cannot be read ({error}), and is skipped. It held only overwritten or \
+                     voided values. Check its permissions and the disk.",
                     path.display()
-                );
-                Err(io::Error::new(error.kind(), message))
+                ));
+                Ok(None)
             }
         }
     }
 
+    /// Verifies that `owner` has written each page, and passes it to `visit`.
+    pub(super) fn for_each(&self, owner: &BotId, visit: Visit<'_>) -> io::Result<()> {
+        for StorageItem { key, .. } in self.list()? {
+            let path = self.0.join(page_name(&key).unwrap_or_default());
+            let damaged = |symptom: &dyn std::fmt::Display| {
+                let message = format!("{} is damaged ({symptom})", path.display());
+                io::Error::other(Error::new(ErrorKind::StorageCorrupted, message).with_hint(
+                    "check its permissions and the disk, or move it away, which loses only some \
+                     overwritten or voided values; nothing was changed",
+                ))
+            };
+            let page = match fs::read(&path) {
+                Err(error) if is_shortage(&error) => return Err(error),
+                page => page.map_err(|error| damaged(&error))?.into(),
+            };
+            decode_item(owner, &key, &page).map_err(|_| damaged(&"its checksum is wrong"))?;
+            visit(&key, &page)?;
+        }
+        Ok(())
+    }
+
     /// Applies the pages in `batch` around `commit`, which writes the other items. New pages are
     /// durable before it, and old ones are deleted after it, so no item refers to a missing page.
+    /// Returns a report for each page that cannot be deleted; the next start tries again.
     pub(super) fn write_around(
         &self,
         batch: &[StorageItem],
         commit: impl FnOnce() -> io::Result<()>,
-    ) -> io::Result<()> {
+    ) -> io::Result<Vec<String>> {
         let mut latest = BTreeMap::new();
         for item in batch {
             latest.extend(page_name(&item.key).map(|name| (self.0.join(name), &item.value)));
@@ -88,12 +118,33 @@ impl PageDir {
             files::sync_parent(path)?;
         }
         commit()?;
+        let mut reports = Vec::new();
         for (path, _) in &deleted {
-            files::remove_if_exists(path)?;
+            if let Err(error) = files::remove_if_exists(path) {
+                reports.push(format!(
+                    "{} is no longer needed, but cannot be deleted ({error}). Check its \
+                     permissions and the disk.",
+                    path.display()
+                ));
+            }
         }
-        match deleted.first() {
-            Some((path, _)) if self.0.is_dir() => files::sync_parent(path),
-            _ => Ok(()),
+        if let Some((path, _)) = deleted.first()
+            && self.0.is_dir()
+        {
+            files::sync_parent(path)?;
+        }
+        Ok(reports)
+    }
+}
+
+/// Returns `true` if `error` means that the process lacks memory or file descriptors.
+fn is_shortage(error: &io::Error) -> bool {
+    #[cfg(unix)]
+    {
+        use rustix::io::Errno;
+        if let Some(Errno::MFILE | Errno::NFILE) = Errno::from_io_error(error) {
+            return true;
         }
     }
+    error.kind() == io::ErrorKind::OutOfMemory
 }

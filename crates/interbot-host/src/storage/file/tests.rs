@@ -6,7 +6,7 @@ use interbot::bytes::Bytes;
 use interbot::{Identity, StorageItem};
 use tempfile::TempDir;
 
-use super::FileStorage;
+use super::{FileStorage, for_each_stored};
 use crate::Storage;
 use crate::files::DirLock;
 
@@ -118,6 +118,29 @@ fn reopened_storage_has_the_latest_values_and_loads_no_blobs() {
     assert_eq!(storage.take_damage_reports(), [""; 0]);
 }
 
+/// Returns the items that `for_each` visits, in key order.
+fn visited(
+    for_each: impl FnOnce(crate::storage::Visit<'_>) -> std::io::Result<()>,
+) -> Result<Vec<StorageItem>, interbot::api::Error> {
+    let mut items = Vec::new();
+    let result = for_each(&mut |key, value| {
+        items.push(item(str::from_utf8(key).unwrap(), value.to_vec()));
+        Ok(())
+    });
+    result.map_err(|error| crate::files::storage_error("the state", &error))?;
+    items.sort_by(|a, b| a.key.cmp(&b.key));
+    Ok(items)
+}
+
+/// Returns what a backup of the closed `dir` reads, and asserts that it changes no database.
+fn backed_up(dir: &Path) -> Result<Vec<StorageItem>, interbot::api::Error> {
+    let contents = || [ITEMS, BACKUP].map(|name| fs::read(dir.join(name)).ok());
+    let (before, identity) = (contents(), Identity::from_seed([1; 32]));
+    let items = visited(|visit| for_each_stored(dir.into(), &identity, visit));
+    assert!(contents() == before);
+    items
+}
+
 /// Flips bits throughout the used parts of both files, after a clean close and after a crash.
 fn check_bit_flips(flips_per_file: usize) {
     let closed = populated();
@@ -145,9 +168,13 @@ fn check_bit_flips(flips_per_file: usize) {
             modify(dir.path().join(name), |bytes| {
                 bytes[offset] ^= 1 << (offset % 8)
             });
+            let context = format!("{name}, byte {offset}");
+            match backed_up(dir.path()) {
+                Ok(items) => assert!(items == expected, "{context}"),
+                Err(error) => assert_eq!(error.kind, ErrorKind::StorageCorrupted, "{context}"),
+            }
             let mut storage = open(dir.path());
             let found = storage.load().unwrap();
-            let context = format!("{name}, byte {offset}");
             assert!(
                 found
                     .iter()
@@ -197,6 +224,8 @@ fn essential_items_survive_the_destruction_of_either_file() {
         let dir = populated();
         for name in [ITEMS, BACKUP, ITEMS] {
             destroy(dir.path().join(name));
+            let error = backed_up(dir.path()).unwrap_err();
+            assert!(error.message.contains(name), "{error:?}");
             let found = open(dir.path()).load().unwrap();
             assert!(found.ends_with(&essential_items()), "{name}");
         }
@@ -272,22 +301,58 @@ fn pages_damaged_while_open_fail_the_write_and_are_repaired_at_the_next_start() 
 
 #[test]
 #[cfg_attr(windows, ignore = "Windows locks an open database against the test")]
-fn damage_that_a_backup_meets_is_not_repaired_behind_the_node() {
+fn damage_that_a_backup_meets_while_open_fails_it_and_nothing_else() {
+    let damages: [fn(&mut [u8], usize); 3] = [
+        |bytes, offset| bytes[offset] ^= 1,
+        // A page starts with its type, an unused byte, and its number of items.
+        |bytes, offset| bytes[offset / 4096 * 4096] = 0xff,
+        |bytes, offset| bytes[offset / 4096 * 4096 + 2] -= 1,
+    ];
+    for (text, damage) in ["value 050", "a long value"]
+        .map(|text| damages.map(|it| (text, it)))
+        .concat()
+    {
+        let dir = populated();
+        let mut storage = open(dir.path());
+        overflow_cache(&mut storage);
+        modify(dir.path().join(ITEMS), |bytes| {
+            let mut offsets: Vec<_> = memchr::memmem::find_iter(bytes, text).collect();
+            offsets.dedup_by_key(|offset| *offset / 4096);
+            for offset in offsets {
+                damage(bytes, offset);
+            }
+        });
+        let error = visited(|visit| storage.for_each(visit)).unwrap_err();
+        assert_eq!(error.kind, ErrorKind::StorageCorrupted, "{error:?}");
+        assert!(dir.path().join(ITEMS).exists());
+        storage.write(&[item("posts/counter", "1")]).unwrap();
+    }
+}
+
+#[test]
+#[cfg_attr(windows, ignore = "Windows locks an open database against the test")]
+fn backup_after_a_stop_or_a_crash_reads_every_item_and_changes_nothing() {
     let dir = populated();
+    assert_eq!(backed_up(dir.path()).unwrap(), sample_items());
     let mut storage = open(dir.path());
-    // A real load would leave the pages in the cache, where the damage does not reach them.
-    storage.is_loaded = true;
-    overflow_cache(&mut storage);
-    // The first byte of a page is its type.
-    modify(dir.path().join(ITEMS), |bytes| {
-        let offsets: Vec<_> = memchr::memmem::find_iter(bytes, "value 050").collect();
-        for offset in offsets {
-            bytes[offset / 4096 * 4096] = 0xff;
-        }
-    });
-    let error = storage.load().unwrap_err();
-    assert!(error.to_string().contains("start the bot again"), "{error}");
-    storage.write(&[item("data/entry/050", "new")]).unwrap_err();
+    let blob = [item("data/blob/1", vec![7; 60_000])];
+    storage.write(&blob).unwrap();
+    let expected = [&blob[..], &sample_items()].concat();
+    assert_eq!(backed_up(snapshot(dir.path()).path()).unwrap(), expected);
+    assert_eq!(visited(|visit| storage.for_each(visit)).unwrap(), expected);
+}
+
+#[test]
+fn damaged_or_unreadable_page_of_the_history_fails_a_backup() {
+    let dir = populated();
+    let page = dir.path().join("history").join("01");
+    fs::create_dir_all(&page).unwrap();
+    for _ in 0..2 {
+        let error = backed_up(dir.path()).unwrap_err();
+        assert!(error.message.contains(page.to_str().unwrap()), "{error:?}");
+        let _ = fs::remove_dir(&page);
+        fs::write(&page, "not what the node wrote").unwrap();
+    }
 }
 
 #[test]
@@ -300,6 +365,8 @@ fn outdated_file_gets_the_essential_items_of_the_other() {
             .write(std::slice::from_ref(&block))
             .unwrap();
         fs::copy(old.path().join(name), dir.path().join(name)).unwrap();
+        // A crash can leave the second copy behind.
+        assert_eq!(backed_up(dir.path()).is_ok(), name == BACKUP);
         assert!(open(dir.path()).load().unwrap().contains(&block), "{name}");
         fs::remove_file(dir.path().join(ITEMS)).unwrap();
         assert!(open(dir.path()).load().unwrap().contains(&block), "{name}");
@@ -403,12 +470,23 @@ fn pages_of_the_history_are_files_that_are_read_on_demand() {
 }
 
 #[test]
-fn error_names_the_unreadable_page_of_the_history() {
+fn page_of_the_history_that_cannot_be_read_or_deleted_is_reported_and_skipped() {
     let dir = tempfile::tempdir().unwrap();
     let mut storage = open(dir.path());
-    let path = dir.path().join("history").join("01");
-    fs::create_dir_all(&path).unwrap();
-    let key = format!("{}01", StorageItem::HISTORY_PREFIX);
-    let message = storage.read(key.as_bytes()).unwrap_err().to_string();
-    assert!(message.contains(path.to_str().unwrap()), "{message}");
+    let [first, second] = ["01", "02"].map(|name| dir.path().join("history").join(name));
+    let key = |name| format!("{}{name}", StorageItem::HISTORY_PREFIX);
+    // Unlike missing permissions, a directory also stops root.
+    for path in [&first, &second] {
+        fs::create_dir_all(path).unwrap();
+    }
+    assert_eq!(storage.read(key("01").as_bytes()).unwrap(), None);
+    storage
+        .write(&[item(&key("01"), ""), item(&key("02"), "")])
+        .unwrap();
+    assert!(first.with_extension("damaged").exists());
+    let reports = storage.take_damage_reports();
+    assert_eq!(reports.len(), 2);
+    for (report, path) in reports.iter().zip([first, second]) {
+        assert!(report.contains(path.to_str().unwrap()), "{report}");
+    }
 }
