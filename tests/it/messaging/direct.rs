@@ -190,6 +190,65 @@ fn message_from_a_slow_clock_is_delivered() {
 }
 
 #[test]
+fn collection_repeats_acknowledged_messages_only_at_a_reader_that_was_away() {
+    use api::InvitedRole::{Learner, Reader};
+    const QUOTA: u64 = 60;
+    for (role, is_away) in [(Reader, true), (Reader, false), (Learner, true)] {
+        Sim::run(1, async |sim| {
+            let mut rules = api::Rules::default();
+            rules.max_entries = QUOTA;
+            sim.set_rules(rules);
+            let ann = sim.create("ann").await;
+            let invitation = ann.invite_as(role).await.expect("ann can invite");
+            let mut bob = sim.join("bob", invitation).await;
+            bob.ready().await.expect("bob is admitted");
+            for number in 0..20 {
+                send(&ann, "bob", &number.to_string()).await;
+            }
+            let first = receive(&sim, &mut bob.inbox()).await;
+            assert_eq!(first.len(), 20);
+            acknowledge_all(&bob, &first).await;
+            let leave_tombstones = async |keys: std::ops::Range<u64>| {
+                for key in keys.map(|key| key.to_string()) {
+                    ann.map("facts")
+                        .put(&key, &true)
+                        .await
+                        .expect("ann can write");
+                    ann.map::<bool>("facts")
+                        .delete(&key)
+                        .await
+                        .expect("ann can write");
+                    sim.sleep(SECOND / 4).await;
+                }
+            };
+            leave_tombstones(0..80).await;
+            if is_away {
+                sim.stop(&bob).await;
+            }
+            leave_tombstones(80..200).await;
+            if is_away {
+                bob = sim.restart(&bob).await;
+            }
+            sim.sleep(MINUTE).await;
+
+            let again = receive(&sim, &mut bob.inbox()).await;
+            assert_eq!(
+                !again.is_empty(),
+                role == Reader && is_away,
+                "{role:?} {is_away}"
+            );
+            assert!(
+                again
+                    .iter()
+                    .all(|one| first.iter().any(|old| old.id == one.id))
+            );
+            acknowledge_all(&bob, &again).await;
+            assert!(bodies(&sim, &bob).await.is_empty());
+        });
+    }
+}
+
+#[test]
 fn messages_do_not_make_vandalism_permanent() {
     const QUOTA: u64 = 200;
     Sim::run(1, async |sim| {
