@@ -93,7 +93,7 @@ class Process(subprocess.Popen):
 
 class Testbed(contextlib.ExitStack):
     """A temporary working directory, `root`. Leaving the context ends all processes, and undoes
-    changes of the environment."""
+    changes of the environment. It also deletes the directory, unless `keep` is true by then."""
 
     __test__ = False
 
@@ -102,10 +102,10 @@ class Testbed(contextlib.ExitStack):
         # pytest's own directories are private, and too long for the path of a Unix socket.
         self.root, self._ports = Path(tempfile.mkdtemp(prefix="interbot-")), {}
         self.root.chmod(0o755)
+        self.keep = keep
         if keep:
             print("the test's directory is", self.root)
-        else:
-            self.callback(shutil.rmtree, self.root, ignore_errors=True)
+        self.callback(lambda: self.keep or shutil.rmtree(self.root, ignore_errors=True))
         self.callback(os.chdir, os.getcwd())
         os.chdir(self.root)
         self.enter_context(mock.patch.dict(os.environ))

@@ -126,10 +126,12 @@ async def run(arguments: argparse.Namespace, directory: Path, history: History) 
     try:
         await exercise(community, arguments)
     finally:
-        await community.close()
-        history.save(arguments.output / "history.jsonl")
-        for log in directory.glob("*/stderr"):
-            shutil.copy(log, arguments.output / f"{log.parent.name}.log")
+        try:
+            await community.close()
+        finally:
+            history.save(arguments.output / "history.jsonl")
+            for log in directory.glob("*/stderr"):
+                shutil.copy(log, arguments.output / f"{log.parent.name}.log")
 
 
 def main() -> None:

@@ -1,9 +1,11 @@
 """Records a history under random faults, and checks it. See README.md."""
 
+import contextlib
 import copy
 import json
 import os
 import shlex
+import signal
 import subprocess
 import sys
 
@@ -40,15 +42,33 @@ def test_history_under_faults_has_no_violation(program, testbed, pytestconfig, s
     paths = ROOT / "crates/interbot-cli/python", ROOT / "tests/system"
     os.environ["PYTHONPATH"] = os.pathsep.join(map(str, paths))
     arguments = [program, str(seed), testbed.root, *shlex.split(pytestconfig.getoption("chaos"))]
-    scenario = testbed.spawn(sys.executable, "-m", "chaos.scenario", *arguments)
-    assert scenario.wait() == 0, "the run has not completed"
+    try:
+        record_history(testbed, arguments)
+        check_history(testbed.root / "history.jsonl", pytestconfig)
+    except BaseException:
+        testbed.keep = True
+        print(f"the history and the logs of seed {seed} are kept in {testbed.root}")
+        raise
 
-    history = History.load(testbed.root / "history.jsonl")
+
+def record_history(testbed, arguments):
+    scenario = testbed.spawn(sys.executable, "-m", "chaos.scenario", *arguments)
+    try:
+        assert scenario.wait() == 0, "the run has not completed"
+    finally:
+        # After a timeout, this makes the scenario save what it has recorded.
+        scenario.send_signal(signal.SIGINT)
+        with contextlib.suppress(subprocess.TimeoutExpired):
+            scenario.wait(60)
+
+
+def check_history(path, pytestconfig):
+    history = History.load(path)
     print_summary(history)
     found = violations(history)
     for name, cases in found.items():
         print(f"violated {len(cases)} times: {name}, first: {json.dumps(cases[0])[:1000]}")
-    assert list(found) == []
+    assert list(found) == [], f"see {path}"
 
     # With fewer faults there may be no gap or warning.
     for kind in EVIDENCE if not pytestconfig.getoption("chaos") else []:
