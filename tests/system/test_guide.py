@@ -388,6 +388,32 @@ def test_voter_that_rejoins_after_a_recovery_confirms_the_branch(bots):
     expect_working([*others, back])
 
 
+def damage(bot):
+    """Stops the bot, and changes the value `lukewarm` in its database."""
+    bot.stop()
+    [file] = Path(bot.name).glob("state/items.*.redb")
+    assert b"lukewarm" in file.read_bytes()
+    file.write_bytes(file.read_bytes().replace(b"lukewarm", b"mukewarm"))
+
+
+@recipe("The database is damaged")
+def test_damaged_bot_is_restored_while_alone_and_later_repairs_itself(testbed):
+    [bot] = community(testbed, 1)
+    bot.run("put facts tea lukewarm")
+    bot.run("backup good.backup")
+    damage(bot)
+    assert "is damaged" in execute(bot.name, "backup bad.backup", 1).stderr
+    assert "restore FILE --replace" in execute(bot.name, "run", 1).stderr
+    execute(bot.name, "restore good.backup --replace")
+    bot = bot.restart()
+    expect_value([bot, admit([bot], "b2", "learner")], "tea", "lukewarm")
+
+    damage(bot)
+    bot = bot.restart()
+    expect_value([bot], "tea", "lukewarm")
+    assert "was damaged" in execute(bot.name, "doctor", None).stdout
+
+
 @recipe("The bot moves to another computer")
 def test_bot_moves_while_the_old_one_still_runs(testbed, bots):
     *others, old = bots
