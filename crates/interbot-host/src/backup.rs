@@ -179,8 +179,8 @@ impl Backup {
     }
 }
 
-/// Writes the backup of the bot with the data directory `dir` to the new `file`. `for_each` supplies
-/// the items, like [`Storage::for_each`]. Blocks.
+/// Writes the backup of the bot with the data directory `dir` to the new `file`. `for_each`
+/// supplies the items, like [`Storage::for_each`]. Blocks.
 pub(crate) fn write(
     file: &Path,
     dir: Option<&Path>,
@@ -215,8 +215,8 @@ pub(crate) fn write(
     })
 }
 
-/// Creates `file` from `prefix`, which has the secret key, and what `write_rest` appends. The prefix
-/// is written last, because some systems keep an [unfinished](files::write_new) file.
+/// Creates `file` from `prefix`, which has the secret key, and what `write_rest` appends. The
+/// prefix is written last, because some systems keep an [unfinished](files::write_new) file.
 fn create(
     file: &Path,
     prefix: &[u8],

@@ -41,8 +41,8 @@ const FORMAT_VERSION: u8 = StorageItem::FORMAT_VERSION;
 /// finds its items damaged, it stops with an error. The [essential](StorageItem::is_essential) items
 /// are stored twice, in separate files, so the bot keeps its membership. The other items of a damaged
 /// file are discarded, and the node fetches the shared data from other members. Writes that no other
-/// member has received are then lost. If the stored member list has no other member, or no longer has
-/// this bot, nothing is discarded: opening fails, and the error names the ways out.
+/// member has received are then lost. If the stored member list has no other member, or no longer
+/// has this bot, nothing is discarded: opening fails, and the error names the ways out.
 ///
 /// After a crash, damage in the very last commit looks like an unfinished write, and that commit is
 /// dropped without a report.
