@@ -10,6 +10,9 @@ use crate::identity::BotId;
 request_types! {
     /// Waits until this bot is a member and has the community's data.
     ///
+    /// A member is ready once other members have confirmed its data. If synchronising makes no
+    /// progress for 10 seconds, or takes 10 minutes, it is ready with the data that it has.
+    ///
     /// The request fails if the bot's application fails. If it times out, the error says what is
     /// missing.
     #[derive(Default)]

@@ -181,8 +181,9 @@ impl Bot {
 
     /// Waits until this bot is a member and has the community's data.
     ///
-    /// A new bot waits for the members' vote, which can take days. A bot that restarts while all
-    /// other members are offline is ready after 10 s, with the data that it has stored.
+    /// A new bot waits for the members' vote, which can take days. If synchronising then makes no
+    /// progress for 10 s, for example because all other members are offline, or takes 10 minutes,
+    /// a member is ready with the data that it has.
     ///
     /// # Errors
     ///

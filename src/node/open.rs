@@ -266,7 +266,6 @@ impl Node {
             stored.settings.add_peer(*peer, address.clone());
         }
 
-        let is_restart = !items.is_empty();
         let mut start = StartContext {
             identity,
             community,
@@ -283,7 +282,7 @@ impl Node {
         let marks = start.stored.take(Mailbox::STORAGE_PREFIX);
         let mut core = Core::restore(&options, bootstrap, stored.settings, start)?;
         let mut node = Self {
-            requests: Requests::new(&mut core, is_restart, marks),
+            requests: Requests::new(&mut core, marks),
             core,
             monitors: options.monitors,
         };

@@ -3,6 +3,7 @@
 //! They form one test binary so that the library is linked once. `cargo test --test it tutorial::`
 //! runs the tests of one module.
 
+mod accidents;
 mod api;
 mod client;
 mod crypto;

@@ -129,13 +129,13 @@ pub(super) struct Requests {
 
 impl Requests {
     /// `marks` are the storage items of the mailbox.
-    pub(super) fn new(core: &mut Core, is_restart: bool, marks: Vec<(Bytes, Bytes)>) -> Box<Self> {
+    pub(super) fn new(core: &mut Core, marks: Vec<(Bytes, Bytes)>) -> Box<Self> {
         Box::new(Self {
             started_at: core.now().instant,
             replies: Replies::default(),
             feed: EventFeed::default(),
             held: HeldRequests::default(),
-            readiness: Readiness::new(core, is_restart),
+            readiness: Readiness::default(),
             sleeps: Waiting::default(),
             connects: Connects::default(),
             blob_loads: BlobLoads::default(),

@@ -155,7 +155,7 @@ impl Topics {
             cx.deliver(id, event);
         }
         if let Some(early) = &mut self.early
-            && readiness.is_ready(cx.core)
+            && readiness.is_ready()
         {
             early.expire_by(cx.now() + EARLY_PERIOD);
         }

@@ -4,12 +4,13 @@ use core::time::Duration;
 
 use super::{Reply, RequestContext, Waiting, timed_out};
 use crate::api::{self, Error, ErrorKind, MemberStatus, RequestId, Response};
-use crate::node::core::Core;
 use crate::protocol::data::replica::SyncState;
 use crate::time::Instant;
 
-/// How long a restarted member tries to reach another one before it is ready with its stored data.
-const OFFLINE_READY_DELAY: Duration = Duration::from_secs(10);
+/// The time without progress in synchronising after which a member is ready with the data it has.
+const STALL_TIMEOUT: Duration = Duration::from_secs(10);
+/// The time after which a member is ready in any case. A neighbour can feign progress for ever.
+const MAX_WAIT: Duration = Duration::from_secs(600);
 /// How long after a start or an admission requests wait for the first links.
 const FIRST_LINKS_WAIT: Duration = Duration::from_secs(5);
 
@@ -21,25 +22,15 @@ pub(super) struct Readiness {
     has_linked: bool,
     /// `true` once the replica has been synchronised. A later partition does not reset this.
     has_synchronised: bool,
-    /// When a restarted member that has not linked stops waiting for the others.
-    offline_at: Option<Instant>,
+    /// `has_linked` and the number of entries from sync sessions, and when either last changed.
+    progress: Option<((bool, u64), Instant)>,
+    is_ready: bool,
     waiters: Waiting<()>,
 }
 
 impl Readiness {
-    pub(super) fn new(core: &Core, is_restart: bool) -> Self {
-        let may_start_offline = is_restart && core.machines().is_member();
-        Self {
-            offline_at: may_start_offline.then(|| core.now().instant + OFFLINE_READY_DELAY),
-            ..Self::default()
-        }
-    }
-
-    pub(super) fn is_ready(&self, core: &Core) -> bool {
-        // M-14: a new voter takes up its vote one block after its admission.
-        let is_activating =
-            core.machines().own_status() == Some(MemberStatus::Candidate) && core.can_decide();
-        core.machines().is_member() && self.has_synchronised && !is_activating
+    pub(super) const fn is_ready(&self) -> bool {
+        self.is_ready
     }
 
     pub(super) const fn has_linked(&self) -> bool {
@@ -79,16 +70,26 @@ impl Readiness {
     /// ready.
     pub(super) fn advance(&mut self, cx: &mut RequestContext<'_>) {
         let machines = cx.core.machines();
-        if machines.is_member() {
+        if !machines.is_member() {
+            *self = Self {
+                waiters: core::mem::take(&mut self.waiters),
+                ..Self::default()
+            };
+        } else if !self.is_ready {
             self.member_since.get_or_insert(cx.now());
-            self.has_synchronised |= machines.is_alone();
-        } else {
-            (self.member_since, self.has_linked, self.has_synchronised) = (None, false, false);
+            let progress = (self.has_linked, machines.data.synced_entries());
+            self.progress.take_if(|(last, _)| *last != progress);
+            self.progress.get_or_insert((progress, cx.now()));
+            // M-14: a new voter takes up its vote one block after its admission.
+            let is_activating =
+                machines.own_status() == Some(MemberStatus::Candidate) && cx.core.can_decide();
+            self.is_ready = (self.has_synchronised || machines.is_alone()) && !is_activating
+                || self.deadline().is_some_and(|at| at <= cx.now());
         }
         if self.waiters.is_empty() {
             return;
         }
-        let result = if self.is_ready(cx.core) {
+        let result = if self.is_ready {
             Ok(Response::Ready(()))
         } else if !machines.is_applying()
             && let Err(error) = cx.require_membership()
@@ -102,17 +103,20 @@ impl Readiness {
         }
     }
 
+    /// Returns when this member stops waiting for the others, or `None` if it does not wait.
+    fn deadline(&self) -> Option<Instant> {
+        let (_, progress_at) = self.progress.filter(|_| !self.is_ready)?;
+        Some((progress_at + STALL_TIMEOUT).min(self.member_since? + MAX_WAIT))
+    }
+
     pub(super) fn wake_at(&self) -> Option<Instant> {
-        self.offline_at
+        self.deadline()
             .into_iter()
             .chain(self.waiters.wake_at())
             .min()
     }
 
     pub(super) fn handle_timeout(&mut self, cx: &mut RequestContext<'_>) {
-        if self.offline_at.take_if(|at| *at <= cx.now()).is_some() {
-            self.has_synchronised |= !self.has_linked;
-        }
         for (id, ()) in self.waiters.take_due(cx.now()) {
             cx.finish(id, Err(self.timeout_error(cx)));
         }

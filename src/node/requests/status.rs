@@ -97,7 +97,7 @@ pub(super) fn status(
         other_branches: other_branches(cx.core),
         has_fixed_members: !machines.is_voted(),
         is_member: machines.is_member(),
-        is_ready: readiness.is_ready(cx.core),
+        is_ready: readiness.is_ready(),
         status: machines.own_status(),
         joining: (machines.join_state())
             .map(|state| join_progress(cx.feed, state, recoveries.preview())),

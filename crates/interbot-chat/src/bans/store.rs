@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use futures_util::TryStreamExt;
 use futures_util::future::try_join_all;
-use interbot::api::{self, Entry, Error, ErrorKind, Json, NamedBot};
+use interbot::api::{self, Entry, Error, ErrorKind, Json, NamedBot, SyncPhase};
 use interbot::client::{Bot, PerAuthor, ScanStream};
 use interbot::{BotId, UnixMillis};
 use serde::{Deserialize, Serialize};
@@ -381,7 +381,7 @@ impl BanStore {
                         None => ban.objection == Some(Objection::Exempt),
                     });
             // A bot that is still downloading the data may have the exemption before the ban.
-            if !is_in_use && self.bot.status().await?.is_ready {
+            if !is_in_use && self.bot.status().await?.data.phase == SyncPhase::Synchronised {
                 self.exemptions().delete(key).await?;
             }
         }

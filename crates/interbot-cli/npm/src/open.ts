@@ -2,7 +2,6 @@ import { resolve } from "node:path";
 import { Bot } from "./bot.js";
 import { Client } from "./client.js";
 import { Connection } from "./connection.js";
-import { waitForData } from "./launch.js";
 import { dial, spawnProgram, type Transport } from "./transport.js";
 
 export interface ConnectOptions {
@@ -49,7 +48,7 @@ export interface OpenOptions extends ConnectOptions {
   create?: boolean;
   /**
    * Unless `false`, waits like {@link Bot.ready}, which takes as long as a new member's vote. A
-   * returning member that reaches no other within 2 seconds starts with the data that it has.
+   * member that cannot synchronise for 10 seconds starts with the data that it has.
    */
   wait?: boolean;
   /** A configuration file to use in place of `config.toml`. */
@@ -94,7 +93,7 @@ export async function open(dataDir: string, options: OpenOptions = {}): Promise<
   const reopen = () => spawnProgram(["run", ...args], secrets);
   const bot = await establish(await spawnProgram(first, firstSecrets), reopen, options);
   try {
-    if (wait) await waitForData(bot.api);
+    if (wait) await bot.ready();
     return bot;
   } catch (error) {
     await bot.close().catch(() => {});

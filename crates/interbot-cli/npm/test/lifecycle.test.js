@@ -70,11 +70,11 @@ test("open returns only in the community of its invitation", async (t) => {
   await assert.rejects(openBot(t, "bob", { dataDir, invitation }), interbot.WrongCommunityError);
 });
 
-test("open does not wait until a bot whose peers are offline is ready", async (t) => {
+test("open returns although all peers are offline", async (t) => {
   const [ann, dataDir] = [await openBot(t, "ann"), temporaryDirectory()];
   await (await openBot(t, "bob", { dataDir, invitation: await ann.invite("learner") })).close();
   await ann.close();
-  assert.equal((await (await openBot(t, "bob", { dataDir })).status()).is_ready, false);
+  assert.equal((await (await openBot(t, "bob", { dataDir })).status()).is_ready, true);
 });
 
 test("iteration waits for an onGap function that scans, and gets its error", async (t) => {

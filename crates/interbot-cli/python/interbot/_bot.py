@@ -19,7 +19,6 @@ from ._commands import Allow, Command, Handler, allow_list
 from ._connection import Connection
 from ._handles import Counter, Endorsements, Log, Map, PerAuthor, Set, Topic
 from ._hold import Hold
-from ._launch import wait_for_data
 from ._subscription import GapHandler, Subscription, only
 from ._transport import Transport, dial, spawn
 from .errors import Error
@@ -79,7 +78,7 @@ def open(
             `data_dir`, `open` raises `WrongCommunityError`. `bot.api.migrate` moves a bot.
         create: If `False`, an empty directory without an invitation is a `NoCommunityError`.
         wait: If `True`, waits like `Bot.ready`, which for a new member takes as long as the vote.
-            A returning member that reaches no other within 2 seconds starts with the data it has.
+            A member that cannot synchronise for 10 seconds starts with the data that it has.
         config: A configuration file to use in place of `config.toml`.
     """
     options = ["--rpc", "--embedded", f"--data-dir={Path(data_dir).absolute()}"]
@@ -133,7 +132,7 @@ class Opening:
         self._bot = bot = Bot(Client(connection, self.again), bot_id)
         try:
             if self.wait:
-                await wait_for_data(bot.api)
+                await bot.ready()
         except BaseException:
             with contextlib.suppress(Error):
                 await bot.close()

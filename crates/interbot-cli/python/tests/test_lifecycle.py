@@ -136,10 +136,10 @@ class Lifecycle(BotTest):
             await self.open("bob", invitation=await ann.invite("learner"))
         self.assertIn("migrate", raised.exception.hint or "")
 
-    async def test_open_does_not_wait_until_a_bot_whose_peers_are_offline_is_ready(self) -> None:
+    async def test_open_returns_although_all_peers_are_offline(self) -> None:
         for bot in await self.pair():
             await bot.close()
-        self.assertFalse((await (await self.open("bob")).status()).is_ready)
+        self.assertTrue((await (await self.open("bob")).status()).is_ready)
 
     async def test_on_gap_can_scan_and_outlasts_a_cancelled_read(self) -> None:
         bot, scanned = await self.open("ann"), list[str]()

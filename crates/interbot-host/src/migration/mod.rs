@@ -309,7 +309,9 @@ pub async fn wait_for_admission(bot: &Bot, mut on_delay: impl FnMut(&str)) -> Re
                     failure.with_hint("It has left or was removed. Ask for a new invitation.")
                 );
             }
-            None if status.is_ready && is_confirmed_member(&status) => return Ok(()),
+            None if status.is_ready && status.data.phase == SyncPhase::Synchronised => {
+                return Ok(());
+            }
             None => {
                 "This bot is admitted, and waits for the community's data. If that lasts, check \
                  that a member is online, and that both clocks are right."

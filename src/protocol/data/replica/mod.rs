@@ -115,6 +115,7 @@ pub struct Replica {
     servers: BTreeMap<LinkId, BlobServer>,
     /// What sessions have delivered since the last [`DataEvent::Merged`].
     report: MergeReport,
+    synced_entries: u64,
     /// The state in the last [`DataEvent::State`].
     reported_state: SyncState,
     out: DataOutbox,
@@ -164,6 +165,7 @@ impl Replica {
             fetchers: BlobFetchers::default(),
             servers: BTreeMap::new(),
             report: MergeReport::default(),
+            synced_entries: 0,
             reported_state: SyncState::NoPeers,
             out: DataOutbox::default(),
         };
@@ -524,6 +526,11 @@ impl Replica {
         } else {
             0
         }
+    }
+
+    /// Returns the number of new entries that sync sessions have delivered in this run.
+    pub(crate) const fn synced_entries(&self) -> u64 {
+        self.synced_entries
     }
 
     /// Returns a snapshot of the replica's state. Takes `&mut self` because the Merkle root is

@@ -265,6 +265,7 @@ impl Replica {
 
     /// Passes an entry from a sync session on to the other neighbours, which may lack it too.
     fn forward_synced_entry(&mut self, from: LinkId, signed: &SignedEntry) {
+        self.synced_entries += 1;
         if self.push_limits.try_charge_synced(self.now.instant) {
             self.queues.forward(signed.clone(), None, from);
         } else {

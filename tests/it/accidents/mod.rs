@@ -1,0 +1,35 @@
+//! Restored backups, wrong clocks and absent members, none of which may destroy data, fork the
+//! ledger or keep a bot from starting.
+#![allow(clippy::unwrap_used, reason = "the helpers of tests may panic too")]
+
+mod readiness;
+
+use std::time::Duration;
+
+use interbot::api::InvitedRole;
+use interbot::client::Bot;
+use interbot::sim::Sim;
+
+const SECOND: Duration = Duration::from_secs(1);
+const MINUTE: Duration = Duration::from_secs(60);
+const HOUR: Duration = Duration::from_secs(3_600);
+
+/// Admits a learner to the community of the only voter.
+async fn admit(sim: &Sim, name: &str, voter: &Bot) -> Bot {
+    let invitation = voter.invite_as(InvitedRole::Learner).await.unwrap();
+    let learner = sim.join(name, invitation).await;
+    learner.ready().await.unwrap();
+    learner
+}
+
+fn ahead(offset: Duration) -> i64 {
+    offset.as_millis() as i64
+}
+
+async fn put(bot: &Bot, key: &str, value: &str) {
+    bot.map("facts").put(key, &value).await.unwrap();
+}
+
+async fn get(bot: &Bot, key: &str) -> Option<String> {
+    bot.map("facts").get(key).await.unwrap()
+}
