@@ -342,14 +342,16 @@ fn restore_membership(
 fn restore_heads(start: &mut StartContext<'_>) -> Box<Heads> {
     let items = start.stored.take(Heads::STORAGE_KEY);
     let item = items.first().map(|(_, value)| value);
-    Box::new(Heads::new(
+    let mut heads = Box::new(Heads::new(
         start.crypto.clone(),
         start.identity,
         start.community,
         start.seed("heads"),
         start.now,
         item,
-    ))
+    ));
+    heads.restore_latest_runs(start.stored.take(Heads::MEMBER_PREFIX.as_bytes()));
+    heads
 }
 
 fn restore_broadcast(

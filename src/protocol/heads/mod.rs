@@ -15,6 +15,7 @@ mod clock;
 mod events;
 mod info;
 mod info_cache;
+mod latest_runs;
 mod message;
 mod peers;
 mod presence;
@@ -68,6 +69,8 @@ pub struct Heads {
     now: Now,
     table: HeadTable,
     local: LocalHead,
+    /// A HEAD of the greatest incarnation that this bot has ever seen of each other member.
+    latest_runs: BTreeMap<BotId, Head>,
     clock: ClockCheck,
     info_cache: InfoCache,
     /// The latest equivocation proof against each author, with its time of arrival (H-9).
@@ -109,6 +112,7 @@ impl Heads {
             table: HeadTable::default(),
             local: LocalHead::new(&id, now, stored, &mut random),
             random,
+            latest_runs: BTreeMap::new(),
             clock: ClockCheck::default(),
             info_cache: InfoCache::default(),
             proofs: BTreeMap::new(),
@@ -138,7 +142,9 @@ impl Heads {
             }
             self.links_with_output.insert(link);
         }
+        let member = peer.id;
         self.peers.insert(link, peer);
+        self.report_later_run(link, &member);
         if let Some(hash) = info_hash.filter(|hash| self.info_cache.is_pending(hash)) {
             self.send(link, HeadMessage::GetInfo([hash].into()));
         }

@@ -215,6 +215,8 @@ impl Heads {
             self.handle_newer_own_head(head, relayed.age);
         } else {
             self.clock.schedule(now);
+            self.note_run(head);
+            self.report_later_run(from, &member);
         }
         if let Some(entry) = self.get(&member) {
             let previous = previous.as_ref();

@@ -2,6 +2,7 @@
 //! ledger or keep a bot from starting.
 #![allow(clippy::unwrap_used, reason = "the helpers of tests may panic too")]
 
+mod posts;
 mod readiness;
 
 use std::time::Duration;

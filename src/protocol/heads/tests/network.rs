@@ -141,7 +141,6 @@ impl Simulation for HeadsSim {
                 HeadAction::Notify(event) => self.bots[bot].events.push(event),
                 HeadAction::PostsReported { .. } => {}
                 HeadAction::Persist { write, key, value } => {
-                    assert_eq!(&key[..], Heads::STORAGE_KEY);
                     self.net.persist(bot, write, key, value);
                     self.net.disk_mut(bot).sync();
                     self.heads(bot).handle_persisted(now, write);
