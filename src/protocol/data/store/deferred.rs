@@ -20,9 +20,15 @@ pub(super) struct DeferredEntry {
     pub(super) is_superseded: bool,
 }
 
-/// The deferred entries, sorted by author and then by version.
+/// The deferred entries, each kind sorted by author and then by version.
 #[derive(Clone, Debug, Default)]
-pub(super) struct DeferredEntries(BTreeMap<DeferredId, DeferredEntry>);
+pub(super) struct DeferredEntries {
+    /// The entries that will be merged when they are due.
+    releasable: BTreeMap<DeferredId, DeferredEntry>,
+    /// This bot's superseded entries. They do not count towards the limit per author, because there
+    /// can be one for each of its keys.
+    superseded: BTreeMap<DeferredId, DeferredEntry>,
+}
 
 /// The author, version and hash of a deferred entry.
 pub(super) type DeferredId = (BotId, EntryVersion, EntryHash);
@@ -33,7 +39,7 @@ pub(super) fn deferred_id(signed: &SignedEntry, hash: EntryHash) -> DeferredId {
 
 impl DeferredEntries {
     pub(super) fn contains(&self, id: &DeferredId) -> bool {
-        self.0.contains_key(id)
+        self.releasable.contains_key(id) || self.superseded.contains_key(id)
     }
 
     /// Returns `true` if the entry `id` fits in its author's limit. The oldest entries have
@@ -41,50 +47,54 @@ impl DeferredEntries {
     pub(super) fn has_room(&self, (author, version, _): &DeferredId) -> bool {
         self.releasable(author)
             .nth(MAX_DEFERRED_PER_AUTHOR - 1)
-            .is_none_or(|(_, last, _)| version < last)
+            .is_none_or(|((_, last, _), _)| version < last)
     }
 
     /// Defers a copy of an entry. If its author then has too many, evicts the newest and returns
     /// its id.
     pub(super) fn insert(&mut self, id: DeferredId, deferred: DeferredEntry) -> Option<DeferredId> {
         let signed = SignedEntry::deep_clone(&deferred.signed);
-        self.0.insert(id, DeferredEntry { signed, ..deferred });
-        let evicted = *self.releasable(&id.0).nth(MAX_DEFERRED_PER_AUTHOR)?;
-        self.0.remove(&evicted);
+        self.remove(&id);
+        let entries = if deferred.is_superseded {
+            &mut self.superseded
+        } else {
+            &mut self.releasable
+        };
+        entries.insert(id, DeferredEntry { signed, ..deferred });
+        let (&evicted, _) = self.releasable(&id.0).nth(MAX_DEFERRED_PER_AUTHOR)?;
+        self.releasable.remove(&evicted);
         Some(evicted)
     }
 
-    /// Iterates over `author`'s future-dated entries that will be merged into the store when they
-    /// are due.
-    ///
-    /// This omits entries that this bot wrote and has since overwritten. Those do not count towards
-    /// the per-author limit, because there is at most one per key.
-    pub(super) fn releasable(&self, author: &BotId) -> impl Iterator<Item = &DeferredId> {
+    /// Iterates over `author`'s entries that will be merged when they are due.
+    pub(super) fn releasable(
+        &self,
+        author: &BotId,
+    ) -> impl Iterator<Item = (&DeferredId, &DeferredEntry)> {
         let author = *author;
-        let all = self
-            .0
-            .range((author, EntryVersion(0), EntryHash([0; 32]))..);
+        let first = (author, EntryVersion(0), EntryHash([0; 32]));
+        let all = self.releasable.range(first..);
         all.take_while(move |((other, ..), _)| *other == author)
-            .filter(|(_, deferred)| !deferred.is_superseded)
-            .map(|(id, _)| id)
+    }
+
+    /// Iterates over the ids of all authors' entries that will be merged when they are due.
+    pub(super) fn releasable_ids(&self) -> impl Iterator<Item = &DeferredId> {
+        self.releasable.keys()
+    }
+
+    /// Iterates over this bot's superseded entries, oldest first.
+    pub(super) fn superseded(
+        &self,
+    ) -> impl DoubleEndedIterator<Item = (&DeferredId, &DeferredEntry)> {
+        self.superseded.iter()
     }
 
     pub(super) fn remove(&mut self, id: &DeferredId) -> Option<DeferredEntry> {
-        self.0.remove(id)
+        let releasable = self.releasable.remove(id);
+        releasable.or_else(|| self.superseded.remove(id))
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = (&DeferredId, &DeferredEntry)> {
-        self.0.iter()
-    }
-
-    pub(super) fn by_author_mut(
-        &mut self,
-        author: &BotId,
-    ) -> impl Iterator<Item = (&DeferredId, &mut DeferredEntry)> {
-        let author = *author;
-        let all = self
-            .0
-            .range_mut((author, EntryVersion(0), EntryHash([0; 32]))..);
-        all.take_while(move |((other, ..), _)| *other == author)
+        self.releasable.iter().chain(&self.superseded)
     }
 }

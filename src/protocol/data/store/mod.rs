@@ -266,12 +266,10 @@ impl EntryStore {
             return;
         }
         self.repair_future_writes(now);
-        let mut due: Vec<_> = self
-            .deferred
-            .iter()
-            .map(|(id, _)| *id)
-            .filter(|(_, version, _)| !is_future(now, *version))
-            .collect();
+        let is_due = |(_, version, _): &&DeferredId| !is_future(now, *version);
+        let releases = self.deferred.releasable_ids().filter(is_due);
+        let rewrites = self.pending_rewrites().take_while(is_due);
+        let mut due: Vec<DeferredId> = releases.chain(rewrites).copied().collect();
         due.sort_unstable_by_key(|(_, version, hash)| (*version, *hash));
         for id in due {
             self.release(now, &id);
@@ -284,11 +282,10 @@ impl EntryStore {
     /// timer is pending.
     #[must_use]
     pub(crate) fn wake_at(&self) -> Option<UnixMillis> {
-        let due = self
-            .deferred
-            .iter()
+        let due = (self.deferred.releasable_ids())
+            .chain(self.pending_rewrites().next())
             .filter(|_| !self.policy.members.is_empty())
-            .map(|((_, version, _), _)| UnixMillis(version.time().0 - super::clock::MAX_AHEAD_MS));
+            .map(|(_, version, _)| UnixMillis(version.time().0 - super::clock::MAX_AHEAD_MS));
         due.chain(self.index.next_expiry())
             .chain(self.next_prune())
             .min()
@@ -547,6 +544,11 @@ impl EntryStore {
         );
         self.notify(StoreEvent::Deferred(signed.clone()));
         MergeOutcome::Deferred
+    }
+
+    /// Iterates over the superseded entries for which the timer of E-7.2 runs, oldest first.
+    fn pending_rewrites(&self) -> impl Iterator<Item = &DeferredId> {
+        self.deferred.superseded().map(|(id, _)| id)
     }
 
     /// Merges a future-dated entry that has become due. If this bot has since overwritten it,

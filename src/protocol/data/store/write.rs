@@ -414,7 +414,7 @@ impl EntryStore {
     /// Drops the future entries of another author (E-7.5). A sync session delivers those again that
     /// the author has not rewritten.
     pub(super) fn drop_future_entries(&mut self, now: UnixMillis, author: &BotId) {
-        for id in Vec::from_iter(self.deferred.releasable(author).copied()) {
+        for id in Vec::from_iter(self.deferred.releasable(author).map(|(id, _)| *id)) {
             self.remove_deferred(&id);
         }
         if !is_future(now, self.newest_of(author)) {
@@ -484,17 +484,12 @@ impl EntryStore {
     /// Marks this bot's deferred entries under `tree_key` as overwritten, so that they never take
     /// effect.
     fn supersede_deferred(&mut self, tree_key: &TreeKey) {
-        let own = self.deferred.by_author_mut(&self.local_id);
-        let of_key = own.filter(|(_, deferred)| {
-            !deferred.is_superseded && self.index.hasher.tree_key_of(&deferred.signed) == *tree_key
-        });
-        let mut changed = Vec::new();
-        for (id, deferred) in of_key {
-            deferred.is_superseded = true;
-            changed.push((*id, deferred.clone()));
-        }
-        for (id, deferred) in &changed {
-            self.persist_deferred(id, deferred);
+        let own = self.deferred.releasable(&self.local_id);
+        let of_key = own
+            .map(|(_, deferred)| deferred.signed.clone())
+            .filter(|signed| self.index.hasher.tree_key_of(signed) == *tree_key);
+        for signed in of_key.collect::<Vec<_>>() {
+            self.defer_superseded(&signed);
         }
     }
 
@@ -505,10 +500,11 @@ impl EntryStore {
     /// and has at least the same version.
     pub(super) fn is_superseded(&self, signed: &SignedEntry) -> bool {
         let tree_key = |signed| self.index.hasher.tree_key_of(signed);
-        self.deferred.iter().any(|((_, version, _), deferred)| {
-            deferred.is_superseded
-                && *version >= signed.version()
-                && tree_key(&deferred.signed) == tree_key(signed)
+        let newest_first = self.deferred.superseded().rev();
+        let mut later =
+            newest_first.take_while(|((_, version, _), _)| *version >= signed.version());
+        later.any(|(_, DeferredEntry { signed: other, .. })| {
+            other.key() == signed.key() && tree_key(other) == tree_key(signed)
         })
     }
 
