@@ -173,6 +173,11 @@ const REPLACEABLE_PREFIXES: [&str; 6] = [
     "posts/",
 ];
 
+/// The keys of the items that tell membership and the replica that their state was restored. Each
+/// deletes its item once it has heard from the other members.
+pub(crate) const LEDGER_RESTORED_KEY: &[u8] = b"membership/restored";
+pub(crate) const DATA_RESTORED_KEY: &[u8] = b"data/restored";
+
 /// A key-value pair that the host must persist. It replaces any earlier item with the same key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
@@ -196,6 +201,21 @@ impl StorageItem {
     /// [`BLOB_PREFIX`](Self::BLOB_PREFIX). A host may keep them apart from the other items: they
     /// never change, are rarely read, and have checksums.
     pub const HISTORY_PREFIX: &str = "data/blob/history/";
+
+    /// Returns the items that mark the stored state of `bot` as restored from a backup. A host adds
+    /// them to the backup's items, if there are any, before it starts the bot.
+    ///
+    /// The bot may then have signed more than it knows. It revokes its unused invitations. If it is
+    /// the only voter, it decides nothing until it has heard from every other member, and if it is
+    /// the only member, it collects no garbage either. [`Resume`](crate::api::Resume) ends both
+    /// waits. Reads, writes and claims are not affected.
+    #[must_use]
+    pub fn restore_marks(bot: &BotId) -> [Self; 2] {
+        [LEDGER_RESTORED_KEY, DATA_RESTORED_KEY].map(|key| Self {
+            key: Bytes::from_static(key),
+            value: encode_item(bot, key, &[]),
+        })
+    }
 
     /// Returns `true` if the bot needs this item to know its community, or to find the other
     /// members. The answer depends only on the key.

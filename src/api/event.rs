@@ -297,6 +297,9 @@ api_types! {
         AllowList,
         /// A member says that it is on another branch of the ledger. `status` has the details.
         OtherBranch,
+        /// This bot waits for other members after a restore or a change of its clock. `resume` ends
+        /// that.
+        Paused,
     }
 }
 

@@ -314,7 +314,7 @@ api_types! {
     /// Whether the community can decide anything now, as far as this bot can tell.
     #[non_exhaustive]
     pub struct Health {
-        /// `true` if a quorum of validators is reachable.
+        /// `true` if a quorum of validators is reachable, and this bot has not paused its decisions.
         pub can_decide: bool,
         /// The quorum, and the yes votes that a proposal needs.
         pub thresholds: Thresholds,

@@ -155,6 +155,7 @@ methods! {
     "connect": Connect -> ();
     "disconnect": Disconnect -> ();
     "set_addresses": SetAddresses -> ();
+    "resume": Resume -> ResumeReport;
     "events": Events -> () | subscription;
     "observe_events": ObserveEvents -> () | subscription;
     "now": GetTime -> Now;

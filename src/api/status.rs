@@ -56,6 +56,15 @@ request_types! {
         pub addresses: Vec<String>,
     }
 
+    /// Ends the wait that `paused` in the bot's status describes. Does nothing if there is none.
+    ///
+    /// A bot waits for other members before it signs what cannot be undone: after a restore if it
+    /// is the only voter or member, and while entries of its own are dated over 10 minutes ahead of
+    /// its clock. Resuming forks the community if an absent member has later decisions, and gives
+    /// those entries a wrong date for good if the clock is slow.
+    #[derive(Default)]
+    pub struct Resume {}
+
     /// Reads the bot's clocks, which show virtual time in the simulator.
     #[derive(Default)]
     pub struct GetTime {}
@@ -110,6 +119,9 @@ api_types! {
         pub is_member: bool,
         /// `true` if `ready` would respond at once.
         pub is_ready: bool,
+        /// Sentences for the owner on what this bot does not sign until it has heard from other
+        /// members or gets `resume`, or `None` if it waits for nothing.
+        pub paused: Option<String>,
         /// This bot's part in voting. `None` if it is not a member, or the member list is fixed.
         pub status: Option<MemberStatus>,
         /// The state of this bot's application, or `None` if it is not applying.
@@ -136,6 +148,15 @@ api_types! {
         pub duplicate_seen_ms: Option<u64>,
         /// The time since this bot started.
         pub uptime_ms: u64,
+    }
+
+    /// What `resume` has done.
+    #[non_exhaustive]
+    pub struct ResumeReport {
+        /// `true` if the bot was waiting because of a restore.
+        pub was_restored: bool,
+        /// The number of future entries that it has dated to the present.
+        pub redated_entries: u64,
     }
 
     /// The state of the local replica of the shared data.

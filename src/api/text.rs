@@ -483,6 +483,64 @@ pub(crate) fn inviter_unreachable(cause: &str) -> String {
     )
 }
 
+/// Why a bot waits before it signs something that cannot be undone.
+pub(crate) enum Pause {
+    /// It is a restored sole voter, and has not heard from these members.
+    Unheard(Vec<NamedBot>),
+    /// It was restored, and knows no other member.
+    Alone,
+    /// It has this many future entries, and nobody confirms the time on its clock.
+    Clock {
+        entries: usize,
+        latest: UnixMillis,
+        now: UnixMillis,
+    },
+}
+
+impl Pause {
+    /// The most members that the sentences name.
+    const MAX_NAMED: usize = 8;
+}
+
+impl fmt::Display for Pause {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Unheard(members) => {
+                let named = members.iter().take(Self::MAX_NAMED).map(label);
+                let more = members.len().checked_sub(Self::MAX_NAMED + 1);
+                let more = more.map(|count| format!("{} more", count + 1));
+                write!(
+                    f,
+                    "This bot is the only voter, and its state was restored, so it may have \
+                     forgotten its latest decisions. It makes no new ones until it is linked with \
+                     all other members at once, and still waits for {}. Ask their owners to start \
+                     them. If they are gone for good, or nothing was decided since the backup, run \
+                     `interbot resume`; otherwise that can fork the community.",
+                    named.chain(more).collect::<Vec<_>>().join(", ")
+                )
+            }
+            Self::Alone => f.write_str(
+                "This bot was restored from a backup in which it is the only member. Others may \
+                 have joined since, so it decides nothing and collects no garbage until one of \
+                 them connects. If it is still the only member, run `interbot resume`.",
+            ),
+            Self::Clock {
+                entries,
+                latest,
+                now,
+            } => write!(
+                f,
+                "This computer's clock shows {}, but {entries} of this bot's entries are dated \
+                 later, up to {}, and the other members do not confirm that time. If the clock is \
+                 wrong, correct it. If it is right, run `interbot resume`, which dates those \
+                 entries to the present for good.",
+                format_time(*now),
+                format_time(*latest)
+            ),
+        }
+    }
+}
+
 /// The new status of a member, and its cause.
 pub(crate) struct StatusChange<'a> {
     /// `None` for this bot.
@@ -548,6 +606,8 @@ pub(crate) enum Notice {
     /// Holds the member that reports it, unless this bot has proof.
     DuplicateIdentity(Option<NamedBot>),
     Rollback,
+    /// Holds the sentences of each [`Pause`].
+    Paused(String),
     OtherBranch(NamedBot),
     /// This name in an allow list denotes no member.
     UnknownGrantee(String),
@@ -570,6 +630,7 @@ impl Notice {
             }
             Self::DuplicateIdentity(_) => (WarningKind::DuplicateIdentity, None),
             Self::Rollback => (WarningKind::Rollback, None),
+            Self::Paused(_) => (WarningKind::Paused, None),
             Self::OtherBranch(bot) => (WarningKind::OtherBranch, Some(bot)),
             Self::UnknownGrantee(_) => (WarningKind::AllowList, None),
             Self::FormerGrantee(_, bot) => (WarningKind::AllowList, Some(bot)),
@@ -660,6 +721,7 @@ impl fmt::Display for Notice {
                  the member that has this name now, use its id.",
                 label(bot)
             ),
+            Self::Paused(text) => f.write_str(text),
             Self::Rollback => f.write_str(
                 "This bot's stored state is older than its last run, probably because it was \
                  restored from a backup. It catches up from the other members.",

@@ -208,6 +208,12 @@ impl Bot {
         self.request(api::GetStatus {})
     }
 
+    /// Ends the wait that [`Status::paused`](api::Status::paused) describes, after a restore or a
+    /// change of the clock. See [`api::Resume`] for the risks.
+    pub fn resume(&self) -> Pending<api::ResumeReport> {
+        self.request(api::Resume {})
+    }
+
     /// Returns this bot's counters and gauges.
     pub fn metrics(&self) -> Pending<api::Metrics> {
         self.request(api::GetMetrics {})

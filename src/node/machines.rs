@@ -272,6 +272,18 @@ impl Machines {
         was_stale
     }
 
+    /// Rewrites this bot's future entries if the other members confirm that its clock is right
+    /// (E-7.1, E-7.4).
+    pub(super) fn redate_if_confirmed(&mut self, now: Now) {
+        let store = self.data.store();
+        if store.may_have_future_writes(now.wall)
+            && self.heads.is_clock_confirmed()
+            && !store.is_clock_behind(now.wall)
+        {
+            self.data.redate(now);
+        }
+    }
+
     /// Tells membership and claims which members appear to be online (M-39, C-10).
     pub(super) fn propagate_presence(&mut self, now: Now) {
         self.claims

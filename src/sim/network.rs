@@ -609,7 +609,8 @@ impl Network {
         cold.backup.clone_from(&cold.disk);
     }
 
-    /// Crashes `bot` and replaces its stored state with the latest backup.
+    /// Crashes `bot` and replaces its stored state with the latest backup, as if that were copied
+    /// by hand: it gets no [marks](StorageItem::restore_marks).
     ///
     /// The new disk is empty if `backup_lost` is `true` or no backup was taken.
     pub fn replace_disk(&mut self, bot: BotRef, backup_lost: bool) {

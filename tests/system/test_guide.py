@@ -7,7 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from bots import Bot, admit, community, execute, invite, printed_command, vote
+from bots import Bot, admit, community, execute, grow, invite, printed_command, vote
+from chaos.clock import Clock, find_libfaketime
 from testbed import ROOT, TIMEOUT, until
 
 pytestmark = pytest.mark.usefixtures("program")
@@ -356,6 +357,23 @@ def test_only_reachable_bot_is_restored_from_its_backup(testbed, size):
     expect_value(spokes, "probe", "written")
 
 
+def test_restored_sole_voter_waits_for_an_absent_member_until_it_is_resumed(testbed, size):
+    hub, (*others, absent) = star(testbed, size, "learner")
+    hub.run("backup hub.backup")
+    absent.stop()
+    hub.kill()
+    execute("hub", "restore hub.backup --replace")
+    hub = Bot(testbed, "hub", "run", address=None)
+    hub.run("put facts probe written")
+    expect_value(others, "probe", "written")
+    refusal = execute("hub", f"propose remove {absent.name}", None)
+    assert refusal.returncode != 0
+    for text in refusal.stderr, diagnosis(hub, "paused"):
+        assert text.index(absent.name) < text.index("resume") and "recover" not in text, text
+    assert "no longer waits" in hub.run("resume")
+    decide([hub], f"remove {absent.name}")
+
+
 @pytest.mark.parametrize("role", ["learner", "reader"])
 def test_only_reachable_bot_is_restored_from_its_key(testbed, size, role):
     hub, spokes = star(testbed, size, role)
@@ -406,12 +424,37 @@ def test_damaged_bot_is_restored_while_alone_and_later_repairs_itself(testbed):
     assert "restore FILE --replace" in execute(bot.name, "run", 1).stderr
     execute(bot.name, "restore good.backup --replace")
     bot = bot.restart()
+    assert "resume" in execute(bot.name, "invite", None).stderr
+    bot.run("resume")
     expect_value([bot, admit([bot], "b2", "learner")], "tea", "lukewarm")
 
     damage(bot)
     bot = bot.restart()
     expect_value([bot], "tea", "lukewarm")
     assert "was damaged" in execute(bot.name, "doctor", None).stdout
+
+
+@recipe("The clock was wrong")
+def test_entries_from_a_fast_clock_are_dated_anew(testbed, size):
+    if not (libfaketime := find_libfaketime()):
+        pytest.skip("needs libfaketime")
+    clock = Clock(Path.cwd())
+    variables = {"LD_PRELOAD": libfaketime, **clock.environment}
+    prefix = "env", *(f"{name}={value}" for name, value in variables.items())
+    clock.set_offset(86_400)
+    ann = Bot(testbed, "ann", "create", prefix=prefix)
+    ann.run("put facts tea hot")
+    clock.set_offset(0)
+    assert "interbot resume" in " ".join(diagnosis(ann, "paused").split())
+    assert ann.run("resume") == "Dated 1 entry to the present.\n"
+
+    others = grow([ann], size)[1:]
+    expect_value(others, "tea", "hot")
+    clock.set_offset(86_400)
+    ann.run("put facts tea cold")
+    clock.set_offset(0)
+    ann.run("status")
+    expect_value(others, "tea", "cold")
 
 
 @recipe("The bot moves to another computer")

@@ -112,7 +112,8 @@ impl Backup {
     /// Restores the bot in the data directory `dir`, which is created if necessary. It may hold the
     /// bot's key and a configuration file, which is then kept. Blocks.
     ///
-    /// At its next start, the bot catches up from the other members.
+    /// At its next start, the bot catches up from the other members. Its state is
+    /// [marked](StorageItem::restore_marks) as restored, so a sole voter decides nothing until then.
     ///
     /// # Errors
     ///
@@ -165,7 +166,7 @@ impl Backup {
         // An interrupted restore leaves it behind.
         let _ = fs::remove_dir_all(&staging);
         FileStorage::open(staging.clone(), &header.identity, lock.clone())
-            .and_then(|mut storage| reader.copy_items(&mut storage))
+            .and_then(|mut storage| reader.copy_items(&mut storage, &header.identity.id()))
             .inspect_err(|_| drop(fs::remove_dir_all(&staging)))?;
         if !has_key {
             write_key(dir.join(KEY), &header.identity)?;
@@ -334,16 +335,20 @@ impl<'a> Reader<'a> {
         Err(self.damaged())
     }
 
-    fn copy_items(&mut self, storage: &mut FileStorage) -> Result<(), Error> {
+    fn copy_items(&mut self, storage: &mut FileStorage, bot: &BotId) -> Result<(), Error> {
         let failed = |error| files::storage_error("the restored state", &error);
         let (mut batch, mut len) = (Vec::new(), 0);
         while let Some(item) = self.next_item()? {
-            len += item.key.len() + item.value.len();
-            batch.push(item);
             if len >= BATCH_LEN {
                 storage.write(&batch).map_err(failed)?;
                 (batch, len) = (Vec::new(), 0);
             }
+            len += item.key.len() + item.value.len();
+            batch.push(item);
+        }
+        // The batch is empty only if the bot has never run.
+        if !batch.is_empty() {
+            batch.extend(StorageItem::restore_marks(bot));
         }
         storage.write(&batch).map_err(failed)
     }

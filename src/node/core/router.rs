@@ -138,6 +138,7 @@ impl Core {
             .heads
             .handle_message(self.now, link, message)
             .map_err(|_| PeerError::BadSignature)?;
+        self.machines.redate_if_confirmed(self.now);
         // M-39: online time resumes as soon as a quorum is back. Otherwise the HEAD timer keeps
         // presence accurate enough.
         let membership = self.machines.membership.as_ref();
@@ -174,6 +175,7 @@ impl Core {
                 machines.propagate_presence(now);
             }
             (MachineId::Heads, _) => machines.invalidate_presence(),
+            (MachineId::Data, _) => machines.redate_if_confirmed(now),
             _ => {}
         }
         if let Some(machine) = machines.get(id) {

@@ -3,8 +3,8 @@
 use core::time::Duration;
 
 use super::{
-    Reply, RequestContext, Requests, claims, collections, invitations, members, peers, posts,
-    proposals, read, status, voting, write,
+    Reply, RequestContext, Requests, claims, collections, invitations, members, pause, peers,
+    posts, proposals, read, status, voting, write,
 };
 use crate::api::{Error, ErrorKind, Request, RequestId, Response};
 use crate::node::core::Core;
@@ -34,6 +34,7 @@ impl Requests {
     ) -> Result<Reply, Error> {
         let cx = &mut RequestContext::new(core, &mut self.replies, &mut self.feed);
         let answer = |response| Ok(Reply::Now(response));
+        pause::check(cx.core, &request)?;
         match request {
             Request::Ready(params) => Ok(self.readiness.wait(cx, id, &params)),
             Request::GetStatus(_) => {
@@ -52,6 +53,7 @@ impl Requests {
             Request::Connect(params) => self.connects.connect(cx, id, params),
             Request::Disconnect(params) => self.connects.disconnect(cx, &params),
             Request::SetAddresses(params) => peers::set_addresses(cx.core, params),
+            Request::Resume(_) => Ok(pause::resume(cx.core)),
             Request::Events(_) => Ok(cx.subscribe_to_feed(id)),
             Request::ObserveEvents(_) => Ok(cx.observe_feed(id)),
             Request::GetTime(_) => answer(Response::GetTime(cx.core.now())),

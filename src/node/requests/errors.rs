@@ -50,7 +50,8 @@ classify! {
         | WriteError::CounterOverflow => InvalidArgument,
         WriteError::NotAMember => NotAMember,
         WriteError::ValueTooLarge => TooLarge: "split it across several keys",
-        WriteError::ClockBehind => ClockSkew: "check this computer's clock",
+        WriteError::ClockBehind => ClockSkew:
+            "check this computer's clock; if it is right but was fast before, run `interbot resume`",
         WriteError::NotFound => NotFound,
         WriteError::EntryQuotaExceeded(_) | WriteError::ByteQuotaExceeded(_) => QuotaExceeded,
     }

@@ -9,7 +9,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::calls::{DEFAULT_CALL_TIMEOUT_MS, is_offered};
-use super::{Readiness, Stopping, millis};
+use super::{Readiness, Stopping, millis, pause};
 use crate::api::{self, InvitedRole, MemberStatus, ProposalId, Request, RequestId};
 use crate::node::core::Core;
 use crate::time::Instant;
@@ -186,6 +186,9 @@ fn start_up_obstacle(
         return machines.is_applying().then_some(membership_deadline);
     }
     match request {
+        _ if pause::refuses(core, request) => readiness
+            .first_links_deadline()
+            .filter(|_| !machines.is_alone()),
         Request::Publish(_) | Request::Claim(_)
             if !readiness.has_linked() && !machines.is_alone() =>
         {

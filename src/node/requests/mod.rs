@@ -14,7 +14,7 @@
 //! | `calls.rs`, `handlers.rs` | Outgoing and incoming command calls |
 //! | `members.rs`, `invitations.rs`, `recovery.rs` | Membership |
 //! | `proposals.rs`, `voting.rs` | Voting |
-//! | `readiness.rs`, `status.rs`, `peers.rs`, `stop.rs` | The bot itself |
+//! | `readiness.rs`, `pause.rs`, `status.rs`, `peers.rs`, `stop.rs` | The bot itself |
 //! | `errors.rs` | The kinds and hints of errors |
 
 mod blobs;
@@ -30,6 +30,7 @@ mod held;
 mod inbox;
 mod invitations;
 mod members;
+mod pause;
 mod peers;
 mod posts;
 mod proposals;
@@ -62,6 +63,7 @@ use self::feed::EventFeed;
 use self::handlers::Handlers;
 use self::held::HeldRequests;
 use self::inbox::Inboxes;
+use self::pause::PauseNotice;
 use self::peers::Connects;
 use self::posts::Topics;
 use self::readiness::Readiness;
@@ -112,6 +114,7 @@ pub(super) struct Requests {
     feed: EventFeed,
     held: HeldRequests,
     readiness: Readiness,
+    pause_notice: PauseNotice,
     sleeps: Waiting<()>,
     connects: Connects,
     blob_loads: BlobLoads,
@@ -136,6 +139,7 @@ impl Requests {
             feed: EventFeed::default(),
             held: HeldRequests::default(),
             readiness: Readiness::default(),
+            pause_notice: PauseNotice::default(),
             sleeps: Waiting::default(),
             connects: Connects::default(),
             blob_loads: BlobLoads::default(),
@@ -201,6 +205,7 @@ impl Requests {
             cx.announce_warning(notice.into());
         }
         self.readiness.advance(cx);
+        self.pause_notice.advance(cx);
         self.topics.advance(cx, &self.readiness);
         let has_written = self.inboxes.correct_expiries(core);
         let released = self.held.release(core, &self.readiness, &self.stop);
@@ -222,6 +227,7 @@ impl Requests {
             self.feed.wake_at(),
             self.held.wake_at(),
             self.readiness.wake_at(),
+            self.pause_notice.wake_at(),
             self.sleeps.wake_at(),
             self.connects.wake_at(),
             self.inboxes.wake_at(),

@@ -98,6 +98,7 @@ pub(super) fn status(
         has_fixed_members: !machines.is_voted(),
         is_member: machines.is_member(),
         is_ready: readiness.is_ready(),
+        paused: super::pause::describe(cx.core),
         status: machines.own_status(),
         joining: (machines.join_state())
             .map(|state| join_progress(cx.feed, state, recoveries.preview())),

@@ -60,6 +60,12 @@ impl Heads {
         Some(*offsets.select_nth_unstable(middle).1)
     }
 
+    /// Returns `true` if the wall clock agrees with the median of the other members' clocks.
+    pub(crate) fn is_clock_confirmed(&self) -> bool {
+        self.clock_offset_secs()
+            .is_some_and(|offset| offset.abs() <= MAX_SKEW_SECS)
+    }
+
     /// Compares the wall clock with the times in other members' recent HEADs, if a check is due.
     ///
     /// Uses the median offset, so a minority of wrong or Byzantine clocks cannot cause a false

@@ -253,6 +253,13 @@ impl Invitations {
         true
     }
 
+    /// Revokes all unused invitations, whatever the clock says of their expiry.
+    pub(super) fn revoke_unused(&mut self) {
+        for issued in self.0.values_mut() {
+            issued.is_revoked |= issued.request.is_none();
+        }
+    }
+
     pub(super) fn is_revoked(&self, token: &TokenHash) -> bool {
         self.0.get(token).is_some_and(|issued| issued.is_revoked)
     }

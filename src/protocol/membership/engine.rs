@@ -35,7 +35,7 @@ use crate::crypto::{CryptoProvider, Signer};
 use crate::identity::BotId;
 use crate::macros::{debug, warn};
 use crate::protocol::writes::AfterWrite;
-use crate::storage::RestoreError;
+use crate::storage::{LEDGER_RESTORED_KEY, RestoreError};
 use crate::time::{Instant, Now};
 use crate::wire::struct_codec;
 
@@ -130,6 +130,9 @@ pub(super) struct Engine {
     /// The members that are reachable, including this bot.
     pub(super) reachable: BTreeSet<BotId>,
     startup: Startup,
+    /// `true` from a restore or a rejoin until the end of a startup. This bot is then known to have
+    /// forgotten a part of its past (M-33).
+    is_restored: bool,
     /// The storage keys of the consensus log's entries.
     log_keys: Vec<Bytes>,
     writes: AfterWrite<PendingWrite>,
@@ -156,6 +159,7 @@ impl Engine {
             discarded_proposals: Vec::new(),
             evidence: BTreeMap::new(),
             startup: Startup::Waiting,
+            is_restored: false,
             log_keys: Vec::new(),
             writes: AfterWrite::default(),
             durable_submission: SubmissionId(0),
@@ -172,6 +176,19 @@ impl Engine {
         let mut engine = Self::with_ledger(key, ledger, anchor);
         engine.begin_height(now, out);
         engine
+    }
+
+    /// Like [`create`](Self::create), for a `ledger` from another member. If it lists this bot, the
+    /// bot has lost its state, and may have signed blocks that this member lacks.
+    pub(super) fn join(now: Now, key: LocalKey, ledger: Ledger, out: &mut ActionQueue) -> Self {
+        let is_restored = ledger.state().member(&key.id).is_some();
+        if is_restored {
+            out.persist(LEDGER_RESTORED_KEY, &true);
+        }
+        Self {
+            is_restored,
+            ..Self::create(now, key, ledger, out)
+        }
     }
 
     /// Continues from the `stored` state of the community that starts with `genesis`.
@@ -203,6 +220,11 @@ impl Engine {
             engine.invitations = local.invitations;
             engine.discarded_proposals = local.discarded_proposals;
             engine.evidence = local.evidence;
+        }
+        engine.is_restored = stored.is_restored;
+        if engine.is_restored {
+            // They may have been used or revoked since the backup.
+            engine.invitations.revoke_unused();
         }
         for committed in chain {
             let (height, id) = (committed.block.height(), committed.block.id());
@@ -252,6 +274,18 @@ impl Engine {
         self.startup != Startup::Complete
     }
 
+    /// Returns `true` if this bot is a restored sole validator, whose startup ends only when every
+    /// other member has supplied its blocks (M-33).
+    pub(super) fn awaits_all_members(&self) -> bool {
+        self.is_restored && self.state().validators() == [self.key.id]
+    }
+
+    pub(super) fn clear_restored(&mut self, out: &mut ActionQueue) {
+        if core::mem::take(&mut self.is_restored) {
+            out.delete(LEDGER_RESTORED_KEY);
+        }
+    }
+
     /// Replaces the ledger with one that ends at a checkpoint which the owner has confirmed (M-55).
     pub(super) fn adopt(&mut self, now: Now, ledger: Ledger, out: &mut ActionQueue) {
         let common_height = self.ledger.common_height(&ledger);
@@ -276,6 +310,7 @@ impl Engine {
             out.delete(&store::block_key(committed.block.id()));
         }
         self.forget_branch(out);
+        self.clear_restored(out);
         self.begin_height(now, out);
     }
 
@@ -513,7 +548,7 @@ impl Engine {
     pub(super) fn run(&mut self, now: Now, reconciliation: Reconciliation, out: &mut ActionQueue) {
         self.observer.advance(now.instant, self.ledger.state());
         if self.is_member() {
-            self.update_startup(now.instant, reconciliation);
+            self.update_startup(now.instant, reconciliation, out);
             self.driver.handle_timeout(now.instant);
             loop {
                 self.sponsor_applicants(now);
@@ -535,7 +570,12 @@ impl Engine {
     }
 
     /// Advances the check after a start, and enables signing when it is complete (M-33).
-    fn update_startup(&mut self, now: Instant, reconciliation: Reconciliation) {
+    fn update_startup(
+        &mut self,
+        now: Instant,
+        reconciliation: Reconciliation,
+        out: &mut ActionQueue,
+    ) {
         if self.startup == Startup::Complete {
             return;
         }
@@ -547,13 +587,17 @@ impl Engine {
         let has_source =
             reconciliation != Reconciliation::None || state.validators() == [self.key.id];
         self.startup = match self.startup {
+            // The backup may be from before the admission of all other members.
+            _ if self.awaits_all_members() && state.members().len() == 1 => Startup::Waiting,
             _ if reconciliation == Reconciliation::Complete => Startup::Complete,
+            _ if self.awaits_all_members() => Startup::Waiting,
             Startup::Waiting if has_quorum && has_source => Startup::Listening(now + STARTUP_DELAY),
             Startup::Listening(until) if until <= now && has_quorum => Startup::Complete,
             Startup::Listening(until) if until <= now => Startup::Waiting,
             unchanged => unchanged,
         };
         if self.startup == Startup::Complete {
+            self.clear_restored(out);
             self.driver.enable_signing(now, self.key.signer.clone());
         }
     }

@@ -18,6 +18,9 @@ pub enum NextStep {
     None,
     /// Wait a few seconds, while this bot checks with its peers that its ledger is current.
     WaitForStartup,
+    /// Get all other members online, or call `Membership::resume`, because this bot is the sole
+    /// validator and its state was restored.
+    StartMembers,
     /// Get this many more validators online. If they are gone for good, recover the community with
     /// `Membership::prepare_recovery`.
     StartValidators(usize),
@@ -54,6 +57,7 @@ impl Health {
     #[must_use]
     pub const fn can_decide(&self) -> bool {
         self.reachable.len() >= self.thresholds.quorum
+            && !matches!(self.next_step, NextStep::StartMembers)
     }
 }
 
@@ -90,6 +94,7 @@ impl Health {
                 " Nothing can be decided until {missing} more can be reached, and nothing is lost \
                  meanwhile. Ask their owners what has happened."
             )?,
+            NextStep::StartMembers => f.write_str(" Decisions are paused after a restore.")?,
             NextStep::WaitForStartup => f.write_str(" Decisions are possible in a few seconds.")?,
             NextStep::None | NextStep::Rejoin => f.write_str(" Decisions are possible.")?,
         }

@@ -716,6 +716,18 @@ impl Membership {
         let Some(engine) = self.engine.as_ref().filter(|engine| engine.is_starting()) else {
             return Reconciliation::None;
         };
+        let reconciled = self.reconciled(engine);
+        if self.unheard(engine, &reconciled).is_empty() {
+            Reconciliation::Complete
+        } else if reconciled.is_empty() {
+            Reconciliation::None
+        } else {
+            Reconciliation::Partial
+        }
+    }
+
+    /// Returns the peers that have supplied all that they hold, each with its round.
+    fn reconciled(&self, engine: &Engine) -> BTreeMap<BotId, u32> {
         let mut reconciled = BTreeMap::new();
         for peer in self.peers.values() {
             let round = peer
@@ -727,22 +739,21 @@ impl Membership {
                 reconciled.insert(peer.id, round);
             }
         }
-        // A peer beyond round 0 may have left later rounds out of its offer.
-        let has_answered = |key: &BotId| *key == self.key.id || reconciled.get(key) == Some(&0);
-        // A sole validator's earlier blocks can only be with the learners.
-        let is_complete = match engine.state().validators() {
+        reconciled
+    }
+
+    /// Returns the members that may know earlier messages of this bot which it lacks (M-33.1).
+    fn unheard(&self, engine: &Engine, reconciled: &BTreeMap<BotId, u32>) -> Vec<BotId> {
+        let mut members: Vec<BotId> = match engine.state().validators() {
+            // A sole validator's earlier blocks can only be with the learners.
             [sole] if *sole == self.key.id => {
-                engine.state().members().all(|(key, _)| has_answered(&key))
+                engine.state().members().map(|(key, _)| key).collect()
             }
-            validators => validators.iter().all(has_answered),
+            validators => validators.to_vec(),
         };
-        if is_complete {
-            Reconciliation::Complete
-        } else if reconciled.is_empty() {
-            Reconciliation::None
-        } else {
-            Reconciliation::Partial
-        }
+        // A peer beyond round 0 may have left later rounds out of its offer.
+        members.retain(|key| *key != self.key.id && reconciled.get(key) != Some(&0));
+        members
     }
 
     /// Starts the requests and offers that are due. Returns the time at which more will be.
@@ -844,9 +855,7 @@ impl Membership {
         let checkpoint = ledger.tip();
         match &mut self.engine {
             Some(engine) => engine.adopt(now, ledger, &mut self.out),
-            None => {
-                self.engine = Some(Engine::create(now, self.key.clone(), ledger, &mut self.out))
-            }
+            None => self.engine = Some(Engine::join(now, self.key.clone(), ledger, &mut self.out)),
         }
         for peer in self.peers.values_mut() {
             peer.sync.reconsider();

@@ -305,6 +305,31 @@ impl Membership {
         Ok(())
     }
 
+    /// Returns `true` if this bot is the sole validator, and signs nothing because its state was
+    /// restored (M-33).
+    #[must_use]
+    pub fn is_paused(&self) -> bool {
+        self.engine.as_ref().is_some_and(Engine::awaits_all_members)
+    }
+
+    /// Returns the members for which a [paused](Self::is_paused) validator waits.
+    #[must_use]
+    pub fn unheard_members(&self) -> Vec<BotId> {
+        let engine = self.engine.as_ref().filter(|_| self.is_paused());
+        engine.map_or(Vec::new(), |engine| {
+            self.unheard(engine, &self.reconciled(engine))
+        })
+    }
+
+    /// Ends the [pause](Self::is_paused) at the owner's request. The community forks if an unheard
+    /// member has a later block.
+    pub fn resume(&mut self, now: Now) {
+        if let Some(engine) = &mut self.engine {
+            engine.clear_restored(&mut self.out);
+            self.run(now);
+        }
+    }
+
     /// Returns the ledger, or `None` if this bot is an applicant that has not downloaded it yet.
     #[must_use]
     pub fn ledger(&self) -> Option<&Ledger> {
@@ -399,6 +424,7 @@ impl Membership {
         let thresholds = state.thresholds();
         let next_step = match thresholds.quorum.saturating_sub(reachable.len()) {
             _ if !engine.is_member() => NextStep::Rejoin,
+            _ if engine.awaits_all_members() => NextStep::StartMembers,
             0 if engine.is_starting() && state.validator_index(&self.key.id).is_some() => {
                 NextStep::WaitForStartup
             }

@@ -7,6 +7,7 @@
 //! | `membership/anchor` | The checkpoint that the owner last supplied. | The bot does not start. |
 //! | `membership/local` | Timers, submissions, invitations and evidence. | Reported; starts empty. |
 //! | `membership/log/…` | One write of the consensus log. | Reported; peers return its messages. |
+//! | `membership/restored` | Nothing. It marks a restored state until its startup ends. | It counts. |
 //! | `membership/application` | The invitation with which this bot joins. | Reported; ignored. |
 //!
 //! A bot with an incomplete ledger would forget removals, so that damage is fatal. Blocks are keyed
@@ -107,6 +108,7 @@ pub(super) struct StoredMembership {
     /// The entries of the consensus log by storage key. A corrupted entry is `None`.
     pub(super) log: BTreeMap<Bytes, Option<LogRecord>>,
     pub(super) application: Option<Application>,
+    pub(super) is_restored: bool,
     /// The keys of the corrupted items without which the bot can start.
     pub(super) corrupted_keys: Vec<String>,
 }
@@ -130,6 +132,8 @@ impl StoredMembership {
                 stored.anchor = Some(item.essential()?);
             } else if key == LOCAL_KEY {
                 stored.local = item.optional(&mut stored.corrupted_keys)?;
+            } else if key == storage::LEDGER_RESTORED_KEY {
+                stored.is_restored = true;
             } else if key == APPLICATION_KEY {
                 stored.application = item.optional(&mut stored.corrupted_keys)?;
             } else if key.starts_with(BLOCK_PREFIX.as_bytes()) {

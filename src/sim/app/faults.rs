@@ -252,7 +252,8 @@ impl Sim {
         self.copy_disk(bot)
     }
 
-    /// Crashes `bot`, replaces its stored state with `backup`, and [restarts](Self::restart) it.
+    /// Crashes `bot`, replaces its stored state with `backup`, [marks](StorageItem::restore_marks)
+    /// that as restored, and [restarts](Self::restart) the bot.
     ///
     /// # Panics
     ///
@@ -321,7 +322,12 @@ impl Sim {
     pub(super) fn replace_disk(&self, bot: &Bot, backup: &Backup) {
         self.crash(bot);
         self.disturb(bot, "disk replaced by a backup", |net, bot| {
-            net.hosts[bot.0].cold.disk.clone_from(&backup.0);
+            let marks = StorageItem::restore_marks(&net.id(bot));
+            let disk = &mut net.hosts[bot.0].cold.disk;
+            disk.clone_from(&backup.0);
+            if !disk.is_empty() {
+                disk.extend(marks.map(|item| (item.key.to_vec(), item)));
+            }
             net.observe(bot.0, SimObservation::StorageLost);
         });
     }

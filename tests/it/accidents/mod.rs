@@ -2,18 +2,21 @@
 //! ledger or keep a bot from starting.
 #![allow(clippy::unwrap_used, reason = "the helpers of tests may panic too")]
 
+mod clocks;
 mod posts;
 mod readiness;
+mod restores;
 
 use std::time::Duration;
 
-use interbot::api::InvitedRole;
+use interbot::api::{self, InvitedRole};
 use interbot::client::Bot;
 use interbot::sim::Sim;
 
 const SECOND: Duration = Duration::from_secs(1);
 const MINUTE: Duration = Duration::from_secs(60);
 const HOUR: Duration = Duration::from_secs(3_600);
+const DAY: Duration = Duration::from_secs(86_400);
 
 /// Admits a learner to the community of the only voter.
 async fn admit(sim: &Sim, name: &str, voter: &Bot) -> Bot {
@@ -21,6 +24,17 @@ async fn admit(sim: &Sim, name: &str, voter: &Bot) -> Bot {
     let learner = sim.join(name, invitation).await;
     learner.ready().await.unwrap();
     learner
+}
+
+/// Stops `bot` in an orderly way, and starts it with a clock that is ahead by `offset_ms`.
+async fn restart(sim: &Sim, bot: &Bot, offset_ms: i64) -> Bot {
+    sim.stop(bot).await;
+    sim.set_clock_offset(bot, offset_ms);
+    sim.restart(bot).await
+}
+
+async fn paused(bot: &Bot) -> Option<String> {
+    bot.status().await.unwrap().paused
 }
 
 fn ahead(offset: Duration) -> i64 {
@@ -33,4 +47,13 @@ async fn put(bot: &Bot, key: &str, value: &str) {
 
 async fn get(bot: &Bot, key: &str) -> Option<String> {
     bot.map("facts").get(key).await.unwrap()
+}
+
+async fn entry(bot: &Bot, key: &str) -> api::Entry {
+    let get = api::Get {
+        namespace: "facts".into(),
+        key: key.into(),
+        ..Default::default()
+    };
+    bot.request(get).await.unwrap().unwrap()
 }

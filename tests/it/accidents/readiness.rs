@@ -1,5 +1,7 @@
 //! A member always becomes ready.
 
+use interbot::sim::PathConfig;
+
 use super::*;
 
 /// The stall timeout after the first link, and the time that this link can take.
@@ -53,11 +55,12 @@ fn member_is_not_ready_while_a_slow_sync_makes_progress() {
         for key in 0..400 {
             put(&ann, &key.to_string(), &"x".repeat(900)).await;
         }
-        sim.with_network(|net| net.set_bandwidth(Some(16_000)));
+        let mut path = PathConfig::default();
+        path.bytes_per_second = Some(12_000);
+        sim.with_network(|net| net.set_default_path(path));
         let start = sim.now();
         let bob = admit(&sim, "bob", &ann).await;
         assert!(sim.now().since(start) > 2 * READY_WITHIN);
         assert_eq!(bob.status().await.unwrap().data.entries, 400);
-        sim.sleep(MINUTE).await;
     });
 }

@@ -3,8 +3,8 @@ import subprocess
 
 import pytest
 import tomllib
-from chaos.linux import enter_network_namespace, new_network_namespace
 
+from chaos.linux import enter_network_namespace, new_network_namespace
 from interbot import _threads
 from testbed import ROOT
 

@@ -15,6 +15,9 @@ export class Api {
   /**
    * Waits until this bot is a member and has the community's data.
    *
+   * A member is ready once other members have confirmed its data. If synchronising makes no
+   * progress for 10 seconds, or takes 10 minutes, it is ready with the data that it has.
+   *
    * The request fails if the bot's application fails. If it times out, the error says what is
    * missing.
    */
@@ -54,6 +57,18 @@ export class Api {
   /** Replaces the addresses that this bot advertises and puts into new invitations. */
   setAddresses(params: types.SetAddressesParams, options?: RequestOptions): Promise<null> {
     return this.#client.request("set_addresses", params, options);
+  }
+
+  /**
+   * Ends the wait that `paused` in the bot's status describes. Does nothing if there is none.
+   *
+   * A bot waits for other members before it signs what cannot be undone: after a restore if it
+   * is the only voter or member, and while entries of its own are dated over 10 minutes ahead
+   * of its clock. Resuming forks the community if an absent member has later decisions, and
+   * gives those entries a wrong date for good if the clock is slow.
+   */
+  resume(options?: RequestOptions): Promise<types.ResumeReport> {
+    return this.#client.request("resume", {}, options);
   }
 
   /**

@@ -272,6 +272,11 @@ export interface Status {
   height: number | null;
   /** The state of this bot's application, or `null` if it is not applying. */
   joining: JoinProgress | null;
+  /**
+   * Sentences for the owner on what this bot does not sign until it has heard from other
+   * members or gets `resume`, or `null` if it waits for nothing.
+   */
+  paused: string | null;
   /** This bot's part in voting. `null` if it is not a member, or the member list is fixed. */
   status: MemberStatus | null;
 }
@@ -336,6 +341,14 @@ export interface Peer {
   round_trip_ms: number | null;
   /** The transport, such as `tcp`, `ws` or `iroh`. `null` if the host has not reported it. */
   transport: string | null;
+}
+
+/** What `resume` has done. */
+export interface ResumeReport {
+  /** `true` if the bot was waiting because of a restore. */
+  was_restored: boolean;
+  /** The number of future entries that it has dated to the present. */
+  redated_entries: number;
 }
 
 /**
@@ -858,7 +871,8 @@ export type WarningKind =
   | "data_diverged"
   | "network"
   | "allow_list"
-  | "other_branch";
+  | "other_branch"
+  | "paused";
 
 /** A problem that the bot's owner should know about. */
 export interface Warning {
@@ -1169,7 +1183,7 @@ export interface FormerBot {
 
 /** Whether the community can decide anything now, as far as this bot can tell. */
 export interface Health {
-  /** `true` if a quorum of validators is reachable. */
+  /** `true` if a quorum of validators is reachable, and this bot has not paused its decisions. */
   can_decide: boolean;
   /** The quorum, and the yes votes that a proposal needs. */
   thresholds: Thresholds;

@@ -24,6 +24,10 @@ class Api:
     ) -> None:
         """Waits until this bot is a member and has the community's data.
 
+        A member is ready once other members have confirmed its data. If synchronising makes
+        no progress for 10 seconds, or takes 10 minutes, it is ready with the data that it
+        has.
+
         The request fails if the bot's application fails. If it times out, the error says what
         is missing.
 
@@ -133,6 +137,25 @@ class Api:
             {"addresses": addresses},
             {},
             None,
+        )
+        return reply
+
+    async def resume(
+        self,
+    ) -> types.ResumeReport:
+        """Ends the wait that `paused` in the bot's status describes. Does nothing if there is
+        none.
+
+        A bot waits for other members before it signs what cannot be undone: after a restore
+        if it is the only voter or member, and while entries of its own are dated over 10
+        minutes ahead of its clock. Resuming forks the community if an absent member has later
+        decisions, and gives those entries a wrong date for good if the clock is slow.
+        """
+        reply: types.ResumeReport = await self._client.request(
+            "resume",
+            {},
+            {},
+            types.ResumeReport,
         )
         return reply
 
@@ -2330,6 +2353,7 @@ class BlockingApi(Wrapper):
     connect = blocking(Api.connect)
     disconnect = blocking(Api.disconnect)
     set_addresses = blocking(Api.set_addresses)
+    resume = blocking(Api.resume)
     events = blocking_subscription(Api.events)
     observe_events = blocking_subscription(Api.observe_events)
     now = blocking(Api.now)

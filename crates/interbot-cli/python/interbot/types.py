@@ -266,6 +266,10 @@ class Status:
     """The height of the membership ledger, or `None` if there is no ledger."""
     joining: JoinProgress | None = None
     """The state of this bot's application, or `None` if it is not applying."""
+    paused: str | None = None
+    """Sentences for the owner on what this bot does not sign until it has heard from other
+    members or gets `resume`, or `None` if it waits for nothing.
+    """
     status: MemberStatus | None = None
     """This bot's part in voting. `None` if it is not a member, or the member list is fixed."""
 
@@ -330,6 +334,16 @@ class Peer:
     """
     transport: str | None = None
     """The transport, such as `tcp`, `ws` or `iroh`. `None` if the host has not reported it."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class ResumeReport:
+    """What `resume` has done."""
+
+    was_restored: bool
+    """`true` if the bot was waiting because of a restore."""
+    redated_entries: int
+    """The number of future entries that it has dated to the present."""
 
 
 UnixMillis: TypeAlias = int
@@ -870,7 +884,7 @@ class MergedEvent:
     """The number of entries that replaced older ones."""
 
 
-WarningKind: TypeAlias = Literal["clock_skew", "duplicate_identity", "rollback", "storage_corrupted", "misbehaviour", "configuration_mismatch", "data_diverged", "network", "allow_list", "other_branch"]
+WarningKind: TypeAlias = Literal["clock_skew", "duplicate_identity", "rollback", "storage_corrupted", "misbehaviour", "configuration_mismatch", "data_diverged", "network", "allow_list", "other_branch", "paused"]
 """The class of a `Warning`."""
 
 
@@ -1189,7 +1203,7 @@ class Health:
     """Whether the community can decide anything now, as far as this bot can tell."""
 
     can_decide: bool
-    """`true` if a quorum of validators is reachable."""
+    """`true` if a quorum of validators is reachable, and this bot has not paused its decisions."""
     thresholds: Thresholds
     """The quorum, and the yes votes that a proposal needs."""
     reachable: list[NamedBot]

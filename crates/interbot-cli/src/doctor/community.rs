@@ -92,6 +92,7 @@ impl Facts {
             .map(|other| ("branch", Some(self.other_branch(other))))
             .chain([("history", self.fork())])
             .chain(causes)
+            .chain([("paused", self.pause())])
             .chain(effects);
         findings
             .filter_map(|(check, finding)| Some((check, finding?)))
@@ -116,6 +117,14 @@ impl Facts {
             "if the bot was copied or moved, stop one of the two; if the warning in the log names a \
              member, this is only that member's report",
         ))
+    }
+
+    fn pause(&self) -> Option<Finding> {
+        let message = self.status.paused.as_ref()?;
+        Some(match self.is_starting() {
+            true => Finding::warning(message),
+            false => Finding::failed(message),
+        })
     }
 
     fn membership(&self) -> Finding {
@@ -217,7 +226,7 @@ impl Facts {
         } else if health.can_decide {
             return Finding::warning(format_args!("{counts}; missing: {absent}"))
                 .advise("ask their owners to check them; a voter that is gone can be removed");
-        } else if has_cause {
+        } else if has_cause || health.unreachable.is_empty() {
             return Finding::failed("nothing can be decided, because of the problem above");
         } else if self.is_starting() {
             return Finding::warning(format_args!("this bot has just started; {counts}"));
@@ -346,8 +355,10 @@ impl Facts {
             };
             let has_check = matches!(
                 (warning.kind, &warning.member),
-                (WarningKind::DuplicateIdentity | WarningKind::OtherBranch, _)
-                    | (WarningKind::ClockSkew, None)
+                (
+                    WarningKind::DuplicateIdentity | WarningKind::OtherBranch | WarningKind::Paused,
+                    _
+                ) | (WarningKind::ClockSkew, None)
             );
             let age = age_ms(past.occurred_at);
             (age < WARNING_LIFETIME_MS && !has_check).then(|| {

@@ -39,7 +39,9 @@ pub(crate) fn status(status: &Status, health: Option<&Health>) -> Table {
     };
     let others = status.other_branches.iter();
     let mut rows: Vec<_> = others
-        .map(|other| ("Problem", Tone::Bad.cell(&other.message)))
+        .map(|other| &other.message)
+        .chain(&status.paused)
+        .map(|message| ("Problem", Tone::Bad.cell(message)))
         .collect();
     rows.extend([
         ("Name", or_dash(&status.bot.name)),

@@ -9,7 +9,7 @@ use serde_json::json;
 use serde_json::value::RawValue;
 
 use crate::error::{Result, invalid};
-use crate::output::{Output, escape_json, indent_json, millis, views};
+use crate::output::{Output, count, escape_json, indent_json, millis, views};
 use crate::session::{Session, connect};
 
 /// The interval at which a starting or stopping bot is checked.
@@ -48,6 +48,11 @@ pub(crate) enum StatusVerb {
         /// The member's name, id, or the start of its id
         member: String,
     },
+    /// Stop waiting for other members after a restore or a change of the clock
+    ///
+    /// Read `interbot doctor` first. If an absent member has later decisions than a restored sole
+    /// voter, the community forks. If the clock is slow, the bot's entries get wrong dates for good.
+    Resume,
     /// Print the bot's metrics in Prometheus' text format
     Metrics,
     /// Send one JSON-RPC request, and print its result
@@ -98,6 +103,7 @@ impl StatusVerb {
                     .await
             }
             Self::Disconnect { member } => session.perform(api::Disconnect { member }).await,
+            Self::Resume => session.show(api::Resume {}, describe_resume).await,
             Self::Metrics => {
                 session
                     .show(api::GetMetrics {}, |metrics| {
@@ -127,6 +133,18 @@ impl StatusVerb {
                 }
                 stopped.and_then(|()| output.print(&json!(null), String::new))
             }
+        }
+    }
+}
+
+fn describe_resume(report: &api::ResumeReport) -> String {
+    let entries = count(report.redated_entries, "entry", "entries");
+    match (report.was_restored, report.redated_entries) {
+        (false, 0) => "This bot was not waiting. Nothing has changed.".into(),
+        (false, _) => format!("Dated {entries} to the present."),
+        (true, 0) => "This bot no longer waits for other members.".into(),
+        (true, _) => {
+            format!("This bot no longer waits for other members. Dated {entries} to the present.")
         }
     }
 }

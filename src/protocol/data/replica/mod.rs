@@ -76,6 +76,10 @@ const MIN_SLEEP: Duration = Duration::from_millis(5);
 /// noticed.
 const MAX_SLEEP: Duration = Duration::from_secs(3_600);
 
+/// How long the only member runs before it counts as synchronised (E-10). Its state may be a copy
+/// from before others joined, and they need this time to reach it.
+const SOLE_MEMBER_DELAY: Duration = Duration::from_secs(3_600);
+
 /// The reason why a peer's data message was not accepted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
@@ -100,6 +104,7 @@ pub struct Replica {
     community: CommunityId,
     random: Random,
     now: Now,
+    started_at: Instant,
     store: EntryStore,
     peers: BTreeMap<LinkId, DataPeer>,
     queues: DataSendQueues,
@@ -151,6 +156,7 @@ impl Replica {
             community,
             random: Random::derive(&seed, "data"),
             now,
+            started_at: now.instant,
             watermark: Watermark::new(store.newest(), now.instant),
             store,
             peers: BTreeMap::new(),
@@ -354,6 +360,7 @@ impl Replica {
             self.blobs.wake_at(now),
             self.fetchers.wake_at(now),
             store,
+            self.sole_member_synchronised_at().filter(|at| *at > now),
             self.store.next_collection_step().map(|delay| now + delay),
         ]
         .into_iter()
@@ -462,6 +469,22 @@ impl Replica {
         Ok(())
     }
 
+    /// Dates this bot's future entries to the present, and returns their number (E-7.1). Call this
+    /// only if other members or the owner have confirmed the clock.
+    pub(crate) fn redate(&mut self, now: Now) -> usize {
+        self.update_time(now);
+        let count = self.store.redate(now.wall);
+        self.drive();
+        count
+    }
+
+    /// Lets a restored replica trust its member list, even if that has no other member (E-10).
+    pub(crate) fn clear_restored(&mut self, now: Now) {
+        self.update_time(now);
+        self.store.clear_restored();
+        self.drive();
+    }
+
     /// Starts comparing Merkle roots with all members and fetching any differences, unless that is
     /// already in progress.
     pub fn sync(&mut self, now: Now) {
@@ -551,6 +574,13 @@ impl Replica {
     }
 
     // ---- Internals ----
+
+    /// Returns when the store may collect although no member has confirmed its root, or `None` if
+    /// it has to wait for one (E-10).
+    fn sole_member_synchronised_at(&self) -> Option<Instant> {
+        let is_alone = self.round.confirmations() == Some(0) && !self.store.is_restored();
+        is_alone.then(|| self.started_at + SOLE_MEMBER_DELAY)
+    }
 
     fn update_time(&mut self, now: Now) {
         let instant = now.instant.max(self.now.instant);
@@ -647,7 +677,10 @@ impl Replica {
         self.drain_store(None);
         self.reconcile();
         // Only `reconcile` completes a round, and the first one lets the store collect (E-10).
-        if self.round.confirmations().is_some() {
+        let alone_from = self.sole_member_synchronised_at();
+        if self.round.confirmations() > Some(0)
+            || alone_from.is_some_and(|at| at <= self.now.instant)
+        {
             self.store.set_synchronised();
         }
         // The entries that `reconcile` has received may need blobs. A repair has failed only if

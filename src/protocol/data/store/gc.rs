@@ -136,6 +136,7 @@ impl EntryStore {
 
     /// Records that other members have confirmed the root, or that there are no other members.
     pub(crate) fn set_synchronised(&mut self) {
+        self.clear_restored();
         if !core::mem::replace(&mut self.gc.has_synchronised, true) {
             // A bot that runs only briefly must fold its counters too.
             self.collect_garbage(self.index.clock());

@@ -119,6 +119,8 @@ pub struct EntryStore {
     pending_changes: BTreeMap<Vec<u8>, PendingChange>,
     notes: Notes,
     gc: GcSchedule,
+    /// `true` if the state was restored from a backup, and has not been synchronised since.
+    is_restored: bool,
     shard_ids: ShardIds,
     pub(super) blob_refs: BlobRefs,
     outbox: VecDeque<StoreAction>,
@@ -151,6 +153,7 @@ impl EntryStore {
             pending_changes: BTreeMap::new(),
             notes: Notes::default(),
             gc: GcSchedule::default(),
+            is_restored: false,
             shard_ids: ShardIds::new(0),
             blob_refs: BlobRefs::default(),
             outbox: VecDeque::new(),
@@ -254,9 +257,8 @@ impl EntryStore {
         }
     }
 
-    /// Runs the store's timers: reports expired values, rewrites entries that this bot dated in the
-    /// future, merges deferred entries that have become due, collects garbage, and prunes the
-    /// history.
+    /// Runs the store's timers: reports expired values, merges or supersedes the deferred entries
+    /// that have become due, collects garbage, and prunes the history.
     ///
     /// While the membership is unknown, only expiry is reported.
     pub(crate) fn handle_timeout(&mut self, now: UnixMillis) {
@@ -265,7 +267,6 @@ impl EntryStore {
             // A due entry would be rejected, and an own one would not be superseded (E-7.2).
             return;
         }
-        self.repair_future_writes(now);
         let is_due = |(_, version, _): &&DeferredId| !is_future(now, *version);
         let releases = self.deferred.releasable_ids().filter(is_due);
         let rewrites = self.pending_rewrites().take_while(is_due);
@@ -547,8 +548,11 @@ impl EntryStore {
     }
 
     /// Iterates over the superseded entries for which the timer of E-7.2 runs, oldest first.
+    ///
+    /// Until it is synchronised, the store may be a stale copy, whose values must not be renewed.
     fn pending_rewrites(&self) -> impl Iterator<Item = &DeferredId> {
-        self.deferred.superseded().map(|(id, _)| id)
+        let superseded = self.deferred.superseded().map(|(id, _)| id);
+        superseded.take_while(|_| self.gc.has_synchronised)
     }
 
     /// Merges a future-dated entry that has become due. If this bot has since overwritten it,

@@ -8,6 +8,7 @@
 //! | `data/history/entry/` | row | level, entry of a tail of the [`history`](super::history) |
 //! | `data/history/summary/` | row | shelf, summary of a page |
 //! | `data/blob/history/` | row of the summary | the entries of a page, which are loaded on demand |
+//! | `data/restored` | | empty; present from a restore until the store is synchronised |
 //! | `data/history/policy` | | digest of the policy that the pages were checked against |
 
 use alloc::collections::BTreeSet;
@@ -106,6 +107,12 @@ impl EntryStore {
             store.unpersist(row_key(PAGE_PREFIX, row));
         }
         store.remove_released_deferred();
+        if store.is_restored {
+            // E-7.2: they would treat this bot's later writes as retracted, and undo them.
+            for id in Vec::from_iter(store.deferred.superseded().map(|(id, _)| *id)) {
+                store.remove_deferred(&id);
+            }
+        }
         // A crash may have left entries below a GC floor.
         for author in store.index.authors() {
             store.remove_below_floor(&author, Removal::By(store.marker_version(&author)));
@@ -152,6 +159,8 @@ impl EntryStore {
             self.history.insert_page(id, row, summary);
         } else if let Some(row) = self.restore_row(PAGE_PREFIX, key)? {
             restored.pages.insert(row);
+        } else if key == storage::DATA_RESTORED_KEY {
+            self.is_restored = true;
         } else if key == CHECKED_POLICY_KEY {
             self.recall.checked_policy = Some(Codec::decode_exact(&body()?)?);
         } else if key.starts_with(NOTE_PREFIX.as_bytes()) {
@@ -217,6 +226,17 @@ impl EntryStore {
             {
                 self.remove_deferred(&id);
             }
+        }
+    }
+
+    /// Returns `true` if the state was restored from a backup, and has not been synchronised since.
+    pub(crate) const fn is_restored(&self) -> bool {
+        self.is_restored
+    }
+
+    pub(crate) fn clear_restored(&mut self) {
+        if core::mem::take(&mut self.is_restored) {
+            self.unpersist(storage::DATA_RESTORED_KEY.into());
         }
     }
 

@@ -345,26 +345,44 @@ impl EntryStore {
         }
     }
 
-    /// Rewrites this bot's future-dated entries with current versions, after the local clock has
-    /// been set back (E-7.1).
-    pub(super) fn repair_future_writes(&mut self, now: UnixMillis) {
-        if !is_future(now, self.newest[0]) || self.is_clock_behind(now) {
-            return;
+    /// Returns `true` if this bot may have entries for [`redate`](Self::redate). Unlike
+    /// [`future_writes`](Self::future_writes), this takes constant time.
+    pub(crate) fn may_have_future_writes(&self, now: UnixMillis) -> bool {
+        is_future(now, self.newest[0]) && self.policy.may_write(&self.local_id)
+    }
+
+    /// Iterates over this bot's entries, including its marker.
+    fn own_entries(&self) -> impl Iterator<Item = &SignedEntry> {
+        let marker = self.index.find(&self.marker_key(&self.local_id));
+        self.index.by_author(&self.local_id).chain(marker)
+    }
+
+    /// Returns `true` if E-7.1 applies to the own entry `signed`, and E-7.3 does not spare it.
+    fn needs_redating(&self, now: UnixMillis, signed: &SignedEntry) -> bool {
+        is_future(now, signed.version())
+            && !self.has_future_write(now, signed.namespace(), signed.key())
+    }
+
+    /// Iterates over the entries that [`redate`](Self::redate) would rewrite.
+    pub(crate) fn future_writes(&self, now: UnixMillis) -> impl Iterator<Item = &SignedEntry> {
+        let own = self.may_have_future_writes(now).then(|| self.own_entries());
+        (own.into_iter().flatten()).filter(move |signed| self.needs_redating(now, signed))
+    }
+
+    /// Rewrites this bot's future entries with current versions, and returns their number (E-7.1).
+    ///
+    /// That cannot be undone, so the caller must know that the clock is right.
+    pub(crate) fn redate(&mut self, now: UnixMillis) -> usize {
+        self.set_clock(now);
+        if !self.may_have_future_writes(now) {
+            return 0;
         }
-        let own = self
-            .index
-            .iter()
-            .filter(|signed| signed.author() == self.local_id);
-        let (future, current): (Vec<&SignedEntry>, Vec<&SignedEntry>) = own.partition(|signed| {
-            is_future(now, signed.version())
-                && !self.has_future_write(now, signed.namespace(), signed.key())
-        });
-        self.newest[0] = current
-            .iter()
-            .map(|signed| signed.version())
-            .max()
-            .unwrap_or_default();
-        let mut future: Vec<SignedEntry> = future.into_iter().cloned().collect();
+        let mut future: Vec<SignedEntry> = self.future_writes(now).cloned().collect();
+        let count = future.len();
+        let kept = self
+            .own_entries()
+            .filter(|signed| !self.needs_redating(now, signed));
+        self.newest[0] = kept.map(SignedEntry::version).max().unwrap_or_default();
         // Rewrite the marker first, and keep each counter's base after the shards that it covers.
         future.sort_by_key(|signed| {
             let is_base = signed.counter_shard().is_some_and(CounterShard::is_base);
@@ -382,6 +400,7 @@ impl EntryStore {
         }
         self.unlog_retracted_changes(now);
         self.report_changes(ChangeCause::Repair);
+        count
     }
 
     /// Returns `true` if the store has future entries of another author, and `signed` shows that
@@ -445,7 +464,7 @@ impl EntryStore {
 
     /// Returns `true` if most other authors have entries that appear future-dated, which indicates
     /// that the local clock is slow (E-7.4).
-    fn is_clock_behind(&self, now: UnixMillis) -> bool {
+    pub(crate) fn is_clock_behind(&self, now: UnixMillis) -> bool {
         if !is_future(now, self.newest[1]) {
             return false;
         }

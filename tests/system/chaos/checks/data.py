@@ -34,6 +34,9 @@ MAX_ADOPTED_OFFSET = 600
 INTERNAL_ENTRIES = 25
 # In seconds. A bot whose clock is further behind cannot overwrite a recent value (E-5).
 MAX_CLOCK_LAG = 600
+# In seconds. The longest delay between two dials, and a handshake.
+REDIAL_TIME = 35
+CLOCK_FAULTS = {"clock_jump", "wrong_clock"}
 # The faults that do not end a bot's process, and so must not make its requests fail.
 FAULTS_WITHOUT_EXIT = {"churn", "clock_jump", "full_quota_all", "pause", "slow_fsync"}
 
@@ -59,14 +62,23 @@ def earliest_version(history: History, write: Record) -> float:
     return float(write["time"] + offset)
 
 
+def confirmed_at(history: History, clock: Record) -> float:
+    """Returns by when a bot has dated its future entries anew, for which it needs a link (E-7)."""
+    time = float(clock["end"])
+    for fault in history["fault"]:
+        if clock["bot"] in fault.get("bots", [clock["bot"]]) and fault["fault"] not in CLOCK_FAULTS:
+            if overlapping([fault], clock["time"] - REDIAL_TIME, time):
+                time = max(time, fault.get("end", math.inf) + REDIAL_TIME)
+    return time
+
+
 def latest_version(history: History, write: Record) -> float:
     times = [write["end"] if write["outcome"] == "ok" else math.inf]
     for clock in history["clock"]:
         if 0 < clock["offset"] <= MAX_ADOPTED_OFFSET and clock["time"] <= write["end"]:
             times.append(min(write["end"], clock["end"]) + clock["offset"])
         elif clock["bot"] == write["bot"] and overlapping([clock], write["time"], write["end"]):
-            # A bot dates its future entries anew when its clock is corrected (E-7).
-            times.append(clock["end"])
+            times.append(confirmed_at(history, clock) if clock["offset"] > 0 else clock["end"])
     return float(max(times) + CLOCK_TOLERANCE)
 
 

@@ -348,6 +348,7 @@ fn with_fast_clocks(sim: &mut ReplicaSim, bots: &[usize], write: impl Fn(&mut Re
     for offset_ms in [24 * 3_600 * 1000, 0] {
         for bot in bots {
             sim.net.set_clock_offset_ms(*bot, offset_ms);
+            sim.with(*bot, Replica::redate);
         }
         sim.run_for(70 * SECOND);
         if offset_ms > 0 {

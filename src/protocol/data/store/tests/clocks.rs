@@ -145,7 +145,8 @@ fn own_future_dated_entries_are_rewritten_after_clock_correction() {
     );
     // After the correction, the author rewrites all entries with current versions.
     let now = after(MINUTE);
-    author.handle_timeout(now);
+    author.set_synchronised();
+    assert_eq!(author.redate(now), 3);
     assert_eq!(
         transfer(now, &mut author, &mut other),
         [MergeOutcome::New; 3]
@@ -240,15 +241,9 @@ fn write_fails_with_clock_error_if_future_dated_entry_would_override_it() {
 }
 
 #[test]
-fn wall_clock_reset_to_unix_epoch_leaves_stored_entries_unchanged() {
-    let mut store = store(1);
-    assert_eq!(
-        store.merge(T0, &signed_at(2, T0, NOTES, "theirs", &some_inline("x"))),
-        MergeOutcome::New
-    );
-    store
-        .write(T0, NOTES, "mine", inline("x"), None)
-        .expect("write is within the quota");
+fn timers_leave_stored_entries_unchanged_when_the_clock_is_set_back() {
+    let mut store = synchronised_store(1);
+    put(&mut store, T0, NOTES, "mine", "x");
     let (root, _) = (store.root(), drain(&mut store));
     store.handle_timeout(UnixMillis(1000));
     assert_eq!((store.root(), drain(&mut store)), (root, Vec::new()));
@@ -256,14 +251,14 @@ fn wall_clock_reset_to_unix_epoch_leaves_stored_entries_unchanged() {
 
 #[test]
 fn clock_rollback_does_not_resurrect_deleted_value() {
-    let mut author = store(1);
+    let mut author = synchronised_store(1);
     let first = author
         .write(T0, NOTES, "key", inline("first"), None)
         .expect("write is within the quota");
     author.delete(after(DAY), NOTES, "key").expect("key exists");
     // The clock jumps back by years, and the author keeps writing.
     let wrong_time = UnixMillis(T0.0 / 2);
-    author.handle_timeout(wrong_time);
+    author.redate(wrong_time);
     author
         .write(wrong_time, NOTES, "key", inline("last"), None)
         .expect("write is within the quota");
@@ -296,7 +291,7 @@ fn lww_tombstone_survives_clock_rollback() {
     store
         .delete(after(2 * MINUTE), TOPICS, "key")
         .expect("key exists");
-    store.handle_timeout(UnixMillis(T0.0 - 30 * MINUTE));
+    store.redate(UnixMillis(T0.0 - 30 * MINUTE));
     let right = after(DAY);
     store.handle_timeout(right);
     assert_eq!(text(store.get(right, TOPICS, None, "key")), None);
@@ -307,7 +302,7 @@ fn lww_tombstone_survives_clock_rollback() {
 /// stay overwritten at a peer as each of them becomes due.
 #[test]
 fn future_dated_writes_do_not_resurface_after_being_overwritten() {
-    let (mut author, mut other) = (store(1), store(2));
+    let (mut author, mut other) = (synchronised_store(1), store(2));
     for hour in 0..2 {
         author
             .write(
@@ -323,7 +318,7 @@ fn future_dated_writes_do_not_resurface_after_being_overwritten() {
             [MergeOutcome::Deferred]
         );
     }
-    author.handle_timeout(T0);
+    author.redate(T0);
     author
         .write(after(MINUTE), NOTES, "key", inline("right"), None)
         .expect("write is within the quota");
@@ -365,7 +360,8 @@ fn future_dated_writes_are_repaired_even_if_one_peer_clock_was_also_fast() {
         MergeOutcome::New
     );
     announced(&mut author);
-    author.handle_timeout(after(MINUTE));
+    assert!(!author.is_clock_behind(after(MINUTE)));
+    author.redate(after(MINUTE));
     let again = announced(&mut author);
     assert_eq!(
         again
@@ -386,7 +382,7 @@ fn order_of_counter_shards_and_tombstones_survives_clock_rollback() {
     merge_at(&mut store, T0, &[old, tombstone, increment]);
     assert!(store.increment(after(1), KARMA, "added", 5).is_ok());
     assert!(store.delete(after(1), KARMA, "deleted").is_ok());
-    store.handle_timeout(UnixMillis(T0.0 - DAY));
+    store.redate(UnixMillis(T0.0 - DAY));
     assert_eq!(store.counter(KARMA, "added"), 5);
     assert_eq!(store.counter(KARMA, "deleted"), 0);
     assert_consistent(&store);
@@ -440,7 +436,7 @@ fn future_entries_in_the_tree_give_way_unless_the_local_clock_seems_slow() {
 fn root_at_a_cutoff_includes_the_entries_that_were_rewritten_after_a_fast_clock() {
     let mut store = store(1);
     put(&mut store, after(DAY), NOTES, "key", "value");
-    store.handle_timeout(T0);
+    store.redate(T0);
     let root = store.root();
     put(&mut store, after(2 * MINUTE), NOTES, "later", "value");
     assert_eq!(store.root_at(EntryVersion::at(after(MINUTE))), Some(root));

@@ -178,7 +178,7 @@ fn increments_made_with_fast_clock_count_once_after_correction() {
         3,
         "two shards must have been folded"
     );
-    store.handle_timeout(T0);
+    store.redate(T0);
     assert_eq!(add(&mut store, T0, 4, 1), Ok(()));
     for now in [T0, after(100 * DAY)] {
         store.handle_timeout(now);

@@ -272,7 +272,7 @@ fn collection_with_fast_clock_is_harmless_even_when_its_marker_becomes_due() {
     let marker = marker.expect("the tree was full");
     assert!(Marker::of(marker).is_some_and(|marker| marker.floor.time() == next_year));
 
-    author.handle_timeout(after(1));
+    author.redate(after(1));
     put(&mut author, after(1), TOPICS, "later", "x");
     merge_at(&mut other, after(1), &announced(&mut author));
     assert_eq!(

@@ -100,7 +100,7 @@ fn populated_store() -> (EntryStore, StoreDisk) {
     store
         .write(T0, NOTES, "early", inline("now"), None)
         .expect("write is within the quota");
-    store.handle_timeout(T0);
+    store.redate(T0);
     apply_actions(&mut disk, drain(&mut store));
     (store, disk)
 }

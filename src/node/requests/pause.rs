@@ -1,0 +1,125 @@
+//! The waits before this bot signs something that cannot be undone, after a restore (M-33, E-10) or
+//! a change of its clock (E-7.1), and the request with which the owner ends them.
+
+use alloc::string::{String, ToString};
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use super::{Reply, RequestContext};
+use crate::api::text::{Notice, Pause};
+use crate::api::{self, Error, ErrorKind, InvitedRole, Request, Response};
+use crate::node::core::Core;
+use crate::time::Instant;
+
+/// How long a pause lasts before the owner is warned. A member that runs redials within 30 s.
+const NOTICE_DELAY: Duration = Duration::from_secs(45);
+
+/// Warns the owner once of each pause that does not end by itself.
+#[derive(Default)]
+pub(super) enum PauseNotice {
+    #[default]
+    NotPaused,
+    Due(Instant),
+    Given,
+}
+
+impl PauseNotice {
+    pub(super) fn advance(&mut self, cx: &mut RequestContext<'_>) {
+        let may_be_paused =
+            awaits_members(cx.core) || cx.core.store().may_have_future_writes(cx.core.now().wall);
+        match *self {
+            _ if !may_be_paused => *self = Self::NotPaused,
+            Self::NotPaused => *self = Self::Due(cx.now() + NOTICE_DELAY),
+            Self::Due(at) if at <= cx.now() => {
+                *self = Self::Given;
+                if let Some(text) = describe(cx.core) {
+                    cx.warn(Notice::Paused(text));
+                }
+            }
+            Self::Due(_) | Self::Given => {}
+        }
+    }
+
+    pub(super) const fn wake_at(&self) -> Option<Instant> {
+        match self {
+            Self::Due(at) => Some(*at),
+            Self::NotPaused | Self::Given => None,
+        }
+    }
+}
+
+fn is_validator_paused(core: &Core) -> bool {
+    let membership = core.machines().membership.as_ref();
+    membership.is_some_and(|membership| membership.is_paused())
+}
+
+/// Returns `true` if this bot waits for other members because it was restored.
+fn awaits_members(core: &Core) -> bool {
+    is_validator_paused(core) || core.machines().is_alone() && core.store().is_restored()
+}
+
+fn after_restore(core: &Core) -> Option<Pause> {
+    awaits_members(core).then(|| match &core.machines().membership {
+        Some(membership) if !core.machines().is_alone() => {
+            Pause::Unheard(core.members().all_named(&membership.unheard_members()))
+        }
+        _ => Pause::Alone,
+    })
+}
+
+fn after_clock_change(core: &Core) -> Option<Pause> {
+    let now = core.now().wall;
+    let future = core.store().future_writes(now);
+    let times: Vec<_> = future.map(|signed| signed.version().time()).collect();
+    Some(Pause::Clock {
+        entries: times.len(),
+        latest: times.into_iter().max()?,
+        now,
+    })
+}
+
+/// Returns the sentences about all current pauses, or `None` if there is none.
+pub(super) fn describe(core: &Core) -> Option<String> {
+    let pauses = after_restore(core)
+        .into_iter()
+        .chain(after_clock_change(core));
+    let texts = pauses.map(|pause| pause.to_string());
+    texts.reduce(|first, second| first + " " + &second)
+}
+
+/// Returns `true` if `request` needs a block that this bot would not sign now.
+pub(super) fn refuses(core: &Core, request: &Request) -> bool {
+    let needs_block = match request {
+        Request::Invite(invite) => invite.role != InvitedRole::Rejoin,
+        Request::Propose(_) | Request::Vote(_) | Request::Withdraw(_) => true,
+        _ => false,
+    };
+    needs_block && is_validator_paused(core)
+}
+
+pub(super) fn check(core: &Core, request: &Request) -> Result<(), Error> {
+    match refuses(core, request)
+        .then(|| after_restore(core))
+        .flatten()
+    {
+        Some(pause) => {
+            let message = "decisions are paused after a restore";
+            Err(Error::new(ErrorKind::NoQuorum, message).with_hint(pause))
+        }
+        None => Ok(()),
+    }
+}
+
+pub(super) fn resume(core: &mut Core) -> Reply {
+    let (now, was_restored) = (core.now(), awaits_members(core));
+    if was_restored {
+        core.replica().clear_restored(now);
+        if let Ok(membership) = core.membership() {
+            membership.resume(now);
+        }
+    }
+    Reply::Durable(Response::Resume(api::ResumeReport {
+        was_restored,
+        redated_entries: core.replica().redate(now) as u64,
+    }))
+}
