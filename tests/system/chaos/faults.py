@@ -6,6 +6,7 @@ import itertools
 import random
 import shutil
 import signal
+import subprocess
 from collections.abc import Awaitable, Callable, Sequence
 from pathlib import Path
 
@@ -231,6 +232,15 @@ class Nemesis:
         await bot.stop()
         shutil.rmtree(bot.state_dir)
         shutil.move(backup, bot.state_dir)
+        # Only `restore` tells the bot that its state is old (E-7.2, M-33).
+        file = backup.with_suffix(".file")
+        for words in ["backup", str(file)], ["restore", str(file), "--replace"]:
+            program = self._community.environment.program
+            command = [program, f"--data-dir={bot.data_dir}", *words]
+            await asyncio.to_thread(subprocess.run, command, check=True, capture_output=True)
+        file.unlink()
+        for previous in bot.data_dir.glob("state.previous-*"):
+            shutil.rmtree(previous)
         self._history.add("state_lost", bot=bot.name, since=since)
 
     async def _falsify_clock(self, bot: Bot, kind: str, rng: random.Random) -> None:
