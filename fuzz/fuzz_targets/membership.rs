@@ -448,12 +448,7 @@ impl World {
                     .ok()?;
             }
             11 => {
-                let departure = [
-                    Departure::Resign,
-                    Departure::Exit {
-                        cutoff: self.now.wall,
-                    },
-                ][usize::from(a % 2)];
+                let departure = [Departure::Resign, Departure::Exit][usize::from(a % 2)];
                 self.call(bot, |machine, now| machine.leave(now, departure))?
                     .ok()?;
             }

@@ -133,7 +133,8 @@ request_types! {
     #[derive(Default)]
     pub struct Resign {}
 
-    /// Leaves the community. The entries that this bot has written stay valid.
+    /// Leaves the community. This voids no entries, and the bot can write until the departure is
+    /// committed. A reader keeps its cutoff, and the voters can set one later.
     #[derive(Default)]
     pub struct Leave {}
 
@@ -213,7 +214,8 @@ request_types! {
             /// The member's entries that are dated after this time become void, and 0 voids all.
             /// Defaults to the time of this request, so that what the member writes during the vote
             /// is void, with all that it has added since its start to the counters that it touches.
-            /// A reader keeps its cutoff by default. Any time from 2^53 − 1 on keeps everything.
+            /// A reader keeps an earlier cutoff by default. Any time from 2^53 − 1 on keeps
+            /// everything.
             cutoff_at: Option<UnixMillis>,
         },
         /// Replaces the community's rules.

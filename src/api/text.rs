@@ -204,6 +204,13 @@ pub(crate) fn warnings(ledger: &Ledger, change: &Change) -> Vec<String> {
     } else if new_cutoff.is_none() && old_role.is_some() {
         warnings.push("All entries of this bot would become void.".into());
     }
+    if new_role == Some(MemberRole::Reader) && new_cutoff == Some(UnixMillis(u64::MAX)) {
+        warnings.push(
+            "A reader without a cutoff can still write. To set one, demote it to a reader \
+             afterwards."
+                .into(),
+        );
+    }
     let seats = |role| usize::from(role == Some(MemberRole::Voter));
     let voters = state.voter_seats();
     if voters != 2 && voters + seats(new_role) - seats(old_role) == 2 {

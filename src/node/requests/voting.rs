@@ -15,9 +15,6 @@ use crate::time::{Instant, UnixMillis};
 
 /// How long a receipt waits for its submission to be committed. It covers a failed leader.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
-/// How far the cutoff of a member that leaves lies in the future, in milliseconds. Its latest
-/// entries can be dated slightly ahead of its wall clock.
-const EXIT_CUTOFF_MARGIN_MS: u64 = 60_000;
 /// The earliest cutoff that means "none". JavaScript has no larger exact integer.
 const NO_CUTOFF_FROM: u64 = (1 << 53) - 1;
 
@@ -123,12 +120,8 @@ impl Voting {
     ) -> Result<Reply, Error> {
         cx.ledger()?;
         let now = cx.core.now();
-        let cutoff = UnixMillis(now.wall.0.saturating_add(EXIT_CUTOFF_MARGIN_MS));
         let receipt = PendingReceipt {
-            submission: cx
-                .core
-                .membership()?
-                .leave(now, Departure::Exit { cutoff })?,
+            submission: cx.core.membership()?.leave(now, Departure::Exit)?,
             proposal: None,
             message: "This bot leaves the community.".into(),
             response: Response::Leave,
@@ -313,8 +306,9 @@ fn resolve_change(
     change: ProposedChange,
 ) -> Result<(Change, String), Error> {
     let (state, members) = (cx.ledger()?.state(), cx.core.members());
-    // By default, nothing that a reader has signed becomes valid.
-    let default_cutoff = |key: &BotId| state.cutoff(key).unwrap_or(cx.core.now().wall);
+    // By default, nothing that a reader has signed or signs from now on becomes valid.
+    let now = cx.core.now().wall;
+    let default_cutoff = |key: &BotId| state.cutoff(key).map_or(now, |cutoff| cutoff.min(now));
     let change = match change {
         ProposedChange::Admit { bot, .. } if state.member(&bot).is_some() => {
             let message = format!("{} is already a member", members.named(bot));

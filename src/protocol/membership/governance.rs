@@ -474,12 +474,10 @@ impl Execution {
                 self.set_status(author, MemberStatus::Learner, StatusCause::OwnRequest);
             }
             Operation::Leave {
-                departure: Departure::Exit { cutoff },
+                departure: Departure::Exit,
                 ..
             } => {
-                // M-13: a reader cannot make its void entries valid by leaving.
-                let limit = self.state.cutoff(&author).unwrap_or(*cutoff);
-                self.remove(author, limit.min(*cutoff), StatusCause::OwnRequest);
+                self.remove_without_voiding(author, StatusCause::OwnRequest);
                 // M-61: a member can forestall its removal by leaving.
                 self.state.last_sanction = self.height;
             }
@@ -530,9 +528,7 @@ impl Execution {
         if self.state.is_viable_without(&non_voters, &self.state.rules) {
             for key in non_voters {
                 self.state.last_sanction = self.height;
-                // A block has no date, so they keep every entry that the decision has not voided.
-                let cutoff = self.state.cutoff(&key).unwrap_or(UnixMillis(u64::MAX));
-                self.remove(key, cutoff, StatusCause::FailureToVote);
+                self.remove_without_voiding(key, StatusCause::FailureToVote);
             }
         }
     }
@@ -699,6 +695,12 @@ impl Execution {
         } else if let Some(former) = self.state.former_members.get_mut(&key) {
             former.cutoff = cutoff;
         }
+    }
+
+    /// Removes a member, and leaves its entries as valid or void as they are (M-13, M-20.3).
+    fn remove_without_voiding(&mut self, key: BotId, cause: StatusCause) {
+        let cutoff = self.state.cutoff(&key).unwrap_or(UnixMillis(u64::MAX));
+        self.remove(key, cutoff, cause);
     }
 
     /// Gives a member a stamp that no member has had before (M-8).

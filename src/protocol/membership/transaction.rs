@@ -217,13 +217,10 @@ pub enum Departure {
     /// The member gives up its vote and becomes a learner.
     Resign,
     /// The member leaves the community.
-    Exit {
-        /// The member's entries that are dated after this time become void.
-        cutoff: UnixMillis,
-    },
+    Exit,
 }
 
-enum_codec!(Departure { 0 => Resign, 1 => Exit { cutoff } });
+enum_codec!(Departure { 0 => Resign, 1 => Exit });
 
 /// A state change that one member signs.
 ///

@@ -220,12 +220,7 @@ fn removal_records_or_replaces_the_cutoff() {
 fn exit_during_a_removal_does_not_escape_its_cutoff() {
     let mut chain = Chain::new(4);
     let id = chain.propose(0, remove(3));
-    chain.commit(chain.departure(
-        3,
-        Departure::Exit {
-            cutoff: UnixMillis(u64::MAX),
-        },
-    ));
+    chain.commit(chain.departure(3, Departure::Exit));
     let height = chain.ledger.tip().height;
     chain.vote(id, Yes, 0..2);
     assert_eq!(chain.former_members(), [(3, CUTOFF, height)]);

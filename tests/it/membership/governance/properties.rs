@@ -14,7 +14,7 @@ use interbot::sim::InsecureCrypto;
 use proptest::prelude::*;
 use proptest::sample::{Index, select};
 
-use super::chain::{CUTOFF, Chain, admit, index, key, remove, rules_with, set_role};
+use super::chain::{Chain, admit, index, key, remove, rules_with, set_role};
 
 /// The number of bots in a history, members or not.
 const BOT_COUNT: usize = 12;
@@ -82,7 +82,7 @@ fn history(
         None,
         None,
     ]);
-    let departure = select(vec![Departure::Resign, Departure::Exit { cutoff: CUTOFF }]);
+    let departure = select(vec![Departure::Resign, Departure::Exit]);
     let step = prop_oneof![
         12 => (any::<Index>(), change).prop_map(|(author, change)| Step::Propose(author, change)),
         12 => (any::<Index>(), prop::collection::vec(choice, BOT_COUNT)).prop_map(|(proposal, choices)| Step::Votes(proposal, choices)),
@@ -398,7 +398,7 @@ proptest! {
                 .into_iter()
                 .chain(proposals().map(|proposal| chain.ballot(bot, proposal.id, Choice::No, next_revision(proposal, bot))))
                 .chain(proposals().map(|proposal| chain.sign(bot, Operation::Withdraw { proposal: proposal.id })))
-                .chain([Departure::Resign, Departure::Exit { cutoff: CUTOFF }].map(|departure| chain.departure(bot, departure)))
+                .chain([Departure::Resign, Departure::Exit].map(|departure| chain.departure(bot, departure)))
                 .find(|transaction| chain.error(transaction.clone()).is_none());
             let Some(transaction) = next else { break };
             chain.commit(transaction);

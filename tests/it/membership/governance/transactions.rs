@@ -13,7 +13,6 @@ use interbot::membership::{Change, InvalidBlock, MemberRole, ProposalId, Proposa
 
 use super::chain::{CUTOFF, Chain, admit, key, remove, rules_with, set_role, signer, weak_key};
 
-const EXIT: Departure = Departure::Exit { cutoff: CUTOFF };
 const SUSPENDED: usize = 4;
 const CANDIDATE: usize = 5;
 const LEARNER: usize = 6;
@@ -39,7 +38,7 @@ fn stamp_counts_proposals_and_status_changes() {
     chain.decide(admit(5));
     assert_eq!([0, 5].map(|bot| chain.stamp(bot)), [3, 4]);
     // An exit sets no status.
-    chain.commit(chain.departure(5, EXIT));
+    chain.commit(chain.departure(5, Departure::Exit));
     chain.suspend(4);
     assert_eq!(chain.stamp(4), 5);
     chain.activate(4);
@@ -59,7 +58,7 @@ fn operation_with_another_stamp_is_invalid() {
             },
             Operation::Leave {
                 stamp,
-                departure: EXIT,
+                departure: Departure::Exit,
             },
             Operation::Activate { stamp },
         ];
@@ -76,7 +75,7 @@ fn operation_with_another_stamp_is_invalid() {
 #[test]
 fn exit_replayed_after_readmission_is_invalid() {
     let mut chain = Chain::new(4);
-    let exit = chain.departure(3, EXIT);
+    let exit = chain.departure(3, Departure::Exit);
     chain.commit(exit.clone());
     chain.decide(set_role(3, MemberRole::Voter));
     assert_eq!(chain.error(exit), Some(Outdated));
@@ -95,7 +94,7 @@ fn operation_by_outsider_or_former_member_is_invalid() {
             chain.proposal(author, admit(9)),
             ballot,
             withdrawal,
-            chain.departure(author, EXIT),
+            chain.departure(author, Departure::Exit),
             chain.activation(author),
         ] {
             assert_eq!(chain.error(transaction), Some(NotAMember));
@@ -109,7 +108,7 @@ fn operation_signed_by_another_key_or_for_another_community_is_invalid() {
     let chain = Chain::new(4);
     let operation = Operation::Leave {
         stamp: 0,
-        departure: EXIT,
+        departure: Departure::Exit,
     };
     let forged =
         SignedOperation::sign(chain.state().branch(), key(1), operation.clone(), signer(0));
@@ -128,7 +127,7 @@ fn operation_signed_by_another_key_or_for_another_community_is_invalid() {
 #[test]
 fn signature_from_before_a_recovery_is_invalid() {
     let mut chain = Chain::new(5);
-    let make = |chain: &Chain| [chain.departure(1, EXIT), chain.absence(4)];
+    let make = |chain: &Chain| [chain.departure(1, Departure::Exit), chain.absence(4)];
     let old = make(&chain);
     // This recovery changes nothing but the branch id.
     chain.recover(&[0, 1, 2, 3, 4]);
@@ -356,15 +355,10 @@ fn resign_makes_any_other_member_a_learner() {
 
 /// M-13
 #[test]
-fn exit_makes_a_former_member_with_its_own_cutoff() {
+fn exit_makes_a_former_member_without_a_cutoff() {
     for bot in [3, SUSPENDED, CANDIDATE, LEARNER] {
         let mut chain = with_every_status();
-        let events = chain.commit(chain.departure(
-            bot,
-            Departure::Exit {
-                cutoff: UnixMillis(7),
-            },
-        ));
+        let events = chain.commit(chain.departure(bot, Departure::Exit));
         let tip = chain.ledger.tip();
         let exit = MembershipEvent::MemberChanged {
             member: key(bot),
@@ -374,7 +368,7 @@ fn exit_makes_a_former_member_with_its_own_cutoff() {
         assert_eq!(events, [exit, MembershipEvent::Committed(tip)]);
         assert_eq!(
             (chain.status(bot), chain.former_members()),
-            (None, vec![(bot, UnixMillis(7), tip.height)])
+            (None, vec![(bot, UnixMillis(u64::MAX), tip.height)])
         );
     }
 }
@@ -383,7 +377,7 @@ fn exit_makes_a_former_member_with_its_own_cutoff() {
 #[test]
 fn leave_by_the_last_validator_is_invalid() {
     let chain = Chain::new(1);
-    for departure in [Departure::Resign, EXIT] {
+    for departure in [Departure::Resign, Departure::Exit] {
         assert_eq!(
             chain.error(chain.departure(0, departure)),
             Some(TooFewValidators)
@@ -405,10 +399,10 @@ fn leave_uses_the_fault_bound_after_the_change() {
     // Two would be too few for that f, but six voters have an f of 1.
     chain.resign(2);
     assert_eq!(
-        chain.error(chain.departure(1, EXIT)),
+        chain.error(chain.departure(1, Departure::Exit)),
         Some(TooFewValidators)
     );
-    assert_eq!(chain.error(chain.departure(9, EXIT)), None);
+    assert_eq!(chain.error(chain.departure(9, Departure::Exit)), None);
 }
 
 /// M-14

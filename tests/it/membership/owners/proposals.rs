@@ -119,6 +119,49 @@ fn removed_member_changes_nothing_with_a_write_that_is_dated_ahead() {
 }
 
 #[test]
+fn leaving_keeps_what_the_bot_writes_while_it_waits_for_the_quorum() {
+    Sim::run(1, async |sim| {
+        let ann = sim.create("ann").await;
+        let bob = admit(&sim, &ann, "bob", InvitedRole::Learner).await;
+        let cleo = admit(&sim, &ann, "cleo", InvitedRole::Learner).await;
+        sim.stop(&ann).await;
+        assert!(bob.leave().await.unwrap().pending.is_some());
+        sim.sleep(5 * MINUTE).await;
+        put(&bob, "tea", "hot").await;
+        sim.sleep(MINUTE).await;
+
+        sim.restart(&ann).await;
+        sim.sleep(2 * MINUTE).await;
+        assert!(!is_member(&cleo, &bob).await);
+        assert_eq!(get(&cleo, "tea").await.as_deref(), Some("hot"));
+    });
+}
+
+#[test]
+fn member_that_returns_as_a_reader_gets_a_cutoff_from_a_demotion() {
+    Sim::run(1, async |sim| {
+        let ann = sim.create("ann").await;
+        let bob = admit(&sim, &ann, "bob", InvitedRole::Learner).await;
+        put(&bob, "tea", "hot").await;
+        sim.settle().await;
+        bob.leave().await.unwrap();
+        sim.sleep(MINUTE).await;
+
+        let admission = ProposedChange::Admit {
+            bot: bob.id(),
+            role: MemberRole::Reader,
+            name: String::new(),
+        };
+        let message = propose(&sim, &ann, admission).await.message;
+        assert!(message.contains("without a cutoff"), "{message}");
+        let demotion = set_role(&bob, MemberRole::Reader);
+        let message = propose(&sim, &ann, demotion).await.message;
+        assert!(message.contains("that it writes until"), "{message}");
+        assert_eq!(get(&ann, "tea").await.as_deref(), Some("hot"));
+    });
+}
+
+#[test]
 fn cutoff_keeps_the_increments_of_shards_that_are_not_touched_after_it() {
     // JavaScript's largest exact integer means "no cutoff".
     let none = Some(UnixMillis((1 << 53) - 1));

@@ -443,12 +443,7 @@ fn certificates(c: &mut Recorder) {
     c.vote(&[0, 1, 2], proposal, Yes);
     c.activate(4);
     c.accept("a new validator does not certify the block that activates it");
-    c.leave(
-        0,
-        Departure::Exit {
-            cutoff: UnixMillis(1_800_000_000_000),
-        },
-    );
+    c.leave(0, Departure::Exit);
     c.accept("a validator certifies the block in which it leaves");
 }
 
@@ -666,12 +661,7 @@ fn too_few_validators(c: &mut Recorder) {
     c.accept("one validator remains");
     c.leave(0, Departure::Resign);
     c.refuse("the resignation of the last validator");
-    c.leave(
-        0,
-        Departure::Exit {
-            cutoff: UnixMillis(0),
-        },
-    );
+    c.leave(0, Departure::Exit);
     c.refuse("the exit of the last validator");
 }
 
@@ -751,13 +741,8 @@ fn readers(c: &mut Recorder) {
     c.accept("Restrict applies to a member, but not to an outsider or the last validator");
     c.approve(&[0], set_role(1, Reader, "robert"));
     c.accept("SetRole keeps the cutoff of a reader");
-    c.leave(
-        1,
-        Departure::Exit {
-            cutoff: UnixMillis(2000),
-        },
-    );
-    c.accept("a reader that leaves keeps its earlier cutoff");
+    c.leave(1, Departure::Exit);
+    c.accept("a reader that leaves keeps its cutoff");
     c.approve(&[0], set_role(1, Reader, ""));
     c.approve(&[0], set_role(2, Learner, ""));
     c.approve(&[0], set_role(2, Reader, ""));

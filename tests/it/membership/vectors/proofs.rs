@@ -48,12 +48,7 @@ fn membership_proofs_match_test_vectors() {
     );
     chain.append(chain.recovery(&[1]));
     let recovery = chain.ledger.tip();
-    chain.leave(
-        0,
-        Departure::Exit {
-            cutoff: interbot::UnixMillis(0),
-        },
-    );
+    chain.leave(0, Departure::Exit);
     chain.commit();
     let (cancelled, last) = (
         chain.ledger.proof(2).expect("a closed proposal"),

@@ -78,7 +78,7 @@ pub(super) enum Operation {
     Withdraw(ProposalId),
     Leave {
         stamp: u64,
-        cutoff: Option<u64>,
+        is_exit: bool,
     },
     Activate {
         stamp: u64,
@@ -351,7 +351,7 @@ impl<'a> Reader<'a> {
             2 => Operation::Withdraw(self.numbered_hash()?),
             3 => Operation::Leave {
                 stamp: self.u64()?,
-                cutoff: self.option(Self::u64)?,
+                is_exit: self.flag()?,
             },
             4 => Operation::Activate { stamp: self.u64()? },
             _ => return None,

@@ -498,18 +498,17 @@ impl State {
                     self.proposals.remove(&id.0);
                 }
             }
-            Operation::Leave { stamp, cutoff } => {
+            Operation::Leave { stamp, is_exit } => {
                 // M-13
                 require(
                     *stamp == author.stamp
-                        && (cutoff.is_some()
+                        && (*is_exit
                             || !matches!(author.status, Status::Learner | Status::Reader(_))),
                 )?;
-                match cutoff {
-                    Some(cutoff) => {
-                        self.remove(&key, self.cutoff(&key).unwrap_or(u64::MAX).min(*cutoff))
-                    }
-                    None => self.set_status(&key, Status::Learner),
+                if *is_exit {
+                    self.remove(&key, self.cutoff(&key).unwrap_or(u64::MAX));
+                } else {
+                    self.set_status(&key, Status::Learner);
                 }
                 require(self.is_within_limits())?;
             }
