@@ -75,9 +75,11 @@ request_types! {
         pub value: Json,
         /// The time at which the value expires, or `None` if it does not.
         pub expires_at: Option<UnixMillis>,
-        /// Dates the value back to this time, or to 0 if its age is unknown. It then loses to every
-        /// later write of another member that this bot has not received yet. It still replaces what
-        /// this bot has received, if the batch's mode permits. Counters ignore the date.
+        /// Dates the value back to this time, so that it loses to every later write of another
+        /// member that this bot has not received yet. A removal with a later cutoff then keeps it.
+        ///
+        /// The date is ignored for a counter, and for a key that has a deletion or an expired
+        /// value. In the mode `overwrite`, it makes the whole batch fail.
         pub written_at: Option<UnixMillis>,
         /// Orders the records of a log that have the same `written_at`, counting from 1. Every
         /// 65,536 add a millisecond to the date. By default, such records are ordered by their ids.

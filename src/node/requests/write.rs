@@ -93,6 +93,13 @@ pub(super) fn put_batch(
         let message = format!("a batch has at most {MAX_BATCH_ENTRIES} entries");
         return Err(Error::new(ErrorKind::TooLarge, message));
     }
+    let is_dated = |entry: &api::BatchEntry| entry.written_at.is_some();
+    if params.mode == WriteMode::Overwrite && params.entries.iter().any(is_dated) {
+        return Err(
+            invalid_argument("a batch that overwrites cannot have `written_at`")
+                .with_hint("omit the dates, or choose a `mode` that skips existing keys"),
+        );
+    }
     cx.require_writer()?;
     let now = cx.core.now();
     let author = value_author(cx.core, namespace, None);

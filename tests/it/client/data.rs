@@ -232,34 +232,72 @@ fn per_author_get_all_returns_only_that_key() {
     });
 }
 
+/// Returns a batch that writes 2 under `keys` in the map `n`, dated to the time 0.
+fn backdated(keys: &[&str], mode: api::WriteMode) -> api::PutBatch {
+    let entries = keys.iter().map(|&key| api::BatchEntry {
+        key: key.into(),
+        value: api::Json::from_raw("2"),
+        written_at: Some(UnixMillis(0)),
+        ..Default::default()
+    });
+    api::PutBatch {
+        namespace: "n".into(),
+        entries: entries.collect(),
+        mode,
+        ..Default::default()
+    }
+}
+
 #[test]
-fn backdated_write_loses_to_an_unseen_write_and_wins_over_a_seen_one() {
+fn backdated_write_loses_to_an_unseen_write() {
     Sim::run(8, async |sim| {
         let [ann, bob] = sim.community(["ann", "bob"]).await;
-        let (at_ann, at_bob) = (ann.map::<u8>("n"), bob.map::<u8>("n"));
-        at_ann.put("seen", &1).await.expect("written");
-        sim.settle().await;
         sim.partition([&ann], [&bob]);
-        at_ann.put("unseen", &1).await.expect("written");
+        ann.map::<u8>("n").put("unseen", &1).await.expect("written");
         sim.sleep(seconds(60)).await;
-        let entries = ["seen", "unseen"].map(|key| api::BatchEntry {
-            key: key.into(),
-            value: api::Json::from_raw("2"),
-            expires_at: None,
-            written_at: Some(UnixMillis(0)),
-            sequence: None,
-        });
-        let batch = api::PutBatch {
-            namespace: "n".into(),
-            entries: entries.into(),
-            ..Default::default()
-        };
-        assert_eq!(bob.request(batch).await.expect("written").written, 2);
+        let batch = backdated(&["unseen"], api::WriteMode::SkipExisting);
+        assert_eq!(bob.request(batch).await.expect("written").written, 1);
         sim.heal_and_settle().await;
-        for map in [at_ann, at_bob] {
-            assert_eq!(map.get("seen").await, Ok(Some(2)));
-            assert_eq!(map.get("unseen").await, Ok(Some(1)));
+        assert_eq!(bob.map::<u8>("n").get("unseen").await, Ok(Some(1)));
+    });
+}
+
+#[test]
+fn cutoff_undoes_a_backdated_write_that_replaces_an_entry() {
+    Sim::run(8, async |sim| {
+        let ann = sim.create("ann").await;
+        let mallory = sim
+            .join("mallory", ann.invite().await.expect("invited"))
+            .await;
+        mallory.ready().await.expect("admitted");
+        let (at_ann, at_mallory) = (ann.map::<u8>("n"), mallory.map::<u8>("n"));
+        at_ann.put("other", &1).await.expect("written");
+        at_mallory.put("own", &1).await.expect("written");
+        sim.settle().await;
+        let cutoff_at = Some(ann.now().await.expect("running").wall);
+        sim.sleep(seconds(60)).await;
+
+        let keys = ["other", "own"];
+        let overwrite = backdated(&["new"], api::WriteMode::Overwrite);
+        assert_eq!(
+            kind(mallory.request(overwrite).await),
+            api::ErrorKind::InvalidArgument
+        );
+        for key in keys {
+            assert_eq!(at_mallory.delete(key).await, Ok(true));
         }
+        let batch = backdated(&keys, api::WriteMode::SkipExisting);
+        assert_eq!(mallory.request(batch).await.expect("written").written, 2);
+        sim.settle().await;
+
+        let member = "mallory".into();
+        let removal = api::ProposedChange::Remove { member, cutoff_at };
+        ann.propose(removal, "").await.expect("proposed");
+        sim.sleep(seconds(60)).await;
+        for key in keys {
+            assert_eq!(at_ann.get(key).await, Ok(Some(1)));
+        }
+        assert_eq!(at_ann.get("new").await, Ok(None));
     });
 }
 

@@ -55,7 +55,8 @@ class Values<T> extends Writable<T> {
    * Writes any number of values, not atomically, and reports those that were not written.
    *
    * With a `mode` that skips keys, the values are dated to the time 0, so that they also lose to
-   * the writes of other members that this bot has not received yet.
+   * the writes of other members that this bot has not received yet. Only the cutoff `all` voids
+   * them. A key that was deleted gets the present time.
    */
   async putMany(
     entries: Iterable<[string, T]>,

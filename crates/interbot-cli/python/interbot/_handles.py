@@ -53,7 +53,8 @@ class _Values(_Writable):
         """Writes any number of values, not atomically, and reports those that were not written.
 
         With a `mode` that skips keys, the values are dated to the time 0, so that they also lose to
-        the writes of other members that this bot has not received yet.
+        the writes of other members that this bot has not received yet. Only the cutoff `all` voids
+        them. A key that was deleted gets the present time.
         """
         total = types.BatchReport(written=0, skipped=[], rejected=[])
         for batch in _batches(entries, written_at=None if mode == "overwrite" else 0):

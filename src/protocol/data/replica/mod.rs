@@ -393,7 +393,7 @@ impl Replica {
         self.put_dated(now, namespace, key, value, expiry, None)
     }
 
-    /// Like [`put`](Self::put), but dates the value back to `since` if that is given (E-8).
+    /// Like [`put`](Self::put), but dates the value back to `since` if the key is new (E-8).
     pub(crate) fn put_dated(
         &mut self,
         now: Now,

@@ -77,8 +77,8 @@ impl EntryStore {
     /// Writes a value under `key` as a new signed entry. Queues the action that persists the entry,
     /// and then the one that pushes it to the neighbours ([`StoreAction::Announce`]).
     ///
-    /// If `since` is given, the value is dated back to it, as far as it still wins over the
-    /// entries in the tree (E-8). It is never dated later than a new write.
+    /// If `since` is given and the tree has no entry for the key, the value is dated back to it
+    /// (E-8). It is never dated later than a new write.
     ///
     /// # Errors
     ///
@@ -101,11 +101,11 @@ impl EntryStore {
         if expiry.is_some_and(|expiry| expiry <= now) {
             return Err(WriteError::AlreadyExpired);
         }
-        let since = since.map(|since| {
+        // A backdated write that replaced an entry would do so before any cutoff.
+        let since = since.filter(|_| {
             let author = (namespace.kind() == MergeKind::PerAuthor).then_some(&self.local_id);
-            let latest = self.latest_write(&key_path(namespace, key, author));
-            let after_latest = EntryVersion(latest.map_or(0, |latest| latest.since().0) + 1);
-            since.max(after_latest)
+            self.latest_write(&key_path(namespace, key, author))
+                .is_none()
         });
         self.commit(
             now,
