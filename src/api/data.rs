@@ -140,6 +140,29 @@ request_types! {
         pub author: Option<BotId>,
     }
 
+    /// Reads one page of the values or counter totals that this bot had at an earlier time,
+    /// including those that a removal has voided since. The order is that of `scan`.
+    ///
+    /// What counts is when an entry arrived at this bot, not the date that its author gave it. A
+    /// page can be empty although another follows. A value, or a member's share of a counter, is
+    /// missing if the history has dropped it, which can happen after 64 further writes to its key.
+    #[derive(Default)]
+    pub struct ScanPast {
+        /// The namespace: 1 to 32 characters of `a-z 0-9 - _ . :`, the first not `_`.
+        pub namespace: String,
+        /// How writes merge in the namespace. Defaults to last writer wins.
+        #[cfg_attr(feature = "serde", serde(default))]
+        pub kind: MergeKind,
+        /// The time, by this bot's clock. It must be within the last 30 days, or four voting
+        /// periods if that is longer.
+        pub at: UnixMillis,
+        /// The prefix of the keys. Defaults to the empty prefix, which matches all keys.
+        #[cfg_attr(feature = "serde", serde(default))]
+        pub prefix: String,
+        /// The `next` cursor of the previous page, or `None` to start at the first key.
+        pub cursor: Option<String>,
+    }
+
     /// Deletes a member's overwritten and voided entries from this bot's storage, for example after
     /// it has flooded the data and was removed. Current values and other bots are not affected.
     ///
@@ -305,6 +328,15 @@ api_types! {
         pub written_at: UnixMillis,
         /// The value that was written, or `None` for a deletion.
         pub entry: Option<Entry<T>>,
+    }
+
+    /// A value, or the total of a counter, at an earlier time.
+    #[non_exhaustive]
+    pub struct PastEntry {
+        /// The value. For a counter, it is the total, with the author and date of its last change.
+        pub entry: Entry,
+        /// Orders the records of a log that have the same `written_at`.
+        pub sequence: u32,
     }
 
     /// The total of one counter.

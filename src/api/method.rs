@@ -169,6 +169,7 @@ methods! {
     "delete": Delete -> bool;
     "scan": Scan -> Page<Entry>;
     "history": History -> Vec<Revision>;
+    "scan_past": ScanPast -> Page<PastEntry>;
     "purge_history": PurgeHistory -> PurgeReport;
     "watch": Watch -> () | subscription;
     "increment": Increment -> i64;

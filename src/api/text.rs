@@ -39,7 +39,7 @@ fn label(bot: &NamedBot) -> String {
 }
 
 /// Formats `time` in UTC as in RFC 3339, truncated to seconds.
-fn format_time(time: UnixMillis) -> String {
+pub(crate) fn format_time(time: UnixMillis) -> String {
     match jiff::Timestamp::from_second((time.0 / 1_000).cast_signed()) {
         Ok(time) => time.to_string(),
         Err(_) => "the year 9999 or later".into(),

@@ -4,6 +4,7 @@
 
 use std::collections::{HashMap, HashSet};
 
+use interbot::UnixMillis;
 use interbot::api::{
     self, BatchEntry, CounterEntry, Entry, Error, ErrorKind, MergeKind, Method, Page, WriteMode,
 };
@@ -125,6 +126,30 @@ pub async fn export(
         )
     });
     Ok(entries)
+}
+
+/// Like [`export`], but reads the values or counter totals that the bot had at the time `at`.
+///
+/// # Errors
+///
+/// Fails like [`api::ScanPast`].
+pub async fn export_past(
+    bot: &impl Requester,
+    namespace: &str,
+    kind: MergeKind,
+    prefix: &str,
+    at: UnixMillis,
+) -> Result<Vec<Entry>, Error> {
+    let request = |cursor| api::ScanPast {
+        namespace: namespace.into(),
+        kind,
+        at,
+        prefix: prefix.into(),
+        cursor,
+    };
+    let mut items = all_pages(bot, request).await?;
+    items.sort_by_key(|past| (past.entry.written_at, past.sequence));
+    Ok(items.into_iter().map(|past| past.entry).collect())
 }
 
 fn scope_and_id(entry: &Entry) -> (&str, &str) {

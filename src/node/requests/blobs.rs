@@ -57,6 +57,11 @@ fn values_of(response: &mut Response) -> Vec<&mut Json> {
             .iter_mut()
             .map(|entry| &mut entry.value)
             .collect(),
+        Response::ScanPast(page) => page
+            .items
+            .iter_mut()
+            .map(|past| &mut past.entry.value)
+            .collect(),
         Response::History(revisions) => {
             let entries = revisions
                 .iter_mut()

@@ -77,6 +77,7 @@ impl Requests {
             Request::Delete(params) => write::delete(cx, &params),
             Request::Scan(params) => read::scan(cx.core, &params),
             Request::History(params) => read::history(cx.core, id, &params),
+            Request::ScanPast(params) => read::scan_past(cx.core, id, params),
             Request::PurgeHistory(params) => write::purge_history(cx, id, &params),
             Request::Watch(params) => self.watches.watch(cx, id, params),
             Request::Increment(params) => write::increment(cx, &params),

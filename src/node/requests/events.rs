@@ -85,6 +85,11 @@ impl Requests {
                 self.reads
                     .finish_with_blobs(cx, loads, RequestId(ticket), response, missing);
             }
+            DataEvent::Store(StoreEvent::Past { ticket, keys }) => {
+                let (response, missing) = read::past_page(cx.core, keys);
+                self.reads
+                    .finish_with_blobs(cx, loads, RequestId(ticket), response, missing);
+            }
             DataEvent::Store(StoreEvent::HistoryPurged {
                 ticket,
                 entries,

@@ -6,11 +6,14 @@ use alloc::vec::Vec;
 
 use super::blobs::MissingBlobs;
 use super::{Reply, invalid_argument};
+use crate::api::text::format_time;
 use crate::api::{self, Error, MergeKind, RequestId, Response};
 use crate::identity::BotId;
 use crate::node::core::Core;
-use crate::protocol::data::store::{ResolvedValue, ScanCursor, ValueSource, WriteError};
-use crate::protocol::data::{MAX_KEY_LEN, Namespace, SignedEntry, is_valid_key};
+use crate::protocol::data::store::{
+    PastKey, PastQuery, ResolvedValue, ScanCursor, ValueSource, WriteError,
+};
+use crate::protocol::data::{MAX_KEY_LEN, Namespace, SignedEntry, Value, is_valid_key};
 
 /// Maximum number of items in a page.
 const MAX_PAGE_ITEMS: u32 = 1_000;
@@ -69,17 +72,25 @@ pub(super) fn take_page<T>(
     size: impl Fn(&T) -> usize,
     cursor: impl Fn(&T) -> String,
 ) -> Result<(Vec<T>, Option<String>), Error> {
-    let limit = page_limit(limit)?;
+    Ok(split_page(items, page_limit(limit)?, size, cursor))
+}
+
+fn split_page<T>(
+    items: impl Iterator<Item = T>,
+    limit: usize,
+    size: impl Fn(&T) -> usize,
+    cursor: impl Fn(&T) -> String,
+) -> (Vec<T>, Option<String>) {
     let (mut page, mut bytes) = (Vec::new(), 0);
     for item in items {
         if page.len() >= limit || bytes >= MAX_PAGE_BYTES {
             let next = page.last().map(cursor);
-            return Ok((page, next));
+            return (page, next);
         }
         bytes += size(&item);
         page.push(item);
     }
-    Ok((page, None))
+    (page, None)
 }
 
 fn parse_cursor(kind: MergeKind, cursor: &str) -> Result<ScanCursor, Error> {
@@ -202,13 +213,9 @@ pub(super) fn revisions(core: &Core, mut history: Vec<SignedEntry>) -> (Response
     history.dedup_by_key(|signed| (signed.author(), signed.since()));
     let revisions = history.iter().map(|signed| {
         let (author, written_at) = (core.members().named(signed.author()), signed.since().time());
-        let entry = signed.value().map(|value| api::Entry {
-            key: signed.key().into(),
-            value: missing.add(value),
-            author: author.clone(),
-            written_at,
-            expires_at: signed.expiry(),
-        });
+        let entry = signed
+            .value()
+            .map(|value| describe(core, signed, value, &mut missing));
         api::Revision {
             author,
             written_at,
@@ -216,6 +223,70 @@ pub(super) fn revisions(core: &Core, mut history: Vec<SignedEntry>) -> (Response
         }
     });
     (Response::History(revisions.collect()), missing)
+}
+
+/// Describes the write `signed`, with this `value`.
+fn describe(
+    core: &Core,
+    signed: &SignedEntry,
+    value: Value,
+    missing: &mut MissingBlobs,
+) -> api::Entry {
+    api::Entry {
+        key: signed.key().into(),
+        value: missing.add(value),
+        author: core.members().named(signed.author()),
+        written_at: signed.since().time(),
+        expires_at: signed.expiry(),
+    }
+}
+
+pub(super) fn scan_past(
+    core: &mut Core,
+    id: RequestId,
+    params: api::ScanPast,
+) -> Result<Reply, Error> {
+    let namespace = Namespace::new(params.kind, &params.namespace)?;
+    check_prefix(&params.prefix)?;
+    let now = core.now();
+    let start = core.store().history_start(now.wall);
+    if params.at < start {
+        return Err(invalid_argument(format!(
+            "the history reaches back only to {}",
+            format_time(start)
+        )));
+    }
+    let query = PastQuery {
+        namespace,
+        prefix: params.prefix,
+        at: params.at,
+        after: params.cursor,
+        limit: MAX_PAGE_ITEMS as usize,
+    };
+    core.replica().read_past(now, id.0, query);
+    Ok(Reply::Later)
+}
+
+/// Returns the response to [`scan_past`], once the store has read these keys.
+pub(super) fn past_page(core: &Core, keys: Vec<PastKey>) -> (Response, MissingBlobs) {
+    let size = |past: &PastKey| {
+        let values = past.entries.iter().filter_map(SignedEntry::value);
+        values.map(|value| value.length()).sum()
+    };
+    let limit = MAX_PAGE_ITEMS as usize;
+    let (keys, next) = split_page(keys.into_iter(), limit, size, |past| past.key.clone());
+    let (mut items, mut missing) = (Vec::new(), MissingBlobs::default());
+    for past in keys {
+        let total = (past.total).map(|total| Value::Inline(format!("{total}").into()));
+        items.extend(past.entries.iter().filter_map(|signed| {
+            let value = total.clone().or_else(|| signed.value())?;
+            Some(api::PastEntry {
+                entry: describe(core, signed, value, &mut missing),
+                sequence: signed.since().counter().into(),
+            })
+        }));
+    }
+    (Response::ScanPast(api::Page { items, next }), missing)
 }
 
 pub(super) fn get_counter(core: &Core, params: &api::GetCounter) -> Result<Reply, Error> {

@@ -167,6 +167,18 @@ export class Api {
   }
 
   /**
+   * Reads one page of the values or counter totals that this bot had at an earlier time,
+   * including those that a removal has voided since. The order is that of `scan`.
+   *
+   * What counts is when an entry arrived at this bot, not the date that its author gave it. A
+   * page can be empty although another follows. A value, or a member's share of a counter, is
+   * missing if the history has dropped it, which can happen after 64 further writes to its key.
+   */
+  scanPast(params: types.ScanPastParams, options?: RequestOptions): Promise<types.PastEntryPage> {
+    return this.#client.request("scan_past", params, options);
+  }
+
+  /**
    * Deletes a member's overwritten and voided entries from this bot's storage, for example
    * after it has flooded the data and was removed. Current values and other bots are not
    * affected.
@@ -555,7 +567,10 @@ export class Api {
     return this.#client.request("resign", {}, options);
   }
 
-  /** Leaves the community. The entries that this bot has written stay valid. */
+  /**
+   * Leaves the community. This voids no entries, and the bot can write until the departure is
+   * committed. A reader keeps its cutoff, and the voters can set one later.
+   */
   leave(options?: RequestOptions): Promise<types.Receipt> {
     return this.#client.request("leave", {}, options);
   }

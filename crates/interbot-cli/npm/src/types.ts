@@ -970,9 +970,11 @@ export interface BatchEntry {
    */
   sequence?: number | null;
   /**
-   * Dates the value back to this time, or to 0 if its age is unknown. It then loses to every
-   * later write of another member that this bot has not received yet. It still replaces what
-   * this bot has received, if the batch's mode permits. Counters ignore the date.
+   * Dates the value back to this time, so that it loses to every later write of another member
+   * that this bot has not received yet. A removal with a later cutoff then keeps it.
+   *
+   * The date is ignored for a counter, and for a key that has a deletion or an expired value.
+   * In the mode `overwrite`, it makes the whole batch fail.
    */
   written_at?: UnixMillis | null;
 }
@@ -1020,6 +1022,25 @@ export interface Revision {
   written_at: UnixMillis;
   /** The value that was written, or `null` for a deletion. */
   entry: Entry | null;
+}
+
+/** A value, or the total of a counter, at an earlier time. */
+export interface PastEntry {
+  /** The value. For a counter, it is the total, with the author and date of its last change. */
+  entry: Entry;
+  /** Orders the records of a log that have the same `written_at`. */
+  sequence: number;
+}
+
+/** A part of the result of a scan. */
+export interface PastEntryPage {
+  /** The items, in order. */
+  items: Array<PastEntry>;
+  /**
+   * The cursor with which the scan continues, or `null` if this is the last page. It stays
+   * valid if the data changes.
+   */
+  next: string | null;
 }
 
 /** What was deleted from the history. */
@@ -1290,8 +1311,8 @@ export interface RemoveProposedChange {
   /**
    * The member's entries that are dated after this time become void, and 0 voids all. Defaults
    * to the time of this request, so that what the member writes during the vote is void, with
-   * all that it has added since its start to the counters that it touches. A reader keeps its
-   * cutoff by default. Any time from 2^53 − 1 on keeps everything.
+   * all that it has added since its start to the counters that it touches. A reader keeps an
+   * earlier cutoff by default. Any time from 2^53 − 1 on keeps everything.
    */
   cutoff_at?: UnixMillis | null;
 }
@@ -2032,6 +2053,23 @@ export interface HistoryParams {
   author?: BotId | null;
   /** How writes merge in the namespace. Defaults to last writer wins. */
   kind?: MergeKind;
+}
+
+/** The parameters of `scan_past`. */
+export interface ScanPastParams {
+  /** The namespace: 1 to 32 characters of `a-z 0-9 - _ . :`, the first not `_`. */
+  namespace: string;
+  /**
+   * The time, by this bot's clock. It must be within the last 30 days, or four voting periods
+   * if that is longer.
+   */
+  at: UnixMillis;
+  /** The `next` cursor of the previous page, or `null` to start at the first key. */
+  cursor?: string | null;
+  /** How writes merge in the namespace. Defaults to last writer wins. */
+  kind?: MergeKind;
+  /** The prefix of the keys. Defaults to the empty prefix, which matches all keys. */
+  prefix?: string;
 }
 
 /** The parameters of `purge_history`. */

@@ -421,6 +421,42 @@ class Api:
         )
         return reply
 
+    async def scan_past(
+        self,
+        *,
+        namespace: str,
+        at: types.UnixMillis,
+        cursor: str | None = None,
+        kind: types.MergeKind | None = None,
+        prefix: str | None = None,
+    ) -> types.PastEntryPage:
+        """Reads one page of the values or counter totals that this bot had at an earlier time,
+        including those that a removal has voided since. The order is that of `scan`.
+
+        What counts is when an entry arrived at this bot, not the date that its author gave
+        it. A page can be empty although another follows. A value, or a member's share of a
+        counter, is missing if the history has dropped it, which can happen after 64 further
+        writes to its key.
+
+        Args:
+            namespace: The namespace: 1 to 32 characters of `a-z 0-9 - _ . :`, the first not
+                `_`.
+            at: The time, by this bot's clock. It must be within the last 30 days, or four
+                voting periods if that is longer.
+            cursor: The `next` cursor of the previous page, or `None` to start at the first
+                key.
+            kind: How writes merge in the namespace. Defaults to last writer wins.
+            prefix: The prefix of the keys. Defaults to the empty prefix, which matches all
+                keys.
+        """
+        reply: types.PastEntryPage = await self._client.request(
+            "scan_past",
+            {"namespace": namespace, "at": at},
+            {"cursor": cursor, "kind": kind, "prefix": prefix},
+            types.PastEntryPage,
+        )
+        return reply
+
     async def purge_history(
         self,
         *,
@@ -1498,7 +1534,9 @@ class Api:
     async def leave(
         self,
     ) -> types.Receipt:
-        """Leaves the community. The entries that this bot has written stay valid."""
+        """Leaves the community. This voids no entries, and the bot can write until the departure
+        is committed. A reader keeps its cutoff, and the voters can set one later.
+        """
         reply: types.Receipt = await self._client.request(
             "leave",
             {},
@@ -2365,6 +2403,7 @@ class BlockingApi(Wrapper):
     delete = blocking(Api.delete)
     scan = blocking(Api.scan)
     history = blocking(Api.history)
+    scan_past = blocking(Api.scan_past)
     purge_history = blocking(Api.purge_history)
     watch = blocking_subscription(Api.watch)
     increment = blocking(Api.increment)

@@ -965,9 +965,11 @@ class BatchEntry:
     add a millisecond to the date. By default, such records are ordered by their ids.
     """
     written_at: UnixMillis | None = None
-    """Dates the value back to this time, or to 0 if its age is unknown. It then loses to every
-    later write of another member that this bot has not received yet. It still replaces what
-    this bot has received, if the batch's mode permits. Counters ignore the date.
+    """Dates the value back to this time, so that it loses to every later write of another member
+    that this bot has not received yet. A removal with a later cutoff then keeps it.
+
+    The date is ignored for a counter, and for a key that has a deletion or an expired value.
+    In the mode `overwrite`, it makes the whole batch fail.
     """
 
 
@@ -1019,6 +1021,28 @@ class Revision:
     """When the change was made, by its author's clock."""
     entry: Entry | None = None
     """The value that was written, or `None` for a deletion."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class PastEntry:
+    """A value, or the total of a counter, at an earlier time."""
+
+    entry: Entry
+    """The value. For a counter, it is the total, with the author and date of its last change."""
+    sequence: int
+    """Orders the records of a log that have the same `written_at`."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class PastEntryPage:
+    """A part of the result of a scan."""
+
+    items: list[PastEntry]
+    """The items, in order."""
+    next: str | None = None
+    """The cursor with which the scan continues, or `None` if this is the last page. It stays
+    valid if the data changes.
+    """
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -1314,8 +1338,8 @@ class RemoveProposedChange:
     cutoff_at: UnixMillis | None = None
     """The member's entries that are dated after this time become void, and 0 voids all. Defaults
     to the time of this request, so that what the member writes during the vote is void, with
-    all that it has added since its start to the counters that it touches. A reader keeps its
-    cutoff by default. Any time from 2^53 − 1 on keeps everything.
+    all that it has added since its start to the counters that it touches. A reader keeps an
+    earlier cutoff by default. Any time from 2^53 − 1 on keeps everything.
     """
 
 

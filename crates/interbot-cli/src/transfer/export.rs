@@ -3,15 +3,17 @@
 use std::fs::File;
 use std::io::Write;
 use std::path::{Path, PathBuf};
+use std::time::SystemTime;
 
-use clap::Args;
+use clap::{Args, ValueEnum};
+use interbot::UnixMillis;
 use interbot::api::{self, Json};
 use interbot_host::transfer;
 
 use super::catch_up::{Requirement, obstacle};
 use super::format::{Format, Row};
 use crate::error::{Context, Result};
-use crate::output::count;
+use crate::output::{count, millis};
 use crate::session::Session;
 use crate::verbs::Kind;
 
@@ -31,6 +33,24 @@ pub(crate) struct ExportArgs {
     /// Export only the keys with this prefix
     #[arg(long, default_value = "", hide_default_value = true)]
     prefix: String,
+    /// Export what this bot had at an earlier time, including data that is void now: a duration
+    /// ago, such as 2h, or a time in UTC, such as 2026-01-31T18:00:00Z
+    #[arg(long, value_name = "TIME", value_parser = parse_time)]
+    at: Option<UnixMillis>,
+}
+
+fn parse_time(text: &str) -> std::result::Result<UnixMillis, &'static str> {
+    let time = match humantime::parse_duration(text) {
+        Ok(age) => SystemTime::now().checked_sub(age),
+        Err(_) => humantime::parse_rfc3339_weak(text).ok(),
+    };
+    let time =
+        time.ok_or("expected a duration such as 2h, or a time such as 2026-01-31T18:00:00Z")?;
+    if time > SystemTime::now() {
+        return Err("that is in the future; give the time in UTC");
+    }
+    let since_epoch = time.duration_since(SystemTime::UNIX_EPOCH);
+    Ok(UnixMillis(millis(since_epoch.unwrap_or_default())))
 }
 
 impl ExportArgs {
@@ -39,7 +59,11 @@ impl ExportArgs {
         if let Some(obstacle) = obstacle(session, Requirement::Synchronised).await? {
             output.warning(&format!("the export may be outdated, because {obstacle}"));
         }
-        let mut kinds = Kind::existing(session, &self.namespace).await?;
+        let mut kinds = match self.at {
+            // The namespace may have no values now.
+            Some(_) => Kind::value_variants().to_vec(),
+            None => Kind::existing(session, &self.namespace).await?,
+        };
         kinds.retain(|kind| self.kind.is_none_or(|chosen| chosen == *kind));
         if kinds.is_empty() {
             // The scan then checks the name.
@@ -50,7 +74,11 @@ impl ExportArgs {
             rows.extend(self.scan(session, kind).await?);
         }
         if rows.is_empty() {
-            output.warning(&format!("`{}` has no such values", self.namespace));
+            let namespace = &self.namespace;
+            output.warning(&match self.at {
+                Some(_) => format!("this bot had no such values in `{namespace}` at that time"),
+                None => format!("`{namespace}` has no such values"),
+            });
         }
         let format = self.format.or(Format::of_file(file));
         let text = format.unwrap_or(Format::Jsonl).write(&rows)?;
@@ -69,16 +97,25 @@ impl ExportArgs {
     }
 
     async fn scan(&self, session: &Session, kind: Kind) -> Result<Vec<Row>> {
-        let (namespace, prefix) = (&self.namespace, &self.prefix);
+        let (bot, namespace, prefix) = (&session.client, &self.namespace, &self.prefix);
+        let counter_row = |key, total| Row {
+            kind: Some(Kind::Counter),
+            ..Row::new(key, total)
+        };
+        let entries = match self.at {
+            Some(at) => transfer::export_past(bot, namespace, kind.into(), prefix, at).await?,
+            None if kind == Kind::Counter => {
+                let counters = transfer::scan_counters(bot, namespace, prefix).await?;
+                let rows = (counters.into_iter())
+                    .map(|it| counter_row(it.key, Json::from_raw(it.total.to_string())));
+                return Ok(rows.collect());
+            }
+            None => transfer::export(bot, namespace, kind.into(), prefix).await?,
+        };
         if kind == Kind::Counter {
-            let counters = transfer::scan_counters(&session.client, namespace, prefix).await?;
-            let rows = counters.into_iter().map(|counter| Row {
-                kind: Some(kind),
-                ..Row::new(counter.key, Json::from_raw(counter.total.to_string()))
-            });
+            let rows = entries.into_iter().map(|it| counter_row(it.key, it.value));
             return Ok(rows.collect());
         }
-        let entries = transfer::export(&session.client, namespace, kind.into(), prefix).await?;
         let own = session.request(api::GetStatus {}).await?.bot.id;
         let rows = entries.into_iter().map(|entry| Row {
             key: entry.key,

@@ -360,3 +360,32 @@ fn import_of_factoids_names_an_unreadable_format_and_reports_line_breaks() {
             .contains("1 factoid has line breaks")
     );
 }
+
+#[test]
+fn export_at_an_earlier_time_has_every_kind_as_it_was() {
+    let bot = TestBot::create("ann");
+    // More than one page, with a value that is stored apart from its entry.
+    let rows = (0..1_100).map(|n| json!({ "key": format!("{}", 9_999 - n), "value": n }));
+    bot.write("in.json", Value::from_iter(rows).to_string());
+    bot.run("import mixed in.json");
+    bot.run(&format!("put mixed long {}", "x".repeat(2_000)));
+    bot.run("put mixed tea green --kind per-author --ttl 1d");
+    bot.run("increment mixed tea 5");
+    let before = bot.run("export mixed");
+    let at = humantime::format_rfc3339_millis(std::time::SystemTime::now()).to_string();
+
+    for change in [
+        "put mixed long short",
+        "put mixed new 1",
+        "delete mixed 9999",
+        "delete mixed tea --kind per-author",
+        "delete mixed tea --kind counter",
+    ] {
+        bot.run(change);
+    }
+    assert_eq!(bot.run(&format!("export mixed --at {at}")), before);
+    assert_eq!(bot.run("export mixed --at 0s"), bot.run("export mixed"));
+    assert_eq!(bot.run("export mixed --at 1h"), "");
+    bot.fails("export mixed --at 31d", 2, "reaches back only to");
+    bot.fails("export mixed --at 2999-01-01T00:00:00Z", 2, "future");
+}

@@ -61,7 +61,7 @@ use session::SyncSession;
 use sources::PushSources;
 use watermark::Watermark;
 
-use super::store::{EntryStore, StoreAction, WriteError};
+use super::store::{EntryStore, PastQuery, StoreAction, WriteError};
 use super::{DataPolicy, EntryVersion, Namespace, Value, ValueHash};
 use crate::crypto::{CryptoProvider, Random};
 use crate::identity::{BotId, CommunityId, Identity};
@@ -513,6 +513,14 @@ impl Replica {
         self.update_time(now);
         self.store.handle_timeout(now.wall);
         self.store.read_history(ticket, namespace, author, key);
+        self.drive();
+    }
+
+    /// Reads a page of a namespace as it was at an earlier time. The result is emitted as an event
+    /// with this `ticket`.
+    pub(crate) fn read_past(&mut self, now: Now, ticket: u64, query: PastQuery) {
+        self.update_time(now);
+        self.store.read_past(ticket, query);
         self.drive();
     }
 

@@ -53,8 +53,12 @@ fn is_base(signed: &SignedEntry) -> bool {
     signed.counter_shard().is_some_and(CounterShard::is_base)
 }
 
-fn total_of(signed: &SignedEntry) -> i128 {
+pub(super) fn total_of(signed: &SignedEntry) -> i128 {
     signed.counter_shard().map_or(0, |shard| shard.total.into())
+}
+
+pub(super) fn clamp(sum: i128) -> i64 {
+    i64::try_from(sum).unwrap_or(if sum < 0 { i64::MIN } else { i64::MAX })
 }
 
 impl EntryStore {
@@ -64,8 +68,7 @@ impl EntryStore {
     /// The sum saturates at the limits of `i64`.
     #[must_use]
     pub fn counter(&self, namespace: Namespace, key: &str) -> i64 {
-        let sum = self.exact_total(namespace, key);
-        i64::try_from(sum).unwrap_or(if sum < 0 { i64::MIN } else { i64::MAX })
+        clamp(self.exact_total(namespace, key))
     }
 
     /// Iterates in key order over the counters whose keys start with `prefix`, as `(key, total)`.

@@ -144,6 +144,13 @@ pub enum StoreEvent {
         /// The current and earlier entries for the key, most recent write first.
         entries: Vec<SignedEntry>,
     },
+    /// The result of a request to read a page of a namespace as it was at an earlier time.
+    Past {
+        /// The number that the request was given.
+        ticket: u64,
+        /// The keys in order. There is one more than was asked for if another page follows.
+        keys: Vec<super::PastKey>,
+    },
     /// The result of a request to purge the history of an author.
     HistoryPurged {
         /// The number that the request was given.

@@ -123,7 +123,7 @@ impl ShelfId {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct PageSummary {
     /// The latest time at which one of the entries left the tree.
-    retired_at: UnixMillis,
+    pub(super) retired_at: UnixMillis,
     entries: u64,
     bytes: u64,
     /// The [`fingerprint`]s of the entries' keys, sorted.

@@ -11,12 +11,14 @@ use core::cmp::Reverse;
 use bytes::Bytes;
 
 use super::history::{self, RetiredEntry, ShelfId, excess_version, fingerprint};
-use super::index::key_path;
+use super::index::{key_path, prefix_path};
+use super::past::{PastQuery, PastRead};
 use super::persist::{CHECKED_POLICY_KEY, PAGE_PREFIX, Row, blob_hash, row_key};
 use super::{Admission, ChangeCause, EntryStore, StoreAction, StoreEvent};
 use crate::identity::BotId;
 use crate::protocol::data::{Namespace, SignedEntry, TreeKey};
 use crate::storage;
+use crate::time::UnixMillis;
 use crate::wire::Codec;
 
 /// A hash of everything in a policy that decides which entries are admitted.
@@ -24,6 +26,10 @@ pub(super) type PolicyDigest = [u8; 32];
 
 enum RecallTask {
     Read(KeyRead),
+    ReadPast {
+        ticket: u64,
+        read: PastRead,
+    },
     /// Returns to the tree what the store would accept from a peer (E-11.2).
     Reinstate {
         cause: ChangeCause,
@@ -95,6 +101,20 @@ impl EntryStore {
             current: Vec::new(),
             earlier: BTreeMap::new(),
         }));
+        self.run_recall();
+    }
+
+    /// Returns the earliest time that [`read_past`](Self::read_past) can show.
+    pub(crate) fn history_start(&self, now: UnixMillis) -> UnixMillis {
+        UnixMillis(now.0.saturating_sub(self.policy.retention_ms()))
+    }
+
+    /// Merges the entries that were in the tree at an earlier time, including those that are void
+    /// now, and emits [`StoreEvent::Past`].
+    pub(crate) fn read_past(&mut self, ticket: u64, query: PastQuery) {
+        let read = PastRead::new(query);
+        let task = RecallTask::ReadPast { ticket, read };
+        self.recall.queued.push_back(task);
         self.run_recall();
     }
 
@@ -187,13 +207,20 @@ impl EntryStore {
 
     /// Scans what is in memory, and lists the pages that `task` needs.
     fn start_task(&self, mut task: RecallTask) -> RunningTask {
-        let (mut author, mut key) = (None, None);
+        let (mut author, mut key, mut at) = (None, None, None);
         match &mut task {
             RecallTask::Read(read) => {
                 let path = key_path(read.namespace, &read.key, read.author.as_ref());
                 let current = self.index.under(&path).map(|stored| stored.signed.clone());
                 read.current = current.collect();
                 (author, key) = (read.author, Some(fingerprint(read.namespace, &read.key)));
+            }
+            RecallTask::ReadPast { read, .. } => {
+                let path = prefix_path(read.query.namespace, &read.query.prefix);
+                for stored in self.index.under(&path) {
+                    read.add_current(stored);
+                }
+                at = Some(read.query.at);
             }
             RecallTask::Reinstate { .. } => {}
             RecallTask::Purge { .. } => {
@@ -210,7 +237,9 @@ impl EntryStore {
                 self.scan_entry(&mut task, &entry.retired);
             }
             for (&row, summary) in &shelf.pages {
-                if key.is_none_or(|key| summary.keys.binary_search(&key).is_ok()) {
+                if key.is_none_or(|key| summary.keys.binary_search(&key).is_ok())
+                    && at.is_none_or(|at| at < summary.retired_at)
+                {
                     pages.push((id, row));
                 }
             }
@@ -241,10 +270,12 @@ impl EntryStore {
 
     fn scan_entry(&self, task: &mut RecallTask, retired: &RetiredEntry) {
         let signed = &retired.signed;
-        if self.policy.authorise(signed).is_err() || !self.has_blob_of(signed) {
+        if !self.has_blob_of(signed) {
             return;
         }
         match task {
+            RecallTask::ReadPast { read, .. } => read.add_retired(retired),
+            _ if self.policy.authorise(signed).is_err() => {}
             RecallTask::Read(read) => read.add(retired),
             RecallTask::Reinstate { newest, .. } => {
                 let entry = self.tree_entry(signed);
@@ -282,6 +313,10 @@ impl EntryStore {
                 entries.dedup();
                 let ticket = read.ticket;
                 self.notify(StoreEvent::History { ticket, entries });
+            }
+            RecallTask::ReadPast { ticket, read } => {
+                let keys = read.finish(&self.index.hasher);
+                self.notify(StoreEvent::Past { ticket, keys });
             }
             RecallTask::Reinstate { cause, newest } => self.reinstate(newest, cause),
             RecallTask::Purge { ticket, author } => {

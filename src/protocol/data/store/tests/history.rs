@@ -468,3 +468,92 @@ fn voided_entries_survive_a_start_in_the_wrong_year() {
     disk.run(&mut store);
     assert_eq!(store.root(), root);
 }
+
+/// Reads a namespace as it was at the time `at`, with pages of `limit` keys.
+fn read_past(
+    disk: &mut Disk,
+    store: &mut EntryStore,
+    namespace: Namespace,
+    at: UnixMillis,
+    limit: usize,
+) -> Vec<PastKey> {
+    let mut all: Vec<PastKey> = Vec::new();
+    loop {
+        let query = PastQuery {
+            namespace,
+            prefix: String::new(),
+            at,
+            after: all.last().map(|past| past.key.clone()),
+            limit,
+        };
+        store.read_past(7, query);
+        let Some(StoreEvent::Past { ticket: 7, keys }) = disk.run(store).pop() else {
+            panic!("expected a page");
+        };
+        assert!(keys.len() <= limit + 1);
+        let is_last = keys.len() <= limit;
+        all.extend(keys.into_iter().take(limit));
+        if is_last {
+            return all;
+        }
+    }
+}
+
+#[test]
+fn past_is_read_from_pages_by_times_of_arrival_even_if_it_is_void() {
+    let (mut store, mut disk) = (store(1), Disk::default());
+    store.set_policy(T0, policy(&[1, 4]));
+    let keys = MAX_TAIL_ENTRIES + 50;
+    write_keys(&mut store, keys, 10, &kilobyte(1));
+    // These arrive later than their dates say.
+    let forged = |key| signed_at(4, after(11), TOPICS, &format!("{key}"), &kilobyte(2));
+    merge_at(
+        &mut store,
+        after(30),
+        &Vec::from_iter((0..keys).map(forged)),
+    );
+    write_keys(&mut store, keys, 40, &None);
+    disk.run(&mut store);
+    assert!(!disk.pages().is_empty());
+    let mut store = disk.restart(after(50), policy(&[1]));
+    assert!(store.is_empty());
+
+    for (ms, value) in [
+        (9, None),
+        (10, kilobyte(1)),
+        (29, kilobyte(1)),
+        (30, kilobyte(2)),
+        (40, None),
+    ] {
+        let past = read_past(&mut disk, &mut store, TOPICS, after(ms), 100);
+        let entries = past.iter().flat_map(|past| &past.entries);
+        let values = Vec::from_iter(entries.filter_map(SignedEntry::value));
+        let expected = Vec::from_iter((0..keys).filter_map(|_| value.clone()));
+        assert!(values == expected, "{} values at {ms} ms", values.len());
+    }
+}
+
+#[test]
+fn past_total_of_a_counter_follows_its_shards_and_deletions() {
+    let (mut store, mut disk) = (store(1), Disk::default());
+    store.increment(after(10), KARMA, "tea", 5).unwrap();
+    store.choose_shards(99);
+    store.increment(after(20), KARMA, "tea", 2).unwrap();
+    // A burst does not displace the version that stood for longer.
+    for _ in 0..2 * MAX_VERSIONS {
+        store.increment(after(30), KARMA, "tea", -1).unwrap();
+    }
+    store.delete(after(40), KARMA, "tea").unwrap();
+    store.increment(after(50), KARMA, "tea", 1).unwrap();
+    for (ms, total) in [
+        (10, Some(5)),
+        (25, Some(7)),
+        (30, Some(-121)),
+        (40, None),
+        (50, Some(1)),
+    ] {
+        let past = read_past(&mut disk, &mut store, KARMA, after(ms), 1);
+        let found = past[0].total.filter(|_| !past[0].entries.is_empty());
+        assert_eq!(found, total, "at {ms} ms");
+    }
+}
