@@ -2,11 +2,12 @@
 //!
 //! A [`Migration`](crate::Migration) and the program's `export` and `import` are built on this.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 
 use interbot::UnixMillis;
 use interbot::api::{
-    self, BatchEntry, CounterEntry, Entry, Error, ErrorKind, MergeKind, Method, Page, WriteMode,
+    self, BatchEntry, CounterEntry, Entry, Error, ErrorKind, Json, MergeKind, Method, Page,
+    WriteMode,
 };
 use interbot::client::Bot;
 
@@ -111,7 +112,7 @@ pub async fn export(
         HashMap::<String, HashMap<String, usize>>::new(),
     );
     for entry in &entries {
-        let (scope, _) = scope_and_id(entry);
+        let (scope, _) = scope_and_id(&entry.key);
         // Only a scan of the log shows the order within a millisecond.
         let is_tied = kind == MergeKind::LastWriterWins && !dates.insert((scope, entry.written_at));
         if is_tied && !logs.contains_key(scope) {
@@ -119,7 +120,7 @@ pub async fn export(
         }
     }
     entries.sort_by_cached_key(|entry| {
-        let (scope, id) = scope_and_id(entry);
+        let (scope, id) = scope_and_id(&entry.key);
         (
             entry.written_at,
             logs.get(scope).and_then(|log| log.get(id)),
@@ -152,8 +153,8 @@ pub async fn export_past(
     Ok(items.into_iter().map(|past| past.entry).collect())
 }
 
-fn scope_and_id(entry: &Entry) -> (&str, &str) {
-    entry.key.rsplit_once('/').unwrap_or(("", &entry.key))
+fn scope_and_id(key: &str) -> (&str, &str) {
+    key.rsplit_once('/').unwrap_or(("", key))
 }
 
 /// Returns the position of each id in a log.
@@ -175,10 +176,48 @@ async fn positions(
     }
 }
 
-/// Writes a batch of any size, and passes the report of each part to `on_report`.
+/// Returns the values or totals that `bot` could write itself, oldest first, and the number of the
+/// others, which are the per-author values of other bots.
+pub(crate) async fn writable(
+    bot: &impl Requester,
+    namespace: &str,
+    kind: MergeKind,
+) -> Result<(Vec<BatchEntry>, u64), Error> {
+    if kind == MergeKind::Counter {
+        let counters = scan_counters(bot, namespace, "").await?;
+        let totals = counters.into_iter().map(|counter| BatchEntry {
+            key: counter.key,
+            value: Json::from_raw(counter.total.to_string()),
+            ..BatchEntry::default()
+        });
+        return Ok((totals.collect(), 0));
+    }
+    let own = bot.request(api::GetStatus {}).await?.bot.id;
+    let entries = export(bot, namespace, kind, "").await?;
+    let (writable, others): (Vec<_>, Vec<_>) = entries
+        .into_iter()
+        .partition(|entry| kind != MergeKind::PerAuthor || entry.author.id == own);
+    let values = writable.into_iter().map(|entry| BatchEntry {
+        key: entry.key,
+        value: entry.value,
+        expires_at: entry.expires_at,
+        written_at: Some(entry.written_at),
+        sequence: None,
+    });
+    Ok((values.collect(), others.len() as u64))
+}
+
+/// Puts `entries` in the order in which [`import`] writes them.
+fn sort(entries: &mut [BatchEntry]) {
+    entries.sort_by_key(|entry| (entry.written_at.is_none(), entry.written_at));
+}
+
+/// Writes a batch of any size with distinct keys, and passes the report of each part to
+/// `on_report`.
 ///
-/// Entries with the same date keep their order. [`WriteMode::Overwrite`] makes new writes, in the
-/// order of the dates.
+/// Entries are written in the order of their dates, then those without one, and otherwise as given.
+/// Only a key that has neither a value nor a deletion keeps its date, and the others are new
+/// writes. [`WriteMode::Overwrite`] skips a key that already has the same value and expiry.
 ///
 /// # Errors
 ///
@@ -188,16 +227,92 @@ pub async fn import(
     mut batch: api::PutBatch,
     mut on_report: impl FnMut(api::BatchReport),
 ) -> Result<(), Error> {
-    let mut entries: Vec<BatchEntry> = std::mem::take(&mut batch.entries);
-    entries.sort_by_key(|entry| entry.written_at);
+    let mut entries = std::mem::take(&mut batch.entries);
+    sort(&mut entries);
     for tied in entries.chunk_by_mut(|a, b| a.written_at == b.written_at) {
         for (entry, sequence) in tied.iter_mut().zip(1..) {
-            match batch.mode {
-                WriteMode::Overwrite => entry.written_at = None,
-                _ => entry.sequence = Some(sequence),
-            }
+            entry.sequence = entry.written_at.map(|_| sequence);
         }
     }
+    if batch.mode != WriteMode::Overwrite {
+        return write(bot, &batch, &entries, on_report).await;
+    }
+
+    let content = |entry: &BatchEntry| (entry.value.clone().normalised(), entry.expires_at);
+    let (present, _) = writable(bot, &batch.namespace, batch.kind).await?;
+    let present: HashMap<_, _> = present.iter().map(|it| (&it.key, content(it))).collect();
+    let (equal, mut entries): (Vec<_>, Vec<_>) = entries
+        .into_iter()
+        .partition(|entry| present.get(&entry.key) == Some(&content(entry)));
+    let mut report = api::BatchReport::default();
+    report.skipped = equal.into_iter().map(|entry| entry.key).collect();
+    on_report(report);
+
+    // A batch that overwrites can have no dates, so the new keys are written first.
+    let adding = api::PutBatch {
+        mode: WriteMode::SkipExistingAndDeleted,
+        ..batch.clone()
+    };
+    let dated = entries.partition_point(|entry| entry.written_at.is_some());
+    let mut taken = HashSet::new();
+    write(bot, &adding, &entries[..dated], |mut report| {
+        taken.extend(report.skipped.drain(..));
+        on_report(report);
+    })
+    .await?;
+    entries.retain_mut(|entry| entry.written_at.take().is_none() || taken.contains(&entry.key));
+    write(bot, &batch, &entries, on_report).await
+}
+
+/// Puts the logs that `entries` belong to in the order in which [`import`] writes those, followed
+/// by their other records. Passes the report of each part to `on_report`.
+///
+/// A record that returns after a deletion is a new write, and so the last of its log. This writes
+/// the records that belong after it again, which gives them the present time and `bot` as author.
+///
+/// # Errors
+///
+/// Fails like [`api::PutBatch`]. The parts that were reported have been written.
+pub async fn restore_order(
+    bot: &impl Requester,
+    namespace: &str,
+    mut entries: Vec<BatchEntry>,
+    on_report: impl FnMut(api::BatchReport),
+) -> Result<(), Error> {
+    sort(&mut entries);
+    let ranks: HashMap<_, usize> = entries.iter().map(|it| &it.key).zip(0..).collect();
+    let mut logs: BTreeMap<_, _> = (entries.iter())
+        .map(|entry| (scope_and_id(&entry.key).0, Vec::new()))
+        .collect();
+    let (present, _) = writable(bot, namespace, MergeKind::LastWriterWins).await?;
+    for (position, record) in present.iter().enumerate() {
+        if let Some(log) = logs.get_mut(scope_and_id(&record.key).0) {
+            log.push((ranks.get(&record.key).unwrap_or(&usize::MAX), position));
+        }
+    }
+    let mut misplaced = Vec::new();
+    for mut log in logs.into_values() {
+        log.sort_unstable();
+        let in_order = log.chunk_by(|a, b| a.1 < b.1).next().map_or(0, <[_]>::len);
+        misplaced.extend(log[in_order..].iter().map(|&(_, position)| BatchEntry {
+            written_at: None,
+            ..present[position].clone()
+        }));
+    }
+    let batch = api::PutBatch {
+        namespace: namespace.into(),
+        ..Default::default()
+    };
+    write(bot, &batch, &misplaced, on_report).await
+}
+
+/// Writes `entries` in parts, each with the other parameters of `batch`.
+async fn write(
+    bot: &impl Requester,
+    batch: &api::PutBatch,
+    entries: &[BatchEntry],
+    mut on_report: impl FnMut(api::BatchReport),
+) -> Result<(), Error> {
     for part in entries.chunks(BATCH_LEN) {
         let request = api::PutBatch {
             entries: part.to_vec(),

@@ -93,8 +93,9 @@ impl ImportReport {
 
 impl Facts {
     /// Stores many factoids. By default it skips keys that exist or were forgotten, so importing a
-    /// file again keeps the edits that were made since. That includes the edits of other bots which
-    /// this one has not received yet, because the factoids are dated back to their `changed_at`.
+    /// file again keeps the edits that were made since. A factoid with a `changed_at` is dated back
+    /// to it, and so also loses to later edits that this bot has not received yet. One without it
+    /// is a new write.
     ///
     /// # Errors
     ///
@@ -123,8 +124,7 @@ impl Facts {
                     key: self.scope.stored(&key),
                     value: Json::encode(&fact)?,
                     expires_at: None,
-                    written_at: (!options.overwrite)
-                        .then(|| fact.changed_at.unwrap_or(UnixMillis(0))),
+                    written_at: fact.changed_at.filter(|_| !options.overwrite),
                     sequence: None,
                 }),
             }

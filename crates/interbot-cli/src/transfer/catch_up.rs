@@ -18,7 +18,8 @@ pub(super) struct CatchUpArgs {
     /// How long to wait for the bot to catch up with the other members
     #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = humantime::parse_duration)]
     timeout: Duration,
-    /// Import even if the bot has not caught up. A counter that another member has is then doubled
+    /// Import even if the bot has not caught up. Undated rows then replace the other members'
+    /// values, and their counters are doubled
     #[arg(long, conflicts_with = "timeout")]
     no_wait: bool,
 }
@@ -26,8 +27,7 @@ pub(super) struct CatchUpArgs {
 /// What the bot must know.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Requirement {
-    /// The data of the members that it can reach. Imported values are dated back, so that those of
-    /// the others win later.
+    /// The data of the members that it can reach, which an undated value would overwrite.
     Synchronised,
     /// The data of all members, because imported counters add to theirs.
     AllMembers,

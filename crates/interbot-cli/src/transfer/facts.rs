@@ -54,7 +54,10 @@ enum FactFormat {
 impl ImportFactsArgs {
     /// Imports the file, which is parsed completely before anything is written.
     pub(crate) async fn execute(self, session: &Session) -> Result<()> {
-        let mut report = Report::new(self.dry_run, "--overwrite");
+        let mut report = Report::new(
+            self.dry_run,
+            "Keys that exist or were deleted are skipped (see --overwrite)",
+        );
         let facts = self.parse(&read(&self.file)?, &mut report);
         let facts = facts.map_err(|error| {
             error

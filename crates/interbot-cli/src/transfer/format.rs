@@ -24,12 +24,12 @@ pub(crate) const FORMATS_HELP: &str = r#"Formats:
 A row can also have these fields, which an export fills in:
   kind        map, per-author or counter
   expires_at  in Unix milliseconds
-  written_at  in Unix milliseconds; a later write of another member wins over the imported value
+  written_at  in Unix milliseconds; a new key keeps this date, and any other gets the present time
   author      the id of the bot that wrote the value; see --author
   own         true if that is the bot that made the export
 
-An export lists values oldest first. Records of a log that have the same date, or none, are imported
-in the order of the file."#;
+An export lists values oldest first. A row without a date gets the present time. Records of a log
+that have the same date, or none, are imported in the order of the file."#;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(super) enum Format {

@@ -5,9 +5,9 @@ use std::path::PathBuf;
 
 use clap::Args;
 use indicatif::ProgressBar;
+use interbot::BotId;
 use interbot::api::{self, BatchEntry, Error, ErrorKind, Json, WriteMode};
 use interbot::data::MAX_VALUE_LEN;
-use interbot::{BotId, UnixMillis};
 use interbot_host::transfer;
 
 use super::catch_up::{CatchUpArgs, Requirement};
@@ -37,9 +37,13 @@ pub(crate) struct ImportArgs {
     /// Also write the keys that have been deleted
     #[arg(long)]
     restore_deleted: bool,
-    /// Write every key, even if it has a value or has been deleted
+    /// Also replace the values and totals that differ from the file, and write deleted keys
     #[arg(long)]
     overwrite: bool,
+    /// For a log: put restored records back in their places, by writing the later ones again, with
+    /// the present time
+    #[arg(long, conflicts_with = "dry_run")]
+    keep_order: bool,
     /// Report what would happen, and write nothing
     #[arg(long)]
     dry_run: bool,
@@ -73,7 +77,14 @@ impl ImportArgs {
         if is_kind_guessed {
             self.check_map_is_meant(session).await?;
         }
-        let mut report = Report::new(self.dry_run, "--overwrite and --restore-deleted");
+        let skipped = match (self.overwrite, self.restore_deleted) {
+            (true, _) => "Keys that have the same value are skipped",
+            (false, true) => "Keys that exist are skipped (see --overwrite)",
+            (false, false) => {
+                "Keys that exist or were deleted are skipped (see --overwrite and --restore-deleted)"
+            }
+        };
+        let mut report = Report::new(self.dry_run, skipped);
         if let Some(rows) = groups.get_mut(&Kind::PerAuthor) {
             self.select_author(session, rows, &mut report).await?;
         }
@@ -83,21 +94,42 @@ impl ImportArgs {
         let write = async {
             for (kind, rows) in groups {
                 let entries = self.screen(kind, rows, &mut report);
+                let order = (self.keep_order && kind == Kind::Map).then(|| entries.clone());
                 let on_report = |part: api::BatchReport| {
                     progress.inc(part.written + (part.skipped.len() + part.rejected.len()) as u64);
                     report.written += part.written;
                     report.skipped += part.skipped.len() as u64;
-                    for entry in part.rejected {
-                        report.reject(entry.key, entry.error);
-                    }
+                    report.reject_all(part.rejected);
                 };
                 transfer::import(&session.client, self.batch(kind, entries), on_report).await?;
+                if let Some(entries) = order {
+                    self.restore_order(session, entries, &mut report).await?;
+                }
             }
             Ok(())
         };
         let result = write.await;
         progress.finish_and_clear();
         report.finish(session, result)
+    }
+
+    async fn restore_order(
+        &self,
+        session: &Session,
+        entries: Vec<BatchEntry>,
+        report: &mut Report,
+    ) -> Result<()> {
+        let mut moved = 0;
+        let on_report = |part: api::BatchReport| {
+            moved += part.written;
+            report.reject_all(part.rejected);
+        };
+        transfer::restore_order(&session.client, &self.namespace, entries, on_report).await?;
+        if moved > 0 {
+            let records = count(moved, "record", "records");
+            report.note(format!("Wrote {records} again to keep the order."));
+        }
+        Ok(())
     }
 
     /// Returns the kind of the rows that do not record one, if the command implies it.
@@ -225,7 +257,7 @@ impl ImportArgs {
             key,
             value,
             expires_at: row.expires_at,
-            written_at: Some(row.written_at.unwrap_or(UnixMillis(0))),
+            written_at: row.written_at,
             sequence: None,
         })
     }

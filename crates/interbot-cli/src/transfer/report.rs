@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use interbot::api::Error;
+use interbot::api::{Error, RejectedEntry};
 use serde::Serialize;
 
 use crate::error::{Result, invalid};
@@ -19,9 +19,9 @@ pub(super) struct Report {
     rejected: Vec<Rejection>,
     notes: Vec<String>,
     dry_run: bool,
-    /// The options with which skipped keys would be written.
+    /// The start of a sentence that says which keys are skipped.
     #[serde(skip)]
-    overrides: &'static str,
+    skip_rule: &'static str,
 }
 
 #[derive(Serialize)]
@@ -31,10 +31,10 @@ struct Rejection {
 }
 
 impl Report {
-    pub(super) fn new(dry_run: bool, overrides: &'static str) -> Self {
+    pub(super) fn new(dry_run: bool, skip_rule: &'static str) -> Self {
         Self {
             dry_run,
-            overrides,
+            skip_rule,
             ..Self::default()
         }
     }
@@ -57,6 +57,12 @@ impl Report {
         self.rejected.push(Rejection { key, error });
     }
 
+    pub(super) fn reject_all(&mut self, entries: Vec<RejectedEntry>) {
+        for entry in entries {
+            self.reject(entry.key, entry.error);
+        }
+    }
+
     /// Adds a sentence for the owner.
     pub(super) fn note(&mut self, message: String) {
         self.notes.push(message);
@@ -69,7 +75,7 @@ impl Report {
             rejected,
             notes,
             dry_run,
-            overrides,
+            skip_rule,
         } = self;
         let prefix = if *dry_run { "Dry run: " } else { "" };
         let mut text = format!(
@@ -77,10 +83,7 @@ impl Report {
             rejected.len()
         );
         if *skipped > 0 {
-            let _ = write!(
-                text,
-                "\nKeys that exist or were deleted are skipped (see {overrides}), and so are expired rows."
-            );
+            let _ = write!(text, "\n{skip_rule}, and so are expired rows.");
         }
         for note in notes {
             let _ = write!(text, "\n{}", escape(note));

@@ -12,6 +12,23 @@ fn counts(report: &Value) -> Value {
     ])
 }
 
+/// Returns one field of each record in the scope `#tea` of a log.
+fn log_field(bot: &TestBot, namespace: &str, field: &str) -> Value {
+    let params = json!({ "namespace": namespace, "scope": "#tea" });
+    let page = bot.json(&format!("rpc scan_records {params}"));
+    let records = page["items"].as_array().unwrap().iter();
+    records.map(|record| record[field].clone()).collect()
+}
+
+/// Writes a file with the records `values` for the scope `#tea`. Their ids descend.
+fn write_log(bot: &TestBot, file: &str, values: std::ops::Range<u64>, is_dated: bool) {
+    let rows = values.map(|n| {
+        let date = is_dated.then_some(5_000 + n);
+        json!({ "key": format!("#tea/{}", 999 - n), "value": n, "written_at": date })
+    });
+    bot.write(file, Value::from_iter(rows).to_string());
+}
+
 #[test]
 fn second_import_keeps_later_edits_and_deletions() {
     let ann = TestBot::create("ann");
@@ -36,7 +53,7 @@ fn second_import_keeps_later_edits_and_deletions() {
     );
     assert_eq!(
         counts(&ann.json("import facts facts.json --overwrite --dry-run")),
-        json!([3, 0, 0])
+        json!([2, 1, 0])
     );
     assert_eq!(export(), edited);
     assert_eq!(
@@ -115,6 +132,8 @@ fn counters_are_imported_once() {
     assert_eq!(totals(), [1, 50]);
     bot.run("import karma karma.csv --kind counter --overwrite");
     assert_eq!(totals(), [7, 50]);
+    let report = bot.json("import karma karma.csv --kind counter --overwrite");
+    assert_eq!(counts(&report), json!([0, 2, 0]));
 }
 
 #[test]
@@ -152,10 +171,7 @@ fn log_keeps_its_order_in_every_format() {
     });
     bot.write("in.json", Value::from_iter(rows).to_string());
     let assert_ordered = |namespace: &str| {
-        let params = json!({ "namespace": namespace, "scope": "#tea" });
-        let page = bot.json(&format!("rpc scan_records {params}"));
-        let records = page["items"].as_array().unwrap().iter();
-        let values: Value = records.map(|record| record["value"].clone()).collect();
+        let values = log_field(&bot, namespace, "value");
         assert_eq!(values, Value::from_iter(0..110), "{namespace}");
     };
     bot.run("import quotes in.json");
@@ -167,6 +183,67 @@ fn log_keeps_its_order_in_every_format() {
     }
     bot.run("import quotes out.csv --overwrite");
     assert_ordered("quotes");
+}
+
+#[test]
+fn undated_imports_into_one_log_follow_each_other() {
+    let bot = TestBot::create("ann");
+    write_log(&bot, "first.json", 0..3, false);
+    write_log(&bot, "second.json", 4..7, false);
+    bot.run("import quotes first.json");
+    bot.run("put quotes #tea/between 3 --parse");
+    bot.run("import quotes second.json");
+    assert_eq!(log_field(&bot, "quotes", "value"), Value::from_iter(0..7));
+}
+
+#[test]
+fn cutoff_voids_an_undated_import() {
+    let ann = TestBot::create("ann");
+    let bob = ann.admit("bob", "learner");
+    bob.write("pack.json", r#"{"tea": "wrong"}"#);
+    bob.run("import facts pack.json");
+    bob.run("import-facts pack.json");
+    let namespaces = || ann.json("list").as_array().unwrap().len();
+    wait_until(|| namespaces() == 2);
+    ann.run("propose remove bob --cutoff 1h");
+    wait_until(|| namespaces() == 0);
+}
+
+#[test]
+fn restored_records_keep_their_order_and_can_return_to_their_places() {
+    let bot = TestBot::create("ann");
+    write_log(&bot, "log.json", 0..6, true);
+    for (log, option) in [("first", "--restore-deleted"), ("second", "--overwrite")] {
+        bot.run(&format!("import {log} log.json"));
+        bot.run(&format!("put {log} #tea/later 6 --parse"));
+        for n in [4, 2, 3] {
+            bot.run(&format!("delete {log} #tea/{}", 999 - n));
+        }
+        let import = format!("import {log} log.json {option}");
+        assert_eq!(counts(&bot.json(&import)), json!([3, 3, 0]));
+        assert_eq!(log_field(&bot, log, "value"), json!([0, 1, 5, 6, 2, 3, 4]));
+
+        let keep_order = || bot.run(&format!("{import} --keep-order"));
+        assert!(keep_order().contains("Wrote 2 records again"));
+        assert_eq!(log_field(&bot, log, "value"), Value::from_iter(0..7));
+        assert_eq!(log_field(&bot, log, "written_at")[1], 5_001);
+        assert!(!keep_order().contains("again"));
+    }
+}
+
+#[test]
+fn overwriting_import_keeps_the_dates_of_new_keys_and_skips_equal_values() {
+    let bot = TestBot::create("ann");
+    write_log(&bot, "log.json", 0..4, true);
+    bot.run("put quotes #tea/997 2 --parse");
+    bot.run("put quotes #tea/996 defaced");
+    for option in ["--dry-run", ""] {
+        let report = bot.json(&format!("import quotes log.json --overwrite {option}"));
+        assert_eq!(counts(&report), json!([3, 1, 0]));
+    }
+    assert_eq!(log_field(&bot, "quotes", "value"), Value::from_iter(0..4));
+    let dates = log_field(&bot, "quotes", "written_at");
+    assert_eq!([&dates[0], &dates[1]], [5_000, 5_001]);
 }
 
 #[test]
@@ -228,7 +305,7 @@ fn expired_rows_are_skipped() {
 }
 
 #[test]
-fn bot_that_has_not_caught_up_refuses_to_import_and_overwrites_nothing_if_forced() {
+fn bot_that_has_not_caught_up_refuses_to_import_and_keeps_dates_if_forced() {
     let mut ann = TestBot::create("ann");
     let address = ann.address();
     let mut bob = ann.admit("bob", "learner");
@@ -237,8 +314,17 @@ fn bot_that_has_not_caught_up_refuses_to_import_and_overwrites_nothing_if_forced
     ann.run("put chat-facts faq --parse '{\"key\":\"faq\",\"text\":\"new\"}'");
     ann.stop();
     bob.start("run");
-    bob.write("pack.json", r#"{"rules": "old", "faq": "old"}"#);
-    for import in ["import facts pack.json", "import-facts pack.json"] {
+    let rows = ["rules", "faq"].map(|key| {
+        let fact = json!({ "key": key, "text": "old", "changed_at": 5_000 });
+        (
+            json!({ "key": key, "value": "old", "written_at": 5_000 }),
+            json!({ "key": key, "value": fact }),
+        )
+    });
+    let (values, facts): (Vec<_>, Vec<_>) = rows.into_iter().unzip();
+    bob.write("values.json", json!(values).to_string());
+    bob.write("pack.json", json!(facts).to_string());
+    for import in ["import facts values.json", "import-facts pack.json"] {
         bob.fails(&format!("{import} --timeout 1s"), 6, "has not caught up");
         let report = bob.json(&format!("{import} --no-wait"));
         assert_eq!(counts(&report), json!([2, 0, 0]));

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use interbot::api::{self, BatchEntry, Error, Json, MergeKind, WriteMode};
+use interbot::api::{self, Error, Json, MergeKind, WriteMode};
 use interbot::client::Bot;
 
 use super::{MigrationReport, ValueKey};
@@ -29,9 +29,9 @@ pub(super) async fn copy_data(source: &Bot, target: &Bot) -> Result<MigrationRep
         if (&*namespace, kind) == (MARKERS, MergeKind::PerAuthor) {
             continue;
         }
-        let (mut entries, left_behind) = read(source, &namespace, kind).await?;
+        let (mut entries, left_behind) = transfer::writable(source, &namespace, kind).await?;
         report.left_behind += left_behind;
-        let (existing, _) = read(target, &namespace, kind).await?;
+        let (existing, _) = transfer::writable(target, &namespace, kind).await?;
         let existing: HashMap<_, _> = existing.into_iter().map(|it| (it.key, it.value)).collect();
         let mode = if kind == MergeKind::Counter && !is_repeated {
             markers.put(&community, &Json::from_raw("{}")).await?;
@@ -41,12 +41,12 @@ pub(super) async fn copy_data(source: &Bot, target: &Bot) -> Result<MigrationRep
             }
             WriteMode::Overwrite
         } else {
-            // An equal value is no conflict.
-            let count = entries.len();
-            entries.retain(|entry| existing.get(&entry.key) != Some(&entry.value));
-            report.taken += (count - entries.len()) as u64;
             WriteMode::SkipExistingAndDeleted
         };
+        // An equal value is no conflict.
+        let count = entries.len();
+        entries.retain(|entry| existing.get(&entry.key) != Some(&entry.value));
+        report.taken += (count - entries.len()) as u64;
         let batch = api::PutBatch {
             namespace,
             kind,
@@ -57,35 +57,6 @@ pub(super) async fn copy_data(source: &Bot, target: &Bot) -> Result<MigrationRep
         write(target, batch, &mut report).await?;
     }
     Ok(report)
-}
-
-/// Returns the values or totals that `bot` could write itself, and the number of the others.
-async fn read(
-    bot: &Bot,
-    namespace: &str,
-    kind: MergeKind,
-) -> Result<(Vec<BatchEntry>, u64), Error> {
-    if kind == MergeKind::Counter {
-        let counters = transfer::scan_counters(bot, namespace, "").await?;
-        let totals = counters.into_iter().map(|counter| BatchEntry {
-            key: counter.key,
-            value: Json::from_raw(counter.total.to_string()),
-            ..BatchEntry::default()
-        });
-        return Ok((totals.collect(), 0));
-    }
-    let entries = transfer::export(bot, namespace, kind, "").await?;
-    let (writable, others): (Vec<_>, Vec<_>) = entries
-        .into_iter()
-        .partition(|entry| kind != MergeKind::PerAuthor || entry.author.id == bot.id());
-    let values = writable.into_iter().map(|entry| BatchEntry {
-        key: entry.key,
-        value: entry.value,
-        expires_at: entry.expires_at,
-        written_at: Some(entry.written_at),
-        sequence: None,
-    });
-    Ok((values.collect(), others.len() as u64))
 }
 
 /// Imports `batch`, and fails if an entry is rejected.
