@@ -3,6 +3,7 @@
 import json
 import re
 import shutil
+from datetime import datetime, timezone
 from pathlib import Path
 
 import pytest
@@ -85,6 +86,48 @@ def keep_only_key(bot):
     Path(bot.name).mkdir(0o700)
     Path(bot.name, "key").touch(0o600)
     Path(bot.name, "key").write_bytes(key)
+
+
+def wait_for_same_data(bots):
+    until(lambda: len({bot.json("status")["data"]["root"] for bot in bots}) == 1)
+
+
+def present_time():
+    return datetime.now(timezone.utc).strftime("%Y-%m-%dT%H:%M:%S.%fZ")
+
+
+def teach(bot, key, text):
+    """Stores a factoid as the chat commands do."""
+    bot.run(f"put chat-facts {key} --parse '{json.dumps({'key': key, 'text': text, 'by': 'ann'})}'")
+
+
+def lore(bot):
+    """Returns the factoids, the karma, a log and a set."""
+
+    def values(namespace):
+        rows = map(json.loads, bot.run(f"export {namespace}").splitlines())
+        return {row["key"]: row["value"] for row in rows}
+
+    records = bot.json("""rpc scan_records '{"namespace": "quotes"}'""")["items"]
+    return {
+        "chat-facts": values("chat-facts"),
+        "chat-karma": values("chat-karma"),
+        "quotes": [(record["id"], record["value"]) for record in records],
+        "regulars": sorted(values("regulars")),
+    }
+
+
+def gather_lore(first, second):
+    """Writes through two bots in turn, partly to the same keys. Returns what both then have."""
+    for number, bot in enumerate([first, second, first, second]):
+        teach(bot, "tea", f"version {number}")
+        teach(bot, f"fact{number}", "true")
+        bot.run("increment chat-karma tea 2")
+        bot.run(f"increment chat-karma {bot.name} 1")
+        bot.run(f"log append quotes 'quote {number}'")
+        bot.run(f"set add regulars user{number}")
+        wait_for_same_data([first, second])
+    return lore(first)
 
 
 def star(testbed, size, role):
@@ -337,6 +380,71 @@ def test_takeover_is_undone(bots):
     decide(owners, f"remove {attacker.name} --cutoff all")
     expect_value(owners, "spam", None)
     expect_value(owners, "tea", "hot")
+
+
+@recipe("A member has vandalised the data")
+@pytest.mark.parametrize("is_late", [False, True], ids=["at_once", "after_the_removal"])
+def test_vandalism_is_undone_and_what_users_taught_survives(testbed, size, is_late):
+    voters = community(testbed, size - 1)
+    ann, mallory = voters[0], admit(voters, "mallory", role="learner")
+    good = gather_lore(ann, mallory)
+    assert good["chat-karma"] == {"tea": 8, "b1": 2, "mallory": 2}
+    dates = [row["written_at"] for row in ann.json("list quotes")]
+    before = present_time()
+
+    for key in "tea", "fact0", "fact1", "spam":
+        teach(mallory, key, "defaced")
+    mallory.run("delete chat-facts fact3")
+    mallory.run("increment chat-karma tea -1000")
+    mallory.run("delete chat-karma b1 --kind counter")
+    for record, _ in good["quotes"][:2]:
+        mallory.run(f"log remove quotes {record}")
+    mallory.run("set remove regulars user1")
+    Path("backdated.jsonl").write_text('{"key": "spammer", "value": true, "written_at": 1}')
+    mallory.run("import regulars backdated.jsonl")
+    wait_for_same_data([*voters, mallory])
+
+    def export():
+        for name in good:
+            ann.run(f"export {name} {name}.jsonl --at {before}")
+
+    if not is_late:
+        export()
+    decide(voters, "remove mallory --cutoff all")
+    until(lambda: lore(ann)["regulars"] == ["user0", "user2"])
+    if is_late:
+        export()
+    for name in good:
+        assert ann.json(f"import {name} {name}.jsonl --overwrite")["written"] > 0
+        assert ann.json(f"import {name} {name}.jsonl --overwrite")["written"] == 0
+    for bot in voters:
+        until(lambda bot=bot: lore(bot) == good)
+        assert [row["written_at"] for row in bot.json("list quotes")] == dates
+
+
+@recipe("Data was deleted by mistake")
+def test_mistaken_deletion_is_undone(bots):
+    ann, bob = bots[0], bots[-1]
+    good = gather_lore(ann, bob)
+    before = present_time()
+    for key in good["chat-facts"]:
+        bob.run(f"delete chat-facts {key}")
+    bob.run("delete chat-karma tea --kind counter")
+    for record, _ in good["quotes"][2:0:-1]:
+        bob.run(f"log remove quotes {record}")
+    bob.run("set remove regulars user0")
+    # A change after the mistake stays.
+    bob.run(f"increment chat-karma {bob.name} 1")
+    good["chat-karma"][bob.name] += 1
+    wait_for_same_data(bots)
+
+    for name in good:
+        ann.run(f"export {name} {name}.jsonl --at {before}")
+        ann.run(f"import {name} {name}.jsonl --restore-deleted")
+    assert lore(ann)["quotes"] == [good["quotes"][number] for number in (0, 3, 1, 2)]
+    ann.run("import quotes quotes.jsonl --restore-deleted --keep-order")
+    for bot in bots:
+        until(lambda bot=bot: lore(bot) == good)
 
 
 @recipe("back up", "The disk failed")

@@ -190,7 +190,7 @@ pub(crate) enum Change {
         /// The member's name, id, or the start of its id
         member: String,
         /// Void the data that it has written: `all`, `none`, or that of the last DURATION, such as
-        /// 3d [default: what it writes from now on]
+        /// 3d. Only `all` is safe against false dates [default: what it writes from now on]
         #[arg(long, value_parser = parse_cutoff)]
         cutoff: Option<UnixMillis>,
     },
