@@ -269,7 +269,7 @@ impl Bot {
                         .cloned();
                     self.replica.handle_loaded(now, &key, value);
                 }
-                DataAction::HasMessages(_) | DataAction::Notify(_) => {}
+                DataAction::HasMessages(_) | DataAction::Flush | DataAction::Notify(_) => {}
             }
         }
         assert!(

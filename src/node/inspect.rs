@@ -175,6 +175,14 @@ impl Node {
         self.core.replica().status()
     }
 
+    pub(crate) fn has_postponed_writes(&self) -> bool {
+        self.core.outbox().postponed_writes() > 0
+    }
+
+    pub(crate) fn postponed_value(&self, key: &[u8]) -> Option<bytes::Bytes> {
+        self.core.outbox().postponed_value(key).cloned()
+    }
+
     /// Returns the storage key of a blob, unless the node knows that it lacks the blob.
     pub(crate) fn blob_key(&self, hash: &crate::protocol::data::ValueHash) -> Option<bytes::Bytes> {
         self.core.machines().data.blob_key(hash)

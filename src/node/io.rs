@@ -65,6 +65,12 @@ pub enum Input {
     /// The host has a problem that the bot's owner should know about. The node passes it to the
     /// subscriptions to [`api::Events`].
     Warning(api::Warning),
+    /// The host is about to copy the stored state, for example for a backup. The node emits an
+    /// [`Action::Persist`] for each write that it has postponed.
+    ///
+    /// Without this input, other members' entries wait for the next write that is needed, for at
+    /// most 30 s.
+    Flush,
     /// The host must end now. This works like an [`api::Stop`] request, without the five seconds
     /// for running commands and queued messages.
     ShutDown,

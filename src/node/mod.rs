@@ -184,6 +184,7 @@ impl Node {
             Input::Unsupported(link, cause) => self.core.handle_unsupported(link, cause),
             Input::Path(link, path) => self.core.handle_path(link, path),
             Input::Persisted(id) => self.core.handle_persisted(id),
+            Input::Flush => self.core.flush(),
             Input::Loaded(key, value) => self.core.handle_loaded(&key, value),
             Input::Timeout | Input::ShutDown if self.requests.has_stopped() => {}
             Input::Timeout => {

@@ -1,7 +1,12 @@
 //! What the core has produced: actions for the host and events for the requests.
+//!
+//! A storage write that nothing waits for can be *postponed*, to share the host's next commit. Any
+//! other write takes the postponed ones along, so the host gets all writes in their original order.
 
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
+use alloc::vec::Vec;
+use core::time::Duration;
 
 use bytes::Bytes;
 
@@ -9,6 +14,14 @@ use super::{Action, Event, PersistId};
 use crate::ids::LinkId;
 use crate::protocol::writes::WriteSequence;
 use crate::storage::StorageItem;
+use crate::time::Instant;
+
+/// Maximum time for which a write is postponed.
+const MAX_POSTPONEMENT: Duration = Duration::from_secs(30);
+/// The number of postponed writes that are worth a commit of their own.
+const MAX_POSTPONED_WRITES: usize = 256;
+/// The same for the size of their values, in bytes.
+const MAX_POSTPONED_BYTES: usize = 1 << 20;
 
 /// An element of the output queue. Actions are boxed to keep the common `Send` small.
 pub(super) enum QueuedOutput {
@@ -24,6 +37,11 @@ pub(super) struct Outbox {
     /// The number of outputs at which the queue counts as full.
     capacity: usize,
     writes: WriteSequence,
+    /// The latest writes, oldest first. They have their numbers, but the host does not know them.
+    postponed: Vec<StorageItem>,
+    postponed_bytes: usize,
+    /// When the postponed writes are due, or `None` if there are none.
+    flush_at: Option<Instant>,
 }
 
 impl Outbox {
@@ -33,6 +51,9 @@ impl Outbox {
             events: VecDeque::new(),
             capacity,
             writes: WriteSequence::default(),
+            postponed: Vec::new(),
+            postponed_bytes: 0,
+            flush_at: None,
         }
     }
 
@@ -67,6 +88,7 @@ impl Outbox {
 
     /// Queues an [`Action::Persist`], and returns the number of the write.
     pub(super) fn persist(&mut self, key: Bytes, value: Bytes) -> u64 {
+        self.flush();
         let write = self.writes.issue();
         self.push(Action::Persist {
             id: PersistId(write),
@@ -75,15 +97,54 @@ impl Outbox {
         write
     }
 
+    /// Like [`persist`](Self::persist), but leaves the action to the next [`flush`](Self::flush).
+    pub(super) fn postpone(&mut self, now: Instant, key: Bytes, value: Bytes) -> u64 {
+        let write = self.writes.issue();
+        self.flush_at.get_or_insert(now + MAX_POSTPONEMENT);
+        self.postponed_bytes += value.len();
+        self.postponed.push(StorageItem { key, value });
+        // The replica pauses when the queue is half full, and a flush must not fill the rest.
+        if self.postponed.len() >= MAX_POSTPONED_WRITES.min(self.capacity / 4)
+            || self.postponed_bytes >= MAX_POSTPONED_BYTES
+        {
+            self.flush();
+        }
+        write
+    }
+
+    /// Queues an [`Action::Persist`] for each postponed write.
+    pub(super) fn flush(&mut self) {
+        let ids = (self.last_write() + 1..).map(PersistId);
+        for (id, item) in ids.zip(core::mem::take(&mut self.postponed)) {
+            self.push(Action::Persist { id, item });
+        }
+        (self.postponed_bytes, self.flush_at) = (0, None);
+    }
+
+    pub(super) const fn flush_at(&self) -> Option<Instant> {
+        self.flush_at
+    }
+
+    pub(super) const fn postponed_writes(&self) -> usize {
+        self.postponed.len()
+    }
+
+    /// Returns the value of the latest postponed write to `key`. It is empty for a deletion.
+    pub(super) fn postponed_value(&self, key: &[u8]) -> Option<&Bytes> {
+        let item = self.postponed.iter().rfind(|item| item.key == key)?;
+        Some(&item.value)
+    }
+
     pub(super) fn confirm(&mut self, id: PersistId) {
         // A larger id can only be left over from a previous incarnation.
-        if id.0 <= self.writes.last() {
+        if id.0 <= self.last_write() {
             self.writes.confirm(id.0);
         }
     }
 
+    /// Returns the number of the latest write that is not postponed.
     pub(super) const fn last_write(&self) -> u64 {
-        self.writes.last()
+        self.writes.last() - self.postponed.len() as u64
     }
 
     pub(super) const fn last_durable(&self) -> u64 {

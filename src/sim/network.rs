@@ -735,6 +735,22 @@ impl Network {
         !self.hosts[bot.0].cold.pending_writes.is_empty()
     }
 
+    /// Returns `true` if a crash of the running `bot` would lose no write.
+    pub(super) fn is_durable(&self, bot: BotRef) -> bool {
+        !self.is_writing(bot) && !self.node(bot).has_postponed_writes()
+    }
+
+    /// Makes the running bots start the writes that they have postponed.
+    pub(super) fn flush(&mut self) {
+        for bot in (0..self.hosts.len()).map(BotRef) {
+            let host = &mut self.hosts[bot.0];
+            let node = host.node_mut();
+            if node.is_some_and(|node| node.has_postponed_writes()) && !host.paused {
+                self.inject(bot, Input::Flush);
+            }
+        }
+    }
+
     /// Returns `true` if no write of `bot` can complete at present.
     pub(super) fn is_disk_full(&self, bot: BotRef) -> bool {
         let host = &self.hosts[bot.0].cold;

@@ -22,6 +22,7 @@ mod messaging;
 mod modules;
 mod network;
 mod overlay;
+mod postponed_writes;
 mod posts;
 mod presence;
 mod sim;

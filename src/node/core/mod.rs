@@ -243,15 +243,19 @@ impl Core {
             }
         }
         self.with_links(Links::handle_timeout);
+        let flush_at = self.outbox.flush_at();
+        if flush_at.is_some_and(|at| at <= self.now.instant) {
+            self.outbox.flush();
+        }
     }
 
     pub(super) fn wake_at(&mut self) -> Option<Instant> {
-        let links = self.links.wake_at();
+        let (links, flush) = (self.links.wake_at(), self.outbox.flush_at());
         let deferred = self
             .is_deferred
             .then(|| self.now.instant + TIMER_GRANULARITY);
         let machines = MachineId::ALL.iter().filter_map(|id| self.deadline_of(*id));
-        machines.chain(links).chain(deferred).min()
+        machines.chain(links).chain(deferred).chain(flush).min()
     }
 
     pub(super) fn poll_action(&mut self) -> Option<Action> {
@@ -374,7 +378,13 @@ impl Core {
             .is_some_and(|health| health.can_decide())
     }
 
-    /// Returns the number of the latest write, or `None` if a state machine still holds some back.
+    /// Passes the postponed writes to the host.
+    pub(super) fn flush(&mut self) {
+        self.outbox.flush();
+    }
+
+    /// Returns the number of the latest write that is not postponed, or `None` if a state machine
+    /// still holds some back.
     pub(super) fn last_write(&self) -> Option<u64> {
         (!self.is_deferred).then(|| self.outbox.last_write())
     }

@@ -227,8 +227,15 @@ impl Core {
             }
             MachineId::Data => match self.machines.data.poll()? {
                 DataAction::HasMessages(link) => self.links.request_fill(link),
-                DataAction::Persist { write, key, value } => self.persist(id, write, key, value),
-                DataAction::Load { key } => self.outbox.push(Action::Load { key }),
+                DataAction::Persist { write, key, value } => {
+                    let number = self.outbox.postpone(self.now.instant, key, value);
+                    self.writes.push(number, (id, write));
+                }
+                DataAction::Flush => self.outbox.flush(),
+                DataAction::Load { key } => match self.outbox.postponed_value(&key).cloned() {
+                    Some(value) => self.handle_loaded(&key, Some(value).filter(|v| !v.is_empty())),
+                    None => self.outbox.push(Action::Load { key }),
+                },
                 DataAction::Notify(event) => self.outbox.notify(Event::Data(Box::new(event))),
             },
         }

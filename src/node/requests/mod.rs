@@ -318,6 +318,10 @@ impl Requests {
 
     /// Ends everything if the links are closed and the state is durable.
     pub(super) fn complete_stop(&mut self, core: &mut Core) {
+        // The process may be killed if it takes long to stop, so nothing is postponed meanwhile.
+        if !self.stop.is_running() {
+            core.flush();
+        }
         let Some((stops, result)) = self.stop.complete(core) else {
             return;
         };

@@ -89,6 +89,9 @@ impl RequestContext<'_> {
 
     /// Sends the responses whose writes are durable. The core must be idle.
     pub(super) fn release_durable(&mut self) {
+        if !self.replies.unissued.is_empty() {
+            self.core.flush();
+        }
         if let Some(write) = self.core.last_write() {
             for response in self.replies.unissued.drain(..) {
                 self.replies.undurable.push(write, response);

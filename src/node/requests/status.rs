@@ -236,8 +236,8 @@ pub(super) fn metrics(
         ),
         (
             "pending_storage_writes",
-            outbox.last_write() - outbox.last_durable(),
-            "Storage writes not yet durable.",
+            outbox.last_write() - outbox.last_durable() + outbox.postponed_writes() as u64,
+            "Storage writes not yet durable, including postponed ones.",
         ),
     ];
     let metrics = metrics.map(|(name, value, help)| api::Metric {

@@ -152,6 +152,7 @@ impl DataAdversary {
                     self.disk.insert(key, value);
                     self.replica.handle_persisted(clocks, write);
                 }
+                DataAction::Flush => {}
                 DataAction::Load { key } => {
                     let value = self
                         .disk

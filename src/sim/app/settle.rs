@@ -15,6 +15,9 @@ impl Sim {
     /// connected, have the same ledger and the same data, have no write, post or vote under way,
     /// and satisfy the other liveness [`Invariant`](crate::sim::Invariant)s.
     ///
+    /// A bot otherwise takes up to 30 s to store other members' entries. This makes it store them
+    /// now, so to test their loss, let it crash without settling.
+    ///
     /// During a partition, each side settles by itself. Suspended bots are ignored.
     ///
     /// If this takes more than 30 minutes of virtual time, the simulation fails with what is
@@ -25,6 +28,7 @@ impl Sim {
             let is_settled = || self.world().net.check_settled().is_ok();
             self.wait_until(deadline.since(self.now()), is_settled)
                 .await;
+            self.world().net.flush();
             self.sleep(CONFIRMATION_DELAY).await;
             let world = &mut *self.world();
             match world.net.check_settled() {

@@ -55,8 +55,10 @@ impl Slot {
             Some(Value::Inline(bytes)) => bytes,
             Some(Value::Blob { hash, .. }) => {
                 let load = |source: &usize| {
-                    let key = net.node(BotRef(*source)).blob_key(&hash)?;
-                    let blob = net.hosts[*source].load(&key);
+                    let node = net.node(BotRef(*source));
+                    let key = node.blob_key(&hash)?;
+                    let blob = node.postponed_value(&key);
+                    let blob = blob.or_else(|| net.hosts[*source].load(&key));
                     blob.filter(|blob| *blake3::hash(blob).as_bytes() == hash.0)
                 };
                 sources.iter().find_map(load).ok_or(LostBlob)?
@@ -297,7 +299,7 @@ impl DataModel {
             let others = net.bots().filter(|other| was_holder && other.0 != bot);
             for other in others.filter(|other| !self.removed.contains(&other.0)) {
                 if net.is_up(other)
-                    && !net.is_writing(other)
+                    && net.is_durable(other)
                     && let Ok(Some(value)) = slot.read(net, other.0, &[other.0])
                     && let Some(id) = history.only_write_of(&value)
                 {
@@ -355,7 +357,7 @@ impl DataModel {
         Ok(())
     }
 
-    /// Notes that the bots of each group have the same entries on their disks.
+    /// Notes that the bots of each group have the same entries.
     pub(super) fn on_settled(&mut self, net: &Network, groups: &[Vec<usize>]) {
         if !groups.iter().all(|bots| self.is_decidable(net, bots)) {
             return;
@@ -369,7 +371,8 @@ impl DataModel {
                 let is_held = |write: &Write| bots.iter().any(|bot| write.holders.contains(bot));
                 for id in history.candidates(net.now(), is_held) {
                     if is_held(&history.writes[id]) {
-                        history.writes[id].holders.extend(bots);
+                        let durable = bots.iter().filter(|bot| net.is_durable(BotRef(**bot)));
+                        history.writes[id].holders.extend(durable);
                         for bot in bots {
                             history.known.entry(*bot).or_default().insert(id);
                         }

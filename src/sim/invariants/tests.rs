@@ -555,7 +555,8 @@ fn lost_blob_is_found() {
                 .put("tea", &"x".repeat(5_000))
                 .await
                 .unwrap();
-            sim.sleep(10 * SECOND).await;
+            // Bob stores the value after 30 s.
+            sim.sleep(40 * SECOND).await;
             let is_loss = |_, seen: &SimObservation| matches!(seen, SimObservation::StorageLost);
             intercept(sim, is_loss, |net| {
                 net.erase_items(BotRef(BOB), BLOB_PREFIX.as_bytes())

@@ -315,7 +315,8 @@ fn namespaces_with_values_are_listed_by_kind_and_name() {
 fn corrupted_blob_is_reported_and_fetched_again() {
     let mut hosts = Hosts::fixed(2);
     hosts.ok(ANN, put("tea", blob('t')));
-    hosts.run(SECOND);
+    // Bob stores the value after 30 s.
+    hosts.run(31 * SECOND);
     corrupt_blobs(&mut hosts, BOB);
     let events = hosts.subscribe(BOB, api::Events {});
     assert_eq!(hosts.value(BOB, "tea"), Some(blob('t')));

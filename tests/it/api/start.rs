@@ -388,7 +388,8 @@ fn bot_without_advertised_address_accepts_the_bots_that_dial_it() {
 fn fixed_list_must_name_every_author_and_keeps_the_data_of_former_members() {
     let mut hosts = Hosts::fixed(2);
     hosts.ok(BOB, put("tea", json("hot")));
-    hosts.run(SECOND);
+    // Ann stores the value after 30 s.
+    hosts.run(31 * SECOND);
     hosts.crash(BOB);
     let refusal = hosts.error(ANN, api::SetMembers::default());
     assert!(refusal.message.contains(&id(BOB).to_string()), "{refusal}");

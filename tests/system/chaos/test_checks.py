@@ -211,6 +211,8 @@ PLANTED = [
     ("last_write_wins", OLD_VALUE),
     ("last_write_wins", OLD_VALUE | restored("b", since=50)),
     ("last_write_wins", OLD_VALUE | restored("b") | REPLICATED),
+    ("last_write_wins", OLD_VALUE | restored("b") | REPLICATED | exited("a", 15, 0)),
+    ("last_write_wins", OLD_VALUE | restored("b") | REPLICATED | exited("a", 45, -9)),
     ("last_write_wins", OLD_VALUE | clock(HOUR, 0, 2)),
     ("confirmed_put_survives", state({"k": None})),
     ("confirmed_put_survives", state({"lasting": None}) | clock(60 * DAY, 50, 70)),
@@ -366,6 +368,9 @@ PLANTED = [
 ALLOWED = {
     "nothing": {},
     "write loses its only copy": OLD_VALUE | restored("b"),
+    "only replica crashes before it has stored a write": (
+        OLD_VALUE | restored("b") | REPLICATED | exited("a", 15, -9)
+    ),
     "restored bot meets nobody that has its write": (
         OLD_VALUE | restored("b") | REPLICATED | added(fault("halves", 2, 70))
     ),

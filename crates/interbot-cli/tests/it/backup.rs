@@ -198,3 +198,17 @@ fn backup_to_a_full_disk_leaves_no_file() {
         }
     }
 }
+
+#[test]
+fn backup_has_the_value_that_another_member_has_just_pushed() {
+    let mut ann = TestBot::create("ann");
+    let mut bob = ann.admit("bob", "learner");
+    ann.run("put facts tea hot");
+    wait_until(|| bob.try_run("get facts tea").is_some());
+    bob.run("backup bot.backup");
+    ann.stop();
+    bob.stop();
+    bob.run("restore bot.backup --replace");
+    bob.start("run");
+    assert_eq!(bob.run("get facts tea"), "hot\n");
+}

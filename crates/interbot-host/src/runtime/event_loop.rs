@@ -184,6 +184,10 @@ impl EventLoop {
             Poll::Pending => Vec::new(),
         };
 
+        if self.storage.poll_operation(cx) {
+            inputs.push(Input::Flush);
+        }
+
         let mut has_progress = !inputs.is_empty();
         has_progress |= self
             .driver

@@ -2,10 +2,10 @@
 //! next one accumulates. The node pauses its links if that one grows too large.
 
 use std::io;
-use std::sync::{Arc, Weak, mpsc};
+use std::sync::mpsc;
 use std::task::{Context, Poll, ready};
 
-use futures_channel::mpsc::{UnboundedReceiver, unbounded};
+use futures_channel::mpsc::{UnboundedReceiver, UnboundedSender, unbounded};
 use futures_util::StreamExt;
 use interbot::Input;
 use interbot::api::Error;
@@ -24,28 +24,29 @@ enum Job {
 
 /// Access to the storage of a running bot. It does not keep the storage open.
 #[derive(Clone)]
-pub(crate) struct StorageHandle(Weak<mpsc::Sender<Job>>);
+pub(crate) struct StorageHandle(UnboundedSender<StorageOperation>);
 
 impl StorageHandle {
-    /// Runs `work` between two batches, so that it sees a state that a crash could have left.
+    /// Runs `work` between two batches, so that it sees a state that a crash could have left. That
+    /// state includes everything that the node has at present.
     pub(crate) async fn run(
         &self,
         work: impl FnOnce(&mut dyn Storage) -> Result<(), Error> + Send + 'static,
     ) -> Result<(), Error> {
         let (done, result) = oneshot::channel();
-        let job = Job::Other(Box::new(move |storage| drop(done.send(work(storage)))));
-        // If the thread has ended, the job is dropped.
-        if let Some(jobs) = self.0.upgrade() {
-            let _ = jobs.send(job);
-        } else {
-            drop(job);
-        }
+        let operation: StorageOperation = Box::new(move |storage| drop(done.send(work(storage))));
+        // If the bot has stopped, the operation is dropped.
+        drop(self.0.unbounded_send(operation));
         result.await.unwrap_or_else(|_| Err(Error::stopped()))
     }
 }
 
 pub(super) struct StorageThread {
-    jobs: Arc<mpsc::Sender<Job>>,
+    jobs: mpsc::Sender<Job>,
+    handle: StorageHandle,
+    operations: UnboundedReceiver<StorageOperation>,
+    /// The operation that follows the `next` batch.
+    next_operation: Option<StorageOperation>,
     results: UnboundedReceiver<io::Result<Vec<Input>>>,
     /// The actions that wait for the running batch.
     pub(super) next: StorageBatch,
@@ -82,8 +83,12 @@ impl StorageThread {
             .name("interbot-storage".into())
             .spawn(run);
         thread.map_err(io_error("cannot start a thread"))?;
+        let (handle, operations) = unbounded();
         Ok(Self {
-            jobs: Arc::new(jobs),
+            jobs,
+            handle: StorageHandle(handle),
+            operations,
+            next_operation: None,
             results,
             next: StorageBatch::default(),
             is_busy: false,
@@ -91,15 +96,33 @@ impl StorageThread {
     }
 
     pub(super) fn handle(&self) -> StorageHandle {
-        StorageHandle(Arc::downgrade(&self.jobs))
+        self.handle.clone()
+    }
+
+    /// Accepts an operation from a handle, to run after the next batch. Returns `false` if there is
+    /// none. Otherwise the caller must add the node's postponed writes to that batch.
+    pub(super) fn poll_operation(&mut self, cx: &mut Context<'_>) -> bool {
+        if self.next_operation.is_none()
+            && let Poll::Ready(Some(operation)) = self.operations.poll_next_unpin(cx)
+        {
+            self.next_operation = Some(operation);
+            return true;
+        }
+        false
     }
 
     /// Starts the next batch unless one is running. Returns `false` if there is nothing to do.
     pub(super) fn submit(&mut self) -> bool {
-        if !self.is_busy && !self.next.is_empty() {
+        if self.is_busy {
+            return true;
+        }
+        if !self.next.is_empty() {
             self.is_busy = true;
             // If the thread has ended, `poll_batch` reports it.
             let _ = self.jobs.send(Job::Batch(std::mem::take(&mut self.next)));
+        }
+        if let Some(operation) = self.next_operation.take() {
+            let _ = self.jobs.send(Job::Other(operation));
         }
         self.is_busy
     }
@@ -115,7 +138,7 @@ impl StorageThread {
 
     /// Waits until the running batch has ended and the storage has been dropped.
     pub(super) async fn close(self) {
-        drop(self.jobs);
+        drop((self.jobs, self.operations));
         self.results.count().await;
     }
 }

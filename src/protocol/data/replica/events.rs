@@ -19,6 +19,8 @@ pub enum DataAction {
     HasMessages(LinkId),
     /// Write a storage item, or delete it if `value` is empty. Call
     /// [`Replica::handle_persisted`](super::Replica::handle_persisted) once the change is durable.
+    ///
+    /// The write may be postponed until the next [`Flush`](Self::Flush), but not reordered.
     Persist {
         /// Sequence number of this write. It increases with every write.
         write: u64,
@@ -27,6 +29,8 @@ pub enum DataAction {
         /// New value of at most 66 kB, or empty to delete the item.
         value: Bytes,
     },
+    /// Make all earlier writes durable without delay.
+    Flush,
     /// Read the latest value of a storage item, and pass it to
     /// [`Replica::handle_loaded`](super::Replica::handle_loaded).
     Load {

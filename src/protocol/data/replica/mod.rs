@@ -181,6 +181,8 @@ impl Replica {
             debug!(blobs = lost.len(), "discarding entries with lost blobs");
             replica.store.discard_blobs(|hash| lost.contains(hash));
         }
+        // Otherwise a short run would leave damaged items behind, to be reported again.
+        replica.out.request_flush();
         replica.drive();
         (replica, corrupted)
     }
@@ -714,6 +716,7 @@ impl Replica {
             self.neighbours.announce_to_muted(self.now.instant);
         }
         self.signal_links();
+        self.out.finish_input();
     }
 
     /// Executes the store's actions. `new_blob` is a blob that this bot has just written, which is
@@ -724,6 +727,7 @@ impl Replica {
                 StoreAction::Persist { key, value } => self.out.persist(key, value),
                 StoreAction::Load { key } => self.out.push(DataAction::Load { key }),
                 StoreAction::Announce(_) if !self.push_limits.try_charge_own(self.now.instant) => {
+                    self.out.request_flush();
                     self.queues.withhold_own(self.out.writes().last());
                     self.announce_backlog();
                 }
@@ -731,6 +735,7 @@ impl Replica {
                     let needed = signed.blob().map(|blob| blob.hash);
                     let blob =
                         new_blob.and_then(|(hash, value)| (needed == Some(hash)).then_some(value));
+                    self.out.request_flush();
                     self.queues.push_own(signed, blob, self.out.writes().last());
                 }
                 StoreAction::Notify(event) => self.out.notify(DataEvent::Store(event)),

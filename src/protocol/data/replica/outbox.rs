@@ -18,6 +18,8 @@ pub(super) struct DataOutbox {
     /// The size in bytes of each write that is not durable yet.
     undurable: AfterWrite<usize>,
     undurable_bytes: usize,
+    /// `true` if the writes of the current input must not be postponed.
+    is_urgent: bool,
 }
 
 impl DataOutbox {
@@ -38,6 +40,17 @@ impl DataOutbox {
         self.undurable.push(write, value.len());
         self.undurable_bytes += value.len();
         self.push(DataAction::Persist { write, key, value });
+    }
+
+    /// Makes a [`DataAction::Flush`] follow the actions of the current input.
+    pub(super) const fn request_flush(&mut self) {
+        self.is_urgent = true;
+    }
+
+    pub(super) fn finish_input(&mut self) {
+        if core::mem::take(&mut self.is_urgent) {
+            self.push(DataAction::Flush);
+        }
     }
 
     pub(super) fn handle_persisted(&mut self, write: u64) {

@@ -124,6 +124,10 @@ impl Replica {
         {
             self.blobs.store(blob, value, &mut self.out);
         }
+        // An entry that was not pushed may come from a member that is rarely online.
+        if origin != EntryOrigin::Push {
+            self.out.request_flush();
+        }
         if matches!(origin, EntryOrigin::Session | EntryOrigin::Upload) {
             self.report.count(&outcome);
         }

@@ -15,6 +15,7 @@ from .facts import (
     attempted,
     clock_offsets,
     confirmed,
+    crashes,
     faults,
     has_forgotten,
     has_lost_state,
@@ -30,6 +31,8 @@ from .facts import (
 CLOCK_TOLERANCE = 0.005
 # Other members adopt the version of an entry that is at most this many seconds ahead (E-5).
 MAX_ADOPTED_OFFSET = 600
+# In seconds. A bot postpones the storage of a pushed entry by up to 30 s, and its disk may be slow.
+MAX_STORAGE_DELAY = 35
 # A bound on the counter shards and acknowledgements of one bot.
 INTERNAL_ENTRIES = 25
 # In seconds. A bot whose clock is further behind cannot overwrite a recent value (E-5).
@@ -95,6 +98,13 @@ def is_forgotten(history: History, write: Record) -> bool:
     )
 
 
+def is_stored(history: History, change: Record) -> bool:
+    """Returns whether a bot has stored another member's entry that it reported, and has kept it."""
+    due = change["time"] + MAX_STORAGE_DELAY
+    has_crashed = crashes(history, change["bot"], change["time"], due)
+    return not has_crashed and is_kept(history, change | {"end": due})
+
+
 def may_be_dropped(history: History, deletion: Record, value: list[object]) -> bool:
     """Returns whether a bot may have dropped a deletion to make room before `value` reached it."""
     bot, time = deletion["bot"], deletion["time"]
@@ -114,7 +124,7 @@ def final_values(history: History) -> Violations:
             yield "scan_matches_get", final["bot"]
     holders = collections.defaultdict(set)
     for change in history["changed"]:
-        if change["value"] and is_kept(history, change):
+        if change["value"] and is_stored(history, change):
             holders[change["value"][0]].add(change["bot"])
 
     def is_binding(write: Record) -> bool:

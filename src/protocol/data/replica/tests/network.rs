@@ -97,6 +97,7 @@ impl Simulation for ReplicaSim {
                     assert!(key.len() <= 64 && value.len() <= 66_000);
                     self.net.persist(bot, write, key, value);
                 }
+                DataAction::Flush => {}
                 DataAction::Load { key } => {
                     let value = self.net.disk(bot).read(&key);
                     self.replica(bot).handle_loaded(now, &key, value);
