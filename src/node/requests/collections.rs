@@ -1,5 +1,6 @@
-//! Logs, counts and rankings. They are views of the store, and keep no state or index of their own.
+//! Logs, counts and rankings. They are views of the store, and keep no index of their own.
 
+use alloc::collections::VecDeque;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -10,6 +11,7 @@ use super::read::{check_prefix, page_limit, read_entry, take_page};
 use super::{Reply, RequestContext, invalid_argument, write};
 use crate::api::{self, Error, MergeKind, Response, record_key, record_prefix};
 use crate::node::core::Core;
+use crate::protocol::data::store::ValueChange;
 use crate::protocol::data::{Namespace, SignedEntry, is_valid_key};
 
 /// Crockford's base 32, which omits the letters that are mistaken for digits.
@@ -19,6 +21,8 @@ const ID_ALPHABET: &[u8; 32] = b"0123456789abcdefghjkmnpqrstvwxyz";
 const ID_LEN: usize = 8;
 /// Maximum length of a scope in bytes. It leaves room for an id in the key.
 const MAX_SCOPE_LEN: usize = 500;
+/// Maximum number of logs whose order is kept for the scans in progress.
+const MAX_SORTED_LOGS: usize = 4;
 
 /// The records of one scope in a last-writer-wins namespace.
 struct LogView<'a> {
@@ -49,14 +53,42 @@ impl<'a> LogView<'a> {
         &signed.key()[self.prefix.len()..]
     }
 
-    /// Iterates over the records' entries. Keys with a further `/` belong to other scopes.
+    /// Iterates over the records' entries.
     fn entries<'c>(&self, core: &'c Core) -> impl Iterator<Item = &'c SignedEntry> {
         core.store()
             .effective_entries(core.now().wall, self.namespace, &self.prefix)
-            .filter(|signed| {
-                let id = self.id(signed);
-                !id.is_empty() && !id.contains('/')
-            })
+            .filter(|signed| is_record_id(self.id(signed)))
+    }
+
+    fn positions<'c>(&self, core: &'c Core) -> impl Iterator<Item = LogPosition<'c>> {
+        self.entries(core)
+            .map(|signed| (signed.since().0, self.id(signed)))
+    }
+
+    /// Reads one page of the records at `positions`, and skips those that have been removed.
+    fn read_page<'p>(
+        &self,
+        core: &Core,
+        positions: impl Iterator<Item = LogPosition<'p>>,
+        limit: Option<u32>,
+        missing: &mut MissingBlobs,
+    ) -> Result<api::Page<api::LogRecord>, Error> {
+        let (store, wall) = (core.store(), core.now().wall);
+        let sizes = positions.filter_map(|(since, id)| {
+            let found = store.get(wall, self.namespace, None, &self.key(id)?)?;
+            Some(((since, id), found.value.length()))
+        });
+        let (found, next) = take_page(
+            sizes,
+            limit,
+            |(_, size)| *size,
+            |((since, id), _)| format!("{since}/{id}"),
+        )?;
+        let items = found
+            .iter()
+            .filter_map(|((_, id), _)| self.read(core, id, missing))
+            .collect();
+        Ok(api::Page { items, next })
     }
 
     fn read(&self, core: &Core, id: &str, missing: &mut MissingBlobs) -> Option<api::LogRecord> {
@@ -84,6 +116,12 @@ impl<'a> LogView<'a> {
             }
         }
     }
+}
+
+/// Returns `true` if `rest`, which follows a scope's prefix in a key, names a record of that scope.
+/// Keys with a further `/` belong to other scopes.
+fn is_record_id(rest: &str) -> bool {
+    !rest.is_empty() && !rest.contains('/')
 }
 
 pub(super) fn append(cx: &mut RequestContext<'_>, params: api::Append) -> Result<Reply, Error> {
@@ -143,6 +181,10 @@ pub(super) fn count_records(core: &Core, params: &api::CountRecords) -> Result<R
 /// The place of a record in its log: the version of its write, which a renewal keeps, and its id.
 type LogPosition<'a> = (u64, &'a str);
 
+fn borrow_position((since, id): &(u64, String)) -> LogPosition<'_> {
+    (*since, id)
+}
+
 fn parse_position(cursor: &str) -> Result<LogPosition<'_>, Error> {
     let parts = cursor.split_once('/');
     parts
@@ -150,37 +192,89 @@ fn parse_position(cursor: &str) -> Result<LogPosition<'_>, Error> {
         .ok_or_else(|| invalid_argument("the cursor is not from a scan of a log"))
 }
 
-pub(super) fn scan_records(core: &Core, params: &api::ScanRecords) -> Result<Reply, Error> {
-    let log = LogView::new(&params.namespace, &params.scope)?;
-    let after = params.cursor.as_deref().map(parse_position).transpose()?;
-    let compare = |a: &LogPosition<'_>, b: &LogPosition<'_>| {
-        if params.newest_first {
-            b.cmp(a)
-        } else {
-            a.cmp(b)
+/// The positions of all records of a log, oldest first. Some may have been removed since.
+struct SortedLog {
+    namespace: Namespace,
+    prefix: String,
+    positions: Vec<(u64, String)>,
+}
+
+impl SortedLog {
+    fn new(core: &Core, log: &LogView<'_>) -> Self {
+        let positions = log.positions(core).map(|(since, id)| (since, id.into()));
+        let mut positions: Vec<_> = positions.collect();
+        positions.sort_unstable();
+        Self {
+            namespace: log.namespace,
+            prefix: log.prefix.clone(),
+            positions,
         }
-    };
-    let remaining = log
-        .entries(core)
-        .map(|signed| ((signed.since().0, log.id(signed)), signed))
-        .filter(|(position, _)| after.is_none_or(|after| compare(position, &after).is_gt()));
-    // The additional record shows whether another page follows.
-    let first = smallest(remaining, page_limit(params.limit)? + 1, |a, b| {
-        compare(&a.0, &b.0)
-    });
-    let (found, next) = take_page(
-        first.into_iter(),
-        params.limit,
-        |(_, signed)| signed.value().map_or(0, |value| value.length()),
-        |((since, id), _)| format!("{since}/{id}"),
-    )?;
-    let mut missing = MissingBlobs::default();
-    let items = found
-        .iter()
-        .filter_map(|((_, id), _)| log.read(core, id, &mut missing))
-        .collect();
-    let response = Response::ScanRecords(api::Page { items, next });
-    Ok(Reply::Incomplete(response, missing))
+    }
+}
+
+/// The order of the logs whose scans have more pages to read, most recently used first.
+///
+/// The store sorts records by their ids, so without it each page would examine the whole log.
+#[derive(Default)]
+pub(super) struct LogScans(VecDeque<SortedLog>);
+
+impl LogScans {
+    pub(super) fn scan(&mut self, core: &Core, params: &api::ScanRecords) -> Result<Reply, Error> {
+        let log = LogView::new(&params.namespace, &params.scope)?;
+        let limit = page_limit(params.limit)?;
+        let mut missing = MissingBlobs::default();
+        let mut read_page = |positions: &mut dyn Iterator<Item = LogPosition<'_>>| {
+            log.read_page(core, positions, params.limit, &mut missing)
+        };
+        let page = match params.cursor.as_deref().map(parse_position).transpose()? {
+            // Most scans read only the latest records, for which selecting is cheaper than sorting.
+            None => {
+                // The additional record shows whether another page follows.
+                let first = smallest(log.positions(core), limit + 1, |a, b| {
+                    if params.newest_first {
+                        b.cmp(a)
+                    } else {
+                        a.cmp(b)
+                    }
+                });
+                read_page(&mut first.into_iter())?
+            }
+            Some(cursor) => {
+                let sorted = self
+                    .take(&log)
+                    .unwrap_or_else(|| SortedLog::new(core, &log));
+                let all = &sorted.positions;
+                let page = if params.newest_first {
+                    let end = all.partition_point(|other| borrow_position(other) < cursor);
+                    read_page(&mut all[..end].iter().rev().map(borrow_position))?
+                } else {
+                    let start = all.partition_point(|other| borrow_position(other) <= cursor);
+                    read_page(&mut all[start..].iter().map(borrow_position))?
+                };
+                if page.next.is_some() {
+                    self.0.push_front(sorted);
+                    self.0.truncate(MAX_SORTED_LOGS);
+                }
+                page
+            }
+        };
+        Ok(Reply::Incomplete(Response::ScanRecords(page), missing))
+    }
+
+    fn take(&mut self, log: &LogView<'_>) -> Option<SortedLog> {
+        let is_match =
+            |sorted: &SortedLog| sorted.namespace == log.namespace && sorted.prefix == log.prefix;
+        self.0.remove(self.0.iter().position(is_match)?)
+    }
+
+    /// Forgets the order of a log in which a record was added or has moved.
+    pub(super) fn handle_change(&mut self, change: &ValueChange) {
+        self.0.retain(|sorted| {
+            let id = change.key.strip_prefix(&sorted.prefix[..]);
+            let is_in_log = sorted.namespace == change.namespace && id.is_some_and(is_record_id);
+            !is_in_log || change.value.is_none()
+        });
+    }
 }
 
 pub(super) fn count(core: &Core, params: &api::Count) -> Result<Reply, Error> {

@@ -69,6 +69,7 @@ impl Requests {
         self.inboxes.handle_event(cx, &event);
         match event {
             DataEvent::Store(StoreEvent::Changed(change)) => {
+                self.log_scans.handle_change(&change);
                 self.watches.report_change(cx, loads, &change)
             }
             DataEvent::Store(StoreEvent::CounterChanged(change)) => {

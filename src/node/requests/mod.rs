@@ -59,6 +59,7 @@ pub(super) use peers::{check_address, check_advertised};
 use self::blobs::{BlobLoads, IncompleteReads};
 use self::calls::Calls;
 use self::claims::Renewals;
+use self::collections::LogScans;
 use self::feed::EventFeed;
 use self::handlers::Handlers;
 use self::held::HeldRequests;
@@ -119,6 +120,7 @@ pub(super) struct Requests {
     connects: Connects,
     blob_loads: BlobLoads,
     reads: IncompleteReads,
+    log_scans: LogScans,
     watches: Watches,
     topics: Topics,
     inboxes: Inboxes,
@@ -144,6 +146,7 @@ impl Requests {
             connects: Connects::default(),
             blob_loads: BlobLoads::default(),
             reads: IncompleteReads::default(),
+            log_scans: LogScans::default(),
             watches: Watches::default(),
             topics: Topics::default(),
             inboxes: Inboxes::restore(core, marks),

@@ -104,6 +104,75 @@ fn scopes_are_separate_logs() {
     });
 }
 
+/// Reads a page of at most two records, and advances `cursor`.
+async fn next_page(bot: &Bot, newest_first: bool, cursor: &mut Option<String>) -> Vec<u32> {
+    let request = api::ScanRecords {
+        namespace: "quotes".into(),
+        newest_first,
+        cursor: cursor.take(),
+        limit: Some(2),
+        ..api::ScanRecords::default()
+    };
+    let page = bot.request(request).await.expect("scanned");
+    *cursor = page.next;
+    let decode = |record: &api::LogRecord| record.value.decode().expect("a number");
+    page.items.iter().map(decode).collect()
+}
+
+#[test]
+fn work_per_record_of_a_whole_scan_does_not_grow_with_the_log() {
+    let allocated = |records: u32, scan: Option<bool>| {
+        let run = async |sim: Sim| {
+            let [ann] = sim.fixed_community(["ann"]).await;
+            let entries = (0..records).map(|number| (number.to_string(), number));
+            ann.map("quotes").put_many(entries).await.expect("written");
+            if let Some(newest_first) = scan {
+                let (mut cursor, mut count) = (None, 0);
+                while count == 0 || cursor.is_some() {
+                    count += next_page(&ann, newest_first, &mut cursor).await.len();
+                }
+                assert_eq!(count, records as usize);
+            }
+        };
+        allocation_counter::measure(|| Sim::run(1, run)).bytes_total
+    };
+    for newest_first in [false, true] {
+        let [short, long] = [200, 1_000].map(|records| {
+            (allocated(records, Some(newest_first)) - allocated(records, None)) / u64::from(records)
+        });
+        assert!(long < short * 3 / 2, "{short} and {long} bytes");
+    }
+}
+
+#[test]
+fn later_pages_of_a_log_reflect_the_changes_since_the_earlier_ones() {
+    Sim::run(1, async |sim| {
+        let [ann, bob] = sim.fixed_community(["ann", "bob"]).await;
+        let log = ann.log::<u32>("quotes");
+        sim.partition([&ann], [&bob]);
+        let mut ids = Vec::new();
+        for number in 0..14 {
+            let author = if number == 8 { &bob } else { &ann };
+            let record = author.log("quotes").append(&number).await;
+            ids.push(record.expect("appended"));
+        }
+        let mut cursor = None;
+        assert_eq!(next_page(&ann, false, &mut cursor).await, [0, 1]);
+        assert_eq!(next_page(&ann, false, &mut cursor).await, [2, 3]);
+        log.remove(&ids[4]).await.expect("removed");
+        assert_eq!(next_page(&ann, false, &mut cursor).await, [5, 6]);
+        sim.heal_and_settle().await;
+        assert_eq!(next_page(&ann, false, &mut cursor).await, [7, 8]);
+        // An overwritten record moves to the end, even if its value stays the same.
+        ann.map("quotes").put(&ids[9], &9).await.expect("written");
+        assert_eq!(next_page(&ann, false, &mut cursor).await, [10, 11]);
+        log.append(&14).await.expect("appended");
+        assert_eq!(next_page(&ann, false, &mut cursor).await, [12, 13]);
+        assert_eq!(next_page(&ann, false, &mut cursor).await, [9, 14]);
+        assert_eq!(cursor, None);
+    });
+}
+
 #[test]
 fn pages_of_a_log_continue_in_both_directions_after_a_removal() {
     Sim::run(1, async |sim| {
