@@ -96,6 +96,11 @@ impl Cli {
         Output { json: self.json }
     }
 
+    /// Returns `true` if the command runs a bot with `--rpc`.
+    pub(crate) fn serves_parent(&self) -> bool {
+        matches!(&self.verb, Verb::Start(verb) if verb.is_rpc())
+    }
+
     pub(crate) async fn execute(self) -> Result<()> {
         let output = self.output();
         let config = || Config::load(&self.config);

@@ -28,6 +28,7 @@ mod verbs;
 use std::io::IsTerminal;
 use std::process::ExitCode;
 
+use tokio::runtime::Builder;
 use tracing_subscriber::EnvFilter;
 
 use crate::cli::Cli;
@@ -51,7 +52,13 @@ fn main() -> ExitCode {
 }
 
 fn execute(cli: Cli) -> Result<()> {
-    let runtime = tokio::runtime::Builder::new_multi_thread()
+    // The parent process waits for each response, which a handover between threads would delay.
+    let mut builder = if cli.serves_parent() {
+        Builder::new_current_thread()
+    } else {
+        Builder::new_multi_thread()
+    };
+    let runtime = builder
         .worker_threads(2)
         .enable_all()
         .build()

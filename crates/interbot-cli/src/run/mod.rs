@@ -113,6 +113,10 @@ impl StartVerb {
         bot
     }
 
+    pub(crate) const fn is_rpc(&self) -> bool {
+        self.bot().rpc
+    }
+
     /// Runs the bot until it stops.
     pub(crate) async fn execute(self, config: Result<Config>, output: Output) -> Result<()> {
         let start = async {
@@ -126,7 +130,7 @@ impl StartVerb {
         match start.await {
             Ok((service, instance)) => service.serve(instance).await,
             Err(error) => {
-                if self.bot().rpc {
+                if self.is_rpc() {
                     interbot_host::control::report_start_failure(&error);
                 }
                 Err(error)

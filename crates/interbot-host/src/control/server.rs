@@ -87,7 +87,7 @@ impl Server {
     }
 
     /// Makes the server also serve standard input and output, and stop the bot when either is
-    /// closed.
+    /// closed. Nothing else may use them, because on Unix they can be in non-blocking mode.
     pub const fn use_stdio(&mut self) {
         self.uses_stdio = true;
     }

@@ -1,7 +1,10 @@
 //! A connection on standard input and output.
 //!
-//! Tokio's own handles use its blocking pool, on which a read that never returns would keep the
-//! runtime from shutting down. These use threads that the process does not wait for.
+//! On Unix, the runtime polls pipes and sockets itself, so that a request wakes only one thread.
+//!
+//! Anything else needs blocking calls. Tokio's own handles make them on its blocking pool, on which
+//! a read that never returns would keep the runtime from shutting down. This module makes them on
+//! threads that the process does not wait for.
 
 use std::io::{self, Read, Write};
 use std::thread;
@@ -18,6 +21,10 @@ const BUFFER_SIZE: usize = 64 << 10;
 
 /// Serves the parent process, and stops the bot when the connection closes.
 pub(super) async fn serve(session: Session) {
+    #[cfg(unix)]
+    if let Some((input, output, _mode)) = nonblocking::open() {
+        return connection::serve(session, input, output, OnClose::StopBot).await;
+    }
     let ((input, from_stdin), (output, to_stdout)) = (duplex(BUFFER_SIZE), duplex(BUFFER_SIZE));
     let (done, is_written) = oneshot::channel();
     let runtime = Handle::current();
@@ -48,5 +55,49 @@ async fn copy_to_stdout(mut pipe: DuplexStream) -> io::Result<()> {
             0 => return io::stdout().flush(),
             len => io::stdout().write_all(&buffer[..len])?,
         }
+    }
+}
+
+#[cfg(unix)]
+mod nonblocking {
+    use std::io::{stderr, stdin, stdout};
+    use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+
+    use rustix::fs::{FileType, fstat};
+    use rustix::io::ioctl_fionbio;
+    use tokio::net::unix::pipe::{Receiver, Sender};
+
+    /// Makes standard input and output block again when it is dropped, because the mode is shared
+    /// with all processes that have inherited them.
+    pub(super) struct NonblockingMode;
+
+    impl Drop for NonblockingMode {
+        fn drop(&mut self) {
+            let _ = (
+                ioctl_fionbio(stdin(), false),
+                ioctl_fionbio(stdout(), false),
+            );
+        }
+    }
+
+    /// Returns standard input and output, or `None` if either cannot be polled.
+    pub(super) fn open() -> Option<(Receiver, Sender, NonblockingMode)> {
+        let (input, output) = (duplicate(stdin().as_fd())?, duplicate(stdout().as_fd())?);
+        let mode = NonblockingMode;
+        ioctl_fionbio(&input, true).ok()?;
+        ioctl_fionbio(&output, true).ok()?;
+        // These types only call `read` and `write`, so they also work for the sockets of Node.js.
+        let input = Receiver::from_owned_fd_unchecked(input).ok()?;
+        Some((input, Sender::from_owned_fd_unchecked(output).ok()?, mode))
+    }
+
+    /// Duplicates `fd` if it is a pipe or a socket. It must not be the one of standard error, whose
+    /// writers expect it to block.
+    fn duplicate(fd: BorrowedFd<'_>) -> Option<OwnedFd> {
+        let (file, errors) = (fstat(fd).ok()?, fstat(stderr()).ok()?);
+        let kind = FileType::from_raw_mode(file.st_mode);
+        let is_shared = (file.st_dev, file.st_ino) == (errors.st_dev, errors.st_ino);
+        let is_usable = matches!(kind, FileType::Fifo | FileType::Socket) && !is_shared;
+        is_usable.then(|| fd.try_clone_to_owned().ok())?
     }
 }

@@ -2,8 +2,12 @@
 
 use std::fs;
 use std::net::Shutdown;
+use std::os::fd::OwnedFd;
 use std::os::unix::fs::PermissionsExt;
+use std::os::unix::net::UnixStream;
+use std::process::Stdio;
 
+use rustix::fs::{OFlags, fcntl_getfl};
 use serde_json::{Value, json};
 
 use super::{Connection, failure, request};
@@ -129,6 +133,37 @@ fn end_of_standard_input_completes_requests_and_stops_the_bot() {
         );
     }
     assert!(parent.child.as_mut().unwrap().wait().unwrap().success());
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn bot_with_a_parent_has_no_thread_for_standard_io_or_tasks() {
+    let bot = TestBot::new();
+    let mut parent = Connection::spawn(&bot, "create --rpc --no-listen");
+    assert_eq!(parent.read()["method"], "started");
+    parent.call(1, "ready", json!({}));
+    let tasks = format!("/proc/{}/task", parent.child.as_ref().unwrap().id());
+    // The main thread, the storage and the log remain once the blocking pool is idle.
+    wait_until(|| fs::read_dir(&tasks).unwrap().count() == 3);
+}
+
+#[test]
+fn standard_io_blocks_if_it_is_shared_with_standard_error_and_after_the_end() {
+    for is_shared in [false, true] {
+        let (bot, (ours, theirs)) = (TestBot::new(), UnixStream::pair().unwrap());
+        let stream = || Stdio::from(OwnedFd::from(theirs.try_clone().unwrap()));
+        let is_blocking = || !fcntl_getfl(&theirs).unwrap().contains(OFlags::NONBLOCK);
+        let mut command = bot.command("create --rpc --no-listen");
+        let errors = if is_shared { stream() } else { Stdio::null() };
+        command.stdin(stream()).stdout(stream()).stderr(errors);
+        let mut parent = Connection::new(ours, Some(command.spawn().unwrap()));
+        assert_eq!(parent.read()["method"], "started");
+        parent.call(1, "ready", json!({}));
+        assert_eq!(is_blocking(), is_shared);
+        parent.output.shutdown(Shutdown::Write).unwrap();
+        assert!(parent.child.as_mut().unwrap().wait().unwrap().success());
+        assert!(is_blocking());
+    }
 }
 
 #[test]
