@@ -187,14 +187,15 @@ impl Bot {
 
     /// Calls a command on one member, with end-to-end encryption.
     ///
-    /// Unless [`on`](CallBuilder::on) names the callee, it is any other member that has registered
-    /// the command, or this bot if there is no other.
+    /// Unless [`on`](CallBuilder::on) names the callee, it is any other online member that has
+    /// registered the command, or this bot if there is no other.
     ///
     /// # Errors
     ///
     /// Returns [`ErrorKind::UnknownCommand`], [`ErrorKind::PermissionDenied`] or
     /// [`ErrorKind::CommandFailed`] as reported by the callee. After [`ErrorKind::Timeout`], the
-    /// command may or may not have run.
+    /// command may or may not have run. If the callee is offline and stays silent for 3 seconds,
+    /// the error is [`ErrorKind::Unavailable`], and the command has not run.
     pub fn call<A: Serialize, R>(&self, command: Command<A, R>, arguments: A) -> CallBuilder<R> {
         let request = Json::encode(&arguments).map(|arguments| api::Call {
             command: command.name.into(),
@@ -210,6 +211,9 @@ impl Bot {
 
     /// Calls a command on all other members that have registered it. Every member can read the
     /// arguments. The results are encrypted end to end.
+    ///
+    /// A member that is offline is not awaited, and its result is [`ErrorKind::Unavailable`]. If it
+    /// only appears to be offline, it may still run the command.
     pub fn call_all<A: Serialize, R>(
         &self,
         command: Command<A, R>,
@@ -321,7 +325,8 @@ type MemberResult<R> = (NamedBot, Result<R, Error>);
 
 /// A call of all other members. Created by [`Bot::call_all`].
 ///
-/// Awaiting it returns each member with its result, once all have responded or timed out.
+/// Awaiting it returns each member with its result, once all that were online have responded or
+/// timed out.
 #[derive(Debug)]
 #[must_use = "nothing is called until this is awaited"]
 pub struct CallAllBuilder<R>(CallBuilder<R>);

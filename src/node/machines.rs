@@ -61,7 +61,7 @@ pub(super) struct Machines {
     local_id: BotId,
     /// Empty while this bot is not a member itself, because it then has no member links.
     members: Arc<BTreeSet<BotId>>,
-    /// `true` if membership and claims have yet to be told who is present.
+    /// `true` if membership, commands and claims have yet to be told who is present.
     is_presence_stale: bool,
 }
 
@@ -284,10 +284,11 @@ impl Machines {
         }
     }
 
-    /// Tells membership and claims which members appear to be online (M-39, C-10).
+    /// Tells membership, commands and claims which members appear to be online (M-39, K-9, C-10).
     pub(super) fn propagate_presence(&mut self, now: Now) {
-        self.claims
-            .set_online(|member| self.heads.is_online(member));
+        let is_online = |member: &BotId| self.heads.is_online(member);
+        self.commands.set_online(now, is_online);
+        self.claims.set_online(is_online);
         let present = self.present_members();
         if let Some(membership) = &mut self.membership {
             membership.set_present(now, present);

@@ -54,12 +54,13 @@ impl Calls {
                 return Err(Error::new(ErrorKind::UnknownCommand, message));
             }
             Some(callee) if callee != cx.core.id() => request.target = CallTarget::One(callee),
-            None if is_offered_remotely(cx.core, &command) => {}
+            None if providers(cx.core, &command).any(|one| is_online(cx.core, one)) => {}
             None if !is_offered(cx.core, &command) => {
                 let message = format!("no member has registered the command `{command}`");
                 return Err(Error::new(ErrorKind::UnknownCommand, message)
                     .with_hint("check its name, and that a member which offers it is online"));
             }
+            None if !is_offered_locally(cx.core, &command) => {}
             _ => return handlers.call_locally(cx, id, request),
         }
         self.start(cx.core, id, request)?;
@@ -85,6 +86,12 @@ impl Calls {
             Err(error) => return Err(error.into()),
         };
         cx.open_subscription(id, Response::CallAll(()));
+        let offline = providers(cx.core, &params.command).filter(|one| !is_online(cx.core, one));
+        for provider in offline.copied().collect::<Vec<_>>() {
+            let from = cx.named(provider);
+            let error = offline_error(&params.command, &from);
+            deliver_result(cx, id, from, Err(error));
+        }
         if !has_callees {
             cx.end_subscription(id);
         }
@@ -126,16 +133,18 @@ impl Calls {
             // K-4: if this callee has declined, another one may still run the command.
             pending.last = Some((from, status));
         } else if status != CallStatus::UnknownCommand && !cx.core.machines().is_reader(&from) {
-            pending.deliver_result(cx, from, Some(status));
+            pending.report(cx, from, Some(status));
         }
     }
 
-    /// `unfinished` are the callees that have reported no final status.
+    /// `unfinished` are the callees that have reported no final status. If they `are_offline`, none
+    /// has run the command.
     pub(super) fn handle_end(
         &mut self,
         cx: &mut RequestContext<'_>,
         call: CallId,
         unfinished: Vec<(BotId, Option<CallStatus>)>,
+        are_offline: bool,
     ) {
         let Some(pending) = self.0.remove(&call) else {
             return;
@@ -148,10 +157,15 @@ impl Calls {
                         .commands
                         .has_remote_command(&callee, &pending.command);
                 if (status.is_some() || may_offer) && !machines.is_reader(&callee) {
-                    pending.deliver_result(cx, callee, status);
+                    pending.report(cx, callee, status);
                 }
             }
             return cx.end_subscription(pending.request);
+        }
+        if are_offline && let Some((callee, _)) = unfinished.first() {
+            let error = offline_error(&pending.command, &cx.named(*callee))
+                .with_hint("the command has not run, so you can call it again later");
+            return cx.finish(pending.request, Err(error));
         }
         let last = pending.last.map(|(from, status)| (from, Some(status)));
         let furthest = unfinished
@@ -166,26 +180,32 @@ impl Calls {
 }
 
 impl PendingCall {
-    fn deliver_result(
-        &self,
-        cx: &mut RequestContext<'_>,
-        callee: BotId,
-        status: Option<CallStatus>,
-    ) {
+    /// Reports the last status of one callee of a call to all members.
+    fn report(&self, cx: &mut RequestContext<'_>, callee: BotId, status: Option<CallStatus>) {
         let from = cx.named(callee);
-        let (result, error) = match call_result(&self.command, &from, status) {
-            Ok(result) => (result, None),
-            Err(error) => (Json::NULL, Some(error)),
-        };
-        cx.deliver(
-            self.request,
-            api::Event::CallResult {
-                from,
-                result,
-                error,
-            },
-        );
+        let result = call_result(&self.command, &from, status);
+        deliver_result(cx, self.request, from, result);
     }
+}
+
+fn deliver_result(
+    cx: &mut RequestContext<'_>,
+    request: RequestId,
+    from: api::NamedBot,
+    result: Result<Json, Error>,
+) {
+    let (result, error) = match result {
+        Ok(result) => (result, None),
+        Err(error) => (Json::NULL, Some(error)),
+    };
+    cx.deliver(
+        request,
+        api::Event::CallResult {
+            from,
+            result,
+            error,
+        },
+    );
 }
 
 /// Validates the parameters that calls to one and to all members have in common.
@@ -207,19 +227,26 @@ fn call_request(
     Ok(request)
 }
 
-fn is_offered_remotely(core: &Core, command: &str) -> bool {
+/// Returns the other members that advertise `command`.
+fn providers<'a>(core: &'a Core, command: &str) -> impl Iterator<Item = &'a BotId> {
     let machines = core.machines();
-    let mut others = machines
-        .members()
-        .iter()
-        .filter(|member| **member != core.id());
-    others.any(|member| machines.commands.has_remote_command(member, command))
+    machines.members().iter().filter(move |member| {
+        **member != core.id() && machines.commands.has_remote_command(member, command)
+    })
+}
+
+fn is_online(core: &Core, member: &BotId) -> bool {
+    core.machines().commands.is_online(member)
+}
+
+fn is_offered_locally(core: &Core, command: &str) -> bool {
+    let mut own = core.machines().commands.registered_commands();
+    own.any(|(name, _)| name.as_str() == command)
 }
 
 /// Returns `true` if any member, including this bot, is known to have registered `command`.
 pub(super) fn is_offered(core: &Core, command: &str) -> bool {
-    let mut own = core.machines().commands.registered_commands();
-    own.any(|(name, _)| name.as_str() == command) || is_offered_remotely(core, command)
+    is_offered_locally(core, command) || providers(core, command).next().is_some()
 }
 
 /// Returns the answer to a call to one member.
@@ -230,6 +257,11 @@ pub(super) fn call_reply(
 ) -> Result<Response, Error> {
     let result = call_result(command, &from, status)?;
     Ok(Response::Call(api::CallReply { from, result }))
+}
+
+fn offline_error(command: &str, callee: &api::NamedBot) -> Error {
+    let message = format!("`{command}` on {callee}: the bot is offline");
+    Error::new(ErrorKind::Unavailable, message)
 }
 
 /// Converts the last status that a callee has reported, if any, into the result of the call.

@@ -50,9 +50,11 @@ impl Requests {
                 CommandEvent::Status { call, from, status } => {
                     self.calls.handle_status(cx, call, from, status)
                 }
-                CommandEvent::Ended { call, unfinished } => {
-                    self.calls.handle_end(cx, call, unfinished)
-                }
+                CommandEvent::Ended {
+                    call,
+                    unfinished,
+                    are_offline,
+                } => self.calls.handle_end(cx, call, unfinished, are_offline),
             },
             Event::Head(event) => cx.report_head_event(&event),
             Event::Claim(ticket, update) => {

@@ -11,6 +11,7 @@ use core::time::Duration;
 use super::calls::{DEFAULT_CALL_TIMEOUT_MS, is_offered};
 use super::{Readiness, Stopping, millis, pause};
 use crate::api::{self, InvitedRole, MemberStatus, ProposalId, Request, RequestId};
+use crate::identity::BotId;
 use crate::node::core::Core;
 use crate::time::Instant;
 
@@ -185,6 +186,11 @@ fn start_up_obstacle(
     if !machines.is_member() {
         return machines.is_applying().then_some(membership_deadline);
     }
+    // K-9: a bot that has just started does not know yet who is online.
+    let is_unheard = |member: &BotId| {
+        let has_news = readiness.has_linked() && machines.heads.get(member).is_some();
+        *member != core.id() && !has_news && !machines.commands.is_online(member)
+    };
     match request {
         _ if pause::refuses(core, request) => readiness
             .first_links_deadline()
@@ -197,6 +203,15 @@ fn start_up_obstacle(
         Request::Call(call) if call.member.is_none() && !is_offered(core, &call.command) => {
             let deadline = Some(since + ADVERTISEMENT_WAIT).max(readiness.first_links_deadline());
             deadline.filter(|_| !machines.is_alone())
+        }
+        Request::Call(call) => {
+            let callee = core.members().find(call.member.as_ref()?).ok()?;
+            readiness
+                .first_links_deadline()
+                .filter(|_| is_unheard(&callee))
+        }
+        Request::CallAll(_) if machines.members().iter().any(is_unheard) => {
+            readiness.first_links_deadline()
         }
         // M-14: a new voter takes up its vote one block after its admission.
         Request::Invite(_) | Request::Propose(_) | Request::Vote(_)

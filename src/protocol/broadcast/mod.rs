@@ -785,15 +785,12 @@ impl Broadcast {
                 .map(|(link, _)| *link)
         };
         // S-8.2: prefer the direct link, then the reverse path of the recipient's HEAD, then all
-        // eager links. S-8.3: one member can put itself on all of those paths and withhold, so a
+        // links. S-8.3: one member can put itself on all reverse paths and withhold, so a
         // retransmission trusts only the direct link.
         let via = via.filter(|_| !is_retransmission);
         match link_to(to).or_else(|| link_to(via?)) {
             Some(link) => [link].into(),
-            None => links()
-                .map(|(link, _)| *link)
-                .filter(|link| is_retransmission || self.plumtree.is_eager(*link))
-                .collect(),
+            None => links().map(|(link, _)| *link).collect(),
         }
     }
 }

@@ -1,5 +1,5 @@
 //! The calling side of remote commands: selects callees, retransmits with backoff, and collects
-//! statuses (K-4, K-6).
+//! statuses (K-4, K-6, K-9).
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -25,6 +25,9 @@ const MAX_BACKOFF_EXPONENT: u8 = 4;
 /// How long a [`CallTarget::Any`] call waits for a candidate's response before it also tries the
 /// next candidate.
 const NEXT_CANDIDATE_DELAY: Duration = Duration::from_secs(1);
+/// How long a call waits for a sign of life if all its candidates appear to be offline (K-9). That
+/// leaves time for one retransmission, and for a lost link to be dialled again.
+const OFFLINE_WAIT: Duration = Duration::from_secs(3);
 /// Delay between the retransmissions of a [`CallTarget::All`] call to each member, so that they are
 /// not sent at once.
 const BROADCAST_RETRY_STAGGER: Duration = Duration::from_millis(10);
@@ -58,10 +61,12 @@ impl Callee {
 pub(super) struct OpenCall {
     call: Call,
     target: CallTarget,
-    /// The member selected to run a [`CallTarget::Any`] call. The selection never changes.
+    /// The member selected to run a call that needs a cookie. The selection never changes.
     chosen: Option<BotId>,
     callees: BTreeMap<BotId, Callee>,
     deadline: Instant,
+    /// When the call ends early, for as long as all its callees are offline and silent (K-9).
+    give_up_at: Option<Instant>,
     /// `true` until the initial broadcast of a [`CallTarget::All`] call has been sent.
     needs_broadcast: bool,
     /// When the outgoing call next needs attention, to be retransmitted or ended.
@@ -69,6 +74,11 @@ pub(super) struct OpenCall {
 }
 
 impl OpenCall {
+    fn ends_at(&self) -> Instant {
+        self.give_up_at
+            .map_or(self.deadline, |at| at.min(self.deadline))
+    }
+
     /// Recomputes when this outgoing call next needs attention. If no callee's result is pending,
     /// that is now, so that the call ends.
     fn update_due_at(&mut self, now: Instant) {
@@ -79,7 +89,7 @@ impl OpenCall {
             .map(|callee| callee.send_at)
             .min();
         self.due_at = match next_send {
-            Some(send_at) if !self.needs_broadcast => send_at.min(self.deadline),
+            Some(send_at) if !self.needs_broadcast => send_at.min(self.ends_at()),
             _ => now,
         };
     }
@@ -112,10 +122,23 @@ impl Commands {
         if self.calls.len() >= MAX_CALLS {
             return Err(CallError::TooManyCalls);
         }
-        let callees = self.select_callees(&request);
-        if callees.is_empty() {
+        let (online, offline): (Vec<_>, _) =
+            (self.candidates(&request)).partition(|member| self.is_online(member));
+        // K-9: presence can be wrong, so offline members are asked if there is nobody else.
+        let are_offline = online.is_empty() && request.target != CallTarget::All;
+        let candidates = if are_offline { offline } else { online };
+        if candidates.is_empty() {
             return Err(CallError::NoTarget);
         }
+        let (first_delay, stagger) = match request.target {
+            // The broadcast goes out first, so every unicast is a retransmission.
+            CallTarget::All => (INITIAL_RETRY_INTERVAL, BROADCAST_RETRY_STAGGER),
+            _ if are_offline => (Duration::ZERO, Duration::ZERO),
+            _ => (Duration::ZERO, NEXT_CANDIDATE_DELAY),
+        };
+        // K-4, K-9: a candidate must not run the call until we have selected it.
+        let needs_cookie = are_offline || request.target == CallTarget::Any;
+        let callees = self.schedule_callees(candidates, first_delay, stagger);
         let mut id = CallId([0; 16]);
         self.random.fill(&mut id.0);
         let call = Call {
@@ -123,8 +146,7 @@ impl Commands {
             to: None,
             created_at: self.now.wall,
             timeout_ms,
-            // K-4: a candidate must not run the call until we have selected it.
-            needs_cookie: request.target == CallTarget::Any,
+            needs_cookie,
             name: request.name,
             arguments: request.arguments,
             cookie: None,
@@ -135,6 +157,7 @@ impl Commands {
             chosen: None,
             callees,
             deadline: self.now.instant + request.timeout,
+            give_up_at: are_offline.then(|| self.now.instant + OFFLINE_WAIT),
             needs_broadcast: request.target == CallTarget::All,
             due_at: self.now.instant,
         };
@@ -142,11 +165,9 @@ impl Commands {
         Ok(id)
     }
 
-    /// Returns the members that a call addresses, each with the time at which the call is first
-    /// sent to that member individually.
-    fn select_callees(&mut self, request: &CallRequest) -> BTreeMap<BotId, Callee> {
-        let mut candidates: Vec<BotId> = self
-            .members
+    /// Returns the members that `request` addresses, whether they are online or not.
+    fn candidates(&self, request: &CallRequest) -> impl Iterator<Item = BotId> {
+        self.members
             .iter()
             .copied()
             .filter(|member| *member != self.local_id)
@@ -155,20 +176,21 @@ impl Commands {
                 CallTarget::All => true,
                 CallTarget::Any => self.has_remote_command(member, request.name.as_str()),
             })
-            .collect();
-        let (first_delay, stagger) = match request.target {
-            // The broadcast goes out first, so every unicast is a retransmission.
-            CallTarget::All => (INITIAL_RETRY_INTERVAL, BROADCAST_RETRY_STAGGER),
-            CallTarget::One(_) => (Duration::ZERO, Duration::ZERO),
-            CallTarget::Any => {
-                // A Fisher-Yates shuffle spreads the load over the candidates.
-                for last in (1..candidates.len()).rev() {
-                    let other = self.random.below(last as u64 + 1);
-                    candidates.swap(last, usize::try_from(other).unwrap_or(last));
-                }
-                (Duration::ZERO, NEXT_CANDIDATE_DELAY)
-            }
-        };
+    }
+
+    /// Gives each candidate, in random order, the time at which the call is first sent to it
+    /// individually.
+    fn schedule_callees(
+        &mut self,
+        mut candidates: Vec<BotId>,
+        first_delay: Duration,
+        stagger: Duration,
+    ) -> BTreeMap<BotId, Callee> {
+        // A Fisher-Yates shuffle spreads the load over the candidates.
+        for last in (1..candidates.len()).rev() {
+            let other = self.random.below(last as u64 + 1);
+            candidates.swap(last, usize::try_from(other).unwrap_or(last));
+        }
         let mut send_at = self.now.instant + first_delay;
         let mut callees = BTreeMap::new();
         for member in candidates {
@@ -183,6 +205,20 @@ impl Commands {
             send_at = send_at + stagger;
         }
         callees
+    }
+
+    /// Awaits a member that has come online, and retransmits to it without the backoff.
+    pub(super) fn handle_return(&mut self, member: BotId) {
+        let now = self.now.instant;
+        for open in self.calls.values_mut() {
+            if let Some(callee) = open.callees.get_mut(&member)
+                && callee.is_pending()
+            {
+                callee.send_at = now;
+                open.give_up_at = None;
+                open.update_due_at(now);
+            }
+        }
     }
 
     /// Handles a callee's READY message by scheduling a retransmission of the call that echoes
@@ -201,6 +237,7 @@ impl Commands {
             trace!(%from, "dropping outdated READY");
             return;
         }
+        open.give_up_at = None;
         callee.cookie = Some(cookie);
         if callee.cookie_retries < MAX_IMMEDIATE_COOKIE_RETRIES {
             callee.cookie_retries += 1;
@@ -210,12 +247,12 @@ impl Commands {
         self.choose_callee(id, from);
     }
 
-    /// Selects `member` to run a [`CallTarget::Any`] call, unless a member was already selected.
+    /// Selects `member` to run a call that needs a cookie, unless a member was already selected.
     fn choose_callee(&mut self, id: CallId, member: BotId) {
         let Some(open) = self.calls.get_mut(&id) else {
             return;
         };
-        if open.target != CallTarget::Any || open.chosen.is_some() {
+        if !open.call.needs_cookie || open.chosen.is_some() {
             return;
         }
         // K-4: there is no failover, because a silent callee may still have run the call.
@@ -247,6 +284,9 @@ impl Commands {
             return;
         }
         callee.status = Some(status.clone());
+        if callee.is_pending() {
+            open.give_up_at = None;
+        }
         let has_started = matches!(
             status,
             CallStatus::Accepted
@@ -254,7 +294,7 @@ impl Commands {
                 | CallStatus::Failed(_)
                 | CallStatus::Interrupted
         );
-        if open.target == CallTarget::Any && open.chosen.is_none() && !has_started {
+        if open.call.needs_cookie && open.chosen.is_none() && !has_started {
             // K-4: this candidate declined, so try the next one without waiting.
             let next = open
                 .callees
@@ -289,7 +329,7 @@ impl Commands {
             let Some(mut open) = self.calls.remove(&id) else {
                 continue;
             };
-            if open.deadline <= now || !open.callees.values().any(Callee::is_pending) {
+            if open.ends_at() <= now || !open.callees.values().any(Callee::is_pending) {
                 let unfinished = open
                     .callees
                     .into_iter()
@@ -299,6 +339,7 @@ impl Commands {
                 self.notify(CommandEvent::Ended {
                     call: id,
                     unfinished,
+                    are_offline: open.give_up_at.is_some(),
                 });
                 continue;
             }

@@ -54,14 +54,17 @@ pub enum CommandEvent {
         /// The status that the callee reported.
         status: CallStatus,
     },
-    /// One of this bot's calls has ended, because all callees reported a final status or because
-    /// it timed out. This is the last event for the call.
+    /// One of this bot's calls has ended, because all callees reported a final status, because it
+    /// timed out, or because its callees are offline. This is the last event for the call.
     Ended {
         /// The id of the call that has ended.
         call: CallId,
         /// The callees that reported no final status, each with its latest status if there is one.
-        /// The command may have run on them, or may still run.
+        /// Unless `are_offline` is set, the command may have run on them, or may still run.
         unfinished: Vec<(BotId, Option<CallStatus>)>,
+        /// `true` if those callees have been offline and silent since the call was made. The
+        /// command has not run on them, and never will.
+        are_offline: bool,
     },
 }
 
@@ -143,9 +146,10 @@ pub enum RespondError {
 pub enum CallTarget {
     /// Call the command on the given member, which must not be this bot.
     One(BotId),
-    /// Call the command on all members except this bot.
+    /// Call the command on all other members that are online.
     All,
     /// Call the command on at most one of the other members that advertise it, chosen at random.
+    /// Those that are offline are tried only if none is online.
     Any,
 }
 
@@ -185,8 +189,8 @@ pub enum CallError {
     /// The timeout is shorter than 1 millisecond or longer than 24 hours.
     #[error("call timeout must be between 1 ms and 24 hours")]
     InvalidTimeout,
-    /// The call has no valid callee: it names this bot or a non-member, there is no other member,
-    /// or none advertises the command. Choose another member, or retry later.
+    /// The call has no valid callee: it names this bot or a non-member, it is for all members and
+    /// no other is online, or none advertises the command. Choose another member, or retry later.
     #[error("no other member matches the call target")]
     NoTarget,
     /// This bot already has the maximum of 256 outgoing calls in progress. Retry after one of them

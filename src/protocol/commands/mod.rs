@@ -11,7 +11,7 @@
 //! stateless [`Cookie`] challenge keeps a delayed call from running after its caller has given up.
 //!
 //! The entry point is [`Commands`]. Its messages travel in signed
-//! [envelopes](crate::protocol::broadcast::Envelope). Rules K-1 to K-8 of the
+//! [envelopes](crate::protocol::broadcast::Envelope). Rules K-1 to K-9 of the
 //! [specification](crate::manual::network) define the protocol.
 
 mod client;
@@ -75,6 +75,8 @@ pub struct Commands {
     cookie_secret: Zeroizing<[u8; 32]>,
     now: Now,
     members: BTreeSet<BotId>,
+    /// The members that appear to be offline (H-11).
+    offline: BTreeSet<BotId>,
     /// The commands that other members advertise.
     remote_commands: BTreeMap<BotId, BTreeSet<CommandName>>,
     /// The commands that this bot serves, each with its help text.
@@ -108,6 +110,7 @@ impl Commands {
             random,
             now,
             members: BTreeSet::new(),
+            offline: BTreeSet::new(),
             remote_commands: BTreeMap::new(),
             registered: BTreeMap::new(),
             limits: CommandLimits::default(),
@@ -210,6 +213,24 @@ impl Commands {
         self.rate_limits
             .retain(|member, _| self.members.contains(member));
         self.process_due();
+    }
+
+    /// Updates which members are online (H-11). Until this is called, all are.
+    pub(crate) fn set_online(&mut self, now: Now, is_online: impl Fn(&BotId) -> bool) {
+        self.update_clock(now);
+        let members = self.members.iter().copied();
+        let offline = members.filter(|member| !is_online(member)).collect();
+        for member in core::mem::replace(&mut self.offline, offline) {
+            if is_online(&member) {
+                self.handle_return(member);
+            }
+        }
+        self.process_due();
+    }
+
+    /// Returns `false` if `member` appears to be offline.
+    pub(crate) fn is_online(&self, member: &BotId) -> bool {
+        !self.offline.contains(member)
     }
 
     /// Replaces the commands that `member` advertises. [`CallTarget::Any`] calls go only to members

@@ -221,11 +221,18 @@ fn call_all_reports_each_member_that_has_the_command() {
         [(named(BOB), json("hi"), None)]
     );
 
+    let earlier = hosts.subscribe(ANN, call_all.clone());
     hosts.crash(BOB);
     hosts.crash(CAT);
-    let request = hosts.subscribe(ANN, call_all);
-    assert_eq!(
-        results(&mut hosts, request),
-        [(named(BOB), Json::NULL, Some(ErrorKind::Timeout))]
-    );
+    hosts.run(SECOND);
+    let later = hosts.subscribe(ANN, call_all);
+    for (request, error) in [
+        (earlier, ErrorKind::Timeout),
+        (later, ErrorKind::Unavailable),
+    ] {
+        assert_eq!(
+            results(&mut hosts, request),
+            [(named(BOB), Json::NULL, Some(error))]
+        );
+    }
 }

@@ -104,7 +104,7 @@ fn handler_that_panics_hangs_or_returns_too_much_fails_only_its_call() {
 }
 
 #[test]
-fn call_all_with_crashed_member_returns_results_and_timeout() {
+fn call_all_with_crashed_member_returns_results_and_reports_it_offline() {
     Sim::run(4, async |sim| {
         let [ann, bob, cat] = sim.community(["ann", "bob", "cat"]).await;
         for bot in [&bob, &cat] {
@@ -123,8 +123,8 @@ fn call_all_with_crashed_member_returns_results_and_timeout() {
             .into_iter()
             .map(|(from, result)| (from.name, result.map_err(|e| e.kind)));
         let expected = [
+            ("cat".into(), Err(ErrorKind::Unavailable)),
             ("bob".into(), Ok(8)),
-            ("cat".into(), Err(ErrorKind::Timeout)),
         ];
         assert_eq!(results.collect::<Vec<_>>(), expected);
     });

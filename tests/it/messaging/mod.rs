@@ -1,5 +1,6 @@
-//! Tests of claims, direct messages and encrypted calls, through the client API in the simulator.
+//! Tests of claims, direct messages and calls, through the client API in the simulator.
 
+mod calls;
 mod claims;
 mod direct;
 mod hold;

@@ -401,7 +401,9 @@ export class Api {
   /**
    * Calls a command on one member, and responds with its result.
    *
-   * The command runs at most once. Arguments and result are encrypted end to end.
+   * The command runs at most once. Arguments and result are encrypted end to end. If the callee
+   * is offline and stays silent for 3 seconds, the call fails with `unavailable` and has not
+   * run.
    */
   call(params: types.CallParams, options?: RequestOptions): Promise<types.CallReply> {
     return this.#client.request("call", params, options);
@@ -411,8 +413,10 @@ export class Api {
    * Calls a command on all other members, and subscribes to the results.
    *
    * There is one `call_result` event for each member, except those that have not registered the
-   * command. The subscription then ends. All members can read the arguments. The results are
-   * encrypted end to end.
+   * command. The subscription then ends. A member that is offline is reported at once, with the
+   * error `unavailable`. If it only appears to be offline, it may still run the command.
+   *
+   * All members can read the arguments. The results are encrypted end to end.
    */
   callAll(params: types.CallAllParams): Subscription<types.Event> {
     return this.#client.subscribe("call_all", params);

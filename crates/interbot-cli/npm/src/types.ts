@@ -2326,8 +2326,8 @@ export interface CallParams {
   /** The arguments, at most 16 KiB when encoded. Defaults to `null`. */
   arguments?: unknown;
   /**
-   * The callee: an id, a name, or a prefix of an id. By default, any other member that has
-   * registered the command is chosen, or this bot if there is no other.
+   * The callee: an id, a name, or a prefix of an id. By default, any other online member that
+   * has registered the command is chosen, or this bot if there is no other.
    */
   member?: string | null;
   /** How long to wait for the result, 1 ms to 24 hours. Defaults to 30 seconds. */

@@ -1099,14 +1099,16 @@ class Api:
     ) -> types.CallReply:
         """Calls a command on one member, and responds with its result.
 
-        The command runs at most once. Arguments and result are encrypted end to end.
+        The command runs at most once. Arguments and result are encrypted end to end. If the
+        callee is offline and stays silent for 3 seconds, the call fails with `unavailable`
+        and has not run.
 
         Args:
             command: The name of the command.
             arguments: The arguments, at most 16 KiB when encoded. Defaults to `None`.
             member: The callee: an id, a name, or a prefix of an id. By default, any other
-                member that has registered the command is chosen, or this bot if there is no
-                other.
+                online member that has registered the command is chosen, or this bot if there
+                is no other.
             timeout_ms: How long to wait for the result, 1 ms to 24 hours. Defaults to 30
                 seconds.
         """
@@ -1128,8 +1130,11 @@ class Api:
         """Calls a command on all other members, and subscribes to the results.
 
         There is one `call_result` event for each member, except those that have not
-        registered the command. The subscription then ends. All members can read the
-        arguments. The results are encrypted end to end.
+        registered the command. The subscription then ends. A member that is offline is
+        reported at once, with the error `unavailable`. If it only appears to be offline, it
+        may still run the command.
+
+        All members can read the arguments. The results are encrypted end to end.
 
         Args:
             command: The name of the command.

@@ -19,7 +19,36 @@ fn ended(call: CallId, unfinished: &[(u8, Option<CallStatus>)]) -> CommandAction
         .iter()
         .map(|(member, status)| (id(*member), status.clone()))
         .collect();
-    CommandAction::Notify(CommandEvent::Ended { call, unfinished })
+    CommandAction::Notify(CommandEvent::Ended {
+        call,
+        unfinished,
+        are_offline: false,
+    })
+}
+
+/// Returns the bot 0, for which only the given members are online.
+fn bot_with_online(members: &[u8]) -> Commands {
+    let mut bot = bot(0);
+    set_online(&mut bot, 0, members);
+    bot
+}
+
+fn set_online(bot: &mut Commands, ms: u64, members: &[u8]) {
+    bot.set_online(now(ms), |member| {
+        members.iter().any(|one| id(*one) == *member)
+    });
+}
+
+/// Returns the CALL messages in `actions`.
+fn calls(actions: Vec<CommandAction>) -> Vec<Call> {
+    let call = |action| match action {
+        CommandAction::Send {
+            message: CommandMessage::Call(call),
+            ..
+        } => Some(call),
+        _ => None,
+    };
+    actions.into_iter().filter_map(call).collect()
 }
 
 /// Returns the recipient of each message in `actions`, with `true` if the message is a QUERY.
@@ -238,4 +267,86 @@ fn invalid_call_request_is_rejected() {
         assert!(bot.call(now(0), good.clone()).is_ok());
     }
     assert_eq!(bot.call(now(0), good), Err(CallError::TooManyCalls));
+}
+
+#[test]
+fn call_to_all_awaits_only_online_members() {
+    let mut bot = bot_with_online(&[2]);
+    let call = bot.call(now(0), request(CallTarget::All)).unwrap();
+    bot.handle_timeout(now(2_100));
+    assert_eq!(
+        sent(&drain(&mut bot)),
+        [(None, false), (Some(id(2)), false)]
+    );
+    let done = CallStatus::Done(NULL.into());
+    bot.handle_message(now(2_200), id(2), status_message(call, done.clone()));
+    assert_eq!(
+        drain(&mut bot),
+        [status_event(call, 2, done), ended(call, &[])]
+    );
+
+    set_online(&mut bot, 2_200, &[]);
+    let result = bot.call(now(2_200), request(CallTarget::All));
+    assert_eq!(result, Err(CallError::NoTarget));
+}
+
+#[test]
+fn call_to_any_member_tries_only_online_ones() {
+    let mut bot = bot_with_online(&[1, 3]);
+    for _ in 0..16 {
+        bot.call(now(0), request(CallTarget::Any)).unwrap();
+    }
+    bot.handle_timeout(now(1_000));
+    let sent = sent(&drain(&mut bot));
+    let count = |member| {
+        sent.iter()
+            .filter(|(to, _)| *to == Some(id(member)))
+            .count()
+    };
+    assert_eq!([1, 2, 3].map(count), [16, 0, 16]);
+}
+
+#[test]
+fn call_to_offline_members_ends_early_without_letting_them_run_it() {
+    for (target, candidates) in [(CallTarget::One(id(1)), 1), (CallTarget::Any, 3)] {
+        let mut bot = bot_with_online(&[]);
+        let call = bot.call(now(0), request(target)).unwrap();
+        bot.handle_timeout(now(2_999));
+        let calls = calls(drain(&mut bot));
+        assert_eq!(calls.len(), 2 * candidates);
+        assert!(calls.iter().all(|call| call.needs_cookie));
+        bot.handle_timeout(now(3_000));
+        let cookie = Cookie([1; 24]);
+        bot.handle_message(now(3_001), id(1), CommandMessage::Ready { call, cookie });
+        let actions = drain(&mut bot);
+        assert!(
+            matches!(
+                &actions[..],
+                [CommandAction::Notify(CommandEvent::Ended { unfinished, are_offline: true, .. })]
+                    if unfinished.len() == candidates
+            ),
+            "{actions:?}"
+        );
+    }
+}
+
+#[test]
+fn offline_callee_that_responds_or_returns_is_awaited() {
+    for has_responded in [false, true] {
+        let mut bot = bot_with_online(&[]);
+        let call = bot.call(now(0), request(CallTarget::One(id(1)))).unwrap();
+        drain(&mut bot);
+        let cookie = has_responded.then_some(Cookie([1; 24]));
+        match cookie {
+            Some(cookie) => {
+                bot.handle_message(now(1), id(1), CommandMessage::Ready { call, cookie });
+            }
+            None => set_online(&mut bot, 1, &[1]),
+        }
+        let calls = calls(drain(&mut bot));
+        assert!(matches!(&calls[..], [call] if call.cookie == cookie));
+        bot.handle_timeout(now(3_000));
+        bot.handle_timeout(now(30_000));
+        assert_eq!(drain(&mut bot), [ended(call, &[(1, None)])]);
+    }
 }

@@ -28,6 +28,8 @@ struct History {
     /// The call statuses that the simulated callers received, each with the callee that reported
     /// it.
     statuses: Vec<(usize, InvocationId, CallStatus)>,
+    /// The calls that have ended because their callees were offline.
+    given_up: BTreeSet<InvocationId>,
     /// Every command message sent in the simulation, with the indices of its sender and recipient.
     sent: Vec<(usize, usize, Bytes)>,
     /// A counter of the handlers' responses so far, used to give each call a unique result.
@@ -190,6 +192,11 @@ impl CommandSim {
                     commands.unregister_command(COMMANDS[command]);
                 }
             }
+            Step::SetOnline { bot, online } => {
+                let now = self.clock(bot);
+                let is_online = |member: &BotId| online >> index_of(*member) & 1 == 1;
+                self.bots[bot].commands.set_online(now, is_online);
+            }
             Step::Round => {
                 self.run_round();
             }
@@ -252,7 +259,13 @@ impl CommandSim {
                 let id = InvocationId { caller, call };
                 self.history.statuses.push((index_of(from), id, status));
             }
-            CommandAction::Notify(CommandEvent::Ended { call, .. }) => {
+            CommandAction::Notify(CommandEvent::Ended {
+                call, are_offline, ..
+            }) => {
+                if are_offline {
+                    let caller = bot_id(bot);
+                    self.history.given_up.insert(InvocationId { caller, call });
+                }
                 let open_calls = &mut self.bots[bot].open_calls;
                 let index = open_calls.iter().position(|open| *open == call);
                 open_calls.remove(index.expect("call ended twice"));
@@ -338,6 +351,9 @@ impl History {
                 let count = self.started.keys().filter(|(_, other)| other == id).count();
                 assert!(count <= 1, "call to any member ran on {count} bots");
             }
+        }
+        for (_, id) in self.started.keys() {
+            assert!(!self.given_up.contains(id), "call to offline bots ran");
         }
         for (callee, id, status) in &self.statuses {
             let actual = self.started.get(&(*callee, *id));

@@ -55,6 +55,8 @@ pub(super) enum Step {
         command: usize,
         is_registered: bool,
     },
+    /// A test step in which a bot comes to believe that bot `n` is online if bit `n` is set.
+    SetOnline { bot: usize, online: u8 },
     /// A test step that executes all pending actions, makes all storage writes durable and delivers
     /// all messages in flight.
     Round,
@@ -95,6 +97,7 @@ pub(super) fn any_step() -> impl Strategy<Value = Step> {
         1 => (bot(), command(), any::<bool>()).prop_map(
             |(bot, command, is_registered)| Step::SetRegistered { bot, command, is_registered }
         ),
+        3 => (bot(), any::<u8>()).prop_map(|(bot, online)| Step::SetOnline { bot, online }),
         8 => Just(Step::Round),
     ]
 }
