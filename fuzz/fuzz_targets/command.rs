@@ -91,7 +91,7 @@ impl Harness {
                     );
                 }
                 CommandAction::Persist { write, key, value } => {
-                    assert!(key.len() <= 64 && value.len() <= 17_000);
+                    assert!(key.len() <= 64 && value.len() <= 256);
                     if value.is_empty() {
                         self.disk.remove(&key);
                     } else {

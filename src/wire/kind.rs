@@ -63,7 +63,7 @@ table! {
     Plumtree plumtree { GRAFT = 60 PRUNE = 61 IHAVE = 62 }
     /// The addresses of other members, which an inviter sends to its applicant.
     Contacts contacts { CONTACTS = 66 }
-    /// Remote command calls and their responses, which travel inside envelopes.
+    /// Remote command calls and their responses, which travel on a direct link or in envelopes.
     Command command { CALL = 70 READY = 71 STATUS = 72 QUERY = 73 }
     /// Bids for tasks and leases on them, which travel inside envelopes.
     Claim claim { CLAIMS = 74 AGREE = 75 }

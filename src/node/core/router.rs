@@ -71,10 +71,15 @@ impl Core {
             MessageKind::Data => self.on_data_message(link, bytes),
             // The links handle CONTACTS themselves.
             MessageKind::Contacts => Err(PeerError::BadMessage),
-            // Commands and claims travel only inside envelopes, and clusters use separate links.
-            MessageKind::Command | MessageKind::Claim | MessageKind::Cluster => {
-                Err(PeerError::BadMessage)
+            MessageKind::Command => {
+                let message = decoded(CommandMessage::decode(bytes))?;
+                // K-8: without an envelope, a message can only be the peer's own.
+                let from = self.links.peer(link).ok_or(PeerError::BadMessage)?;
+                self.on_command_message(from, message);
+                Ok(bytes.len() / DATA_BYTES_PER_TOKEN)
             }
+            // Claims travel only inside envelopes, and clusters use separate links.
+            MessageKind::Claim | MessageKind::Cluster => Err(PeerError::BadMessage),
         }
     }
 
@@ -98,6 +103,20 @@ impl Core {
             .handle_envelope(self.now.instant, link, envelope, status, via)
             .map_err(|_| PeerError::BadSignature)?;
         Ok(0)
+    }
+
+    fn on_command_message(&mut self, from: BotId, message: CommandMessage) {
+        match message {
+            CommandMessage::Call(call) if !self.allows(&call.name, &from) => {
+                self.machines
+                    .commands
+                    .handle_forbidden_call(self.now, from, call);
+            }
+            message => self
+                .machines
+                .commands
+                .handle_message(self.now, from, message),
+        }
     }
 
     fn on_membership_message(&mut self, link: LinkId, bytes: &Bytes) -> Result<usize, PeerError> {
@@ -200,7 +219,12 @@ impl Core {
             }
             MachineId::Commands => match self.machines.commands.poll()? {
                 CommandAction::Send { to, message } => {
-                    self.send_envelope(to, |out| message.encode(out))
+                    let encode = |out: &mut BytesMut| message.encode(out);
+                    // K-8: a direct link already authenticates and encrypts end to end.
+                    match to.and_then(|to| self.links.member_link(&to)) {
+                        Some(link) => self.links.send_encoded(self.now.instant, link, encode),
+                        None => self.send_envelope(to, encode),
+                    }
                 }
                 CommandAction::Persist { write, key, value } => self.persist(id, write, key, value),
                 CommandAction::Notify(event) => self.outbox.notify(Event::Command(Box::new(event))),
@@ -377,17 +401,7 @@ impl Core {
                 .handle_message(self.now, from, &message);
             return Some(());
         }
-        match CommandMessage::decode(&body).ok()? {
-            CommandMessage::Call(call) if !self.allows(&call.name, &from) => {
-                self.machines
-                    .commands
-                    .handle_forbidden_call(self.now, from, call);
-            }
-            message => self
-                .machines
-                .commands
-                .handle_message(self.now, from, message),
-        }
+        self.on_command_message(from, CommandMessage::decode(&body).ok()?);
         Some(())
     }
 

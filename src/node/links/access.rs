@@ -78,6 +78,7 @@ mod tests {
             (MessageKind::Contacts, [Close, Fallbacks, Close, Ignore]),
             (MessageKind::Post, members_only),
             (MessageKind::Envelope, members_only),
+            (MessageKind::Command, members_only),
             (MessageKind::Plumtree, members_only),
             (MessageKind::Data, members_only),
         ] {

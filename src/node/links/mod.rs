@@ -133,9 +133,19 @@ impl Links {
 
     /// Returns `true` if there is an open member link with `peer`.
     pub(super) fn is_linked(&self, peer: &BotId) -> bool {
-        self.iter().any(|(_, entry)| {
+        self.member_link(peer).is_some()
+    }
+
+    /// Returns the open member link with `peer`, if there is one.
+    pub(super) fn member_link(&self, peer: &BotId) -> Option<LinkId> {
+        let (link, _) = self.iter().find(|(_, entry)| {
             entry.is_open() && entry.is_member_link() && entry.peer() == Some(*peer)
-        })
+        })?;
+        Some(link)
+    }
+
+    pub(super) fn peer(&self, link: LinkId) -> Option<BotId> {
+        self.table.get(link)?.peer()
     }
 
     pub(super) const fn stats(&self, broadcast: BroadcastStats) -> Stats {

@@ -275,9 +275,10 @@ fn call_result(
         Some(CallStatus::Done(result)) => return Ok(Json::from_raw(result.clone())),
         Some(CallStatus::Failed(text)) => (CommandFailed, text.as_str()),
         Some(CallStatus::Refused(text)) => (Unavailable, text.as_str()),
-        Some(CallStatus::Interrupted) => {
-            (CommandFailed, "the bot stopped while it ran the command")
-        }
+        Some(CallStatus::Interrupted) => (
+            CommandFailed,
+            "the bot restarted before its result arrived, and may have run the command",
+        ),
         Some(CallStatus::UnknownCommand) => (UnknownCommand, "the command is not registered"),
         Some(CallStatus::NotAllowed) => (PermissionDenied, "this bot is not allowed to call it"),
         Some(CallStatus::Busy) => (Busy, "the bot is running too many commands"),
@@ -287,7 +288,7 @@ fn call_result(
         Some(CallStatus::Accepted | CallStatus::Expired) => {
             (Timeout, "the command did not finish in time")
         }
-        None => (Timeout, "the bot did not respond in time"),
+        None => (Timeout, "no result arrived in time"),
     };
     Err(Error::new(
         kind,

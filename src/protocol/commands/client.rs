@@ -38,7 +38,8 @@ const MAX_IMMEDIATE_COOKIE_RETRIES: u8 = 8;
 /// The state of an outgoing call at one of its callees.
 #[derive(Clone, Debug)]
 struct Callee {
-    /// The latest status that this callee reported for the call, or `None` if it has reported none.
+    /// The latest status that this callee reported for the call, unless a later attempt may have
+    /// overtaken it.
     status: Option<CallStatus>,
     /// The latest freshness cookie that this callee issued, which retransmissions of the call echo.
     cookie: Option<Cookie>,
@@ -136,8 +137,10 @@ impl Commands {
             _ if are_offline => (Duration::ZERO, Duration::ZERO),
             _ => (Duration::ZERO, NEXT_CANDIDATE_DELAY),
         };
-        // K-4, K-9: a candidate must not run the call until we have selected it.
-        let needs_cookie = are_offline || request.target == CallTarget::Any;
+        // K-4, K-9: a candidate must not run the call until we have selected it, unless there is
+        // no choice.
+        let has_choice = request.target == CallTarget::Any && candidates.len() > 1;
+        let needs_cookie = has_choice || are_offline;
         let callees = self.schedule_callees(candidates, first_delay, stagger);
         let mut id = CallId([0; 16]);
         self.random.fill(&mut id.0);
@@ -371,6 +374,10 @@ impl Commands {
             let jitter = Duration::from_millis(self.random.below(max_jitter_ms));
             callee.send_at = now + interval + jitter;
             callee.attempts = callee.attempts.saturating_add(1);
+            // K-6.4: the callee may accept this attempt without saying so.
+            callee
+                .status
+                .take_if(|status| *status != CallStatus::Accepted);
             let message = open.message_for(member, &open.callees[&member]);
             self.send(Some(member), message);
         }

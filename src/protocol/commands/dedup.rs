@@ -2,8 +2,8 @@
 //!
 //! Every call that starts is entered in the table, and only expired calls are evicted. An eviction
 //! raises the caller's *horizon* to the latest expiry time among the evicted calls, and a call that
-//! expires at or before the horizon never starts. Both times come from calls that the caller
-//! signed, so safety does not depend on any clock. Clocks only decide when to evict: a wrong clock
+//! expires at or before the horizon never starts. Both times come from the caller's own
+//! calls, so safety does not depend on any clock. Clocks only decide when to evict: a wrong clock
 //! can cause a call to be rejected, but never to run twice.
 
 use alloc::collections::BTreeMap;

@@ -15,7 +15,8 @@ use crate::time::Instant;
 /// This enum is exhaustive because the host must handle every variant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CommandAction {
-    /// Sign `message` and send it. Best-effort delivery is sufficient.
+    /// Send `message` so that its recipient can authenticate it (K-8). Best-effort delivery is
+    /// sufficient.
     Send {
         /// The member to which the command message is sent, or `None` for all members.
         to: Option<BotId>,
@@ -29,7 +30,7 @@ pub enum CommandAction {
         write: u64,
         /// The storage key: at most 64 bytes of lower-case letters, digits and `/`.
         key: Bytes,
-        /// The value to store, at most 17 kB. An empty value deletes the storage item.
+        /// The value to store, at most 256 bytes. An empty value deletes the storage item.
         value: Bytes,
     },
     /// Pass an event to the application.

@@ -12,7 +12,7 @@ use crate::util::token_bucket::Rate;
 pub struct CommandLimits {
     /// Rate limit on new calls from one member. Defaults to 100 per second with a burst of 200.
     ///
-    /// Each call costs two storage writes.
+    /// Each call costs one storage write.
     pub call_rate: Rate,
     /// Rate limit on the broadcasts with which one member calls all members at once. Defaults to 10
     /// per second with a burst of 100.

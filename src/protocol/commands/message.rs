@@ -66,7 +66,7 @@ impl Call {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum CallStatus {
-    /// The command is running or about to run. A final status follows.
+    /// The command is running or about to run. This answers only a retransmission.
     Accepted,
     /// The callee has reached a rate, concurrency or storage limit. The call is retried until it
     /// times out.
@@ -78,7 +78,8 @@ pub enum CallStatus {
     Done(Bytes),
     /// The command ran and failed with this error message.
     Failed(ShortText),
-    /// The callee stopped after it accepted the call. The command may have run partly or fully.
+    /// The callee has restarted since it accepted the call. The command may have run partly or
+    /// fully, and any result is lost.
     Interrupted,
     /// The command did not run, because the callee has not registered it.
     UnknownCommand,
@@ -97,7 +98,7 @@ impl CallStatus {
         !matches!(self, Self::Accepted | Self::Busy | Self::ClockSkew)
     }
 
-    /// Returns the status code and the detail bytes, as they are sent and stored.
+    /// Returns the status code and the detail bytes, as they are sent.
     pub(super) fn to_parts(&self) -> (u8, &[u8]) {
         match self {
             Self::Accepted => (1, &[]),
@@ -131,7 +132,7 @@ impl CallStatus {
     }
 }
 
-/// A message of the command protocol, which travels as the body of a signed envelope.
+/// A message of the command protocol, which travels on a direct link or in an envelope (K-8).
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum CommandMessage {

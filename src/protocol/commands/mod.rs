@@ -6,13 +6,14 @@
 //!
 //! The design follows classic at-most-once RPC (Birrell and Nelson, "Implementing Remote Procedure
 //! Calls", 1984): the caller retransmits with exponential backoff, and the callee suppresses
-//! duplicates with a table of results. Here that table is persisted before a command runs, so a
-//! call runs at most once per bot despite duplication, reordering, restarts and wrong clocks. A
-//! stateless [`Cookie`] challenge keeps a delayed call from running after its caller has given up.
+//! duplicates with a table of results. The result also acknowledges the call. Here a call is
+//! persisted before its command runs, so it runs at most once per bot despite duplication,
+//! reordering, restarts and wrong clocks. Results are kept only in memory. A stateless [`Cookie`]
+//! challenge keeps a delayed call from running after its caller has given up.
 //!
-//! The entry point is [`Commands`]. Its messages travel in signed
-//! [envelopes](crate::protocol::broadcast::Envelope). Rules K-1 to K-9 of the
-//! [specification](crate::manual::network) define the protocol.
+//! The entry point is [`Commands`]. Its messages travel on a direct link, or else in signed
+//! [envelopes](crate::protocol::broadcast::Envelope), and it does not know which. Rules K-1 to K-9
+//! of the [specification](crate::manual::network) define the protocol.
 
 mod client;
 mod dedup;
@@ -128,8 +129,8 @@ impl Commands {
 
     /// Creates the state machine from stored key-value items, which may come in any order.
     ///
-    /// Items of other state machines are ignored. Invocations that were running when the bot
-    /// stopped become [`CallStatus::Interrupted`]. This bot's own calls are not resumed.
+    /// Items of other state machines are ignored. Results are not stored, so all calls that had
+    /// started become [`CallStatus::Interrupted`]. This bot's own calls are not resumed.
     ///
     /// Also returns the keys of corrupted items. A call that was stored in such an item may run a
     /// second time.
@@ -163,8 +164,8 @@ impl Commands {
         self.rate_limits.clear();
     }
 
-    /// Handles a message of the command protocol. The caller must have verified that `from` signed
-    /// it for this community.
+    /// Handles a message of the command protocol. The caller must have authenticated `from` as its
+    /// author, by the link or by the signature of its envelope.
     ///
     /// A call is executed. Pass those that the owner does not allow to
     /// [`handle_forbidden_call`](Self::handle_forbidden_call) instead.
@@ -279,8 +280,7 @@ impl Commands {
         Ok(id)
     }
 
-    /// Completes an incoming command call with its result, which is sent to the caller once it is
-    /// durable.
+    /// Completes an incoming command call with its result, which is sent to the caller.
     ///
     /// # Errors
     ///
@@ -407,8 +407,7 @@ impl Commands {
     }
 }
 
-/// Command messages are routed in signed envelopes and not tied to a link, so this state machine
-/// ignores link events.
+/// The node chooses the route of each command message, so this state machine ignores link events.
 impl StateMachine for Commands {
     fn wake_at(&self, _: Now) -> Option<Instant> {
         Some(self.wake_at())

@@ -17,7 +17,7 @@ const CALL_PREFIX: &str = "command/call/";
 /// A caller's horizon is the latest expiry time among its evicted calls.
 const HORIZON_PREFIX: &str = "command/horizon/";
 
-/// The start of a call's storage item. The detail of the status follows.
+/// The storage item of a call, which is written once. Its status is a denial, or `Accepted`.
 struct StoredCall {
     caller: BotId,
     call: CallId,
@@ -63,18 +63,15 @@ impl Commands {
     pub(super) fn restore_item(&mut self, key: &Bytes, value: &Bytes) -> Result<(), DecodeError> {
         let body = storage::decode_item(&self.local_id, key, value).map_err(|_| DecodeError)?;
         if key.starts_with(CALL_PREFIX.as_bytes()) {
-            let (
-                StoredCall {
-                    caller,
-                    call,
-                    created_at,
-                    expires_at,
-                    status_code,
-                },
-                detail,
-            ) = StoredCall::decode_prefix(&body)?;
-            let mut status = CallStatus::from_parts(status_code, Bytes::copy_from_slice(detail))
-                .ok_or(DecodeError)?;
+            let StoredCall {
+                caller,
+                call,
+                created_at,
+                expires_at,
+                status_code,
+            } = StoredCall::decode_exact(&body)?;
+            let mut status =
+                CallStatus::from_parts(status_code, Bytes::new()).ok_or(DecodeError)?;
             if !status.is_final() {
                 // K-1: the command may have started before the bot stopped, so it must not rerun.
                 status = CallStatus::Interrupted;
@@ -92,9 +89,9 @@ impl Commands {
         Ok(())
     }
 
-    /// Inserts or replaces the entry of a call in the deduplication table, and persists it.
+    /// Inserts a new call into the deduplication table, and persists it.
     pub(super) fn store_call(&mut self, caller: BotId, call: CallId, entry: DedupEntry) {
-        let (status_code, detail) = entry.status.to_parts();
+        let (status_code, _) = entry.status.to_parts();
         let stored = StoredCall {
             caller,
             call,
@@ -102,12 +99,11 @@ impl Commands {
             expires_at: entry.expires_at,
             status_code,
         };
-        let body = [&stored.encoded()[..], detail].concat();
         let key = call_key(&caller, &call);
         // If the caller reuses the id of an evicted call, the deletion of the old item may still be
         // queued. It must not delete the new item.
         self.deletions.retain(|queued| *queued != key);
-        self.persist_item(key, &body);
+        self.persist_item(key, &stored.encoded());
         self.dedup.insert(caller, call, entry);
     }
 

@@ -125,12 +125,13 @@ impl Commands {
         if !is_within_rate || !self.ensure_capacity(&from, &entry) {
             return Some(CallStatus::Busy);
         }
-        // K-1: the event and the status below are held back until this write is durable.
+        // K-1: the event or the denial below is held back until this write is durable.
         self.store_call(from, call.id, entry);
         if will_run {
             self.start_invocation(from, call);
+        } else {
+            self.send_stored_status(from, call.id);
         }
-        self.send_stored_status(from, call.id);
         None
     }
 
@@ -189,18 +190,18 @@ impl Commands {
         }
     }
 
-    /// Stores [`CallStatus::Expired`] for an invocation that passed its deadline.
+    /// Records [`CallStatus::Expired`] for an invocation that passed its deadline.
     pub(super) fn expire_invocation(&mut self, id: InvocationId) {
         if let Some(entry) = self.dedup.get(&id.caller, &id.call) {
             let entry = DedupEntry {
                 status: CallStatus::Expired,
                 ..entry.clone()
             };
-            self.store_call(id.caller, id.call, entry);
+            self.dedup.insert(id.caller, id.call, entry);
         }
     }
 
-    /// Stores the result of a running invocation, and sends it once it is durable.
+    /// Sends the result of a running invocation, and keeps it in memory for retransmissions.
     pub(super) fn complete_invocation(
         &mut self,
         id: &InvocationId,
@@ -219,7 +220,7 @@ impl Commands {
             HandlerResult::Refused(text) => CallStatus::Refused(text),
         };
         self.running.remove(id);
-        self.store_call(id.caller, id.call, entry);
+        self.dedup.insert(id.caller, id.call, entry);
         self.send_stored_status(id.caller, id.call);
         Ok(())
     }

@@ -1,4 +1,5 @@
-//! The lane in which posts, envelopes and Plumtree messages wait for a link (P-11, P-13).
+//! The lane in which posts, envelopes, Plumtree messages and command messages wait for a link
+//! (P-11, P-13).
 //!
 //! The authors share it by start-time fair queueing (Goyal, Vin and Cheng, SIGCOMM 1996), so a
 //! member that floods delays and loses only its own messages.
@@ -23,8 +24,26 @@ const MAX_HOLD: Duration = Duration::from_secs(60);
 /// its next message without being held.
 const BYTES_BEFORE_HOLD: u64 = 32 * 1024;
 
-/// The author of a post or envelope, or `None` for the Plumtree messages of this bot.
-type Flow = Option<BotId>;
+/// The messages that get one share of the lane.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Flow {
+    /// This bot's Plumtree messages.
+    Plumtree,
+    /// This bot's command messages for the peer.
+    Commands,
+    /// The posts and envelopes of one author.
+    Author(Option<BotId>),
+}
+
+impl Flow {
+    fn of(message: &[u8]) -> Self {
+        match MessageKind::of(message) {
+            Some(MessageKind::Plumtree) => Self::Plumtree,
+            Some(MessageKind::Command) => Self::Commands,
+            _ => Self::Author(author(message)),
+        }
+    }
+}
 
 #[derive(Default)]
 struct FlowQueue {
@@ -68,7 +87,7 @@ impl BroadcastLane {
 
     /// If the lane overflows, this drops the newest messages of the flow that has most waiting.
     pub(super) fn push(&mut self, now: Instant, message: QueuedMessage) {
-        let flow = self.flows.entry(author(&message.bytes)).or_default();
+        let flow = self.flows.entry(Flow::of(&message.bytes)).or_default();
         flow.tag = flow.tag.max(self.current_tag);
         flow.bytes += message.bytes.len();
         self.bytes += message.bytes.len();
@@ -127,8 +146,7 @@ impl BroadcastLane {
 }
 
 /// Posts and envelopes both start with a byte string that starts with the author's id.
-fn author(message: &[u8]) -> Flow {
-    MessageKind::of(message).filter(|kind| *kind != MessageKind::Plumtree)?;
+fn author(message: &[u8]) -> Option<BotId> {
     let mut reader = CborReader::new(message);
     reader.array().and_then(|_| reader.uint()).ok()?;
     let id = reader.bytes().ok()?.first_chunk()?;

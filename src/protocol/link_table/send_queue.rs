@@ -118,13 +118,13 @@ impl SendQueue {
         bytes: Bytes,
         receipt: Option<u64>,
     ) {
-        use MessageKind::{BlockSync, Envelope, Join, MembershipGossip, Plumtree, Post};
+        use MessageKind::{BlockSync, Command, Envelope, Join, MembershipGossip, Plumtree, Post};
         let message = QueuedMessage { bytes, receipt };
         if self.queued_bytes() + self.broadcasts.bytes() == 0 && self.is_window_open(link) {
             return self.seal(now, link, &message);
         }
         match MessageKind::of(&message.bytes) {
-            Some(Post | Envelope | Plumtree) => self.broadcasts.push(now, message),
+            Some(Post | Envelope | Plumtree | Command) => self.broadcasts.push(now, message),
             Some(BlockSync | MembershipGossip | Join) => {
                 self.broadcasts.hold(now);
                 self.ledger.push(message);

@@ -235,3 +235,20 @@ fn hold_of_a_flood_of_small_posts_spares_the_other_authors() {
         assert!(!lane.has_next(), "the flood is still held");
     }
 }
+
+#[test]
+fn backlog_of_command_messages_neither_closes_the_link_nor_delays_plumtree() {
+    let mut link = open_link();
+    let mut send_queue = SendQueue::new(&mut random());
+    let mut status = alloc::vec![0x84, 0x18, 72];
+    status.resize(16_000, 7);
+    for _ in 0..1_000 {
+        send_queue.enqueue(at(0), &mut link, status.clone().into(), None);
+    }
+    assert_eq!(send_queue.queued_bytes(), 0);
+    assert!(send_queue.broadcasts.bytes() <= BROADCAST_QUEUE_MAX_BYTES);
+    let prune = Bytes::from_static(&[0x82, 0x18, 61, 0]);
+    send_queue.enqueue(at(0), &mut link, prune.clone(), None);
+    let next = send_queue.broadcasts.pop().map(|message| message.bytes);
+    assert_eq!(next, Some(prune));
+}

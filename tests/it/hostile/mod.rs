@@ -1,6 +1,7 @@
 //! Tests of a whole node against misbehaving peers and hosts. Each misbehaviour must result in a
 //! specific close reason or error, without affecting other links.
 
+mod calls;
 mod dials;
 mod flow_control;
 mod hosts;

@@ -10,7 +10,6 @@ use cddl_cat::validate_cbor;
 use ciborium::Value;
 use serde_json::Value as Json;
 
-const ENVELOPE_BODY: &str = "command-message";
 const MESSAGE: &str = "message";
 
 /// The test vector files to check against the CDDL schema: file name, JSON keys of the valid and
@@ -22,7 +21,7 @@ const VECTORS: [(&str, &str, &str, &str); 8] = [
     ("heads", "messages", "refused", MESSAGE),
     ("data-messages", "messages", "refused", MESSAGE),
     ("membership-messages", "messages", "refused", MESSAGE),
-    ("command-messages", "messages", "refused", ENVELOPE_BODY),
+    ("command-messages", "messages", "refused", MESSAGE),
     ("claims", "messages", "refused", "claim-message"),
 ];
 

@@ -112,6 +112,48 @@ fn call_reaches_member_that_appears_offline_after_losing_its_link() {
 }
 
 #[test]
+fn call_runs_once_although_its_route_changes() {
+    // The link is lost before the CALL, during the command, or between two retransmissions.
+    for (delay, starts_direct) in [0, 1, 3].into_iter().flat_map(|s| [(s, true), (s, false)]) {
+        Sim::run(4, async |sim| {
+            let ([ann, _, cat], runs) = trio(&sim).await;
+            if !starts_direct {
+                set_direct_path_blocked(&sim, true);
+                sim.reset_connections(&cat);
+                sim.sleep(10 * MINUTE).await;
+            }
+            let call = ann.call(WAIT, 45).timeout(2 * MINUTE).into_future();
+            let change = async {
+                sim.sleep(delay * SECOND).await;
+                set_direct_path_blocked(&sim, starts_direct);
+                sim.reset_connections(&cat);
+            };
+            let (result, ()) = future::join(call, change).await;
+            assert_eq!((result, runs.get()), (Ok(45), 1));
+        });
+    }
+}
+
+#[test]
+fn result_that_is_lost_before_a_restart_fails_the_call_without_a_second_run() {
+    Sim::run(5, async |sim| {
+        let ([ann, _, cat], runs) = trio(&sim).await;
+        let [first, third] = [0, 2].map(BotRef::from_index);
+        sim.with_network(|net| net.set_blocked(third, first, true));
+        let restart = async {
+            sim.sleep(SECOND).await;
+            assert_eq!(runs.get(), 1);
+            sim.reset_connections(&cat);
+            runs.register(&sim.restart(&cat).await).await;
+        };
+        let (result, ()) = future::join(ann.call(WAIT, 0).into_future(), restart).await;
+        let error = result.expect_err("the result is lost");
+        assert!(error.message.contains("may have run"), "{error}");
+        assert_eq!((error.kind, runs.get()), (ErrorKind::CommandFailed, 1));
+    });
+}
+
+#[test]
 fn calls_right_after_a_start_await_members_not_yet_heard_of() {
     Sim::run(3, async |sim| {
         let ([ann, ..], runs) = trio(&sim).await;

@@ -1,5 +1,6 @@
 //! Tests of claims, direct messages and calls, through the client API in the simulator.
 
+mod call_cost;
 mod calls;
 mod claims;
 mod direct;

@@ -350,3 +350,34 @@ fn offline_callee_that_responds_or_returns_is_awaited() {
         assert_eq!(drain(&mut bot), [ended(call, &[(1, None)])]);
     }
 }
+
+#[test]
+fn sole_online_provider_is_called_without_a_cookie_and_without_failover() {
+    let mut bot = bot_with_online(&[2]);
+    let call = bot.call(now(0), request(CallTarget::Any)).unwrap();
+    set_online(&mut bot, 1, &[1, 3]);
+    bot.handle_timeout(now(3_000));
+    let calls = calls(drain(&mut bot));
+    let addressing: Vec<_> = calls
+        .iter()
+        .map(|call| (call.to, call.needs_cookie))
+        .collect();
+    assert_eq!(addressing, [(Some(id(2)), false); 2]);
+    bot.handle_timeout(now(30_000));
+    assert_eq!(drain(&mut bot), [ended(call, &[(2, None)])]);
+}
+
+#[test]
+fn busy_is_not_the_outcome_of_a_call_that_was_retransmitted_since() {
+    for (is_retransmitted, outcome) in [(false, Some(CallStatus::Busy)), (true, None)] {
+        let mut bot = bot(0);
+        let call = bot.call(now(0), request(CallTarget::One(id(1)))).unwrap();
+        bot.handle_message(now(1), id(1), status_message(call, CallStatus::Busy));
+        if is_retransmitted {
+            bot.handle_timeout(now(3_000));
+        }
+        drain(&mut bot);
+        bot.handle_timeout(now(30_000));
+        assert_eq!(drain(&mut bot), [ended(call, &[(1, outcome)])]);
+    }
+}

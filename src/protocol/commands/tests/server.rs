@@ -23,6 +23,14 @@ fn statuses(actions: &[CommandAction]) -> Vec<&CallStatus> {
     statuses
 }
 
+/// Returns `true` if `actions` consists of starting one invocation.
+fn starts(actions: &[CommandAction]) -> bool {
+    matches!(
+        actions,
+        [CommandAction::Notify(CommandEvent::Invocation(_))]
+    )
+}
+
 /// Returns the freshness cookie in a READY message, if `actions` consists of sending exactly that
 /// message.
 fn ready_cookie(actions: &[CommandAction]) -> Option<Cookie> {
@@ -46,6 +54,7 @@ fn command_call_is_persisted_before_running_and_duplicates_get_stored_status() {
         drain(&mut bot)[..],
         [CommandAction::Persist { write: 1, .. }]
     ));
+    // Only this repetition is answered with `Accepted`.
     bot.handle_message(now(1), id(1), message.clone());
     assert_eq!(drain(&mut bot), [], "output before the write is durable");
     bot.handle_persisted(now(2), 1);
@@ -84,11 +93,6 @@ fn command_call_is_persisted_before_running_and_duplicates_get_stored_status() {
         bot.respond(now(4), &invocation_id, result),
         Err(RespondError::NotRunning)
     );
-    assert!(matches!(
-        drain(&mut bot)[..],
-        [CommandAction::Persist { write: 2, .. }]
-    ));
-    bot.handle_persisted(now(5), 2);
     let done = send_to(
         1,
         status_message(first_call.id, CallStatus::Done(NULL.into())),
@@ -101,13 +105,24 @@ fn command_call_is_persisted_before_running_and_duplicates_get_stored_status() {
 }
 
 #[test]
-fn restart_marks_running_command_as_interrupted_and_reports_corrupted_storage() {
+fn call_is_written_once_and_restart_reports_it_as_interrupted() {
     let (mut bot, first_call) = (server(), call(1));
     bot.handle_message(now(0), id(1), CommandMessage::Call(first_call.clone()));
     let written = drain(&mut bot);
     let [CommandAction::Persist { key, value, .. }] = &written[..] else {
         panic!("{written:?}")
     };
+    bot.handle_persisted(now(0), 1);
+    assert!(starts(&drain(&mut bot)));
+    let invocation = InvocationId {
+        caller: id(1),
+        call: first_call.id,
+    };
+    let result = HandlerResult::Done(NULL.into());
+    bot.respond(now(0), &invocation, result).unwrap();
+    let done = status_message(first_call.id, CallStatus::Done(NULL.into()));
+    assert_eq!(drain(&mut bot), [send_to(1, done)]);
+
     let stored = (key.clone(), value.clone());
     let truncated = (key.clone(), value.slice(..value.len() - 1));
     let deleted = (key.clone(), Bytes::new());
@@ -153,10 +168,7 @@ fn denied_call_stays_denied_after_later_grant() {
         statuses(&receive_call(&mut bot, now(0), 1, &call(1))),
         [&CallStatus::NotAllowed]
     );
-    assert_eq!(
-        statuses(&receive_call(&mut bot, now(0), 1, &call(2))),
-        [&CallStatus::Accepted]
-    );
+    assert!(starts(&receive_call(&mut bot, now(0), 1, &call(2))));
 }
 
 #[test]
@@ -177,15 +189,12 @@ fn delayed_call_runs_only_with_valid_freshness_cookie() {
     }
     // A cookie is valid for exactly one minute.
     let cookie = ready_cookie(&receive_call(&mut bot, now(100_001), 1, &call(1))).unwrap();
-    assert_eq!(
-        statuses(&receive_call(
-            &mut bot,
-            now(160_001),
-            1,
-            &with_cookie(1, cookie)
-        )),
-        [&CallStatus::Accepted]
-    );
+    assert!(starts(&receive_call(
+        &mut bot,
+        now(160_001),
+        1,
+        &with_cookie(1, cookie)
+    )));
 }
 
 #[test]
@@ -217,14 +226,9 @@ fn flooding_caller_gets_busy_without_affecting_other_callers() {
             .count()
     };
     // The message burst is 2,000, and 64 calls can run at once.
-    assert_eq!(
-        (count(&CallStatus::Accepted), count(&CallStatus::Busy)),
-        (64, 1_936)
-    );
-    assert_eq!(
-        statuses(&receive_call(&mut bot, now(0), 2, &call(1))),
-        [&CallStatus::Accepted]
-    );
+    let started = actions.chunks(1).filter(|action| starts(action)).count();
+    assert_eq!((started, count(&CallStatus::Busy)), (64, 1_936));
+    assert!(starts(&receive_call(&mut bot, now(0), 2, &call(1))));
 }
 
 #[test]
@@ -271,10 +275,7 @@ fn command_dedup_table_is_limited_per_caller_and_evicts_expired_calls() {
         created_at: UnixMillis(WALL + 33_000),
         ..call(1)
     };
-    assert_eq!(
-        statuses(&receive_call(&mut bot, now(33_000), 2, &other)),
-        [&CallStatus::Accepted]
-    );
+    assert!(starts(&receive_call(&mut bot, now(33_000), 2, &other)));
     // The creation time of the next call shows that the earlier calls have expired.
     bot.handle_timeout(now(86_400_000));
     drain_and_persist(&mut bot, now(86_400_000));
@@ -282,10 +283,7 @@ fn command_dedup_table_is_limited_per_caller_and_evicts_expired_calls() {
         created_at: UnixMillis(WALL + 86_400_000),
         ..call(1_000)
     };
-    assert_eq!(
-        statuses(&receive_call(&mut bot, now(86_400_000), 1, &next)),
-        [&CallStatus::Accepted]
-    );
+    assert!(starts(&receive_call(&mut bot, now(86_400_000), 1, &next)));
     assert_eq!(
         statuses(&receive_call(&mut bot, now(86_400_000), 1, &call(1))),
         [&CallStatus::Expired]
@@ -300,10 +298,7 @@ fn unanswered_incoming_call_expires_and_frees_concurrency_slot() {
         ..CommandLimits::default()
     });
     for number in 1..=8 {
-        assert_eq!(
-            statuses(&receive_call(&mut bot, now(0), 1, &call(number))),
-            [&CallStatus::Accepted]
-        );
+        assert!(starts(&receive_call(&mut bot, now(0), 1, &call(number))));
     }
     assert_eq!(
         statuses(&receive_call(&mut bot, now(0), 1, &call(9))),
@@ -332,10 +327,7 @@ fn unanswered_incoming_call_expires_and_frees_concurrency_slot() {
         created_at: now(30_001).wall,
         ..call(9)
     };
-    assert_eq!(
-        statuses(&receive_call(&mut bot, now(30_001), 1, &next)),
-        [&CallStatus::Accepted]
-    );
+    assert!(starts(&receive_call(&mut bot, now(30_001), 1, &next)));
 }
 
 #[test]

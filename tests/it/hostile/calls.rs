@@ -1,0 +1,68 @@
+//! Tests of command messages that a neighbour sends without an envelope.
+
+use bytes::BytesMut;
+use interbot::internal::protocol::commands::{
+    CallRequest, CallTarget, CommandAction, CommandMessage, CommandName, Commands,
+};
+
+use super::*;
+use crate::host::WALL_T0;
+
+/// Returns a node whose command only the member 3 may call, and a CALL of that member.
+fn node_and_call() -> (Host, CommandMessage) {
+    let mut node = node();
+    let register = api::RegisterCommand {
+        name: "say".into(),
+        help: String::new(),
+        allow: api::Allow::Only(vec![id(3).to_string()]),
+    };
+    node.request(T0, register);
+    let now = interbot::Now {
+        instant: T0,
+        wall: WALL_T0,
+    };
+    let mut caller = Commands::new(id(3), [3; 32], now);
+    caller.set_members(now, [id(1), id(3)]);
+    let name = CommandName::new("say").expect("the name is valid");
+    let request = CallRequest::new(CallTarget::One(id(1)), name, &b"null"[..]);
+    caller.call(now, request).expect("the call is valid");
+    let Some(CommandAction::Send { message, .. }) = caller.poll() else {
+        panic!("the call is sent")
+    };
+    (node, message)
+}
+
+fn encode(message: &CommandMessage) -> BytesMut {
+    let mut bytes = BytesMut::new();
+    message.encode(&mut bytes);
+    bytes
+}
+
+/// Sends `message` from `peer`, and returns how many commands are running then.
+fn send(node: &mut Host, peer: &mut ScriptedPeer, message: &[u8]) -> Option<u64> {
+    assert!(peer.link.send(T0, message));
+    exchange(node, peer, T0);
+    let Ok(api::Response::GetMetrics(metrics)) = node.call(T0, api::GetMetrics {}) else {
+        panic!("the node is running")
+    };
+    metrics.get("interbot_running_commands")
+}
+
+#[test]
+fn message_without_envelope_counts_as_the_neighbours_own() {
+    let (mut node, call) = node_and_call();
+    let [mut thief, mut caller] = [2, 3].map(|seed| connect(&mut node, seed));
+    assert_eq!(send(&mut node, &mut thief, &encode(&call)), Some(0));
+    // The denial of the copy does not affect the original, which runs once.
+    assert_eq!(send(&mut node, &mut caller, &encode(&call)), Some(1));
+    assert_eq!(send(&mut node, &mut caller, &encode(&call)), Some(1));
+}
+
+#[test]
+fn malformed_command_message_closes_the_link() {
+    let (mut node, call) = node_and_call();
+    let mut peer = connect(&mut node, 3);
+    assert!(peer.link.send(T0, &encode(&call)[..20]));
+    let reasons = exchange(&mut node, &mut peer, T0).0.reasons();
+    assert_eq!(reasons, [PeerError::BadMessage.into()]);
+}
