@@ -87,7 +87,7 @@ pub mod protocol {
             LinkAccess, MAX_IDS_PER_MESSAGE, MAX_MEMBERS, MAX_PAYLOAD_LEN, MAX_VOTERS, Member,
             MemberRole, MemberStatus, Membership, MembershipAction, MembershipError,
             MembershipEvent, MembershipMessage, MembershipState, MembershipViolation, NextStep,
-            OFFER_WINDOW, Observation, Operation, Proof, Proposal, ProposalId, ProposalOutcome,
+            OFFER_WINDOW, Operation, Proof, Proposal, ProposalId, ProposalOutcome,
             QuorumSignatures, Recovery, Rules, Signature, SignedJoinRequest, SignedOperation,
             SlotPriority, StatusCause, Thresholds, Token, Transaction, ValidatorIndex,
         };

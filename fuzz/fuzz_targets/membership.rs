@@ -542,11 +542,12 @@ impl World {
                 reason: String::new(),
             })
         };
-        let attest = |observation: Observation| {
-            let signature = FAULTY_SIGNER.sign(&observation.signed_bytes(state.branch()));
+        let attest = |proposal| {
+            let signature =
+                FAULTY_SIGNER.sign(&Attestation::signed_bytes(state.branch(), proposal));
             GossipItem::Attestation(Attestation {
                 signer: author,
-                observation,
+                proposal,
                 signature,
             })
         };
@@ -603,11 +604,7 @@ impl World {
             (_, 2) => GossipItem::Operation(sign(Operation::Withdraw {
                 proposal: pick_proposal(&state, b)?,
             })),
-            (_, 3) => attest(Observation::PeriodOver(pick_proposal(&state, b)?)),
-            _ => attest(Observation::Absent {
-                key: id(bot_from(b)),
-                stamp: state.member(&id(bot_from(b)))?.stamp,
-            }),
+            _ => attest(pick_proposal(&state, b)?),
         })
     }
 

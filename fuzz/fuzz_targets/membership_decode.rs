@@ -113,14 +113,13 @@ fn check_execution(bytes: &[u8]) {
         }
         let Thresholds {
             voters,
-            validators,
             max_faulty,
             quorum,
             ..
         } = state.thresholds();
-        assert!(max_faulty < validators && quorum <= validators && voters <= MAX_VOTERS);
+        assert!(max_faulty < voters && quorum <= voters && voters <= MAX_VOTERS);
         assert!(
-            2 * quorum > validators + max_faulty,
+            2 * quorum > voters + max_faulty,
             "two quorums need not share an honest validator"
         );
         assert!(

@@ -324,8 +324,6 @@ api_types! {
         pub reachable: Vec<NamedBot>,
         /// The validators that are not reachable.
         pub unreachable: Vec<NamedBot>,
-        /// The voters that are suspended from consensus because of a long absence.
-        pub suspended: Vec<NamedBot>,
         /// The members that are on another branch, or are linked and have a forked ledger.
         pub diverged: Vec<NamedBot>,
         /// The number of this bot's proposals and votes that wait to be committed.

@@ -406,8 +406,8 @@ impl Soak {
 
     /// Starts a new branch if the ledger has too few validators that will ever sign again.
     ///
-    /// A lost key and the Byzantine member together can exceed the tolerance for liveness, if an
-    /// honest voter is suspended. A community that stalls for any other reason gets no help.
+    /// A lost key and the Byzantine member together can exceed the tolerance for liveness, which is
+    /// less than a third of the voters. A community that stalls for any other reason gets no help.
     async fn recover_lost_quorum(&self) -> Result<(), Error> {
         let (leader, _) = self.best_informed().await.expect("a member is running");
         let mut honest = leader.members().await?;

@@ -189,7 +189,7 @@ impl Core {
         let (machines, now) = (&mut self.machines, self.now);
         self.last_timeouts[id as usize] = now.instant;
         match (id, &machines.membership) {
-            // M-41: an absence is attested only on current information.
+            // M-42: an absence is judged only on current information.
             (MachineId::Membership, Some(membership)) if membership.is_tick_due(now.instant) => {
                 machines.propagate_presence(now);
             }

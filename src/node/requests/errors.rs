@@ -99,7 +99,7 @@ classify! {
         InvalidTransaction::InvalidText
         | InvalidTransaction::InvalidKey
         | InvalidTransaction::InvalidRules(_) => InvalidArgument,
-        InvalidTransaction::TooFewValidators => InvalidState:
+        InvalidTransaction::LastVoter => InvalidState:
             "admit or promote another voter first",
         _ => InvalidState,
     }

@@ -130,7 +130,6 @@ pub(super) fn health(cx: &RequestContext<'_>) -> Result<api::Health, Error> {
         thresholds: health.thresholds,
         reachable: members.all_named(&health.reachable),
         unreachable: members.all_named(&health.unreachable),
-        suspended: members.all_named(&health.suspended),
         diverged: members.all_named(&health.diverged),
         pending_submissions: health.pending_submissions as u64,
         checkpoint,

@@ -28,9 +28,7 @@ use super::observer::{Observer, Timers};
 use super::state::{MemberStatus, MembershipState};
 use super::store::{self, ActionQueue, StoredMembership};
 use super::submissions::{Consent, SubmissionId, Submissions};
-use super::transaction::{
-    Attestation, Change, Observation, Operation, ProposalHash, SignedOperation,
-};
+use super::transaction::{Attestation, Change, Operation, ProposalHash, SignedOperation};
 use crate::crypto::{CryptoProvider, Signer};
 use crate::identity::BotId;
 use crate::macros::{debug, warn};
@@ -462,16 +460,16 @@ impl Engine {
             GossipItem::Attestation(ref attestation) => {
                 let Attestation {
                     signer,
-                    observation,
+                    proposal,
                     signature,
                 } = attestation;
                 state
                     .validator_index(signer)
                     .ok_or(InvalidTransaction::NotAValidator)?;
-                state.check_observation(observation)?;
+                state.check_period_over(*proposal)?;
                 if !crypto.verify(
                     signer.as_bytes(),
-                    &observation.signed_bytes(state.branch()),
+                    &Attestation::signed_bytes(state.branch(), *proposal),
                     signature,
                 ) {
                     return Err(MembershipViolation::InvalidSignature);
@@ -657,25 +655,19 @@ impl Engine {
                 out.notify(MembershipEvent::Reminder(Box::new(proposal.clone())));
             }
         }
-        let mut observations = self.observer.due_observations(state);
-        observations.retain(|observation| {
-            // M-40: a period does not end while a vote is waiting to be committed.
-            let has_vote = matches!(observation, Observation::PeriodOver(proposal)
-                if self.mempool.has_vote_on(proposal.number));
-            state.validator_index(&local).is_some()
-                && !self.mempool.has_attestation(&local, observation)
-                && state.check_observation(observation).is_ok()
-                && !self.mempool.has_older_transaction(state, *observation)
-                && !has_vote
+        let mut expired = self.observer.expired_proposals(state);
+        // M-40: a period does not end while a vote is waiting to be committed.
+        expired.retain(|&proposal| {
+            !self.mempool.has_attestation(&local, &proposal)
+                && !self.mempool.has_older_transaction(state, proposal)
+                && !self.mempool.has_vote_on(proposal.number)
         });
-        for observation in observations {
-            let signature = self
-                .key
-                .signer
-                .sign(&observation.signed_bytes(state.branch()));
+        for proposal in expired {
+            let message = Attestation::signed_bytes(state.branch(), proposal);
+            let signature = self.key.signer.sign(&message);
             let attestation = Attestation {
                 signer: local,
-                observation,
+                proposal,
                 signature,
             };
             self.mempool.insert_attestation(&attestation);

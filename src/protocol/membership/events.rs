@@ -57,10 +57,9 @@ pub enum MembershipAction {
 pub enum StatusCause {
     /// The proposal with this number passed.
     Decision(u64),
-    /// The member left, gave up its vote, or became a validator after its admission or return.
+    /// The member left, gave up its vote, or became a validator after its admission.
     OwnRequest,
-    /// The member was unreachable for a whole voting period.
-    Absence,
+
     /// The member ignored a proposal, and the rules remove such members.
     FailureToVote,
     /// A recovery replaced the voters.
@@ -153,9 +152,9 @@ pub enum MembershipError {
     /// has never been a member, or the rules are already in force.
     #[error("the proposal would change nothing")]
     NoChange,
-    /// The proposal could not take effect, because it would leave too few validators or exceed the
+    /// The proposal could not take effect, because it would leave no voter or exceed the
     /// maximum number of voters or members.
-    #[error("the change would leave too few validators, or exceed the maximum size")]
+    #[error("the change would leave no voter, or exceed the maximum size")]
     Inapplicable,
     /// This bot has already submitted the same vote, withdrawal or proposal, or a departure.
     #[error("this bot has already submitted that request")]

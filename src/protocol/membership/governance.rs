@@ -1,9 +1,9 @@
 //! The application that consensus replicates: a pure function from a state and a block to the next
 //! state (rules M-7 to M-23).
 //!
-//! [`execute`] reads no clock and nothing local. Time enters only through [`Observation`]s that a
-//! quorum of validators has attested, so a leader can choose the order of transactions but not
-//! which votes count.
+//! [`execute`] reads no clock and nothing local. Time enters only through [`Attestation`]s by a
+//! quorum of validators, so a leader can choose the order of transactions but not which votes
+//! count.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -13,13 +13,13 @@ use alloc::vec::Vec;
 use super::block::{Block, BlockBody, Checkpoint, MAX_BLOCK_LEN, Recovery};
 use super::codec::{MAX_NAME_LEN, MAX_REASON_LEN, is_valid_key, is_valid_text};
 use super::events::{MembershipEvent, StatusCause};
-use super::rules::{InvalidRules, MAX_MEMBERS, MAX_VOTERS, Rules};
+use super::rules::{InvalidRules, MAX_MEMBERS, MAX_VOTERS};
 use super::state::{
     Decision, FormerMember, Member, MemberStatus, MembershipState, Proposal, ProposalOutcome,
     RecordedVote, Tally,
 };
 use super::transaction::{
-    Change, Departure, MemberRole, Observation, Operation, ProposalId, SignedOperation, Transaction,
+    Attestation, Change, Departure, MemberRole, Operation, ProposalId, SignedOperation, Transaction,
 };
 use crate::crypto::CryptoProvider;
 use crate::identity::BotId;
@@ -45,7 +45,7 @@ pub enum InvalidTransaction {
     /// The author has no vote. A voter can propose to grant it one.
     #[error("not a voter")]
     NotAVoter,
-    /// The signer or subject of an attestation is not a validator.
+    /// The signer of an attestation is not a validator.
     #[error("not a validator")]
     NotAValidator,
     /// The transaction was made for an earlier state of the member or of the ledger.
@@ -82,10 +82,9 @@ pub enum InvalidTransaction {
     /// The member already has the status that it asks for, or cannot obtain it.
     #[error("the member's status does not allow this change")]
     WrongStatus,
-    /// The remaining validators could not commit blocks safely. Admit more voters first, or wait
-    /// for suspended ones to return.
-    #[error("too few validators would remain")]
-    TooFewValidators,
+    /// The author is the only voter, and a community needs one. Admit another voter first.
+    #[error("no voter would remain")]
+    LastVoter,
 }
 
 /// The reason why a block cannot extend a ledger.
@@ -205,11 +204,11 @@ impl MembershipState {
     fn verify(&self, transaction: &Transaction, crypto: &dyn CryptoProvider) -> bool {
         match transaction {
             Transaction::Signed(signed) => signed.verify(self.branch, crypto),
-            Transaction::Attested {
-                observation,
+            Transaction::PeriodOver {
+                proposal,
                 signatures,
             } => {
-                let message = observation.signed_bytes(self.branch);
+                let message = Attestation::signed_bytes(self.branch, *proposal);
                 signatures.verify(&self.validators, self.thresholds().quorum, &message, crypto)
             }
         }
@@ -269,52 +268,29 @@ impl MembershipState {
                 let is_noop =
                     *departure == Departure::Resign && member.status.role() != MemberRole::Voter;
                 require(!is_noop, InvalidTransaction::WrongStatus)?;
-                let is_viable = self.is_viable_without(&[*author], &self.rules);
-                require(is_viable, InvalidTransaction::TooFewValidators)
+                let is_viable = self.is_viable_without(&[*author]);
+                require(is_viable, InvalidTransaction::LastVoter)
             }
             // M-14: a member asks to become a validator.
             Operation::Activate { stamp } => {
                 require(*stamp == member.stamp, InvalidTransaction::Outdated)?;
-                let may_activate = matches!(
-                    member.status,
-                    MemberStatus::Candidate | MemberStatus::Suspended
-                );
+                let may_activate = member.status == MemberStatus::Candidate;
                 require(may_activate, InvalidTransaction::WrongStatus)
             }
         }
     }
 
-    /// Checks whether `observation` would take effect in this state if a quorum attested it.
+    /// Checks whether the voting period of the proposal `id` can end in this state (M-16). That of
+    /// a void proposal ends too, which frees its slot.
     ///
     /// # Errors
     ///
-    /// Returns the reason why a block that contains the observation would be invalid.
+    /// Returns an error if the state has no such proposal.
     #[doc(hidden)]
-    pub fn check_observation(&self, observation: &Observation) -> Result<(), InvalidTransaction> {
-        match observation {
-            // M-16: the period of a void proposal ends too, which frees its slot.
-            Observation::PeriodOver(id) => match self.proposals.get(&id.number) {
-                Some(proposal) if proposal.id == *id => Ok(()),
-                _ => Err(InvalidTransaction::ProposalNotOpen(id.number)),
-            },
-            // M-17: validators attest that a member is absent.
-            Observation::Absent { key, stamp } => {
-                let member = self
-                    .member(key)
-                    .filter(|member| member.status == MemberStatus::Validator)
-                    .ok_or(InvalidTransaction::NotAValidator)?;
-                if member.stamp != *stamp {
-                    return Err(InvalidTransaction::Outdated);
-                }
-                // If all remaining validators were needed for a quorum, each would have a veto.
-                let rest = self
-                    .rules
-                    .thresholds(self.voter_count, self.validators.len() - 1);
-                if rest.validators <= rest.quorum {
-                    return Err(InvalidTransaction::TooFewValidators);
-                }
-                Ok(())
-            }
+    pub fn check_period_over(&self, id: ProposalId) -> Result<(), InvalidTransaction> {
+        match self.proposals.get(&id.number) {
+            Some(proposal) if proposal.id == id => Ok(()),
+            _ => Err(InvalidTransaction::ProposalNotOpen(id.number)),
         }
     }
 
@@ -344,19 +320,9 @@ impl MembershipState {
             .ok_or(InvalidTransaction::ProposalNotOpen(id.number))
     }
 
-    /// Returns `true` if more than f validators remain under `rules` after the distinct `keys` have
-    /// lost their votes (M-7).
-    fn is_viable_without(&self, keys: &[BotId], rules: &Rules) -> bool {
-        let voters = keys.iter().filter(|key| self.is_voter(key)).count();
-        let validators = keys
-            .iter()
-            .filter_map(|key| self.validator_index(key))
-            .count();
-        let rest = rules.thresholds(
-            self.voter_count - voters,
-            self.validators.len() - validators,
-        );
-        rest.validators > rest.max_faulty
+    /// Returns `true` if a voter remains after `keys` have lost their votes (M-7).
+    fn is_viable_without(&self, keys: &[BotId]) -> bool {
+        self.voters().any(|voter| !keys.contains(&voter))
     }
 
     /// Returns `true` if `change` removes or demotes its subject.
@@ -371,18 +337,16 @@ impl MembershipState {
     /// Returns `true` if `change` would take effect if it passed in this state (M-7).
     pub(super) fn is_applicable(&self, change: &Change) -> bool {
         match change {
-            Change::Amend(rules) => self.is_viable_without(&[], rules),
+            Change::Amend(_) => true,
             Change::Remove { key, .. } | Change::Restrict { key, .. } => {
-                self.is_viable_without(&[*key], &self.rules)
+                self.is_viable_without(&[*key])
             }
             Change::SetRole { key, role, .. } => {
                 let status = self.status(key);
                 let has_seat = self.role(key) == Some(MemberRole::Voter);
                 (status.is_some() || self.members.len() < MAX_MEMBERS)
                     && match role {
-                        MemberRole::Reader | MemberRole::Learner => {
-                            self.is_viable_without(&[*key], &self.rules)
-                        }
+                        MemberRole::Reader | MemberRole::Learner => self.is_viable_without(&[*key]),
                         MemberRole::Voter => has_seat || self.voter_seats() < MAX_VOTERS,
                     }
             }
@@ -416,14 +380,9 @@ impl Execution {
                     .check_operation(&signed.author, &signed.operation)?;
                 self.apply_operation(signed);
             }
-            Transaction::Attested { observation, .. } => {
-                self.state.check_observation(observation)?;
-                match *observation {
-                    Observation::PeriodOver(proposal) => self.end_period(proposal.number),
-                    Observation::Absent { key, .. } => {
-                        self.set_status(key, MemberStatus::Suspended, StatusCause::Absence);
-                    }
-                }
+            Transaction::PeriodOver { proposal, .. } => {
+                self.state.check_period_over(*proposal)?;
+                self.end_period(proposal.number);
             }
         }
         Ok(())
@@ -525,7 +484,7 @@ impl Execution {
             self.report(&proposal, ProposalOutcome::Rejected);
         }
         non_voters.retain(|key| self.state.members.contains_key(key));
-        if self.state.is_viable_without(&non_voters, &self.state.rules) {
+        if self.state.is_viable_without(&non_voters) {
             for key in non_voters {
                 self.state.last_sanction = self.height;
                 self.remove_without_voiding(key, StatusCause::FailureToVote);
@@ -666,7 +625,7 @@ impl Execution {
         (member.status, member.cutoff) = (status, None);
         self.renew_stamp(key);
         if was_voter || status.is_voter() {
-            self.recount_voters();
+            self.update_validators();
         }
         self.report_status(key, cause);
     }
@@ -689,7 +648,7 @@ impl Execution {
                 },
             );
             if member.status.is_voter() {
-                self.recount_voters();
+                self.update_validators();
             }
             self.report_status(key, cause);
         } else if let Some(former) = self.state.former_members.get_mut(&key) {
@@ -711,10 +670,9 @@ impl Execution {
         }
     }
 
-    /// Updates the fields that are derived from the member list. This visits every member.
-    fn recount_voters(&mut self) {
+    /// Derives the validators from the member list. This visits every member.
+    fn update_validators(&mut self) {
         let state = &mut self.state;
-        state.voter_count = state.voters().count();
         state.validators = state
             .members()
             .filter(|(_, member)| member.status == MemberStatus::Validator)

@@ -42,8 +42,7 @@ pub struct Health {
     pub reachable: Vec<BotId>,
     /// The validators that are not reachable.
     pub unreachable: Vec<BotId>,
-    /// The voters that are suspended from consensus because of a long absence.
-    pub suspended: Vec<BotId>,
+
     /// The members that are on another branch, or are linked and have a forked ledger.
     pub diverged: Vec<BotId>,
     /// The number of this bot's proposals, votes and other requests that wait to be committed.
@@ -78,12 +77,10 @@ impl Health {
             return f
                 .write_str("This bot is not a member. Joining takes an invitation and a vote.");
         }
-        let Thresholds {
-            validators, quorum, ..
-        } = self.thresholds;
+        let Thresholds { voters, quorum, .. } = self.thresholds;
         write!(
             f,
-            "Validators reachable: {} of {validators}, quorum {quorum}.",
+            "Validators reachable: {} of {voters}, quorum {quorum}.",
             self.reachable.len()
         )?;
         match self.next_step {
@@ -101,7 +98,6 @@ impl Health {
         let mut absent = self.unreachable.clone();
         absent.retain(|key| !self.diverged.contains(key));
         write_list(f, "Unreachable", &absent, name)?;
-        write_list(f, "Suspended", &self.suspended, name)?;
         write_list(f, "On a different membership history", &self.diverged, name)
     }
 }

@@ -12,7 +12,7 @@ use super::governance::Execution;
 use super::message::GossipItem;
 use super::state::MembershipState;
 use super::transaction::{
-    Attestation, Observation, Operation, QuorumSignatures, SignedOperation, Transaction,
+    Attestation, Operation, ProposalId, QuorumSignatures, SignedOperation, Transaction,
 };
 use crate::identity::BotId;
 use crate::wire::Codec;
@@ -43,8 +43,8 @@ impl OperationSlot {
 struct Backlog {
     /// The arrival number of the newest operation.
     last_arrival: u64,
-    /// The observations that had a quorum of attestations.
-    attested: Vec<Observation>,
+    /// The proposals that had a quorum of attestations.
+    attested: Vec<ProposalId>,
 }
 
 /// The uncommitted operations and attestations that a bot knows of. Callers verify them first.
@@ -52,10 +52,10 @@ struct Backlog {
 pub(super) struct Mempool {
     /// The operations, each with a number that reflects its order of arrival.
     operations: BTreeMap<(OperationSlot, BotId), (u64, SignedOperation)>,
-    attestations: BTreeMap<Observation, BTreeMap<BotId, Signature>>,
+    attestations: BTreeMap<ProposalId, BTreeMap<BotId, Signature>>,
     arrivals: u64,
-    /// The backlog at the moment at which each observation became due on this bot (M-40).
-    backlogs: BTreeMap<Observation, Backlog>,
+    /// The backlog at the moment at which each voting period expired on this bot (M-40).
+    backlogs: BTreeMap<ProposalId, Backlog>,
 }
 
 impl Mempool {
@@ -82,20 +82,17 @@ impl Mempool {
         has_room
     }
 
-    pub(super) fn has_attestation(&self, signer: &BotId, observation: &Observation) -> bool {
+    pub(super) fn has_attestation(&self, signer: &BotId, proposal: &ProposalId) -> bool {
         self.attestations
-            .get(observation)
+            .get(proposal)
             .is_some_and(|signers| signers.contains_key(signer))
     }
 
-    /// Adds an attestation. Returns `false` if its signer has attested the observation before.
+    /// Adds an attestation. Returns `false` if its signer has made it before.
     pub(super) fn insert_attestation(&mut self, attestation: &Attestation) -> bool {
-        let is_new = !self.has_attestation(&attestation.signer, &attestation.observation);
+        let is_new = !self.has_attestation(&attestation.signer, &attestation.proposal);
         if is_new {
-            let signers = self
-                .attestations
-                .entry(attestation.observation)
-                .or_default();
+            let signers = self.attestations.entry(attestation.proposal).or_default();
             signers.insert(attestation.signer, attestation.signature);
         }
         is_new
@@ -112,7 +109,7 @@ impl Mempool {
     }
 
     /// Returns `true` if a transaction still waits that was already waiting at the first call for
-    /// the valid `observation` (M-40).
+    /// `proposal`, whose voting period has expired (M-40).
     ///
     /// Attestations free the proposal slots of malicious voters. Without them, malicious leaders
     /// run out of transactions with which to fill the blocks that omit an honest one. Later
@@ -120,10 +117,10 @@ impl Mempool {
     pub(super) fn has_older_transaction(
         &mut self,
         state: &MembershipState,
-        observation: Observation,
+        proposal: ProposalId,
     ) -> bool {
         let attested: Vec<_> = self.attested(state).collect();
-        let backlog = self.backlogs.entry(observation).or_insert_with(|| Backlog {
+        let backlog = self.backlogs.entry(proposal).or_insert_with(|| Backlog {
             last_arrival: self.arrivals,
             attested: attested.clone(),
         });
@@ -141,13 +138,13 @@ impl Mempool {
         !self.operations.is_empty() || self.attested(state).next().is_some()
     }
 
-    /// Returns the observations that a quorum has attested.
-    fn attested(&self, state: &MembershipState) -> impl Iterator<Item = Observation> {
+    /// Returns the proposals that have a quorum of attestations.
+    fn attested(&self, state: &MembershipState) -> impl Iterator<Item = ProposalId> {
         let quorum = state.thresholds().quorum;
         self.attestations
             .iter()
             .filter(move |(_, signers)| signers.len() >= quorum)
-            .map(|(observation, _)| *observation)
+            .map(|(proposal, _)| *proposal)
     }
 
     /// Drops everything that is invalid in the new `state`.
@@ -157,29 +154,26 @@ impl Mempool {
                 .check_operation(&signed.author, &signed.operation)
                 .is_ok()
         });
-        self.attestations.retain(|observation, signers| {
+        self.attestations.retain(|proposal, signers| {
             signers.retain(|signer, _| state.validator_index(signer).is_some());
-            !signers.is_empty() && state.check_observation(observation).is_ok()
+            !signers.is_empty() && state.check_period_over(*proposal).is_ok()
         });
         self.backlogs
-            .retain(|observation, _| state.check_observation(observation).is_ok());
+            .retain(|proposal, _| state.check_period_over(*proposal).is_ok());
     }
 
     /// Returns the contents as items to gossip.
     pub(super) fn items(&self) -> impl Iterator<Item = GossipItem> {
         let operations = self.operations.values();
-        let attestations = self
-            .attestations
-            .iter()
-            .flat_map(|(&observation, signers)| {
-                signers
-                    .iter()
-                    .map(move |(&signer, &signature)| Attestation {
-                        signer,
-                        observation,
-                        signature,
-                    })
-            });
+        let attestations = self.attestations.iter().flat_map(|(&proposal, signers)| {
+            signers
+                .iter()
+                .map(move |(&signer, &signature)| Attestation {
+                    signer,
+                    proposal,
+                    signature,
+                })
+        });
         operations
             .map(|(_, signed)| GossipItem::Operation(signed.clone()))
             .chain(attestations.map(GossipItem::Attestation))
@@ -188,8 +182,8 @@ impl Mempool {
     /// Builds the block that follows `state` from every transaction that fits and is still valid
     /// after those before it (M-29). Returns `None` if there is no transaction.
     ///
-    /// Operations come oldest first, so that none starves, and before attested observations, so
-    /// that a vote is not overtaken by the end of its period.
+    /// Operations come oldest first, so that none starves, and before the ends of voting periods,
+    /// which must not overtake a vote.
     pub(super) fn build_block(&self, state: &MembershipState) -> Option<Block> {
         let mut builder = BlockBuilder::new(state);
         let mut operations: Vec<&(u64, SignedOperation)> = self.operations.values().collect();
@@ -197,7 +191,7 @@ impl Mempool {
         for (_, signed) in operations {
             builder.try_add(Transaction::Signed(signed.clone()));
         }
-        for (&observation, signers) in &self.attestations {
+        for (&proposal, signers) in &self.attestations {
             // M-15: an earlier transaction may have changed the validators and the quorum.
             let state = &builder.execution.state;
             let signatures = signers.iter().filter_map(|(signer, signature)| {
@@ -206,8 +200,8 @@ impl Mempool {
             if let Some(signatures) =
                 QuorumSignatures::collect(signatures, state.thresholds().quorum)
             {
-                builder.try_add(Transaction::Attested {
-                    observation,
+                builder.try_add(Transaction::PeriodOver {
+                    proposal,
                     signatures,
                 });
             }

@@ -103,10 +103,8 @@ impl GossipItem {
                 with_domain("interbot operation id 1", signed.author.as_bytes(), &slot)
             }
             Self::Attestation(Attestation {
-                signer,
-                observation,
-                ..
-            }) => with_domain("interbot attestation id 1", signer.as_bytes(), observation),
+                signer, proposal, ..
+            }) => with_domain("interbot attestation id 1", signer.as_bytes(), proposal),
             // Polkas for the same block and round are interchangeable, whichever quorum they hold.
             Self::Consensus(ConsensusMessage::Polka(polka)) => {
                 let subject = (polka.proposal.round, polka.proposal.block.id());

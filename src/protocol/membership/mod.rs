@@ -96,9 +96,8 @@ pub(crate) use submissions::SubmissionId;
 use sync::Fetch;
 pub use text::ParseCodeError;
 pub use transaction::{
-    Attestation, Change, Choice, Departure, MemberRole, Observation, Operation,
-    ParseProposalIdError, ProposalHash, ProposalId, QuorumSignatures, SignedOperation, Transaction,
-    ValidatorIndex,
+    Attestation, Change, Choice, Departure, MemberRole, Operation, ParseProposalIdError,
+    ProposalHash, ProposalId, QuorumSignatures, SignedOperation, Transaction, ValidatorIndex,
 };
 
 use super::{OpenLink, StateMachine};

@@ -10,8 +10,8 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::events::MembershipEvent;
-use super::state::{MemberStatus, MembershipState};
-use super::transaction::{Change, Observation};
+use super::state::MembershipState;
+use super::transaction::{Change, ProposalId};
 use crate::identity::BotId;
 use crate::time::Instant;
 use crate::wire::struct_codec;
@@ -132,21 +132,10 @@ impl Observer {
 
     /// Takes note of an event of a committed block.
     pub(super) fn handle_event(&mut self, event: &MembershipEvent) {
-        match event {
-            MembershipEvent::Proposed(proposal) => {
-                if let Change::Remove { key, .. } = &proposal.change {
-                    self.set_removal_proposed(key);
-                }
-            }
-            // M-41: only the absence since the activation counts.
-            MembershipEvent::MemberChanged {
-                member,
-                status: Some(MemberStatus::Validator),
-                ..
-            } => {
-                self.timers.absences.remove(member);
-            }
-            _ => {}
+        if let MembershipEvent::Proposed(proposal) = event
+            && let Change::Remove { key, .. } = &proposal.change
+        {
+            self.set_removal_proposed(key);
         }
     }
 
@@ -177,37 +166,13 @@ impl Observer {
         Some(state.rules().voting_period.saturating_sub(elapsed))
     }
 
-    /// Returns the observations whose timers have expired (M-40, M-41).
-    pub(super) fn due_observations(&self, state: &MembershipState) -> Vec<Observation> {
-        let has_expired = |since: Duration| self.elapsed(since) >= state.rules().voting_period;
-        let mut due = Vec::new();
-        for (number, _) in self
-            .timers
-            .opened
-            .iter()
-            .filter(|(_, since)| has_expired(**since))
-        {
-            due.extend(
-                state
-                    .proposals
-                    .get(number)
-                    .map(|proposal| Observation::PeriodOver(proposal.id)),
-            );
-        }
-        for key in state.validators() {
-            if self
-                .timers
-                .absences
-                .get(key)
-                .is_some_and(|absence| has_expired(absence.since))
-            {
-                due.extend(state.member(key).map(|member| Observation::Absent {
-                    key: *key,
-                    stamp: member.stamp,
-                }));
-            }
-        }
-        due
+    /// Returns the proposals whose voting periods have expired (M-40).
+    pub(super) fn expired_proposals(&self, state: &MembershipState) -> Vec<ProposalId> {
+        let opened = self.timers.opened.iter();
+        opened
+            .filter(|(_, since)| self.elapsed(**since) >= state.rules().voting_period)
+            .filter_map(|(number, _)| Some(state.proposals.get(number)?.id))
+            .collect()
     }
 
     /// Returns the numbers of the proposals whose reminder has become due since the last call.
@@ -242,13 +207,8 @@ impl Observer {
         let counted_until = self.counted_until.filter(|_| self.has_timers())?;
         let period = state.rules().voting_period;
         let proposals = self.timers.opened.values();
-        let absences = state
-            .validators()
-            .iter()
-            .filter_map(|key| self.timers.absences.get(key));
         let delay = proposals
             .flat_map(|&since| [(since, reminder_delay(state)), (since, period)])
-            .chain(absences.map(|absence| (absence.since, period)))
             .chain([(self.saved_at, tick(state))])
             .map(|(since, duration)| duration.saturating_sub(self.elapsed(since)))
             .filter(|remaining| !remaining.is_zero())

@@ -21,7 +21,7 @@ use super::invitation::{Invitation, InvitationOptions, InviteError, Token, Token
 use super::ledger::Ledger;
 use super::recovery::{self, CheckpointPreview, StagedLedger};
 use super::rules::{MAX_MEMBERS, MAX_VOTERS};
-use super::state::{MemberStatus, MembershipState};
+use super::state::MembershipState;
 use super::submissions::{Consent, SubmissionId, Submissions};
 use super::sync::{FETCH_TIMEOUT, Fetch};
 use super::transaction::{Change, Choice, Departure, MemberRole, Operation, ProposalId};
@@ -105,7 +105,7 @@ impl Membership {
     ///
     /// # Errors
     ///
-    /// Returns an error if too few validators would remain, or this bot has nothing to give up.
+    /// Returns an error if no voter would remain, or this bot has nothing to give up.
     pub fn leave(
         &mut self,
         now: Now,
@@ -431,9 +431,7 @@ impl Membership {
             0 => NextStep::None,
             missing => NextStep::StartValidators(missing),
         };
-        let suspended = state
-            .members()
-            .filter(|(_, member)| member.status == MemberStatus::Suspended);
+
         let diverged = self
             .peers
             .values()
@@ -442,7 +440,6 @@ impl Membership {
             thresholds,
             reachable,
             unreachable,
-            suspended: suspended.map(|(key, _)| key).collect(),
             diverged: diverged
                 .map(|peer| peer.id)
                 .chain(self.branches.members())

@@ -43,7 +43,7 @@ enum_codec!(FaultModel { 0 => Byzantine, 1 => Crash });
 /// rules.voting_period = Duration::from_secs(3 * 24 * 60 * 60);
 /// rules.validate()?;
 ///
-/// let thresholds = rules.thresholds(7, 7);
+/// let thresholds = rules.thresholds(7);
 /// assert_eq!((thresholds.max_faulty, thresholds.quorum), (2, 5));
 /// assert_eq!((thresholds.early_yes, thresholds.min_yes), (Some(5), 3));
 /// # Ok::<(), interbot::membership::InvalidRules>(())
@@ -171,23 +171,19 @@ impl Rules {
         Ok(())
     }
 
-    /// Returns the thresholds of a community with these rules and `voters` voters, of which
-    /// `validators` are not suspended (M-5).
+    /// Returns the thresholds of a community with these rules and `voters` voters (M-5).
     #[must_use]
-    pub fn thresholds(&self, voters: usize, validators: usize) -> Thresholds {
-        // Suspension lowers neither f nor a voting threshold. Otherwise an outage or a partition
-        // could hand control to a minority.
+    pub fn thresholds(&self, voters: usize) -> Thresholds {
         let max_faulty = match self.fault_model {
             FaultModel::Byzantine => voters.saturating_sub(1) / 3,
             FaultModel::Crash => 0,
         };
-        let min_available = validators.min(self.min_available.into());
+        let min_available = voters.min(self.min_available.into());
         let min_yes = self.min_yes.map_or((max_faulty + 1).max(2), usize::from);
         Thresholds {
             voters,
-            validators,
             max_faulty,
-            quorum: (validators.midpoint(max_faulty) + 1).max(min_available),
+            quorum: (voters.midpoint(max_faulty) + 1).max(min_available),
             early_yes: self
                 .early_threshold
                 .map(|percent| voters.saturating_mul(percent.into()).div_ceil(100)),
@@ -202,10 +198,8 @@ impl Rules {
 #[non_exhaustive]
 #[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 pub struct Thresholds {
-    /// The number of members with a vote (s), including suspended ones.
+    /// The number of members with a vote (n).
     pub voters: usize,
-    /// The number of voters that take part in consensus (n).
-    pub validators: usize,
     /// The number of malicious voters that the community tolerates (f).
     pub max_faulty: usize,
     /// The number of validators that must be online to commit a block (q).

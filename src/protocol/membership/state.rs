@@ -28,16 +28,13 @@ pub enum MemberStatus {
     Candidate,
     /// The member votes and takes part in consensus.
     Validator,
-    /// The member can vote, but was unreachable for a whole voting period and is not needed for a
-    /// quorum. Its bot becomes a validator again when it returns.
-    Suspended,
 }
 
 impl MemberStatus {
     /// Returns `true` if a member with this status may propose and vote.
     #[must_use]
     pub const fn is_voter(self) -> bool {
-        matches!(self, Self::Validator | Self::Suspended)
+        matches!(self, Self::Validator)
     }
 
     /// Returns the role that a member with this status was given.
@@ -46,7 +43,7 @@ impl MemberStatus {
         match self {
             Self::Reader => MemberRole::Reader,
             Self::Learner => MemberRole::Learner,
-            Self::Candidate | Self::Validator | Self::Suspended => MemberRole::Voter,
+            Self::Candidate | Self::Validator => MemberRole::Voter,
         }
     }
 
@@ -58,7 +55,6 @@ impl MemberStatus {
             Self::Learner => "learner",
             Self::Candidate => "candidate",
             Self::Validator => "validator",
-            Self::Suspended => "suspended",
         }
     }
 }
@@ -147,7 +143,7 @@ pub struct Tally {
 pub enum ProposalOutcome {
     /// The proposal passed, and its change took effect.
     Passed,
-    /// The proposal passed but had no effect, because it would have left too few validators or
+    /// The proposal passed but had no effect, because it would have left no voter or
     /// exceeded the maximum number of voters or members.
     Inapplicable,
     /// The voting period ended without enough yes votes.
@@ -211,8 +207,6 @@ pub struct MembershipState {
     pub(super) last_sanction: u64,
     /// The validators in key order, derived from `members`.
     pub(super) validators: Arc<[BotId]>,
-    /// The number of voters, derived from `members`.
-    pub(super) voter_count: usize,
 }
 
 impl MembershipState {
@@ -242,7 +236,6 @@ impl MembershipState {
             last_stamp: 0,
             last_sanction: 0,
             validators: draft.founders().map(|(key, _)| key).collect(),
-            voter_count: draft.founders().len(),
         }
     }
 
@@ -281,8 +274,7 @@ impl MembershipState {
     /// Returns the current quorum and voting thresholds.
     #[must_use]
     pub fn thresholds(&self) -> Thresholds {
-        self.rules
-            .thresholds(self.voter_count, self.validators.len())
+        self.rules.thresholds(self.validators.len())
     }
 
     /// Returns the member with this key, or `None` if the key is not a member's.
@@ -333,12 +325,10 @@ impl MembershipState {
 
     /// Returns the members that may propose and vote, in key order.
     pub fn voters(&self) -> impl Iterator<Item = BotId> {
-        self.members()
-            .filter(|(_, member)| member.status.is_voter())
-            .map(|(key, _)| key)
+        self.validators.iter().copied()
     }
 
-    /// Returns the voters that take part in consensus, in key order.
+    /// Returns the voters in key order, which determines their indices in consensus.
     #[must_use]
     pub fn validators(&self) -> &[BotId] {
         &self.validators

@@ -1,5 +1,5 @@
-//! Transactions: the operations that members sign, and the observations that validators attest
-//! (rules M-9 to M-17).
+//! Transactions: the operations that members sign, and the ends of voting periods that validators
+//! attest (rules M-9 to M-16).
 
 use alloc::collections::BTreeMap;
 use alloc::string::String;
@@ -258,7 +258,7 @@ pub enum Operation {
         /// What the author gives up.
         departure: Departure,
     },
-    /// Makes a candidate or a suspended voter a validator (M-14).
+    /// Makes a candidate a validator (M-14).
     Activate {
         /// The author's current stamp.
         stamp: u64,
@@ -329,46 +329,32 @@ impl SignedOperation {
     }
 }
 
-/// A fact about the passage of time, which each validator observes with its own timers.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Observation {
-    /// The voting period of this proposal has ended (M-16).
-    PeriodOver(ProposalId),
-    /// A validator has been unreachable for a whole voting period (M-17).
-    Absent {
-        /// The unreachable validator.
-        key: BotId,
-        /// That validator's current stamp.
-        stamp: u64,
-    },
-}
-
-enum_codec!(Observation { 0 => PeriodOver(proposal), 1 => Absent { key, stamp } });
-
-impl Observation {
-    /// Returns the bytes that a validator signs to attest this observation on `branch` (M-15).
-    #[must_use]
-    pub fn signed_bytes(&self, branch: BlockId) -> Vec<u8> {
-        with_domain("interbot attestation 1", &branch.0, self)
-    }
-}
-
-/// One validator's signature of an [`Observation`]. A quorum of them forms a transaction.
+/// One validator's statement that a voting period has ended, by its own timers. A quorum of them
+/// forms a transaction.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Attestation {
-    /// The validator that made the observation.
+    /// The validator that has signed.
     pub signer: BotId,
-    /// The observed fact.
-    pub observation: Observation,
-    /// The validator's signature of [`Observation::signed_bytes`].
+    /// The proposal whose voting period has ended.
+    pub proposal: ProposalId,
+    /// The validator's signature of [`Attestation::signed_bytes`].
     pub signature: Signature,
 }
 
 struct_codec!(Attestation {
     signer,
-    observation,
+    proposal,
     signature
 });
+
+impl Attestation {
+    /// Returns the bytes that a validator signs on `branch` when the voting period of `proposal`
+    /// has ended (M-15).
+    #[must_use]
+    pub fn signed_bytes(branch: BlockId, proposal: ProposalId) -> Vec<u8> {
+        with_domain("interbot attestation 1", &branch.0, &proposal)
+    }
+}
 
 /// The signatures of exactly a quorum of validators over one message.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -410,14 +396,14 @@ impl QuorumSignatures {
 pub enum Transaction {
     /// An operation that one member signed.
     Signed(SignedOperation),
-    /// An observation that a quorum of validators attested.
-    Attested {
-        /// The observed fact.
-        observation: Observation,
+    /// The end of a voting period, which a quorum of validators has attested (M-16).
+    PeriodOver {
+        /// The proposal whose voting period has ended.
+        proposal: ProposalId,
         /// The attestations. Their indices refer to the validators that the preceding transaction
         /// left.
         signatures: QuorumSignatures,
     },
 }
 
-enum_codec!(Transaction { 0 => Signed(operation), 1 => Attested { observation, signatures } });
+enum_codec!(Transaction { 0 => Signed(operation), 1 => PeriodOver { proposal, signatures } });

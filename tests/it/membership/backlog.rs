@@ -10,7 +10,7 @@ use interbot::crypto::{Aead, CipherSuite, CryptoProvider, Ephemeral, Signer};
 use interbot::internal::protocol::membership::consensus::{Statement, VoteKind};
 use interbot::internal::protocol::membership::{
     Attestation, Block, BlockBody, Certificate, CommittedBlock, GossipItem, GossipLane, ItemId,
-    MembershipMessage, OFFER_WINDOW, Observation, QuorumSignatures,
+    MembershipMessage, OFFER_WINDOW, QuorumSignatures,
 };
 use interbot::internal::wire::Codec;
 use interbot::membership::{Ledger, MembershipState, Rules};
@@ -108,23 +108,16 @@ fn community(running: usize) -> Community {
     community
 }
 
-/// Returns the 5,478 attestations that the malicious validators can sign in `state`, with the given
+/// Returns the 2,178 attestations that the malicious validators can sign in `state`, with the given
 /// `variant` of each signature.
 fn attestations(community: &Community, state: &MembershipState, variant: u8) -> Vec<GossipItem> {
-    let periods = state
-        .proposals()
-        .map(|proposal| Observation::PeriodOver(proposal.id));
-    let absences = state.members().map(|(key, member)| Observation::Absent {
-        key,
-        stamp: member.stamp,
-    });
     let mut items = Vec::new();
-    for observation in periods.chain(absences) {
-        let signed = observation.signed_bytes(state.branch());
+    for proposal in state.proposals().map(|open| open.id) {
+        let signed = Attestation::signed_bytes(state.branch(), proposal);
         items.extend(community.bots[HONEST..].iter().map(|bot| {
             GossipItem::Attestation(Attestation {
                 signer: bot.id,
-                observation,
+                proposal,
                 signature: resigned(bot.signer.sign(&signed), variant),
             })
         }));
@@ -188,7 +181,7 @@ fn backlog_is_transferred_once_and_after_consensus_messages() {
     let distinct: BTreeSet<_> = transfers.iter().collect();
     assert_eq!(
         (transfers[0], transfers.len(), distinct.len()),
-        (prevote, 5_479, 5_479)
+        (prevote, 2_179, 2_179)
     );
 }
 
@@ -218,13 +211,13 @@ fn lane_without_credit_delays_completion_but_not_consensus_messages() {
         }
         (counts, complete)
     };
-    for windows in 1..=5 {
+    for windows in 1..=2 {
         assert_eq!(offered(&mut community), ([1, windows * OFFER_WINDOW, 0], 0));
         let (lane, count) = (GossipLane::Mempool, OFFER_WINDOW);
         community.send(PEER, 0, &MembershipMessage::Credit { lane, count });
         community.run_for(SECOND);
     }
-    assert_eq!(offered(&mut community), ([1, 5_478, 0], 1));
+    assert_eq!(offered(&mut community), ([1, 2_178, 0], 1));
 }
 
 #[test]

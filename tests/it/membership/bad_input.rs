@@ -62,7 +62,7 @@ fn chain_with_learner() -> Chain {
 
 #[test]
 fn item_damaged_anywhere_is_refused() {
-    let chain = Chain::new(5, Rules::default());
+    let chain = Chain::with_open_proposal();
     for (name, item) in chain.sample_items() {
         let mut subject = Subject::new(&chain, 0);
         assert_no_effect(&mut subject, |subject| {

@@ -99,6 +99,19 @@ impl Chain {
         }
     }
 
+    /// Creates a community of five with an open proposal, so that an attestation can be valid.
+    pub(super) fn with_open_proposal() -> Self {
+        let mut chain = Self::new(5, Rules::default());
+        chain.propose(4, remove(8, 0));
+        chain.commit();
+        chain
+    }
+
+    /// Returns the id of the oldest open proposal.
+    pub(super) fn open_proposal(&self) -> Option<ProposalId> {
+        Some(self.draft.proposals().next()?.id)
+    }
+
     pub(super) fn stamp(&self, member: usize) -> u64 {
         self.draft
             .member(&key(member))
@@ -196,33 +209,22 @@ impl Chain {
         );
     }
 
-    /// Adds `observation` with the attestations of the last `count` validators.
-    pub(super) fn attest_by(&mut self, count: usize, observation: Observation) {
+    /// Adds a PeriodOver with the attestations of the last `count` validators.
+    pub(super) fn attest_by(&mut self, count: usize, proposal: ProposalId) {
         let indices = (0..self.draft.validators().len()).rev().take(count);
         let signatures = signatures(
             &self.draft,
             indices,
-            &observation.signed_bytes(self.draft.branch()),
+            &Attestation::signed_bytes(self.draft.branch(), proposal),
         );
-        self.push(Transaction::Attested {
-            observation,
+        self.push(Transaction::PeriodOver {
+            proposal,
             signatures,
         });
     }
 
-    pub(super) fn attest(&mut self, observation: Observation) {
-        self.attest_by(self.draft.thresholds().quorum, observation);
-    }
-
     pub(super) fn end_period(&mut self, proposal: ProposalId) {
-        self.attest(Observation::PeriodOver(proposal));
-    }
-
-    pub(super) fn suspend(&mut self, member: usize) {
-        self.attest(Observation::Absent {
-            key: key(member),
-            stamp: self.stamp(member),
-        });
+        self.attest_by(self.draft.thresholds().quorum, proposal);
     }
 
     fn block(&self) -> Block {
@@ -363,16 +365,12 @@ impl Chain {
         }))
     }
 
-    /// Returns the attestation by the key `by` that the key `subject` is absent.
-    pub(super) fn absent_item(&self, by: usize, subject: usize) -> GossipItem {
-        let observation = Observation::Absent {
-            key: key(subject),
-            stamp: self.stamp(subject),
-        };
-        let signature = signer(by).sign(&observation.signed_bytes(self.draft.branch()));
+    /// Returns the attestation by the key `by` that the voting period of `proposal` has ended.
+    pub(super) fn attestation_item(&self, by: usize, proposal: ProposalId) -> GossipItem {
+        let signature = signer(by).sign(&Attestation::signed_bytes(self.draft.branch(), proposal));
         GossipItem::Attestation(Attestation {
             signer: key(by),
-            observation,
+            proposal,
             signature,
         })
     }
@@ -392,10 +390,11 @@ impl Chain {
         ))
     }
 
-    /// Returns a valid item of each kind, for a community with five validators.
+    /// Returns a valid item of each kind, for a community with five validators. There is an
+    /// attestation only if a proposal is open.
     pub(super) fn sample_items(&self) -> Vec<(&'static str, GossipItem)> {
         let block = self.block_by(1);
-        vec![
+        let mut items = vec![
             (
                 "operation",
                 GossipItem::Operation(self.sign_propose(
@@ -404,7 +403,6 @@ impl Chain {
                     "why",
                 )),
             ),
-            ("attestation", self.absent_item(1, 2)),
             ("join request", self.join_item(1, key(9), "ivy")),
             ("block proposal", self.proposal_item(0, None, &block)),
             (
@@ -423,7 +421,12 @@ impl Chain {
                 "polka",
                 self.polka_item(1, &[1, 2, 3, 4], &self.block_by(2)),
             ),
-        ]
+        ];
+        let attestation = self
+            .open_proposal()
+            .map(|open| self.attestation_item(1, open));
+        items.extend(attestation.map(|item| ("attestation", item)));
+        items
     }
 }
 

@@ -10,7 +10,7 @@ use std::time::Duration;
 use interbot::internal::protocol::membership::consensus::VoteKind::{Precommit, Prevote};
 use interbot::internal::protocol::membership::{
     Attestation, GossipItem, GossipLane, ItemId, MembershipMessage, MembershipViolation,
-    OFFER_WINDOW, Observation, Operation, SignedOperation,
+    OFFER_WINDOW, Operation, SignedOperation,
 };
 use interbot::internal::wire::Codec;
 use interbot::membership::{BlockId, Choice, InvalidTransaction};
@@ -254,24 +254,27 @@ fn second_request_before_the_response_closes_the_link() {
 
 #[test]
 fn invalid_transaction_closes_the_link() {
-    let mut community = lone_bot();
+    let mut community = Community::new(4, 1);
+    let proposal = community.propose(0, admission(1));
+    community.run_for(SECOND);
+    for bot in 1..4 {
+        community.take_over(bot);
+    }
+    community.run_for(SECOND);
     let outsider = community.add_bot();
     let state = community.state(0).clone();
     let forged = SignedOperation {
         author: community.id(2),
         ..operation(&community, 1, 0)
     };
-    let observation = Observation::Absent {
-        key: community.id(2),
-        stamp: 0,
-    };
+
     let attestation = |claimed, signer: usize| {
         GossipItem::Attestation(Attestation {
             signer: community.id(claimed),
-            observation,
+            proposal,
             signature: community.bots[signer]
                 .signer
-                .sign(&observation.signed_bytes(state.branch())),
+                .sign(&Attestation::signed_bytes(state.branch(), proposal)),
         })
     };
     let cases = [

@@ -351,7 +351,7 @@ async fn until_all_vote(cluster: &Cluster) -> Result<()> {
     for bot in cluster.bots() {
         until(async || {
             let health = bot.health().await?;
-            Ok(health.can_decide && health.thresholds.validators == cluster.bots().count())
+            Ok(health.can_decide && health.thresholds.voters == cluster.bots().count())
         })
         .await?;
     }

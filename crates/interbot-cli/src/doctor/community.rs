@@ -215,7 +215,7 @@ impl Facts {
     }
 
     fn quorum(&self, health: &Health, has_cause: bool) -> Finding {
-        let (quorum, voters) = (health.thresholds.quorum, health.thresholds.validators);
+        let (quorum, voters) = (health.thresholds.quorum, health.thresholds.voters);
         let counts = format!(
             "{} of {voters} voters are reachable, and a decision needs {quorum}",
             health.reachable.len()

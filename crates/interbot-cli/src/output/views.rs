@@ -107,17 +107,13 @@ pub(crate) fn membership(status: &Status) -> Cell {
 
 /// Returns `true` if the bot can vote now.
 pub(crate) fn is_voter(status: &Status) -> bool {
-    matches!(
-        status.status,
-        Some(MemberStatus::Validator | MemberStatus::Suspended)
-    )
+    status.status.is_some_and(MemberStatus::is_voter)
 }
 
 fn role(status: Option<MemberStatus>) -> Cell {
     match status {
         None => "member".into(),
         Some(MemberStatus::Validator) => "voter".into(),
-        Some(MemberStatus::Suspended) => Tone::Warning.cell("suspended"),
         Some(status) => token(&status).into(),
     }
 }

@@ -196,7 +196,7 @@ fn mistakes_are_explained_with_their_exit_status() {
         ),
         ("propose amend threshold=50", 2, "51"),
         ("leave", 2, "hint: add --yes"),
-        ("leave --yes", 1, "validators"),
+        ("leave --yes", 1, "no voter would remain"),
         ("follow ibot1x", 2, "ibotcp1"),
         ("rpc frobnicate", 2, "unknown method"),
         ("rpc get {", 2, "not JSON"),

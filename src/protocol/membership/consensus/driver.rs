@@ -144,7 +144,7 @@ impl Driver {
         let thresholds = state.thresholds();
         let params = ConsensusParams {
             height: state.tip().height + 1,
-            validators: thresholds.validators,
+            validators: thresholds.voters,
             quorum: thresholds.quorum,
             // M-25: even if f = 0, one validator cannot drag the others through the rounds.
             skip_threshold: (thresholds.max_faulty + 1).max(2).min(thresholds.quorum),

@@ -203,8 +203,7 @@ fn recovery_makes_the_listed_members_the_only_voters() {
     chain.decide(admit(9));
     chain.decide(admit(10));
     chain.decide(remove(6));
-    chain.suspend(4);
-    chain.suspend(5);
+    chain.resign(5);
     let before = chain.clone();
     chain.recover(&[0, 4, 7, 9]);
 
@@ -219,12 +218,12 @@ fn recovery_makes_the_listed_members_the_only_voters() {
     );
     // Only the members whose status changes get new stamps, in key order.
     assert_eq!(
-        [0, 10].map(|bot| chain.stamp(bot)),
-        [0, 10].map(|bot| before.stamp(bot))
+        [0, 4, 5, 10].map(|bot| chain.stamp(bot)),
+        [0, 4, 5, 10].map(|bot| before.stamp(bot))
     );
     assert_eq!(
-        [1, 2, 3, 4, 5, 7, 8, 9].map(|bot| chain.stamp(bot) - before.stamp(5)),
-        [1, 2, 3, 4, 5, 6, 7, 8]
+        [1, 2, 3, 7, 8, 9].map(|bot| chain.stamp(bot) - before.stamp(5)),
+        [1, 2, 3, 4, 5, 6]
     );
     assert_eq!(chain.former_members(), before.former_members());
     assert_eq!(chain.state().branch(), chain.ledger.tip().id);
@@ -264,7 +263,7 @@ fn recovery_with_an_invalid_list_is_rejected() {
         );
     }
     chain.recover(&all[1..]);
-    assert_eq!(chain.state().thresholds().validators, 100);
+    assert_eq!(chain.state().thresholds().voters, 100);
 }
 
 /// M-23

@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 use interbot::crypto::Signer;
 use interbot::internal::protocol::membership::consensus::Statement;
 use interbot::internal::protocol::membership::{
-    Block, BlockBody, Certificate, CommittedBlock, Departure, MembershipEvent, Observation,
+    Attestation, Block, BlockBody, Certificate, CommittedBlock, Departure, MembershipEvent,
     Operation, QuorumSignatures, Recovery, SignedOperation, Transaction, governance,
 };
 use interbot::membership::{
@@ -236,24 +236,17 @@ impl Chain {
     pub(super) fn attested_by(
         &self,
         signers: impl IntoIterator<Item = usize>,
-        observation: Observation,
+        proposal: ProposalId,
     ) -> Transaction {
-        let message = observation.signed_bytes(self.state().branch());
-        Transaction::Attested {
-            observation,
+        let message = Attestation::signed_bytes(self.state().branch(), proposal);
+        Transaction::PeriodOver {
+            proposal,
             signatures: signatures(self.state(), signers, &message),
         }
     }
 
-    pub(super) fn attested(&self, observation: Observation) -> Transaction {
-        self.attested_by(quorum(self.state()), observation)
-    }
-
-    pub(super) fn absence(&self, bot: usize) -> Transaction {
-        self.attested(Observation::Absent {
-            key: key(bot),
-            stamp: self.stamp(bot),
-        })
+    pub(super) fn attested(&self, proposal: ProposalId) -> Transaction {
+        self.attested_by(quorum(self.state()), proposal)
     }
 
     /// Returns the next block with a certificate of round 0.
@@ -334,12 +327,7 @@ impl Chain {
 
     #[track_caller]
     pub(super) fn end_period(&mut self, id: ProposalId) {
-        self.commit(self.attested(Observation::PeriodOver(id)));
-    }
-
-    #[track_caller]
-    pub(super) fn suspend(&mut self, bot: usize) {
-        self.commit(self.absence(bot));
+        self.commit(self.attested(id));
     }
 
     #[track_caller]

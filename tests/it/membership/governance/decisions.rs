@@ -1,9 +1,7 @@
 //! The tally, and the effect of a decision (M-7 and M-18 to M-20).
 
 use interbot::internal::protocol::membership::Choice::{No, Yes};
-use interbot::internal::protocol::membership::MemberStatus::{
-    Candidate, Learner, Suspended, Validator,
-};
+use interbot::internal::protocol::membership::MemberStatus::{Candidate, Learner, Validator};
 use interbot::internal::protocol::membership::ProposalOutcome::{
     Inapplicable, Passed, Rejected, Superseded,
 };
@@ -17,15 +15,6 @@ use super::chain::{CUTOFF, Chain, admit, key, remove, rules_with, set_role, sign
 
 fn promote(bot: usize) -> Change {
     set_role(bot, MemberRole::Voter)
-}
-
-/// Returns a community of `voters` voters, of which the first `validators` are not suspended.
-fn with_suspended(rules: Rules, voters: usize, validators: usize) -> Chain {
-    let mut chain = Chain::with_rules(voters, rules);
-    for bot in validators..voters {
-        chain.suspend(bot);
-    }
-    chain
 }
 
 /// M-18.1
@@ -131,7 +120,6 @@ fn tally_counts_exactly_the_current_voters() {
     let id = chain.propose(0, remove(1));
     chain.vote(id, Yes, [4, 5, 6]);
     chain.vote(id, No, [1]);
-    chain.suspend(4);
     chain.resign(5);
     chain.decide(remove(6));
     chain.decide(promote(7));
@@ -229,15 +217,14 @@ fn exit_during_a_removal_does_not_escape_its_cutoff() {
 /// M-19.3
 #[test]
 fn set_role_sets_the_status_for_every_previous_one() {
-    let mut base = with_suspended(Rules::default(), 6, 5);
+    let mut base = Chain::new(5);
     base.decide(promote(6));
     base.decide(admit(7));
     base.decide(remove(4));
-    // A validator, a former member, a suspended voter, a candidate, a learner and an outsider.
+    // A validator, a former member,  a candidate, a learner and an outsider.
     for (bot, promoted) in [
         (3, Validator),
         (4, Candidate),
-        (5, Suspended),
         (6, Candidate),
         (7, Candidate),
         (8, Candidate),
@@ -294,20 +281,6 @@ fn decision_against_the_last_validator_only_voids_other_proposals() {
         assert_eq!(
             (chain.status(0), chain.outcome(other)),
             (Some(Validator), Some(Superseded))
-        );
-    }
-}
-
-/// M-7
-#[test]
-fn amendment_that_raises_the_fault_bound_too_far_has_no_effect() {
-    // Under the default rules, ten voters need more than three validators.
-    for (validators, outcome) in [(3, Inapplicable), (4, Passed)] {
-        let mut chain = with_suspended(Rules::simple_majority(), 10, validators);
-        assert_eq!(chain.decide(Change::Amend(Rules::default())), outcome);
-        assert_eq!(
-            *chain.state().rules() == Rules::default(),
-            outcome == Passed
         );
     }
 }
@@ -395,7 +368,7 @@ fn non_voter_that_the_decision_makes_a_reader_keeps_its_cutoff() {
 #[test]
 fn non_voters_are_removed_whatever_the_outcome() {
     for (choice, outcome) in [(Yes, Passed), (No, Rejected)] {
-        let mut chain = with_suspended(Rules::simple_majority(), 5, 4);
+        let mut chain = Chain::with_rules(5, Rules::simple_majority());
         chain.resign(3);
         let id = chain.propose(2, admit(9));
         chain.vote(id, choice, 0..2);
@@ -475,10 +448,10 @@ fn non_voter_that_is_the_subject_is_removed_after_the_decision() {
 
 /// M-7 and M-20
 #[test]
-fn non_voters_that_are_all_validators_stay() {
-    let mut chain = with_suspended(Rules::simple_majority(), 5, 3);
-    let id = chain.propose(0, admit(9));
-    chain.vote(id, Yes, [4]);
+fn non_voters_that_are_the_last_voters_stay() {
+    let mut chain = Chain::with_rules(3, Rules::simple_majority());
+    let id = chain.propose(0, admit(2));
+    chain.vote(id, Yes, [2]);
     chain.end_period(id);
     assert_eq!(
         (chain.outcome(id), chain.former_members()),

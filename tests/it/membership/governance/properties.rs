@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use interbot::BotId;
 use interbot::internal::protocol::membership::{
-    Departure, MembershipEvent, Observation, Operation, Transaction,
+    Departure, MembershipEvent, Operation, Transaction,
 };
 use interbot::membership::{
     Change, Choice, FaultModel, MemberRole, MemberStatus, MembershipState, Proof, Proposal,
@@ -29,7 +29,6 @@ enum Step {
     Leave(Index, Departure),
     Activate,
     PeriodOver(Index),
-    Absent(Index),
     /// The members that are marked become the voters.
     Recover(Vec<bool>),
 }
@@ -90,7 +89,6 @@ fn history(
         3 => (any::<Index>(), departure).prop_map(|(author, departure)| Step::Leave(author, departure)),
         3 => Just(Step::Activate),
         6 => any::<Index>().prop_map(Step::PeriodOver),
-        6 => any::<Index>().prop_map(Step::Absent),
         1 => prop::collection::vec(prop::bool::weighted(0.7), BOT_COUNT).prop_map(Step::Recover),
     ];
     (1..=10usize, rules, prop::collection::vec(step, 0..50)).prop_map(|(founders, rules, steps)| {
@@ -130,7 +128,7 @@ impl Transition<'_> {
     fn operation(&self) -> Option<(BotId, &Operation)> {
         match self.transaction? {
             Transaction::Signed(signed) => Some((signed.author, &signed.operation)),
-            Transaction::Attested { .. } => None,
+            Transaction::PeriodOver { .. } => None,
         }
     }
 }
@@ -152,7 +150,6 @@ impl Step {
                 vec![chain.departure(*author.get(&members), *departure)]
             }
             Self::Activate => members.iter().map(|bot| chain.activation(*bot)).collect(),
-            Self::Absent(subject) => vec![chain.absence(*subject.get(&members))],
             Self::Votes(proposal, choices) if !proposals.is_empty() => {
                 let proposal = proposal.get(&proposals);
                 let votes = choices.iter().enumerate().filter_map(|(bot, choice)| {
@@ -170,7 +167,7 @@ impl Step {
                 )]
             }
             Self::PeriodOver(proposal) if !proposals.is_empty() => {
-                vec![chain.attested(Observation::PeriodOver(proposal.get(&proposals).id))]
+                vec![chain.attested(proposal.get(&proposals).id)]
             }
             _ => Vec::new(),
         }
@@ -264,7 +261,7 @@ proptest! {
             }
             let (id, is_final) = match (transition.transaction, transition.operation()) {
                 (_, Some((_, Operation::Vote { proposal, .. }))) => (*proposal, false),
-                (Some(Transaction::Attested { observation: Observation::PeriodOver(id), .. }), _) => (*id, true),
+                (Some(Transaction::PeriodOver { proposal: id, .. }), _) => (*id, true),
                 _ => return assert_eq!(transition.passed(), None),
             };
             let before = transition.before;
@@ -332,7 +329,7 @@ proptest! {
             for old in &committed {
                 let result = match old {
                     Transaction::Signed(signed) => after.state().check_operation(&signed.author, &signed.operation),
-                    Transaction::Attested { observation, .. } => after.state().check_observation(observation),
+                    Transaction::PeriodOver { proposal, .. } => after.state().check_period_over(*proposal),
                 };
                 assert!(result.is_err(), "{old:?}");
             }

@@ -137,31 +137,30 @@ fn presets_match_the_specified_table() {
 #[test]
 fn thresholds_match_worked_examples() {
     let default = Rules::default();
-    // The rules, s and n, then f, q, the early threshold in votes, and the minimum.
+    // The rules and n, then f, q, the early threshold in votes, and the minimum.
     let table = [
-        (default, 1, 1, (0, 1, Some(1), 1)),
-        (default, 2, 2, (0, 2, Some(2), 2)),
-        (default, 3, 3, (0, 2, Some(2), 2)),
-        (default, 4, 4, (1, 3, Some(3), 2)),
-        (default, 5, 5, (1, 4, Some(4), 2)),
-        (default, 6, 6, (1, 4, Some(4), 2)),
-        (default, 7, 7, (2, 5, Some(5), 3)),
-        (default, 7, 5, (2, 4, Some(5), 3)),
-        (default, 50, 50, (16, 34, Some(33), 17)),
-        (default, 100, 100, (33, 67, Some(66), 34)),
-        (Rules::simple_majority(), 7, 7, (0, 4, None, 1)),
-        (Rules::fixed_threshold(75, 6), 7, 7, (2, 6, Some(6), 7)),
-        (Rules::fixed_threshold(75, 6), 4, 4, (1, 4, Some(3), 4)),
+        (default, 1, (0, 1, Some(1), 1)),
+        (default, 2, (0, 2, Some(2), 2)),
+        (default, 3, (0, 2, Some(2), 2)),
+        (default, 4, (1, 3, Some(3), 2)),
+        (default, 5, (1, 4, Some(4), 2)),
+        (default, 6, (1, 4, Some(4), 2)),
+        (default, 7, (2, 5, Some(5), 3)),
+        (default, 50, (16, 34, Some(33), 17)),
+        (default, 100, (33, 67, Some(66), 34)),
+        (Rules::simple_majority(), 7, (0, 4, None, 1)),
+        (Rules::fixed_threshold(75, 6), 7, (2, 6, Some(6), 7)),
+        (Rules::fixed_threshold(75, 6), 4, (1, 4, Some(3), 4)),
     ];
-    for (rules, voters, validators, expected) in table {
-        let actual = rules.thresholds(voters, validators);
+    for (rules, voters, expected) in table {
+        let actual = rules.thresholds(voters);
         let actual = (
             actual.max_faulty,
             actual.quorum,
             actual.early_yes,
             actual.min_yes,
         );
-        assert_eq!(actual, expected, "{voters} voters, {validators} validators");
+        assert_eq!(actual, expected, "{voters} voters");
     }
 }
 
@@ -170,21 +169,14 @@ fn thresholds_match_worked_examples() {
 fn quorums_of_any_size_share_an_honest_validator() {
     for rules in [Rules::default(), Rules::fixed_threshold(51, 40)] {
         for voters in 1..=100 {
-            let all = rules.thresholds(voters, voters);
+            let all = rules.thresholds(voters);
             assert!(
                 all.early_yes > Some(all.max_faulty.max(voters / 2)),
                 "{all:?}"
             );
             assert!(all.min_yes > all.max_faulty, "{all:?}");
-            for validators in all.max_faulty + 1..=voters {
-                let some = rules.thresholds(voters, validators);
-                assert!(some.quorum <= validators, "{some:?}");
-                assert!(2 * some.quorum > validators + all.max_faulty, "{some:?}");
-                assert_eq!(
-                    (some.max_faulty, some.early_yes, some.min_yes),
-                    (all.max_faulty, all.early_yes, all.min_yes)
-                );
-            }
+            assert!(all.quorum <= voters, "{all:?}");
+            assert!(2 * all.quorum > voters + all.max_faulty, "{all:?}");
         }
     }
 }
@@ -193,7 +185,7 @@ fn quorums_of_any_size_share_an_honest_validator() {
 #[test]
 fn default_quorum_is_reached_without_the_malicious_voters() {
     for voters in 1..=100 {
-        let thresholds = Rules::default().thresholds(voters, voters);
+        let thresholds = Rules::default().thresholds(voters);
         assert!(
             thresholds.quorum + thresholds.max_faulty <= voters,
             "{thresholds:?}"

@@ -1,29 +1,25 @@
-//! The validity and effect of each kind of transaction (M-8 to M-17).
+//! The validity and effect of each kind of transaction (M-8 to M-16).
 
 use interbot::UnixMillis;
 use interbot::internal::protocol::membership::Choice::{No, Yes};
 use interbot::internal::protocol::membership::InvalidTransaction::*;
-use interbot::internal::protocol::membership::MemberStatus::{
-    Candidate, Learner, Suspended, Validator,
-};
+use interbot::internal::protocol::membership::MemberStatus::{Candidate, Learner, Validator};
 use interbot::internal::protocol::membership::{
-    Departure, MembershipEvent, Observation, Operation, SignedOperation, StatusCause, Transaction,
+    Attestation, Departure, MembershipEvent, Operation, SignedOperation, StatusCause, Transaction,
 };
-use interbot::membership::{Change, InvalidBlock, MemberRole, ProposalId, ProposalOutcome, Rules};
+use interbot::membership::{Change, InvalidBlock, MemberRole, ProposalId, ProposalOutcome};
 
-use super::chain::{CUTOFF, Chain, admit, key, remove, rules_with, set_role, signer, weak_key};
+use super::chain::{CUTOFF, Chain, admit, key, remove, set_role, signer, weak_key};
 
-const SUSPENDED: usize = 4;
 const CANDIDATE: usize = 5;
 const LEARNER: usize = 6;
 const OUTSIDER: usize = 7;
 
-/// Returns a community with the validators 0 to 3, and one member of each other status.
+/// Returns a community with the validators 0 to 3, a candidate and a learner.
 fn with_every_status() -> Chain {
-    let mut chain = Chain::new(5);
+    let mut chain = Chain::new(4);
     chain.decide(set_role(CANDIDATE, MemberRole::Voter));
     chain.decide(admit(LEARNER));
-    chain.suspend(SUSPENDED);
     chain
 }
 
@@ -39,17 +35,15 @@ fn stamp_counts_proposals_and_status_changes() {
     assert_eq!([0, 5].map(|bot| chain.stamp(bot)), [3, 4]);
     // An exit sets no status.
     chain.commit(chain.departure(5, Departure::Exit));
-    chain.suspend(4);
+    chain.resign(4);
     assert_eq!(chain.stamp(4), 5);
-    chain.activate(4);
-    assert_eq!(chain.stamp(4), 6);
 }
 
 /// M-8
 #[test]
 fn operation_with_another_stamp_is_invalid() {
     let chain = with_every_status();
-    for stamp in [chain.stamp(SUSPENDED) - 1, chain.stamp(SUSPENDED) + 1] {
+    for stamp in [chain.stamp(CANDIDATE) - 1, chain.stamp(CANDIDATE) + 1] {
         let operations = [
             Operation::Propose {
                 stamp,
@@ -64,7 +58,7 @@ fn operation_with_another_stamp_is_invalid() {
         ];
         for operation in operations {
             assert_eq!(
-                chain.error(chain.sign(SUSPENDED, operation)),
+                chain.error(chain.sign(CANDIDATE, operation)),
                 Some(Outdated)
             );
         }
@@ -123,22 +117,15 @@ fn operation_signed_by_another_key_or_for_another_community_is_invalid() {
     assert_eq!(chain.error(chain.sign(1, operation)), None);
 }
 
-/// M-9 and M-15
+/// M-9
 #[test]
 fn signature_from_before_a_recovery_is_invalid() {
     let mut chain = Chain::new(5);
-    let make = |chain: &Chain| [chain.departure(1, Departure::Exit), chain.absence(4)];
-    let old = make(&chain);
+    let old = chain.departure(1, Departure::Exit);
     // This recovery changes nothing but the branch id.
     chain.recover(&[0, 1, 2, 3, 4]);
-    assert_eq!(
-        old.map(|transaction| chain.error(transaction)),
-        [Some(InvalidSignature); 2]
-    );
-    assert_eq!(
-        make(&chain).map(|transaction| chain.error(transaction)),
-        [None; 2]
-    );
+    assert_eq!(chain.error(old), Some(InvalidSignature));
+    assert_eq!(chain.error(chain.departure(1, Departure::Exit)), None);
 }
 
 /// M-10
@@ -180,7 +167,6 @@ fn propose_and_vote_are_valid_only_for_voters() {
     let id = chain.propose(0, admit(OUTSIDER));
     for (bot, error) in [
         (1, None),
-        (SUSPENDED, None),
         (CANDIDATE, Some(NotAVoter)),
         (LEARNER, Some(NotAVoter)),
     ] {
@@ -265,11 +251,7 @@ fn transaction_with_wrong_proposal_number_or_hash_is_invalid() {
         ProposalId { number: 3, ..first },
     ] {
         let withdrawal = chain.sign(0, Operation::Withdraw { proposal: id });
-        for transaction in [
-            chain.ballot(1, id, Yes, 1),
-            withdrawal,
-            chain.attested(Observation::PeriodOver(id)),
-        ] {
+        for transaction in [chain.ballot(1, id, Yes, 1), withdrawal, chain.attested(id)] {
             assert_eq!(chain.error(transaction), Some(ProposalNotOpen(id.number)));
         }
     }
@@ -343,7 +325,7 @@ fn withdraw_by_author_without_a_vote_is_valid() {
 #[test]
 fn resign_makes_any_other_member_a_learner() {
     let mut chain = with_every_status();
-    for bot in [3, SUSPENDED, CANDIDATE] {
+    for bot in [3, CANDIDATE] {
         chain.resign(bot);
         assert_eq!(chain.status(bot), Some(Learner));
     }
@@ -356,7 +338,7 @@ fn resign_makes_any_other_member_a_learner() {
 /// M-13
 #[test]
 fn exit_makes_a_former_member_without_a_cutoff() {
-    for bot in [3, SUSPENDED, CANDIDATE, LEARNER] {
+    for bot in [3, CANDIDATE, LEARNER] {
         let mut chain = with_every_status();
         let events = chain.commit(chain.departure(bot, Departure::Exit));
         let tip = chain.ledger.tip();
@@ -378,61 +360,34 @@ fn exit_makes_a_former_member_without_a_cutoff() {
 fn leave_by_the_last_validator_is_invalid() {
     let chain = Chain::new(1);
     for departure in [Departure::Resign, Departure::Exit] {
-        assert_eq!(
-            chain.error(chain.departure(0, departure)),
-            Some(TooFewValidators)
-        );
+        assert_eq!(chain.error(chain.departure(0, departure)), Some(LastVoter));
     }
-}
-
-/// M-7 and M-13
-#[test]
-fn leave_uses_the_fault_bound_after_the_change() {
-    let mut chain = Chain::new(10);
-    for bot in 6..10 {
-        chain.suspend(bot);
-    }
-    // Three validators remain of seven voters, where f is 2.
-    for bot in 3..6 {
-        chain.resign(bot);
-    }
-    // Two would be too few for that f, but six voters have an f of 1.
-    chain.resign(2);
-    assert_eq!(
-        chain.error(chain.departure(1, Departure::Exit)),
-        Some(TooFewValidators)
-    );
-    assert_eq!(chain.error(chain.departure(9, Departure::Exit)), None);
 }
 
 /// M-14
 #[test]
-fn activate_is_valid_only_for_candidate_or_suspended_voter() {
+fn activate_is_valid_only_for_a_candidate() {
     let mut chain = with_every_status();
     for bot in [0, LEARNER] {
         assert_eq!(chain.error(chain.activation(bot)), Some(WrongStatus));
     }
     let latest = chain.propose(0, admit(OUTSIDER));
+    assert_eq!(chain.status(CANDIDATE), Some(Candidate));
+    chain.activate(CANDIDATE);
+    let member = chain.member(CANDIDATE);
     assert_eq!(
-        [SUSPENDED, CANDIDATE].map(|bot| chain.status(bot)),
-        [Some(Suspended), Some(Candidate)]
+        (member.status, member.voter_since),
+        (Validator, latest.number + 1)
     );
-    for (bot, voter_since) in [(SUSPENDED, 1), (CANDIDATE, latest.number + 1)] {
-        chain.activate(bot);
-        assert_eq!(
-            (chain.member(bot).status, chain.member(bot).voter_since),
-            (Validator, voter_since)
-        );
-    }
 }
 
 /// M-15
 #[test]
 fn attested_transaction_needs_exactly_a_quorum() {
     let mut chain = Chain::new(7);
-    let observation = Observation::PeriodOver(chain.propose(0, admit(9)));
+    let id = chain.propose(0, admit(9));
     for count in 0..=7 {
-        let error = chain.error(chain.attested_by(7 - count..7, observation));
+        let error = chain.error(chain.attested_by(7 - count..7, id));
         assert_eq!(
             error,
             (count != 5).then_some(InvalidSignature),
@@ -444,39 +399,37 @@ fn attested_transaction_needs_exactly_a_quorum() {
 /// M-15
 #[test]
 fn attested_transaction_with_one_foreign_signature_is_invalid() {
-    let chain = with_every_status();
-    let absent = |bot| Observation::Absent {
-        key: key(bot),
-        stamp: chain.stamp(bot),
-    };
-    let (observation, branch) = (absent(3), chain.state().branch());
-    let error = |index, bot, signed: Observation| {
-        let mut signatures =
-            super::chain::signatures(chain.state(), 0..2, &observation.signed_bytes(branch));
-        signatures
-            .0
-            .insert(index, signer(bot).sign(&signed.signed_bytes(branch)));
-        chain.error(Transaction::Attested {
-            observation,
+    let mut chain = with_every_status();
+    let [proposal, other] = [8, 9].map(|bot| chain.propose(0, admit(bot)));
+    let message = |proposal| Attestation::signed_bytes(chain.state().branch(), proposal);
+    let error = |index, bot, signed: Vec<u8>| {
+        let mut signatures = super::chain::signatures(chain.state(), 0..2, &message(proposal));
+        signatures.0.insert(index, signer(bot).sign(&signed));
+        chain.error(Transaction::PeriodOver {
+            proposal,
             signatures,
         })
     };
-    // The signatures pass, and only M-17 fails.
-    assert_eq!(error(2, 2, observation), Some(TooFewValidators));
-    assert_eq!(error(2, 2, absent(2)), Some(InvalidSignature));
-    assert_eq!(error(2, 1, observation), Some(InvalidSignature));
-    assert_eq!(error(4, SUSPENDED, observation), Some(InvalidSignature));
+    let for_other_branch = Attestation::signed_bytes(chain.ledger.tip().id, proposal);
+    assert_eq!(error(2, 2, message(proposal)), None);
+    assert_eq!(error(2, 2, message(other)), Some(InvalidSignature));
+    assert_eq!(error(2, 2, for_other_branch), Some(InvalidSignature));
+    assert_eq!(error(2, 1, message(proposal)), Some(InvalidSignature));
+    assert_eq!(
+        error(4, CANDIDATE, message(proposal)),
+        Some(InvalidSignature)
+    );
 }
 
 /// M-15
 #[test]
 fn attested_transaction_refers_to_validators_after_the_preceding_one() {
     let mut chain = Chain::new(5);
-    let observation = Observation::PeriodOver(chain.propose(0, admit(9)));
+    let id = chain.propose(0, admit(9));
     let resignation = chain.departure(0, Departure::Resign);
     let mut after = chain.clone();
     after.resign(0);
-    let result = chain.try_block(vec![resignation.clone(), chain.attested(observation)]);
+    let result = chain.try_block(vec![resignation.clone(), chain.attested(id)]);
     assert_eq!(
         result,
         Err(InvalidBlock::InvalidTransaction {
@@ -486,7 +439,7 @@ fn attested_transaction_refers_to_validators_after_the_preceding_one() {
     );
     assert!(
         chain
-            .try_block(vec![resignation, after.attested(observation)])
+            .try_block(vec![resignation, after.attested(id)])
             .is_ok()
     );
 }
@@ -498,72 +451,9 @@ fn period_over_deletes_the_proposal() {
     let id = chain.propose(0, admit(9));
     chain.end_period(id);
     assert_eq!(chain.outcome(id), Some(ProposalOutcome::Rejected));
-    assert_eq!(
-        chain.error(chain.attested(Observation::PeriodOver(id))),
-        Some(ProposalNotOpen(1))
-    );
+    assert_eq!(chain.error(chain.attested(id)), Some(ProposalNotOpen(1)));
     assert_eq!(
         chain.error(chain.ballot(1, id, Yes, 1)),
         Some(ProposalNotOpen(1))
     );
-}
-
-/// M-5 and M-17
-#[test]
-fn absent_lowers_the_quorum_but_no_other_threshold() {
-    let mut chain = Chain::new(7);
-    let mut expected = chain.state().thresholds();
-    chain.suspend(0);
-    chain.suspend(6);
-    (expected.validators, expected.quorum) = (5, 4);
-    assert_eq!(chain.state().thresholds(), expected);
-    assert_eq!(chain.state().validators(), [1, 2, 3, 4, 5].map(key));
-    assert_eq!(chain.status(0), Some(Suspended));
-}
-
-/// M-17
-#[test]
-fn absent_that_would_give_each_validator_a_veto_is_invalid() {
-    let needs_five = rules_with(|rules| rules.min_available = 5);
-    let default = Rules::default();
-    // The rules and voters, and the number of validators that cannot be reduced.
-    let table = [
-        (default, 1, 1),
-        (default, 3, 3),
-        (default, 4, 4),
-        (default, 6, 4),
-        (default, 10, 6),
-        (Rules::simple_majority(), 10, 3),
-        (needs_five, 7, 6),
-    ];
-    for (rules, voters, floor) in table {
-        let mut chain = Chain::with_rules(voters, rules);
-        for bot in floor..voters {
-            chain.suspend(bot);
-        }
-        assert_eq!(
-            chain.error(chain.absence(0)),
-            Some(TooFewValidators),
-            "{voters} voters"
-        );
-    }
-}
-
-/// M-17
-#[test]
-fn absent_about_anyone_but_a_validator_is_invalid() {
-    let chain = with_every_status();
-    for bot in [SUSPENDED, CANDIDATE, LEARNER, OUTSIDER] {
-        assert_eq!(chain.error(chain.absence(bot)), Some(NotAValidator));
-    }
-}
-
-/// M-17
-#[test]
-fn absent_replayed_after_the_return_is_invalid() {
-    let mut chain = Chain::new(5);
-    let absence = chain.absence(4);
-    chain.commit(absence.clone());
-    chain.activate(4);
-    assert_eq!(chain.error(absence), Some(Outdated));
 }

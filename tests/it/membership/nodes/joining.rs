@@ -72,7 +72,7 @@ fn application_survives_restarts_of_applicant_and_inviter() {
 
     // The quorum does not grow until the new voter's bot runs.
     community.wait_for_status(MINUTE, &[0, 1, 2], applicant, Some(MemberStatus::Candidate));
-    assert_eq!(community.state(0).thresholds().validators, 3);
+    assert_eq!(community.state(0).thresholds().voters, 3);
     community.restart(applicant);
     community.wait_for_status(15 * SECOND, &[0, 1, 2, applicant], applicant, VALIDATOR);
     assert_eq!(community.ledger(0).decisions().count(), 1);

@@ -3,7 +3,7 @@
 
 use interbot::internal::protocol::membership::consensus::{BlockProposal, ConsensusMessage};
 use interbot::internal::protocol::membership::{
-    Block, BlockBody, Observation, Operation, QuorumSignatures, SignedOperation, Transaction,
+    Attestation, Block, BlockBody, Operation, QuorumSignatures, SignedOperation, Transaction,
 };
 
 use super::*;
@@ -89,11 +89,10 @@ fn malicious_leader_cannot_omit_no_votes_from_tally() {
     }));
 
     // The leader cannot end the period by itself.
-    let observation = Observation::PeriodOver(proposal);
-    let signature = signer.sign(&observation.signed_bytes(branch));
+    let signature = signer.sign(&Attestation::signed_bytes(branch, proposal));
     let signatures = QuorumSignatures((0..5).map(|index| (index, signature)).collect());
-    let early_end = Transaction::Attested {
-        observation,
+    let early_end = Transaction::PeriodOver {
+        proposal,
         signatures,
     };
     community.gossip(mallory, tip, &lead(vec![own_vote.clone(), early_end]));
@@ -141,22 +140,18 @@ fn two_active_owners_of_five_pass_proposal_when_period_ends() {
 }
 
 #[test]
-fn community_of_five_decides_after_two_voters_vanish_weeks_apart() {
-    let mut community = Community::new(5);
+fn voter_that_returns_after_a_voting_period_completes_the_quorum() {
+    let mut community = Community::new(7);
+    community.net.crash(bot(6));
+    community.fast_forward(WEEK + DAY);
     community.net.crash(bot(4));
-    community.fast_forward(WEEK + DAY);
-    assert_eq!(community.health(0).suspended, [id(4)]);
-    community.net.crash(bot(3));
-    community.run(MINUTE);
+    community.net.crash(bot(5));
+    community.restart(6);
+    community.run(10 * MINUTE);
 
-    let proposal = community.propose(0, community.removal(3));
-    community.vote(&[1, 2], proposal, Choice::Yes);
-    community.fast_forward(WEEK + DAY);
-    community.wait_for_status(MINUTE, &[0, 1, 2], 3, None);
-
-    // The suspended voter resumes its part without any action by an owner.
-    community.restart(4);
-    community.wait_for_status(MINUTE, &[0, 1, 2, 4], 4, Some(MemberStatus::Validator));
+    let online = [0, 1, 2, 3, 6];
+    community.pass(&online, community.removal(5));
+    community.wait_for_status(MINUTE, &online, 5, None);
 }
 
 #[test]
@@ -349,7 +344,6 @@ fn voting_period_stands_still_without_quorum() {
             .call(index, api::GetProposal { proposal })
             .unwrap();
         assert!(open.remaining_ms.map(Duration::from_millis) > Some(WEEK - HOUR));
-        assert_eq!(community.health(index).suspended, []);
     }
 }
 

@@ -50,7 +50,7 @@ impl Core {
 
 /// Returns the parameters of validator 0 among `validators`, which `rules` determine (M-5, M-25).
 fn params(rules: &Rules, validators: usize, height: u64) -> ConsensusParams {
-    let thresholds = rules.thresholds(validators, validators);
+    let thresholds = rules.thresholds(validators);
     ConsensusParams {
         height,
         validators,

@@ -12,8 +12,8 @@ use super::super::fixture::{Chain, KEYS, Subject, key, remove};
 use super::{mixed_order_key, padded};
 
 fn gossip() -> Value {
-    let chain = Chain::new(5, Rules::default());
-    let block = chain.block_by(2);
+    let chain = Chain::with_open_proposal();
+    let (block, open) = (chain.block_by(2), chain.open_proposal().unwrap());
     let mut valid = chain.sample_items();
     valid.push((
         "polka with other prevotes and the same id",
@@ -48,9 +48,18 @@ fn gossip() -> Value {
             "operation of another community",
             GossipItem::Operation(other.sign_propose(1, remove(9, 0), "")),
         ),
-        ("attestation by an outsider", chain.absent_item(5, 2)),
-        ("attestation about an outsider", chain.absent_item(1, 5)),
-        ("attestation of another community", other.absent_item(1, 2)),
+        (
+            "attestation by an outsider",
+            chain.attestation_item(5, open),
+        ),
+        (
+            "attestation for an unknown proposal",
+            chain.attestation_item(1, ProposalId { number: 2, ..open }),
+        ),
+        (
+            "attestation of another community",
+            other.attestation_item(1, open),
+        ),
         (
             "join request by an outsider",
             chain.join_item(5, key(9), ""),
@@ -123,7 +132,12 @@ fn gossip() -> Value {
         assert_eq!(verdict.is_ok(), id.is_some(), "{name}: {verdict:?}");
         json!({ "name": name, "item": hex(&bytes), "result": id.map(|id| json!({ "id": hex(&id.0) })) })
     });
-    json!({ "genesis": hex(&chain.ledger.genesis().encoded()), "seed": hex(&KEYS[0].0), "items": items.collect::<Value>() })
+    let blocks: Value = chain
+        .ledger
+        .blocks_after(0)
+        .map(|committed| hex(&committed.encoded()))
+        .collect();
+    json!({ "genesis": hex(&chain.ledger.genesis().encoded()), "blocks": blocks, "seed": hex(&KEYS[0].0), "items": items.collect::<Value>() })
 }
 
 /// Records the inputs and results of one validator at height 1.

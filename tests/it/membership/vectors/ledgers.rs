@@ -33,24 +33,15 @@ fn thresholds() -> Vec<Value> {
             Rules::fixed_threshold(75, 5),
         ),
     ];
-    let sizes = [
-        (1, 1),
-        (2, 2),
-        (3, 3),
-        (4, 4),
-        (5, 5),
-        (6, 6),
-        (7, 7),
-        (7, 5),
-        (10, 6),
-        (100, 100),
-    ];
+
     let mut vectors = Vec::new();
     for (name, rules) in presets {
-        for (s, n) in sizes {
-            let thresholds = rules.thresholds(s, n);
+        for n in [1, 2, 3, 4, 5, 6, 7, 10, 100] {
+            let thresholds = rules.thresholds(n);
             let result = json!({ "f": thresholds.max_faulty, "q": thresholds.quorum, "minimum": thresholds.min_yes });
-            vectors.push(json!({ "name": name, "rules": hex(&rules.encoded()), "s": s, "n": n, "result": result }));
+            vectors.push(
+                json!({ "name": name, "rules": hex(&rules.encoded()),  "n": n, "result": result }),
+            );
         }
     }
     vectors
@@ -625,44 +616,28 @@ fn fixed_threshold(c: &mut Recorder) {
     c.accept("75 percent pass at PeriodOver, although they are below the minimum");
 }
 
-fn suspension(c: &mut Recorder) {
-    let absent = |stamp| Observation::Absent { key: key(0), stamp };
-    c.attest(absent(1));
-    c.refuse("Absent with a wrong stamp");
-    c.attest_by(4, absent(0));
+fn attestations(c: &mut Recorder) {
+    let proposal = c.propose(0, remove(9, 0));
+    c.accept("a proposal");
+    c.attest_by(4, proposal);
     c.refuse("q - 1 attestations");
-    c.attest_by(6, absent(0));
+    c.attest_by(6, proposal);
     c.refuse("q + 1 attestations");
-    c.suspend(0);
-    c.suspend(1);
-    c.accept("the second Absent uses the indices that the first has left");
-    c.suspend(0);
-    c.refuse("Absent for a suspended voter");
-    c.suspend(2);
-    c.refuse("Absent that would leave exactly a quorum");
-    c.approve(&[0, 1, 2, 3], remove(6, 0));
-    c.accept("suspended voters propose and vote, and 4 of 7 votes are too few");
-    c.activate(0);
-    c.accept("a suspended voter keeps its voter_since");
-    c.attest(absent(0));
-    c.refuse("Absent with the stamp of before the suspension");
+    c.leave(0, Departure::Resign);
+    c.end_period(proposal);
+    c.accept("PeriodOver uses the quorum and the indices that a resignation has left");
 }
 
-fn too_few_validators(c: &mut Recorder) {
-    for member in 3..8 {
-        c.suspend(member);
-    }
-    c.leave(2, Departure::Resign);
-    c.accept("2 of 7 voters are validators");
-    c.propose(1, remove(9, 0));
-    c.approve(&[0, 1, 3, 4, 5], Change::Amend(Rules::default()));
-    c.accept("an amendment that would make f equal n only voids the other proposals");
+fn last_voter(c: &mut Recorder) {
     c.leave(1, Departure::Resign);
-    c.accept("one validator remains");
+    c.accept("one voter remains");
     c.leave(0, Departure::Resign);
-    c.refuse("the resignation of the last validator");
+    c.refuse("the resignation of the last voter");
     c.leave(0, Departure::Exit);
-    c.refuse("the exit of the last validator");
+    c.refuse("the exit of the last voter");
+    c.propose(0, set_role(0, Learner, ""));
+    c.approve(&[0], remove(0, 0));
+    c.accept("the removal of the last voter only voids the other proposal about it");
 }
 
 fn non_voters(c: &mut Recorder) {
@@ -793,8 +768,8 @@ fn membership_ledgers_match_test_vectors() {
             Rules::fixed_threshold(75, 5),
             fixed_threshold,
         ),
-        Recorder::record("suspension", 7, default, suspension),
-        Recorder::record("too few validators", 8, crash, too_few_validators),
+        Recorder::record("attestations", 7, default, attestations),
+        Recorder::record("last voter", 2, default, last_voter),
         Recorder::record("non-voters", 5, Rules::simple_majority(), non_voters),
         Recorder::record("recovery", 3, default, recovery),
         Recorder::record("readers", 1, default, readers),

@@ -391,7 +391,7 @@ fn invitations(chain: &Chain) -> Vec<Value> {
 fn membership_messages_match_test_vectors() {
     let chain = Chain::new(5, Rules::default());
     let vectors = json!({
-        "messages": messages(&chain),
+        "messages": messages(&Chain::with_open_proposal()),
         "refused": refused(),
         "checkpoints": checkpoints(&chain),
         "invitations": invitations(&chain),

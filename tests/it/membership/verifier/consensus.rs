@@ -111,7 +111,7 @@ impl Validator {
             }
             (1, bytes) => reading.parse(bytes, |reader| {
                 let signer = reader.array()?;
-                let (observation, bytes) = reader.spanned(Reader::observation)?;
+                let (proposal, bytes) = reader.spanned(Reader::numbered_hash)?;
                 require(self.state.validators().contains(&signer))?;
                 verify(
                     &signer,
@@ -121,7 +121,7 @@ impl Validator {
                 if !reading.has(AttestationIdCoversSignature) {
                     id = hash(&reading.labelled("interbot attestation id 1", &[&signer, bytes]));
                 }
-                self.state.clone().apply_observation(&observation)
+                self.state.clone().end_period(&proposal)
             })?,
             (2, bytes) => reading.parse(bytes, |reader| {
                 let ((sponsor, ..), bytes) = reader.spanned(|r| {

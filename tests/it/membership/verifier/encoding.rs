@@ -92,14 +92,9 @@ pub(super) struct SignedOperation<'a> {
     pub(super) signature: [u8; 64],
 }
 
-pub(super) enum Observation {
-    PeriodOver(ProposalId),
-    Absent { key: Key, stamp: u64 },
-}
-
 pub(super) enum Transaction<'a> {
     Signed(SignedOperation<'a>),
-    Attested((Observation, &'a [u8]), Signatures),
+    PeriodOver((ProposalId, &'a [u8]), Signatures),
 }
 
 pub(super) enum Body<'a> {
@@ -369,17 +364,6 @@ impl<'a> Reader<'a> {
         })
     }
 
-    pub(super) fn observation(&mut self) -> Option<Observation> {
-        Some(match self.u8()? {
-            0 => Observation::PeriodOver(self.numbered_hash()?),
-            1 => Observation::Absent {
-                key: self.array()?,
-                stamp: self.u64()?,
-            },
-            _ => return None,
-        })
-    }
-
     fn signatures(&mut self) -> Option<Signatures> {
         self.map(|reader| Some((reader.u16()?, reader.array()?)))
     }
@@ -387,7 +371,7 @@ impl<'a> Reader<'a> {
     fn transaction(&mut self) -> Option<Transaction<'a>> {
         Some(match self.u8()? {
             0 => Transaction::Signed(self.signed_operation()?),
-            1 => Transaction::Attested(self.spanned(Self::observation)?, self.signatures()?),
+            1 => Transaction::PeriodOver(self.spanned(Self::numbered_hash)?, self.signatures()?),
             _ => return None,
         })
     }

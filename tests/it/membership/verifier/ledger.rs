@@ -14,7 +14,7 @@ enum Status {
     Learner,
     Candidate,
     Validator,
-    Suspended,
+
     /// With its cutoff.
     Reader(u64),
 }
@@ -29,7 +29,7 @@ struct Member {
 
 impl Member {
     fn is_voter(&self) -> bool {
-        matches!(self.status, Status::Validator | Status::Suspended)
+        self.status == Status::Validator
     }
 }
 
@@ -61,16 +61,11 @@ pub(super) struct Thresholds {
     pub(super) skip: usize,
 }
 
-pub(super) fn thresholds(reading: Reading, rules: &Rules, s: usize, n: usize) -> Thresholds {
-    let base = if reading.has(FaultsFromValidators) {
-        n
-    } else {
-        s
-    };
+pub(super) fn thresholds(reading: Reading, rules: &Rules, n: usize) -> Thresholds {
     let faults = if rules.crash_model {
         0
     } else {
-        base.saturating_sub(1) / 3
+        n.saturating_sub(1) / 3
     };
     let majority = if reading.has(QuorumIsTwoFPlusOne) {
         2 * faults + 1
@@ -83,7 +78,7 @@ pub(super) fn thresholds(reading: Reading, rules: &Rules, s: usize, n: usize) ->
     } else {
         available.min(n)
     });
-    let minimum = s.min(rules.min_yes.map_or(2.max(faults + 1), usize::from));
+    let minimum = n.min(rules.min_yes.map_or(2.max(faults + 1), usize::from));
     let skip = if reading.has(SkipAtFPlusOne) {
         faults + 1
     } else {
@@ -156,39 +151,25 @@ impl State {
     }
 
     pub(super) fn validators(&self) -> Vec<Key> {
-        self.keys(|member| member.status == Status::Validator)
+        self.keys(Member::is_voter)
     }
 
     pub(super) fn is_member(&self, key: &Key) -> bool {
         self.members.contains_key(key)
     }
 
-    fn voters(&self) -> Vec<Key> {
-        self.keys(Member::is_voter)
-    }
-
     pub(super) fn thresholds(&self) -> Thresholds {
-        thresholds(
-            self.reading,
-            &self.rules,
-            self.voters().len(),
-            self.validators().len(),
-        )
+        thresholds(self.reading, &self.rules, self.validators().len())
     }
 
     /// M-7.
     fn is_within_limits(&self) -> bool {
-        let floor = if self.reading.has(OneValidatorSuffices) {
-            0
-        } else {
-            self.thresholds().faults
-        };
         let counts = |member: &Member| match member.status {
             Status::Learner | Status::Reader(_) => false,
             Status::Candidate => !self.reading.has(CandidatesOutsideVoterLimit),
             _ => true,
         };
-        self.validators().len() > floor
+        !self.validators().is_empty()
             && self.keys(counts).len() <= 100
             && self.members.len() <= 10_000
     }
@@ -217,8 +198,7 @@ impl State {
 
     fn set_status(&mut self, key: &Key, status: Status) {
         let member = self.members.get_mut(key).expect("a member");
-        let keeps_seniority = member.is_voter() && !self.reading.has(ReactivationResetsVoterSince);
-        if status == Status::Validator && !keeps_seniority {
+        if status == Status::Validator && !member.is_voter() {
             member.voter_since = self.last_number + 1;
         }
         member.status = status;
@@ -250,11 +230,7 @@ impl State {
             signatures.len() == quorum
                 || (signatures.len() > quorum && self.reading.has(AtLeastQuorum)),
         )?;
-        let keys = if self.reading.has(IndexAmongVoters) {
-            self.voters()
-        } else {
-            self.validators()
-        };
+        let keys = self.validators();
         signatures.iter().try_for_each(|(index, signature)| {
             verify(keys.get(usize::from(*index))?, message, signature)
         })
@@ -377,9 +353,9 @@ impl State {
     }
 
     fn apply(&mut self, transaction: &Transaction<'_>, parent: &Self) -> Option<()> {
-        let ((observation, bytes), signatures) = match transaction {
+        let ((proposal, bytes), signatures) = match transaction {
             Transaction::Signed(signed) => return self.apply_operation(signed),
-            Transaction::Attested(observation, signatures) => (observation, signatures),
+            Transaction::PeriodOver(proposal, signatures) => (proposal, signatures),
         };
         let signers = if self.reading.has(AttestedByParentValidators) {
             parent
@@ -392,23 +368,7 @@ impl State {
                 .labelled("interbot attestation 1", &[&self.branch, bytes]),
             signatures,
         )?;
-        self.apply_observation(observation)
-    }
-
-    pub(super) fn apply_observation(&mut self, observation: &Observation) -> Option<()> {
-        let reading = self.reading;
-        match observation {
-            Observation::PeriodOver(id) => self.end_period(id),
-            Observation::Absent { key, stamp } => {
-                // M-17
-                let member = self.members.get(key)?;
-                require(member.status == Status::Validator)?;
-                require(member.stamp == *stamp || reading.has(AbsentIgnoresStamp))?;
-                self.set_status(key, Status::Suspended);
-                let spare = usize::from(!reading.has(AbsentNeedsNoSpareValidator));
-                require(self.validators().len() >= self.thresholds().quorum + spare)
-            }
-        }
+        self.end_period(proposal)
     }
 
     /// Verifies the signature of an operation, and returns the bytes that it covers (M-9).
@@ -440,7 +400,6 @@ impl State {
             Status::Learner | Status::Reader(_) => false,
             Status::Candidate => reading.has(CandidatesVote),
             Status::Validator => true,
-            Status::Suspended => !reading.has(SuspendedCannotVote),
         };
         match &signed.operation {
             Operation::Propose { stamp, change } => {
@@ -514,10 +473,7 @@ impl State {
             }
             Operation::Activate { stamp } => {
                 // M-14
-                require(
-                    *stamp == author.stamp
-                        && matches!(author.status, Status::Candidate | Status::Suspended),
-                )?;
+                require(*stamp == author.stamp && author.status == Status::Candidate)?;
                 self.set_status(&key, Status::Validator);
             }
         }
@@ -541,27 +497,22 @@ impl State {
 
     /// M-18.1.
     fn passes_early(&self, proposal: &Proposal) -> bool {
-        let s = if self.reading.has(EarlyThresholdOfValidators) {
-            self.validators()
-        } else {
-            self.voters()
-        }
-        .len();
+        let n = self.validators().len();
         let yes = self.count(proposal, true);
         self.rules
             .early_percent
             .map(usize::from)
             .is_some_and(|percent| {
                 if self.reading.has(EarlyThresholdRoundsDown) {
-                    yes >= percent * s / 100
+                    yes >= percent * n / 100
                 } else {
-                    100 * yes >= percent * s + usize::from(self.reading.has(EarlyThresholdIsStrict))
+                    100 * yes >= percent * n + usize::from(self.reading.has(EarlyThresholdIsStrict))
                 }
             })
     }
 
     /// M-16, M-18.2 and M-20.
-    fn end_period(&mut self, id: &ProposalId) -> Option<()> {
+    pub(super) fn end_period(&mut self, id: &ProposalId) -> Option<()> {
         let (reading, proposal) = (self.reading, self.proposal(id)?.clone());
         self.proposals.remove(&id.0);
         if proposal.void && !reading.has(VoidProposalsAreTallied) {
@@ -680,7 +631,6 @@ impl State {
                 Status::Learner => "learner",
                 Status::Candidate => "candidate",
                 Status::Validator => "validator",
-                Status::Suspended => "suspended",
             };
             let since = if member.is_voter() {
                 member.voter_since

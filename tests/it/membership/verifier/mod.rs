@@ -41,20 +41,20 @@ misreadings! {
     check_messages: AnyCborEncoding, BatchLimitPerString;
     check_text_forms: ColourDigitsKept, BackgroundWithoutForeground, OriginalBech32Checksum,
         PaddingIgnored;
-    check_thresholds: FaultsFromValidators, QuorumIsTwoFPlusOne, AvailabilityNotCapped;
+    check_thresholds: QuorumIsTwoFPlusOne, AvailabilityNotCapped;
     check_geneses: LabelWithoutZeroByte, TrailingBytesIgnored, AnyNonZeroFlagIsTrue, MapsInAnyOrder,
         TextLimitInCharacters, OnlyAsciiControlsForbidden, EarlyThresholdMayBeHalf,
         FounderSignaturesOptional, GenesisIdIsCommunityId;
-    check_ledgers: MapKeysMayRepeat, MixedOrderKeysAccepted, AtLeastQuorum, IndexAmongVoters,
+    check_ledgers: MapKeysMayRepeat, MixedOrderKeysAccepted, AtLeastQuorum,
         VotesOmitValidRound, ConsensusSignsBranchId, OperationsSignCommunityId,
         CertifiedByNewValidators, AttestedByParentValidators, ParentHeightUnchecked,
         SizeLimitExcludesParent, EmptyBlocksAllowed, InvalidTransactionsSkipped,
-        OneValidatorSuffices, CandidatesOutsideVoterLimit, StampsCountPerMember,
+        CandidatesOutsideVoterLimit, StampsCountPerMember,
         ProposingKeepsStamp, ProposingIsVoting, HashOfSignedOperation, ProposalHashUnchecked,
-        VoidProposalsFreeSlots, CandidatesVote, SuspendedCannotVote, RevisionsAreConsecutive,
-        AnyoneMayWithdraw, WithdrawDeletes, ReactivationResetsVoterSince, AbsentIgnoresStamp,
-        AbsentNeedsNoSpareValidator, SubjectDoesNotCount, FormerVotersCount, RemovalDeletesVotes,
-        OnlyYesVotesTally, EarlyThresholdOfValidators, EarlyThresholdRoundsDown,
+        VoidProposalsFreeSlots, CandidatesVote, RevisionsAreConsecutive,
+        AnyoneMayWithdraw, WithdrawDeletes,
+        SubjectDoesNotCount, FormerVotersCount, RemovalDeletesVotes,
+        OnlyYesVotesTally, EarlyThresholdRoundsDown,
         EarlyThresholdIsStrict, NoEarlyThresholdAtPeriodOver, TiesPass, NoMinimumOfYesVotes,
         VoidProposalsAreTallied, IneffectiveDecisionVoidsNothing, AmendVoidsOnlyAmendments,
         NewCutoffMovesRemovalHeight, EmptyNameReplaces, AdmissionSkipsCandidacy, NewVotersMustVote,
@@ -173,11 +173,8 @@ require(addresses.iter().enumerate().all(is_unique))?;
 fn check_thresholds(reading: Reading) -> Result<(), String> {
     check_all(&LEDGERS["thresholds"], |vector| {
         let rules = reading.parse(&bytes(&vector["rules"]), Reader::rules)?;
-        let (s, n) = (
-            vector["s"].as_u64()? as usize,
-            vector["n"].as_u64()? as usize,
-        );
-        let thresholds = thresholds(reading, &rules, s, n);
+        let n = vector["n"].as_u64()? as usize;
+        let thresholds = thresholds(reading, &rules, n);
         Some(
             json!({ "f": thresholds.faults, "q": thresholds.quorum, "minimum": thresholds.minimum }),
         )
@@ -227,7 +224,14 @@ fn check_proofs(reading: Reading) -> Result<(), String> {
 }
 
 fn validator(reading: Reading, vector: &Value) -> Validator {
-    let state = initial_state(reading, vector).expect("a valid genesis");
+    let mut state = initial_state(reading, vector).expect("a valid genesis");
+    for block in vector.get("blocks").map_or(&[][..], list) {
+        let encoded = bytes(block);
+        let (block, certificate) = reading
+            .parse(&encoded, Reader::committed_block)
+            .expect("a block");
+        state.commit(&block, certificate).expect("a valid block");
+    }
     Validator::new(state, &array(text(&vector["seed"]))).expect("the seed of a validator")
 }
 

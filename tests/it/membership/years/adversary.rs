@@ -3,7 +3,7 @@
 
 use interbot::internal::protocol::membership::consensus::{ConsensusMessage, VoteKind};
 use interbot::internal::protocol::membership::{
-    Attestation, Block, BlockBody, GossipItem, Observation, Operation, Transaction,
+    Attestation, Block, BlockBody, GossipItem, Operation, Transaction,
 };
 use interbot::membership::{Change, Choice, MembershipState};
 use interbot::{BotId, UnixMillis};
@@ -86,35 +86,20 @@ impl World {
         self.pick(&operations)
     }
 
-    /// Attests that every voting period is over, and that a random validator is absent.
-    fn attestations(&mut self, state: &MembershipState, attacker: usize) -> Vec<GossipItem> {
+    /// Attests that every voting period is over.
+    fn attestations(&self, state: &MembershipState, attacker: usize) -> Vec<GossipItem> {
         let signer = self.community.id(attacker);
-        let absent = self.pick(state.validators()).and_then(|key| {
-            Some(Observation::Absent {
-                key,
-                stamp: state.member(&key)?.stamp,
-            })
-        });
-        let observations = state
-            .proposals()
-            .map(|open| Observation::PeriodOver(open.id))
-            .chain(absent);
-        let attest = |observation: Observation| {
-            let signed = observation.signed_bytes(state.branch());
+        let attest = |proposal| {
+            let signed = Attestation::signed_bytes(state.branch(), proposal);
             let signature = self.community.bots[attacker].signer.sign(&signed);
             GossipItem::Attestation(Attestation {
                 signer,
-                observation,
+                proposal,
                 signature,
             })
         };
-        observations
-            .filter(|observation| {
-                state.validator_index(&signer).is_some()
-                    && state.check_observation(observation).is_ok()
-            })
-            .map(attest)
-            .collect()
+        let open = state.proposals().filter(|_| state.is_voter(&signer));
+        open.map(|open| attest(open.id)).collect()
     }
 
     /// Returns the coalition's messages of the first two rounds for `victim`. A malicious leader

@@ -1,7 +1,7 @@
 //! The properties that a run checks in addition to the invariants of the harness.
 
 use interbot::internal::protocol::membership::{MembershipEvent, MembershipMessage};
-use interbot::membership::{Choice, Decision, MemberStatus, ProposalOutcome};
+use interbot::membership::{Choice, Decision, ProposalOutcome};
 
 use super::*;
 
@@ -33,19 +33,7 @@ impl World {
                     {
                         self.check_decision(&decision);
                     }
-                    MembershipEvent::MemberChanged {
-                        member,
-                        status: Some(MemberStatus::Suspended),
-                        ..
-                    } => {
-                        let is_justified =
-                            self.ever_away.contains(&member) || !self.is_honest(&member);
-                        assert!(
-                            is_justified,
-                            "{member:?} was suspended although it was online"
-                        );
-                        self.count("suspension");
-                    }
+
                     MembershipEvent::Misbehaviour(evidence) => {
                         assert!(!self.is_honest(&evidence.voter()), "{evidence:?}");
                         self.count("equivocation");

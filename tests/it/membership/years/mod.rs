@@ -14,9 +14,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use interbot::BotId;
-use interbot::membership::{
-    Change, Checkpoint, Choice, Ledger, ProposalId, ProposalOutcome, Rules,
-};
+use interbot::membership::{Change, Checkpoint, Choice, Ledger, ProposalId, Rules};
 
 use super::harness::{Community, DAY, MINUTE, SECOND, Simulation, admission};
 
@@ -60,8 +58,7 @@ struct World {
     proposed: Vec<(BotId, Change)>,
     /// The time at which each proposal was first committed.
     opened_at: BTreeMap<ProposalId, Duration>,
-    /// The honest bots that have ever been down, partitioned or on another branch.
-    ever_away: BTreeSet<BotId>,
+
     /// The inviter and applicant of every invitation, which implies a yes vote.
     invitations: BTreeSet<(BotId, BotId)>,
     /// The proposals that any honest bot has closed.
@@ -97,7 +94,6 @@ impl World {
             approvals: BTreeSet::new(),
             proposed: Vec::new(),
             opened_at: BTreeMap::new(),
-            ever_away: BTreeSet::new(),
             invitations: BTreeSet::new(),
             decided: BTreeSet::new(),
             blocks: BTreeSet::new(),
@@ -206,8 +202,7 @@ impl World {
                     .partition(|_| self.chance(2));
                 // The adversary stays connected to both sides.
                 self.community.partition(&left, &right);
-                self.ever_away
-                    .extend(self.community.bots.iter().map(|bot| bot.id));
+
                 self.partitioned_until = Some(day + 1 + self.below(15));
                 self.count("partition");
             }
@@ -233,11 +228,8 @@ impl World {
             self.community.heal();
         }
         for (&bot, owner) in &self.owners {
-            if !self.community.net.is_up(bot) {
-                self.ever_away.insert(self.community.id(bot));
-                if !owner.is_dead && owner.back_on <= self.day {
-                    self.community.start(bot);
-                }
+            if !self.community.net.is_up(bot) && !owner.is_dead && owner.back_on <= self.day {
+                self.community.start(bot);
             }
         }
         self.community.link_all();
@@ -323,7 +315,6 @@ fn properties_hold_for_a_year_in_three_communities() {
         "rejected",
         "withdrawn",
         "passed at the end of the period",
-        "suspension",
         "equivocation",
         "death",
         "partition",
@@ -357,16 +348,24 @@ fn consent_check_fails_if_rules_let_one_voter_decide() {
 }
 
 #[test]
-fn community_of_five_decides_after_two_voters_vanish_ten_weeks_apart() {
-    let mut community = Community::new(5, 1);
-    for bot in [4, 3] {
-        community.crash(bot);
-        community.run_for(70 * DAY);
+fn vanished_voter_counts_towards_the_quorum_until_it_is_removed() {
+    for is_removed in [false, true] {
+        let mut community = Community::new(5, 1);
+        community.crash(4);
+        community.run_for(14 * DAY);
+        if is_removed {
+            let (key, cutoff) = (community.id(4), interbot::UnixMillis(0));
+            let proposal = community.propose(0, Change::Remove { key, cutoff });
+            community.run_for(MINUTE);
+            for voter in 1..4 {
+                community.vote(voter, proposal, Choice::Yes);
+            }
+            community.run_for(MINUTE);
+        }
+        community.crash(3);
+        community.submit(0, admission(0));
+        community.run_for(MINUTE);
+        let opened = community.state(2).proposals().count();
+        assert_eq!(opened, usize::from(is_removed));
     }
-    let proposal = community.propose(0, admission(0));
-    community.run_for(SECOND);
-    community.vote(1, proposal, Choice::Yes);
-    community.run_for(7 * DAY + MINUTE);
-    let decision = community.ledger(2).decision(proposal.number).unwrap();
-    assert_eq!(decision.outcome, ProposalOutcome::Passed);
 }

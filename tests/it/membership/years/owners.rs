@@ -167,8 +167,7 @@ impl World {
             return;
         };
         (self.checkpoint, self.unwanted, self.days_without_quorum) = (checkpoint, None, 0);
-        self.ever_away
-            .extend(self.community.bots.iter().map(|bot| bot.id));
+
         self.count("recovery");
         for owner in self.owners.values_mut() {
             owner.rival = None;
