@@ -200,7 +200,7 @@ request_types! {
             /// void, as after a removal.
             cutoff_at: Option<UnixMillis>,
         },
-        /// Gives a member another name. Its role stays as it is now.
+        /// Gives a member another name. This changes nothing else, and ends no other proposal.
         Rename {
             /// The member.
             member: String,

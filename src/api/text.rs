@@ -220,13 +220,14 @@ pub(crate) fn warnings(ledger: &Ledger, change: &Change) -> Vec<String> {
 }
 
 /// Describes the open removals that `change` would void without being a removal itself (M-19). A
-/// harmless change, such as a new name, could otherwise end one unnoticed.
+/// milder change, such as a demotion, could otherwise end one unnoticed.
 fn superseded_removals(ledger: &Ledger, change: &Change) -> impl Iterator<Item = String> {
     let is_removal = |change: &Change| matches!(change, Change::Remove { .. });
     let subject = change.subject();
     let is_superseded = move |open: &&Proposal| {
         is_removal(&open.change)
             && !is_removal(change)
+            && !ledger.state().is_rename(change)
             && (subject.is_none() || subject == open.change.subject())
     };
     let superseded = ledger.state().proposals().filter(is_superseded);

@@ -325,6 +325,11 @@ impl MembershipState {
         self.voters().any(|voter| !keys.contains(&voter))
     }
 
+    /// Returns `true` if `change` gives a member the role that it has, and so at most a new name.
+    pub(crate) fn is_rename(&self, change: &Change) -> bool {
+        matches!(change, Change::SetRole { key, role, .. } if self.role(key) == Some(*role))
+    }
+
     /// Returns `true` if `change` removes or demotes its subject.
     fn is_sanction(&self, change: &Change) -> bool {
         match change {
@@ -430,12 +435,14 @@ impl Execution {
                 departure: Departure::Resign,
                 ..
             } => {
+                self.void_role_changes(author);
                 self.set_status(author, MemberStatus::Learner, StatusCause::OwnRequest);
             }
             Operation::Leave {
                 departure: Departure::Exit,
                 ..
             } => {
+                self.void_role_changes(author);
                 self.remove_without_voiding(author, StatusCause::OwnRequest);
                 // M-61: a member can forestall its removal by leaving.
                 self.state.last_sanction = self.height;
@@ -487,6 +494,7 @@ impl Execution {
         if self.state.is_viable_without(&non_voters) {
             for key in non_voters {
                 self.state.last_sanction = self.height;
+                self.void_role_changes(key);
                 self.remove_without_voiding(key, StatusCause::FailureToVote);
             }
         }
@@ -502,9 +510,10 @@ impl Execution {
         };
         self.report(proposal, outcome);
         // Votes on the other proposals were cast for a state that no longer exists.
+        let is_rename = self.state.is_rename(&proposal.change);
         let subject = proposal.change.subject();
         self.void_where(ProposalOutcome::Superseded, |other| {
-            subject.is_none() || other.change.subject() == subject
+            !is_rename && (subject.is_none() || other.change.subject() == subject)
         });
         if !is_applicable {
             return;
@@ -523,12 +532,12 @@ impl Execution {
             }
             Change::SetRole { key, role, name } => {
                 match role {
+                    _ if is_rename => {}
                     MemberRole::Reader => {
                         let cutoff = self.state.cutoff(key).unwrap_or(UnixMillis(0));
                         self.make_reader(*key, cutoff, cause);
                     }
                     MemberRole::Learner => self.set_status(*key, MemberStatus::Learner, cause),
-                    MemberRole::Voter if self.state.is_voter(key) => {}
                     // The quorum grows only once the new voter's bot has shown that it runs.
                     MemberRole::Voter => self.set_status(*key, MemberStatus::Candidate, cause),
                 }
@@ -577,6 +586,15 @@ impl Execution {
             }
         }
         Ok(())
+    }
+
+    /// Voids each open SetRole for `key`, which loses its role without a decision (M-13, M-20). A
+    /// rename or demotion would otherwise turn into a promotion or readmission.
+    fn void_role_changes(&mut self, key: BotId) {
+        self.void_where(
+            ProposalOutcome::Superseded,
+            |open| matches!(open.change, Change::SetRole { key: subject, .. } if subject == key),
+        );
     }
 
     /// Voids the open proposals that match `predicate`. They keep their slots.

@@ -150,7 +150,8 @@ pub enum ProposalOutcome {
     Rejected,
     /// The author withdrew the proposal.
     Withdrawn,
-    /// Another proposal about the same key passed, or the rules were amended.
+    /// Another proposal about the same key passed, the rules were amended, or the member whose role
+    /// or name was to change has resigned, left or been removed.
     Superseded,
     /// A recovery deleted the proposal.
     Cancelled,

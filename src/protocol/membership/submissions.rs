@@ -11,7 +11,7 @@ use super::block::Block;
 use super::events::{MembershipError, MembershipEvent};
 use super::governance::{InvalidTransaction, MAX_PROPOSALS_PER_AUTHOR};
 use super::ledger::Ledger;
-use super::state::MembershipState;
+use super::state::{MemberStatus, MembershipState};
 use super::transaction::{Change, Choice, Operation, ProposalId, Transaction};
 use crate::identity::BotId;
 use crate::macros::debug;
@@ -297,6 +297,15 @@ impl Submissions {
             _ => None,
         });
         let mut results = Vec::new();
+        // This comes first, so that no yes follows even if the block has opened the proposal.
+        self.pending.retain(|submission| {
+            let is_outdated = is_overtaken(&submission.operation, events, state);
+            results.extend(is_outdated.then_some(MembershipEvent::SubmissionFailed {
+                submission: submission.id,
+                error: InvalidTransaction::Outdated,
+            }));
+            !is_outdated
+        });
         for transaction in block.transactions() {
             let operation = match transaction {
                 Transaction::Signed(signed) if signed.author == *local => {
@@ -356,6 +365,29 @@ impl Submissions {
                 error: InvalidTransaction::Outdated,
             })
     }
+}
+
+/// Returns `true` if `operation` proposes a SetRole, and `events` have given its subject another
+/// role or none (M-49.2). The owner has not agreed to what it would do now: a rename would readmit
+/// a member that has left.
+fn is_overtaken(
+    operation: &Operation,
+    events: &[MembershipEvent],
+    state: &MembershipState,
+) -> bool {
+    let Operation::Propose {
+        change: Change::SetRole { key, role, .. },
+        ..
+    } = operation
+    else {
+        return false;
+    };
+    // A candidate's activation changes no role.
+    let is_about_key = |event: &MembershipEvent| {
+        matches!(event, MembershipEvent::MemberChanged { member, status, .. }
+            if member == key && *status != Some(MemberStatus::Validator))
+    };
+    state.role(key) != Some(*role) && events.iter().any(is_about_key)
 }
 
 /// Returns `operation` with the current stamp of the member `local`.

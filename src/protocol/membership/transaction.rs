@@ -127,7 +127,8 @@ impl MemberRole {
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
 pub enum Change {
-    /// Admits a bot to the community, or promotes or demotes a member.
+    /// Admits a bot to the community, or promotes or demotes a member. With the role that the
+    /// member has, it changes only the name.
     ///
     /// With the role reader, the bot keeps the cutoff that it has as a reader or former member. If
     /// it has none, all its entries are void. With any other role, all are valid.

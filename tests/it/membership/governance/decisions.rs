@@ -166,6 +166,55 @@ fn decision_voids_only_the_proposals_about_its_key() {
     assert_eq!(chain.status(8), Some(Learner));
 }
 
+/// M-19
+#[test]
+fn rename_changes_only_the_name() {
+    let mut base = Chain::new(4);
+    base.decide(promote(4));
+    base.decide(admit(5));
+    base.decide(set_role(6, MemberRole::Reader));
+    for bot in 3..=6 {
+        let mut chain = base.clone();
+        let removal = chain.propose(1, remove(bot));
+        let mut expected = chain.member(bot).clone();
+        expected.name = "new".into();
+        let rename = Change::SetRole {
+            key: key(bot),
+            role: expected.status.role(),
+            name: expected.name.clone(),
+        };
+        assert_eq!(chain.decide(rename), Passed);
+        assert_eq!(
+            (chain.member(bot), chain.outcome(removal)),
+            (&expected, None)
+        );
+    }
+}
+
+/// M-13 and M-20
+#[test]
+fn loss_of_a_role_without_a_decision_voids_each_set_role_for_the_member() {
+    let losses: [fn(&mut Chain); 3] = [
+        |chain| chain.resign(3),
+        |chain| drop(chain.commit(chain.departure(3, Departure::Exit))),
+        |chain| {
+            let ignored = chain.propose(1, admit(9));
+            chain.vote(ignored, No, 0..3);
+            chain.end_period(ignored);
+        },
+    ];
+    for lose_role in losses {
+        let mut chain = Chain::with_rules(4, Rules::simple_majority());
+        let ids =
+            [promote(3), admit(3), remove(3), admit(2)].map(|change| chain.propose(0, change));
+        lose_role(&mut chain);
+        assert_eq!(
+            ids.map(|id| chain.outcome(id)),
+            [Some(Superseded), Some(Superseded), None, None]
+        );
+    }
+}
+
 /// M-19.1
 #[test]
 fn amendment_replaces_the_rules_and_voids_all_proposals() {
@@ -238,7 +287,7 @@ fn set_role_sets_the_status_for_every_previous_one() {
             assert_eq!(chain.status(bot), Some(status), "bot {bot}");
             assert_eq!(
                 chain.stamp(bot) == base.stamp(bot),
-                status.is_voter(),
+                base.status(bot) == Some(status),
                 "bot {bot}"
             );
             assert_eq!(chain.former_members().is_empty(), bot == 4);

@@ -300,6 +300,21 @@ proptest! {
         });
     }
 
+    /// Consent: the subject of an open SetRole has the role that it had at the opening, so the
+    /// proposal still does what its voters have agreed to.
+    #[test]
+    fn any_open_set_role_keeps_its_meaning(history in history(any_rules())) {
+        let mut roles = BTreeMap::new();
+        history.run(|Transition { after, .. }| {
+            for open in after.state().proposals() {
+                if let Change::SetRole { key, .. } = &open.change {
+                    let role = after.state().role(key);
+                    assert_eq!(*roles.entry(open.id).or_insert(role), role, "{open:?}");
+                }
+            }
+        });
+    }
+
     /// Each proposal is either open or closed exactly once, so a void one never passes.
     #[test]
     fn any_proposal_is_closed_at_most_once(history in history(any_rules())) {

@@ -30,13 +30,13 @@ fn stamp_counts_proposals_and_status_changes() {
     let id = chain.propose(1, admit(5));
     chain.vote(id, Yes, 0..4);
     assert_eq!([0, 1, 5].map(|bot| chain.stamp(bot)), [0, 1, 2]);
-    // The status is set to its present value.
+    // A rename sets no status.
     chain.decide(admit(5));
-    assert_eq!([0, 5].map(|bot| chain.stamp(bot)), [3, 4]);
-    // An exit sets no status.
+    assert_eq!([0, 5].map(|bot| chain.stamp(bot)), [3, 2]);
+    // Neither does an exit.
     chain.commit(chain.departure(5, Departure::Exit));
     chain.resign(4);
-    assert_eq!(chain.stamp(4), 5);
+    assert_eq!(chain.stamp(4), 4);
 }
 
 /// M-8

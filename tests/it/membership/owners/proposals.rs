@@ -187,23 +187,58 @@ fn cutoff_keeps_the_increments_of_shards_that_are_not_touched_after_it() {
     }
 }
 
+fn rename(member: &str) -> ProposedChange {
+    ProposedChange::Rename {
+        member: member.into(),
+        name: format!("new {member}"),
+    }
+}
+
 #[test]
-fn rename_warns_that_it_would_end_an_open_removal() {
+fn demotion_warns_that_it_would_end_an_open_removal_and_rename_does_not_end_it() {
     Sim::run(1, async |sim| {
         let [ann, bob, cleo] = sim.community(["ann", "bob", "cleo"]).await;
-        let rename = |member: &str| ProposedChange::Rename {
-            member: member.into(),
-            name: format!("new {member}"),
-        };
         propose(&sim, &ann, removal(&cleo, None)).await;
-        propose(&sim, &cleo, rename("cleo")).await;
-        let warnings = bob.proposal(2).await.unwrap().warnings;
+        let change = set_role(&cleo, MemberRole::Learner);
+        let warnings = bob.request(api::CheckProposal { change }).await.unwrap();
         assert!(warnings[0].contains("ends proposal 1"), "{warnings:?}");
-        let change = rename("ann");
-        assert_eq!(bob.request(api::CheckProposal { change }).await, Ok(vec![]));
 
+        propose(&sim, &cleo, rename("cleo")).await;
+        assert_eq!(bob.proposal(2).await.unwrap().warnings, [""; 0]);
         propose(&sim, &bob, rename("cleo")).await;
+        assert_eq!(ann.member(cleo.id()).await.unwrap().name, "new cleo");
+        bob.vote(1, Choice::Yes).await.unwrap();
+        sim.sleep(MINUTE).await;
+        assert!(!is_member(&ann, &cleo).await);
+    });
+}
+
+#[test]
+fn open_rename_ends_when_its_subject_leaves() {
+    Sim::run(1, async |sim| {
+        let [ann, bob, _, dan] = sim.community(["ann", "bob", "cleo", "dan"]).await;
+        for voter in [&ann, &bob] {
+            propose(&sim, voter, rename("dan")).await;
+        }
+        dan.leave().await.unwrap();
+        sim.sleep(MINUTE).await;
         let outcome = ann.proposal(1).await.unwrap().outcome;
         assert_eq!(outcome, Some(api::ProposalOutcome::Superseded));
+    });
+}
+
+#[test]
+fn rename_by_a_bot_that_has_missed_a_departure_is_no_vote_for_a_readmission() {
+    Sim::run(1, async |sim| {
+        let [ann, bob, cleo, dan] = sim.community(["ann", "bob", "cleo", "dan"]).await;
+        sim.partition([&ann], [&bob, &cleo, &dan]);
+        dan.leave().await.unwrap();
+        assert!(propose(&sim, &ann, rename("dan")).await.pending.is_some());
+        sim.heal();
+        sim.sleep(10 * MINUTE).await;
+        // A signed proposal cannot be taken back, but the voters see what it would do now.
+        let proposal = only_proposal(&bob).await;
+        assert_eq!(proposal.yes, []);
+        assert!(proposal.summary.starts_with("admit"), "{proposal:?}");
     });
 }

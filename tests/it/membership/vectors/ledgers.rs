@@ -598,7 +598,7 @@ fn tallies(c: &mut Recorder) {
     c.approve(&[0, 1], set_role(3, Voter, ""));
     c.approve(&[0, 1], set_role(4, Learner, ""));
     c.approve(&[0, 1], set_role(4, Learner, ""));
-    c.accept("a readmission, and two demotions that each renew the stamp");
+    c.accept("a readmission, a demotion, and a rename that keeps the stamp");
     c.approve(&[0, 1], Change::Amend(Rules::simple_majority()));
     c.accept("an amendment voids all other proposals");
 }
@@ -659,6 +659,27 @@ fn non_voters(c: &mut Recorder) {
     let proposal = c.approve(&[0, 1, 2], Change::Amend(Rules::default()));
     c.end_period(proposal);
     c.accept("the amendment that ends the removal of non-voters still removes one");
+}
+
+fn renames(c: &mut Recorder) {
+    let decide = |c: &mut Recorder, change| {
+        let proposal = c.approve(&[0, 1], change);
+        c.end_period(proposal);
+    };
+    c.propose(1, set_role(2, Voter, "cleo"));
+    c.propose(1, set_role(3, Learner, ""));
+    c.propose(2, remove(3, 0));
+    c.propose(2, set_role(4, Voter, "eve"));
+    c.accept("two renames, a demotion and a removal");
+    c.leave(2, Departure::Resign);
+    c.accept("a resignation voids the SetRole for its author");
+    c.leave(3, Departure::Exit);
+    c.accept("an exit voids the SetRole for its author, and not the Remove");
+    decide(c, set_role(5, Learner, ""));
+    c.accept("the removal of a non-voter voids the SetRole for it");
+    c.propose(0, remove(5, 0));
+    decide(c, set_role(5, Learner, "fay"));
+    c.accept("a rename voids nothing, and keeps the stamp");
 }
 
 fn recovery(c: &mut Recorder) {
@@ -771,6 +792,7 @@ fn membership_ledgers_match_test_vectors() {
         Recorder::record("attestations", 7, default, attestations),
         Recorder::record("last voter", 2, default, last_voter),
         Recorder::record("non-voters", 5, Rules::simple_majority(), non_voters),
+        Recorder::record("renames", 5, Rules::simple_majority(), renames),
         Recorder::record("recovery", 3, default, recovery),
         Recorder::record("readers", 1, default, readers),
         Recorder::record("block size", 6, default, block_size),

@@ -469,6 +469,9 @@ impl State {
                 } else {
                     self.set_status(&key, Status::Learner);
                 }
+                if !reading.has(LeaveVoidsNothing) {
+                    self.void_role_changes(&key);
+                }
                 require(self.is_within_limits())?;
             }
             Operation::Activate { stamp } => {
@@ -546,6 +549,9 @@ impl State {
         for keys in non_voters.chunks(batch).filter(|_| removes) {
             self.try_change(|state| {
                 for key in keys {
+                    if state.is_member(key) && !reading.has(NonVoterRemovalVoidsNothing) {
+                        state.void_role_changes(key);
+                    }
                     state.remove(key, state.cutoff(key).unwrap_or(u64::MAX));
                     if reading.has(NonVoterCutoffOverridesDecision) {
                         state.apply_change(&Change::Remove {
@@ -559,17 +565,42 @@ impl State {
         Some(())
     }
 
+    /// M-13 and M-20.3.
+    fn void_role_changes(&mut self, key: &Key) {
+        for (number, open) in &mut self.proposals {
+            if matches!(&open.change, Change::SetRole { key: subject, .. } if subject == key) {
+                open.void = true;
+                self.outcomes.entry(*number).or_insert("superseded");
+            }
+        }
+    }
+
+    /// M-19.
+    fn is_rename(&self, change: &Change) -> bool {
+        let Change::SetRole { key, role, .. } = change else {
+            return false;
+        };
+        self.members
+            .get(key)
+            .is_some_and(|member| match member.status {
+                Status::Reader(_) => *role == Role::Reader,
+                Status::Learner => *role == Role::Learner,
+                Status::Candidate | Status::Validator => *role == Role::Voter,
+            })
+    }
+
     /// M-19.
     fn pass(&mut self, number: u64, change: &Change) {
         let reading = self.reading;
         self.proposals.remove(&number);
+        let voids_nothing = self.is_rename(change) && !reading.has(RenameVoidsProposals);
         let took_effect = self.try_change(|state| state.apply_change(change));
         self.outcomes.entry(number).or_insert(if took_effect {
             "passed"
         } else {
             "inapplicable"
         });
-        if !took_effect && reading.has(IneffectiveDecisionVoidsNothing) {
+        if voids_nothing || (!took_effect && reading.has(IneffectiveDecisionVoidsNothing)) {
             return;
         }
         let voids_all = change.subject().is_none() && !reading.has(AmendVoidsOnlyAmendments);
@@ -598,6 +629,7 @@ impl State {
                 }
             }
             Change::SetRole { key, role, name } => {
+                let keeps_status = self.is_rename(change) && !reading.has(RenameSetsStatus);
                 let cutoff = self.cutoff(key).unwrap_or(0);
                 self.former.remove(key);
                 let new = Member {
@@ -609,6 +641,9 @@ impl State {
                 let member = self.members.entry(*key).or_insert(new);
                 if !name.is_empty() || reading.has(EmptyNameReplaces) {
                     member.name = name.clone();
+                }
+                if keeps_status {
+                    return;
                 }
                 if *role == Role::Reader {
                     self.set_status(key, Status::Reader(cutoff));

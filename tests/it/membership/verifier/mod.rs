@@ -59,6 +59,7 @@ misreadings! {
         VoidProposalsAreTallied, IneffectiveDecisionVoidsNothing, AmendVoidsOnlyAmendments,
         NewCutoffMovesRemovalHeight, EmptyNameReplaces, AdmissionSkipsCandidacy, NewVotersMustVote,
         NonVoterRuleAfterAmendment, NonVotersRemovedOneByOne, NonVoterCutoffOverridesDecision,
+        RenameVoidsProposals, RenameSetsStatus, LeaveVoidsNothing, NonVoterRemovalVoidsNothing,
         RecoveryMayBeCertified, RecoveryKeepsProposals, RecoveryPromotesFirst,
         RecoveryRestampsEveryone, BranchIdNeverChanges;
     check_proofs: ProofNamesItsCommunity, RecoveryNeedsNoCheckpoint, CheckpointNeedNotBeIncluded;
