@@ -94,8 +94,9 @@ impl Bot {
     ///
     /// # Errors
     ///
-    /// Returns an error if this bot has no vote or already has four proposals, or if the change
-    /// could have no effect.
+    /// Returns an error if this bot has no vote, or if the change could have no effect. A bot can
+    /// have three proposals per voting period that have not passed, and a fourth that removes a
+    /// member or makes it a reader.
     pub fn propose(&self, change: ProposedChange, reason: &str) -> Pending<Receipt> {
         self.request(api::Propose {
             change,

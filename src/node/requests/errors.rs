@@ -132,6 +132,9 @@ impl From<MembershipError> for Error {
             MembershipError::InvalidTransaction(error) => error.into(),
             MembershipError::AmbiguousNumber(_) => with_kind(ErrorKind::Ambiguous)
                 .with_hint("read the proposal again, then use its id in place of the number"),
+            MembershipError::SlotReserved => with_kind(ErrorKind::Busy).with_hint(
+                "ask another voter, or wait until one of them passes or its voting period ends",
+            ),
             MembershipError::UnknownHeight(_) => with_kind(ErrorKind::NotFound),
             MembershipError::InvalidRecovery(_) => with_kind(ErrorKind::InvalidArgument),
             MembershipError::CheckpointNotFetched => with_kind(ErrorKind::InvalidState)

@@ -9,7 +9,7 @@ use super::{Reply, RequestContext};
 use crate::api::text::TWO_VOTERS;
 use crate::api::{self, Error, ErrorKind, InvitedRole, MemberRole, NamedBot, Response};
 use crate::node::core::Core;
-use crate::protocol::membership::governance::MAX_PROPOSALS_PER_AUTHOR;
+use crate::protocol::membership::submissions::UNRESERVED_SLOTS;
 use crate::protocol::membership::{
     Invitation, InvitationOptions, JoinRequest, OpenInvitation, TokenHash,
 };
@@ -60,10 +60,10 @@ pub(super) fn invite(cx: &mut RequestContext<'_>, params: &api::Invite) -> Resul
     let makes_two = params.role == InvitedRole::Voter && state.voter_seats() == 1;
     let must_wait = params.role != InvitedRole::Rejoin
         && state.is_voter(&local)
-        && state.used_slots(&local) >= MAX_PROPOSALS_PER_AUTHOR;
+        && state.used_slots(&local) >= UNRESERVED_SLOTS;
     let delayed = must_wait.then(|| {
         format!(
-            "this bot has reached its limit of {MAX_PROPOSALS_PER_AUTHOR} proposals, so the \
+            "this bot has reached its limit of {UNRESERVED_SLOTS} proposals, so the \
              applicant may wait for a whole voting period; to avoid that, let another voter invite it"
         )
     });

@@ -156,6 +156,13 @@ pub enum MembershipError {
     /// maximum number of voters or members.
     #[error("the change would leave no voter, or exceed the maximum size")]
     Inapplicable,
+    /// This bot has three proposals, and keeps its last slot for a removal or a demotion to a
+    /// reader.
+    #[error(
+        "this bot has three proposals in their voting periods, and keeps the fourth for a removal \
+         or a demotion to a reader"
+    )]
+    SlotReserved,
     /// This bot has already submitted the same vote, withdrawal or proposal, or a departure.
     #[error("this bot has already submitted that request")]
     AlreadySubmitted,

@@ -43,7 +43,7 @@ mod recovery;
 mod rules;
 mod state;
 mod store;
-mod submissions;
+pub(crate) mod submissions;
 mod sync;
 mod text;
 mod transaction;

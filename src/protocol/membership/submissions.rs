@@ -20,6 +20,10 @@ use crate::wire::{enum_codec, struct_codec};
 /// How far the clocks of two owners' bots may differ when their default cutoffs are compared.
 const MAX_CLOCK_DIFFERENCE: Duration = Duration::from_secs(10 * 60);
 
+/// The number of proposal slots that a bot uses for any change. The last one is left for a Remove
+/// or Restrict, because a slot can be occupied for a whole voting period (M-49.5).
+pub(crate) const UNRESERVED_SLOTS: usize = MAX_PROPOSALS_PER_AUTHOR - 1;
+
 /// What the owner has agreed to by the command that causes a proposal (M-49).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Consent {
@@ -134,8 +138,12 @@ impl Submissions {
         if self.proposed_changes().any(|other| *other == change) {
             return Err(MembershipError::AlreadySubmitted);
         }
-        if self.used_slots(state, local) >= MAX_PROPOSALS_PER_AUTHOR {
+        let used_slots = self.used_slots(state, local);
+        if used_slots >= MAX_PROPOSALS_PER_AUTHOR {
             return Err(InvalidTransaction::TooManyProposals.into());
+        }
+        if used_slots >= UNRESERVED_SLOTS && change.cutoff().is_none() {
+            return Err(MembershipError::SlotReserved);
         }
         if !state.is_applicable(&change) {
             return Err(MembershipError::Inapplicable);

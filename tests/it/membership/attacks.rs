@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use interbot::UnixMillis;
 use interbot::internal::protocol::membership::consensus::{ConsensusMessage, VoteKind};
 use interbot::internal::protocol::membership::{
     Bootstrap, CheckpointPreview, Departure, GossipItem, InvitationOptions, MembershipEvent,
@@ -56,9 +57,11 @@ fn outsiders_that_claim_a_longer_ledger_do_not_delay_block_sync() {
             if vote.kind == VoteKind::Precommit);
         to != 3 || !is_precommit
     }));
-    for number in 0..4 {
+    for number in 0..3 {
         community.submit(1, admission(number));
     }
+    let (key, cutoff) = (community.id(0), UnixMillis(0));
+    community.submit(1, Change::Remove { key, cutoff });
     let claim = MembershipMessage::Status {
         tip: Checkpoint {
             height: u64::MAX,

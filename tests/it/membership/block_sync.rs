@@ -297,6 +297,6 @@ fn conflicting_ledger_yields_evidence_and_stops_nobody() {
         .collect();
     assert!(heights == [7; 2] || heights == [7; 3], "{heights:?}");
     assert!(!community.accused_by(0).contains(&community.id(0)));
-    community.submit(0, admission(7));
+    community.submit(2, admission(7));
     community.reach(10, 5 * SECOND);
 }

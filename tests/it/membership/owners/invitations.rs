@@ -66,7 +66,7 @@ fn inviter_without_a_free_proposal_slot_is_warned() {
             let warning = invite(bot, role).await.warning;
             warning.is_some_and(|text| text.contains("let another voter invite"))
         };
-        for number in 1..=4 {
+        for number in 1..=3 {
             assert!(!is_warned(&ann, InvitedRole::Learner).await);
             propose(&sim, &ann, removal(&cleo, None)).await;
             ann.withdraw(number).await.unwrap();
@@ -81,7 +81,7 @@ fn inviter_without_a_free_proposal_slot_is_warned() {
         assert_eq!(join_phase(&dave).await, Some(JoinPhase::Pending));
         let dave = sim.join("dave", bob.invite().await.unwrap()).await;
         sim.sleep(MINUTE).await;
-        cleo.vote(5, Choice::Yes).await.unwrap();
+        cleo.vote(4, Choice::Yes).await.unwrap();
         dave.ready().await.unwrap();
     });
 }

@@ -242,3 +242,35 @@ fn rename_by_a_bot_that_has_missed_a_departure_is_no_vote_for_a_readmission() {
         assert!(proposal.summary.starts_with("admit"), "{proposal:?}");
     });
 }
+
+#[test]
+fn last_slot_is_kept_for_a_removal_or_restriction() {
+    for is_removal in [true, false] {
+        Sim::run(1, async |sim| {
+            let [ann, bob, cleo] = sim.community(["ann", "bob", "cleo"]).await;
+            for number in 1..=3 {
+                propose(&sim, &ann, rename("bob")).await;
+                ann.withdraw(number).await.unwrap();
+            }
+            assert_eq!(kind(ann.propose(admission(""), "").await), ErrorKind::Busy);
+            // An applicant does not take the slot either.
+            let invitation = invite(&ann, InvitedRole::Learner).await;
+            let warning = invitation.warning.clone().unwrap();
+            assert!(warning.contains("limit of 3 proposals"), "{warning}");
+            let applicant = sim.join("dan", invitation).await;
+            sim.sleep(MINUTE).await;
+            assert_eq!(join_phase(&applicant).await, Some(JoinPhase::Pending));
+
+            let sanction = match is_removal {
+                true => removal(&cleo, None),
+                false => set_role(&cleo, MemberRole::Reader),
+            };
+            assert_eq!(propose(&sim, &ann, sanction).await.proposal, Some(4));
+            assert_eq!(
+                kind(ann.propose(removal(&bob, None), "").await),
+                ErrorKind::Busy
+            );
+            sim.stop(&applicant).await;
+        });
+    }
+}
