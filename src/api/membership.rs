@@ -1,12 +1,13 @@
 //! Requests and results for members, invitations, voting and recovery.
 
-use alloc::string::String;
+use alloc::format;
+use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::fmt;
 
 use super::{
-    Checkpoint, Choice, MemberRole, MemberStatus, NamedBot, ProposalId, ProposalOutcome, Rules,
-    Thresholds,
+    Checkpoint, Choice, Error, ErrorKind, MemberRole, MemberStatus, NamedBot, ProposalId,
+    ProposalOutcome, Rules, Thresholds,
 };
 use crate::identity::BotId;
 use crate::time::UnixMillis;
@@ -182,8 +183,9 @@ request_types! {
         Admit {
             /// The bot's id.
             bot: BotId,
-            /// The role that the bot is to have.
-            role: MemberRole,
+            /// The role that the bot is to have. Defaults to a reader if its join request or an open
+            /// proposal asks for that, and otherwise to a learner. No bot gets a vote by default.
+            role: Option<MemberRole>,
             /// The bot's name, at most 32 bytes. Defaults to the name in its join request, unless
             /// another bot has or had that.
             #[cfg_attr(feature = "serde", serde(default))]
@@ -224,6 +226,60 @@ request_types! {
             rules: Rules,
         },
     }
+}
+
+impl ProposedChange {
+    /// Returns the change that raises `member` to `role`, which defaults to the next higher one.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if that would lower the member's role.
+    pub fn promote(member: &Member, role: Option<MemberRole>) -> Result<Self, Error> {
+        let present = member.status.map(MemberStatus::role);
+        let role = role.unwrap_or(match present {
+            Some(MemberRole::Reader) => MemberRole::Learner,
+            _ => MemberRole::Voter,
+        });
+        if present > Some(role) {
+            return Err(wrong_direction(member, "higher", "demote"));
+        }
+        Ok(Self::SetRole {
+            member: member.id.to_string(),
+            role,
+            cutoff_at: None,
+        })
+    }
+
+    /// Returns the change that lowers `member` to `role`, which defaults to a learner. `cutoff_at`
+    /// is that of [`SetRole`](Self::SetRole).
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if that would raise the member's role.
+    pub fn demote(
+        member: &Member,
+        role: Option<MemberRole>,
+        cutoff_at: Option<UnixMillis>,
+    ) -> Result<Self, Error> {
+        let role = role.unwrap_or(MemberRole::Learner);
+        if member.status.is_some_and(|status| status.role() < role) {
+            return Err(wrong_direction(member, "lower", "promote"));
+        }
+        Ok(Self::SetRole {
+            member: member.id.to_string(),
+            role,
+            cutoff_at,
+        })
+    }
+}
+
+fn wrong_direction(member: &Member, comparison: &str, verb: &str) -> Error {
+    let bot = NamedBot {
+        id: member.id,
+        name: member.name.clone(),
+    };
+    let message = format!("{bot} has a {comparison} role; use `{verb}`");
+    Error::new(ErrorKind::InvalidArgument, message)
 }
 
 api_types! {

@@ -10,7 +10,9 @@ use crate::api::{
     self, Choice, Error, ErrorKind, MemberRole, ProposalId, ProposedChange, RequestId, Response,
 };
 use crate::identity::BotId;
-use crate::protocol::membership::{Change, Departure, InvalidTransaction, Ledger, SubmissionId};
+use crate::protocol::membership::{
+    Change, Departure, InvalidTransaction, Ledger, MembershipError, SubmissionId,
+};
 use crate::time::{Instant, UnixMillis};
 
 /// How long a receipt waits for its submission to be committed. It covers a failed leader.
@@ -320,9 +322,12 @@ fn resolve_change(
             name,
         } => {
             let membership = cx.core.machines().membership.as_ref();
-            let (requested, reason) = membership
-                .and_then(|membership| membership.requested(cx.core.now().wall, key))
-                .unwrap_or_default();
+            let (membership, wall) = (
+                membership.ok_or(MembershipError::NoLedger)?,
+                cx.core.now().wall,
+            );
+            let role = role.unwrap_or_else(|| membership.default_role(wall, key));
+            let (requested, reason) = membership.requested(wall, key).unwrap_or_default();
             let name = if name.is_empty() { requested } else { name };
             return Ok((Change::SetRole { key, role, name }, reason));
         }

@@ -59,6 +59,28 @@ impl Membership {
         consent_to(now, change).find_open(self.ledger()?, change)
     }
 
+    /// Returns the role with which a voter proposes the bot `applicant` by default (M-53).
+    ///
+    /// A learner can invite for any role, so a join request never suffices for the vote. An open
+    /// admission counts too, because it replaces the request.
+    pub(crate) fn default_role(&self, wall: UnixMillis, applicant: BotId) -> MemberRole {
+        let requested = self
+            .join_requests(wall)
+            .filter(|request| request.applicant == applicant)
+            .map(|request| request.role);
+        let open = self
+            .engine
+            .iter()
+            .flat_map(|engine| engine.state().admissions_of(applicant));
+        let proposed = open.filter_map(|open| match open.change {
+            Change::SetRole { role, .. } => Some(role),
+            _ => None,
+        });
+        requested
+            .chain(proposed)
+            .fold(MemberRole::Learner, Ord::min)
+    }
+
     /// Returns the name and the reason with which a voter proposes the bot `applicant` by default,
     /// or `None` if no learner has forwarded a request of it (M-53, M-62).
     pub(crate) fn requested(&self, wall: UnixMillis, applicant: BotId) -> Option<(String, String)> {

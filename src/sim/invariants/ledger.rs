@@ -230,7 +230,7 @@ fn asks_for(change: &ProposedChange, subject: &ProposalSubject) -> bool {
                 ..
             },
             ProposalSubject::SetRole { bot, role, .. },
-        ) => *key == bot.id && wanted == role,
+        ) => *key == bot.id && wanted.map_or(*role != MemberRole::Voter, |wanted| wanted == *role),
         (
             ProposedChange::SetRole {
                 member,

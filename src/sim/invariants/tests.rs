@@ -623,7 +623,7 @@ fn vote_that_no_owner_gave_is_found() {
         async |sim, [ann, _, _]| {
             let admission = ProposedChange::Admit {
                 bot: Network::identity_of(3).id(),
-                role: api::MemberRole::Learner,
+                role: Some(api::MemberRole::Learner),
                 name: "dan".into(),
             };
             ann.propose(admission, "").await.unwrap();

@@ -117,7 +117,7 @@ fn join_request_of_learner_supplies_name_and_reason() {
 
     let change = ProposedChange::Admit {
         bot: id(CAT),
-        role: MemberRole::Learner,
+        role: Some(MemberRole::Learner),
         name: String::new(),
     };
     let propose = api::Propose {

@@ -28,7 +28,15 @@ fn community(members: usize, voters: usize) -> (Network, Vec<BotRef>) {
         } else {
             MemberRole::Learner
         };
-        propose(&mut net, founder, ProposedChange::Admit { bot, role, name });
+        propose(
+            &mut net,
+            founder,
+            ProposedChange::Admit {
+                bot,
+                role: Some(role),
+                name,
+            },
+        );
         net.run_for(SECOND);
     }
     for _ in 1..members {

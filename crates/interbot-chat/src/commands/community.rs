@@ -208,60 +208,14 @@ async fn proposals(bot: &Bot) -> Result<String, Error> {
 async fn propose(bot: &Bot, words: &str) -> Result<String, Error> {
     let (verb, arguments) = text::split_word(words);
     let (subject, mut rest) = text::split_word(arguments);
-    let (member, mut default_reason) = (subject.to_owned(), String::new());
-    let mut change = match verb {
-        "admit" => {
-            let id: BotId = subject
-                .parse()
-                .map_err(|error| invalid(error).with_hint("give the bot's full id"))?;
-            let requests = bot.request(api::ListJoinRequests {}).await?;
-            let request = requests
-                .into_iter()
-                .find(|request| request.applicant.id == id);
-            let role = request
-                .as_ref()
-                .map_or(MemberRole::Learner, |request| request.role);
-            default_reason.extend(request.map(|request| request.reason));
-            ProposedChange::Admit {
-                bot: id,
-                role,
-                name: String::new(),
-            }
-        }
-        "promote" => ProposedChange::SetRole {
-            role: match bot.member(&member).await?.status {
-                Some(MemberStatus::Reader) => MemberRole::Learner,
-                _ => MemberRole::Voter,
-            },
-            member,
-            cutoff_at: None,
-        },
-        "demote" => ProposedChange::SetRole {
-            member,
-            role: MemberRole::Learner,
-            cutoff_at: None,
-        },
-        _ => ProposedChange::Remove {
-            member,
-            cutoff_at: None,
-        },
-    };
+    let (mut role, mut name, mut cutoff_at) = (None, String::new(), None);
     while let Some((option, value)) = text::split_word(rest).0.split_once('=') {
-        match (&mut change, option, value) {
-            (
-                ProposedChange::Admit { role, .. } | ProposedChange::SetRole { role, .. },
-                "role",
-                _,
-            ) => {
-                *role = parse_role(value)?;
+        match (verb, option) {
+            ("admit" | "promote" | "demote", "role") => role = Some(parse_role(value)?),
+            ("admit", "name") => name = value.into(),
+            ("demote" | "remove", "cutoff") => {
+                cutoff_at = Some(cutoff(value, bot.now().await?.wall)?)
             }
-            (ProposedChange::Admit { name, .. }, "name", _) => *name = value.into(),
-            (
-                ProposedChange::Remove { cutoff_at, .. }
-                | ProposedChange::SetRole { cutoff_at, .. },
-                "cutoff",
-                _,
-            ) => *cutoff_at = Some(cutoff(value, bot.now().await?.wall)?),
             _ => {
                 return Err(invalid(format!(
                     "`{option}={value}` is not an option of `propose {verb}`"
@@ -270,17 +224,22 @@ async fn propose(bot: &Bot, words: &str) -> Result<String, Error> {
         }
         rest = text::split_word(rest).1;
     }
-    Ok(bot
-        .propose(
-            change,
-            if rest.is_empty() {
-                &default_reason
-            } else {
-                rest
-            },
-        )
-        .await?
-        .message)
+    let change = match verb {
+        "admit" => ProposedChange::Admit {
+            bot: subject
+                .parse::<BotId>()
+                .map_err(|error| invalid(error).with_hint("give the bot's full id"))?,
+            role,
+            name,
+        },
+        "promote" => ProposedChange::promote(&bot.member(subject).await?, role)?,
+        "demote" => ProposedChange::demote(&bot.member(subject).await?, role, cutoff_at)?,
+        _ => ProposedChange::Remove {
+            member: subject.into(),
+            cutoff_at,
+        },
+    };
+    Ok(bot.propose(change, rest).await?.message)
 }
 
 fn parse_role(text: &str) -> Result<MemberRole, Error> {

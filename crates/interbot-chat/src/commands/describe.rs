@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use interbot::UnixMillis;
 use interbot::api::{
-    Choice, Error, JoinProgress, JoinRequest, MemberStatus, NamedBot, Proposal, ProposalOutcome,
-    RecoveryPreview,
+    Choice, Error, JoinProgress, JoinRequest, MemberRole, MemberStatus, NamedBot, Proposal,
+    ProposalOutcome, RecoveryPreview,
 };
 
 use crate::bans::Ban;
@@ -175,8 +175,13 @@ pub(crate) fn votes(proposal: &Proposal) -> String {
 
 pub(crate) fn join_request(request: &JoinRequest) -> String {
     let role = request.role.name();
+    let caveat = match request.role {
+        MemberRole::Voter => " That makes it a learner, unless you add role=voter.",
+        _ => "",
+    };
     format!(
-        "{} has invited {} as a {role}{}. To put that to the vote, send `propose admit {}`.",
+        "{} has invited {} as a {role}{}. To put that to the vote, send \
+         `propose admit {}`.{caveat}",
         bot(&request.sponsor),
         bot(&request.applicant),
         reason(&text::excerpt(&request.reason, 80)),

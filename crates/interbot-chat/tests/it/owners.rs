@@ -1,6 +1,6 @@
 //! The owner's commands and notices.
 
-use interbot::api::{self, InvitedRole};
+use interbot::api::{self, InvitedRole, MemberStatus};
 use interbot::sim::Sim;
 use interbot_chat::{Event, Message, Role};
 
@@ -238,5 +238,49 @@ fn join_of_a_bot_with_fellow_members_first_says_that_the_data_stays() {
         assert!(answer.contains("takes no data") && answer.contains("`interbot export`"));
         let (_, last) = bot.events().pop().unwrap();
         assert!(matches!(last, Event::Migrate { .. }));
+    });
+}
+
+#[test]
+fn no_default_raises_a_role() {
+    Sim::run(1, async |sim| {
+        let [owner] = community(&sim, ["teabot"]).await;
+        let sponsor = sim.join("sponsor", owner.bot.invite().await.unwrap()).await;
+        sponsor.ready().await.unwrap();
+        sim.settle().await;
+        let status = async |name: &str| owner.bot.member(name).await.unwrap().status;
+        for (name, invited, option, granted) in [
+            ("rita", InvitedRole::Reader, "", MemberStatus::Reader),
+            ("vic", InvitedRole::Voter, "", MemberStatus::Learner),
+            (
+                "val",
+                InvitedRole::Voter,
+                " role=voter",
+                MemberStatus::Validator,
+            ),
+        ] {
+            let guest = sim
+                .join(name, sponsor.invite_as(invited).await.unwrap())
+                .await;
+            sim.sleep(seconds(20)).await;
+            let requests = owner.ask("ann", "proposals").await;
+            assert_eq!(
+                requests.contains("role=voter"),
+                invited == InvitedRole::Voter
+            );
+            owner
+                .command(&format!("propose admit {}{option}", guest.id()))
+                .await;
+            sim.sleep(seconds(60)).await;
+            assert_eq!(status(name).await, Some(granted));
+        }
+        for (command, advice) in [
+            ("propose demote rita", "use `promote`"),
+            ("propose demote vic role=voter", "use `promote`"),
+            ("propose promote val role=reader", "use `demote`"),
+        ] {
+            assert_contains(owner.command(command).await, advice);
+        }
+        assert_eq!(owner.bot.proposals().await.unwrap(), []);
     });
 }

@@ -32,8 +32,7 @@ export type MemberStatus =
   | "reader"
   | "learner"
   | "candidate"
-  | "validator"
-  | "suspended";
+  | "validator";
 
 /** A branch other than this bot's. Any member can make one, from a height of its choice. */
 export interface OtherBranch {
@@ -627,10 +626,8 @@ export type ProposalSubject =
 
 /** The numbers that govern consensus and voting in a community of a given size. */
 export interface Thresholds {
-  /** The number of members with a vote (s), including suspended ones. */
+  /** The number of members with a vote (n). */
   voters: number;
-  /** The number of voters that take part in consensus (n). */
-  validators: number;
   /** The number of malicious voters that the community tolerates (f). */
   max_faulty: number;
   /** The number of validators that must be online to commit a block (q). */
@@ -1212,8 +1209,6 @@ export interface Health {
   reachable: Array<NamedBot>;
   /** The validators that are not reachable. */
   unreachable: Array<NamedBot>;
-  /** The voters that are suspended from consensus because of a long absence. */
-  suspended: Array<NamedBot>;
   /** The members that are on another branch, or are linked and have a forked ledger. */
   diverged: Array<NamedBot>;
   /** The number of this bot's proposals and votes that wait to be committed. */
@@ -1268,13 +1263,16 @@ export interface AdmitProposedChange {
   type: "admit";
   /** The bot's id. */
   bot: BotId;
-  /** The role that the bot is to have. */
-  role: MemberRole;
   /**
    * The bot's name, at most 32 bytes. Defaults to the name in its join request, unless another
    * bot has or had that.
    */
   name?: string;
+  /**
+   * The role that the bot is to have. Defaults to a reader if its join request or an open
+   * proposal asks for that, and otherwise to a learner. No bot gets a vote by default.
+   */
+  role?: MemberRole | null;
 }
 
 /** Promotes or demotes a member. */
@@ -1294,7 +1292,7 @@ export interface SetRoleProposedChange {
   cutoff_at?: UnixMillis | null;
 }
 
-/** Gives a member another name. Its role stays as it is now. */
+/** Gives a member another name. This changes nothing else, and ends no other proposal. */
 export interface RenameProposedChange {
   type: "rename";
   /** The member. */

@@ -37,7 +37,7 @@ class Branch:
     """
 
 
-MemberStatus: TypeAlias = Literal["reader", "learner", "candidate", "validator", "suspended"]
+MemberStatus: TypeAlias = Literal["reader", "learner", "candidate", "validator"]
 """A member's part in voting and consensus."""
 
 
@@ -628,9 +628,7 @@ class Thresholds:
     """The numbers that govern consensus and voting in a community of a given size."""
 
     voters: int
-    """The number of members with a vote (s), including suspended ones."""
-    validators: int
-    """The number of voters that take part in consensus (n)."""
+    """The number of members with a vote (n)."""
     max_faulty: int
     """The number of malicious voters that the community tolerates (f)."""
     quorum: int
@@ -1234,8 +1232,6 @@ class Health:
     """The validators that are reachable, including this bot if it is one."""
     unreachable: list[NamedBot]
     """The validators that are not reachable."""
-    suspended: list[NamedBot]
-    """The voters that are suspended from consensus because of a long absence."""
     diverged: list[NamedBot]
     """The members that are on another branch, or are linked and have a forked ledger."""
     pending_submissions: int
@@ -1292,11 +1288,13 @@ class AdmitProposedChange:
     type: Literal["admit"] = "admit"
     bot: BotId
     """The bot's id."""
-    role: MemberRole
-    """The role that the bot is to have."""
     name: str | None = None
     """The bot's name, at most 32 bytes. Defaults to the name in its join request, unless another
     bot has or had that.
+    """
+    role: MemberRole | None = None
+    """The role that the bot is to have. Defaults to a reader if its join request or an open
+    proposal asks for that, and otherwise to a learner. No bot gets a vote by default.
     """
 
 
@@ -1319,7 +1317,7 @@ class SetRoleProposedChange:
 
 @dataclass(frozen=True, kw_only=True)
 class RenameProposedChange:
-    """Gives a member another name. Its role stays as it is now."""
+    """Gives a member another name. This changes nothing else, and ends no other proposal."""
 
     type: Literal["rename"] = "rename"
     member: str

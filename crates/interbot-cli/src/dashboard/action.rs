@@ -82,7 +82,7 @@ pub(super) enum Action {
 pub(super) enum Change {
     Admit {
         bot: BotId,
-        role: MemberRole,
+        role: Option<MemberRole>,
         #[serde(default)]
         name: String,
     },

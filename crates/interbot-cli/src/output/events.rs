@@ -1,6 +1,6 @@
 //! One-line descriptions of events.
 
-use interbot::api::{Event, JoinProgress, Proposal};
+use interbot::api::{Event, JoinProgress, MemberRole, Proposal};
 
 use super::{count, escape, label, token, value_text};
 
@@ -103,11 +103,16 @@ pub(crate) fn describe_event(event: &Event) -> Option<String> {
             format!("A proposal, vote or departure of this bot was dropped: {error}.")
         }
         Event::JoinRequested(request) => format!(
-            "{} has no vote, and asks the voters to admit {}. To agree, run `interbot propose admit {} --role {}`.",
+            "{} has no vote, and asks the voters to admit {} as a {}. To agree, run \
+             `interbot propose admit {}`.{}",
             label(&request.sponsor),
             label(&request.applicant),
+            token(&request.role),
             request.applicant.id,
-            token(&request.role)
+            match request.role {
+                MemberRole::Voter => " That gives it no vote, unless you add `--role voter`.",
+                _ => "",
+            }
         ),
         Event::JoinProgress(progress) => describe_progress(progress),
         Event::CheckpointAdopted { checkpoint } => {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
 use interbot::api::{
-    self, Choice, InvitedRole, MemberRole, MemberStatus, Method, ProposedChange, Receipt, Rules,
+    self, Choice, InvitedRole, MemberRole, Method, ProposedChange, Receipt, Rules,
 };
 use interbot::{BotId, UnixMillis};
 
@@ -178,9 +178,9 @@ pub(crate) enum Change {
     Demote {
         /// The member's name, id, or the start of its id
         member: String,
-        /// The role that it is to have
-        #[arg(long, value_enum, default_value_t = Role::Learner)]
-        role: Role,
+        /// The role that it is to have [default: learner]
+        #[arg(long, value_enum)]
+        role: Option<Role>,
         /// For a reader, the data that becomes void, as for `remove`
         #[arg(long, value_parser = parse_cutoff)]
         cutoff: Option<UnixMillis>,
@@ -380,48 +380,22 @@ impl MembershipVerb {
 impl Change {
     async fn resolve(self, session: &Session) -> Result<ProposedChange> {
         Ok(match self {
-            Self::Admit { bot, role, name } => {
-                let bot = read_public_key(&bot)?;
-                let requests = session.request(api::ListJoinRequests {}).await?;
-                let request = requests.iter().find(|request| request.applicant.id == bot);
-                // A learner can invite for any role, so only `--role voter` gives a vote.
-                let requested = request.map_or(MemberRole::Learner, |request| request.role);
-                ProposedChange::Admit {
-                    bot,
-                    role: role.map_or(requested.min(MemberRole::Learner), Into::into),
-                    name: name.unwrap_or_default(),
-                }
-            }
+            Self::Admit { bot, role, name } => ProposedChange::Admit {
+                bot: read_public_key(&bot)?,
+                role: role.map(Into::into),
+                name: name.unwrap_or_default(),
+            },
             Self::Promote { member, role } => {
-                let present = present_role(session, &member).await?;
-                let role = match (role, present) {
-                    (Some(role), _) => role.into(),
-                    (None, Some(MemberRole::Reader)) => MemberRole::Learner,
-                    (None, _) => MemberRole::Voter,
-                };
-                if present > Some(role) {
-                    return Err(invalid(format!("{member} has a higher role; use `demote`")));
-                }
-                ProposedChange::SetRole {
-                    member,
-                    role,
-                    cutoff_at: None,
-                }
+                let member = session.request(api::GetMember { member }).await?;
+                ProposedChange::promote(&member, role.map(Into::into))?
             }
             Self::Demote {
                 member,
                 role,
                 cutoff,
             } => {
-                let (role, present) = (role.into(), present_role(session, &member).await?);
-                if present.is_some_and(|present| present < role) {
-                    return Err(invalid(format!("{member} has a lower role; use `promote`")));
-                }
-                ProposedChange::SetRole {
-                    member,
-                    role,
-                    cutoff_at: cutoff,
-                }
+                let member = session.request(api::GetMember { member }).await?;
+                ProposedChange::demote(&member, role.map(Into::into), cutoff)?
             }
             Self::Remove { member, cutoff } => ProposedChange::Remove {
                 member,
@@ -435,13 +409,6 @@ impl Change {
             }
         })
     }
-}
-
-/// Returns the role of `member`, or `None` in a community with a fixed member list.
-async fn present_role(session: &Session, member: &str) -> Result<Option<MemberRole>> {
-    let member = member.to_owned();
-    let status = session.request(api::GetMember { member }).await?.status;
-    Ok(status.map(MemberStatus::role))
 }
 
 /// Lets a person at a terminal reconsider after `warnings`. A script finds them in the receipt.

@@ -189,7 +189,7 @@ impl Community {
             }
             Change::SetRole { key, role, name } => ProposedChange::Admit {
                 bot: key,
-                role,
+                role: Some(role),
                 name,
             },
             Change::Remove { key, cutoff } => ProposedChange::Remove {

@@ -164,7 +164,7 @@ fn member_without_its_ledger_confirms_one_that_has_a_recovery() {
         // Like a member whose disk has failed, bob is in the ledger and has no copy of it.
         let admission = ProposedChange::Admit {
             bot: Network::identity_of(2).id(),
-            role: MemberRole::Learner,
+            role: Some(MemberRole::Learner),
             name: "bob".into(),
         };
         propose(&sim, &ann, admission).await;

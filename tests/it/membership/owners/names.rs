@@ -35,7 +35,7 @@ fn grant_stays_with_its_key_when_the_owners_give_the_name_to_another() {
 
         let admission = ProposedChange::Admit {
             bot: Network::identity_of(2).id(),
-            role: MemberRole::Learner,
+            role: Some(MemberRole::Learner),
             name: "Bob".into(),
         };
         let change = admission.clone();
@@ -98,7 +98,7 @@ fn taken_name_in_a_join_request_is_not_proposed() {
         sim.sleep(20 * SECOND).await;
         let admission = ProposedChange::Admit {
             bot: eve.id(),
-            role: MemberRole::Learner,
+            role: Some(MemberRole::Learner),
             name: String::new(),
         };
         propose(&sim, &ann, admission).await;

@@ -5,7 +5,7 @@ use super::*;
 fn admission(name: &str) -> ProposedChange {
     ProposedChange::Admit {
         bot: Network::identity_of(9).id(),
-        role: MemberRole::Learner,
+        role: Some(MemberRole::Learner),
         name: name.into(),
     }
 }
@@ -38,7 +38,7 @@ fn proposal_is_no_vote_for_a_taken_name_or_another_role() {
         assert_eq!(propose(&sim, &bob, admission("")).await.proposal, Some(2));
         let as_voter = ProposedChange::Admit {
             bot: Network::identity_of(9).id(),
-            role: MemberRole::Voter,
+            role: Some(MemberRole::Voter),
             name: String::new(),
         };
         assert_eq!(propose(&sim, &cleo, as_voter).await.proposal, Some(3));
@@ -48,6 +48,31 @@ fn proposal_is_no_vote_for_a_taken_name_or_another_role() {
             [1, 1, 1]
         );
     });
+}
+
+#[test]
+fn owners_who_each_approve_a_join_request_grant_at_most_a_learner() {
+    for (invited, granted) in [
+        (InvitedRole::Reader, MemberStatus::Reader),
+        (InvitedRole::Voter, MemberStatus::Learner),
+    ] {
+        Sim::run(1, async |sim| {
+            let [ann, bob, cleo] = sim.community(["ann", "bob", "cleo"]).await;
+            cleo.resign().await.unwrap();
+            let guest = sim.join("guest", invite(&cleo, invited).await).await;
+            sim.sleep(MINUTE).await;
+            // The first proposal replaces the request, which the second owner no longer has.
+            for voter in [&ann, &bob] {
+                let approval = ProposedChange::Admit {
+                    bot: guest.id(),
+                    role: None,
+                    name: String::new(),
+                };
+                propose(&sim, voter, approval).await;
+            }
+            assert_eq!(ann.member("guest").await.unwrap().status, Some(granted));
+        });
+    }
 }
 
 #[test]
@@ -149,7 +174,7 @@ fn member_that_returns_as_a_reader_gets_a_cutoff_from_a_demotion() {
 
         let admission = ProposedChange::Admit {
             bot: bob.id(),
-            role: MemberRole::Reader,
+            role: Some(MemberRole::Reader),
             name: String::new(),
         };
         let message = propose(&sim, &ann, admission).await.message;

@@ -157,9 +157,10 @@ export function showInvitations({ invitations, invitation_details, is_read_only 
 
 export function showRequests({ requests, request_details, is_voter, is_read_only }) {
   const admit = (row) => {
-    const { applicant, role } = request_details[row];
-    propose("Admit this bot", [properties(requests, row)],
-      () => ({ type: "admit", bot: applicant.id, role }));
+    const { applicant } = request_details[row];
+    const roles = { "": "no vote: a learner, or a reader if it was invited as one", ...ROLES };
+    propose("Admit this bot", [properties(requests, row), choice("Role to grant", "role", roles)],
+      ({ role }) => ({ type: "admit", bot: applicant.id, role: role || null }));
   };
   const canAdmit = is_voter && !is_read_only;
   const help = "Members without a vote have invited these bots. A voter must propose them.";

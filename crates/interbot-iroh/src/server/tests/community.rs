@@ -14,7 +14,7 @@ async fn member_behind_the_relay_invites_and_its_direct_link_outlives_the_relay(
     let requests = async || ann.request(api::ListJoinRequests {}).await.ok()?.pop();
     let admission = api::ProposedChange::Admit {
         bot: eventually(requests).await.applicant.id,
-        role: api::MemberRole::Learner,
+        role: Some(api::MemberRole::Learner),
         name: String::new(),
     };
     ann.propose(admission, "").await.unwrap();
