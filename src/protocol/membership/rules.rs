@@ -119,7 +119,7 @@ impl Rules {
     /// votes cast decides, and the voters that did not vote are removed.
     ///
     /// Under these rules, one voter can take over a community whose other owners are away for a
-    /// week.
+    /// week. Nothing is decided, and nobody is removed, unless a majority of all voters is online.
     #[must_use]
     pub fn simple_majority() -> Self {
         Self {
