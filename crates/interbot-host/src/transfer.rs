@@ -2,7 +2,7 @@
 //!
 //! A [`Migration`](crate::Migration) and the program's `export` and `import` are built on this.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{HashMap, HashSet};
 
 use interbot::UnixMillis;
 use interbot::api::{
@@ -262,48 +262,6 @@ pub async fn import(
     .await?;
     entries.retain_mut(|entry| entry.written_at.take().is_none() || taken.contains(&entry.key));
     write(bot, &batch, &entries, on_report).await
-}
-
-/// Puts the logs that `entries` belong to in the order in which [`import`] writes those, followed
-/// by their other records. Passes the report of each part to `on_report`.
-///
-/// A record that returns after a deletion is a new write, and so the last of its log. This writes
-/// the records that belong after it again, which gives them the present time and `bot` as author.
-///
-/// # Errors
-///
-/// Fails like [`api::PutBatch`]. The parts that were reported have been written.
-pub async fn restore_order(
-    bot: &impl Requester,
-    namespace: &str,
-    mut entries: Vec<BatchEntry>,
-    on_report: impl FnMut(api::BatchReport),
-) -> Result<(), Error> {
-    sort(&mut entries);
-    let ranks: HashMap<_, usize> = entries.iter().map(|it| &it.key).zip(0..).collect();
-    let mut logs: BTreeMap<_, _> = (entries.iter())
-        .map(|entry| (scope_and_id(&entry.key).0, Vec::new()))
-        .collect();
-    let (present, _) = writable(bot, namespace, MergeKind::LastWriterWins).await?;
-    for (position, record) in present.iter().enumerate() {
-        if let Some(log) = logs.get_mut(scope_and_id(&record.key).0) {
-            log.push((ranks.get(&record.key).unwrap_or(&usize::MAX), position));
-        }
-    }
-    let mut misplaced = Vec::new();
-    for mut log in logs.into_values() {
-        log.sort_unstable();
-        let in_order = log.chunk_by(|a, b| a.1 < b.1).next().map_or(0, <[_]>::len);
-        misplaced.extend(log[in_order..].iter().map(|&(_, position)| BatchEntry {
-            written_at: None,
-            ..present[position].clone()
-        }));
-    }
-    let batch = api::PutBatch {
-        namespace: namespace.into(),
-        ..Default::default()
-    };
-    write(bot, &batch, &misplaced, on_report).await
 }
 
 /// Writes `entries` in parts, each with the other parameters of `batch`.

@@ -40,10 +40,6 @@ pub(crate) struct ImportArgs {
     /// Also replace the values and totals that differ from the file, and write deleted keys
     #[arg(long)]
     overwrite: bool,
-    /// For a log: put restored records back in their places, by writing the later ones again, with
-    /// the present time
-    #[arg(long, conflicts_with = "dry_run")]
-    keep_order: bool,
     /// Report what would happen, and write nothing
     #[arg(long)]
     dry_run: bool,
@@ -94,7 +90,6 @@ impl ImportArgs {
         let write = async {
             for (kind, rows) in groups {
                 let entries = self.screen(kind, rows, &mut report);
-                let order = (self.keep_order && kind == Kind::Map).then(|| entries.clone());
                 let on_report = |part: api::BatchReport| {
                     progress.inc(part.written + (part.skipped.len() + part.rejected.len()) as u64);
                     report.written += part.written;
@@ -102,34 +97,12 @@ impl ImportArgs {
                     report.reject_all(part.rejected);
                 };
                 transfer::import(&session.client, self.batch(kind, entries), on_report).await?;
-                if let Some(entries) = order {
-                    self.restore_order(session, entries, &mut report).await?;
-                }
             }
             Ok(())
         };
         let result = write.await;
         progress.finish_and_clear();
         report.finish(session, result)
-    }
-
-    async fn restore_order(
-        &self,
-        session: &Session,
-        entries: Vec<BatchEntry>,
-        report: &mut Report,
-    ) -> Result<()> {
-        let mut moved = 0;
-        let on_report = |part: api::BatchReport| {
-            moved += part.written;
-            report.reject_all(part.rejected);
-        };
-        transfer::restore_order(&session.client, &self.namespace, entries, on_report).await?;
-        if moved > 0 {
-            let records = count(moved, "record", "records");
-            report.note(format!("Wrote {records} again to keep the order."));
-        }
-        Ok(())
     }
 
     /// Returns the kind of the rows that do not record one, if the command implies it.

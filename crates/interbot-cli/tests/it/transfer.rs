@@ -210,7 +210,7 @@ fn cutoff_voids_an_undated_import() {
 }
 
 #[test]
-fn restored_records_keep_their_order_and_can_return_to_their_places() {
+fn restored_records_follow_the_others_in_their_order() {
     let bot = TestBot::create("ann");
     write_log(&bot, "log.json", 0..6, true);
     for (log, option) in [("first", "--restore-deleted"), ("second", "--overwrite")] {
@@ -222,12 +222,6 @@ fn restored_records_keep_their_order_and_can_return_to_their_places() {
         let import = format!("import {log} log.json {option}");
         assert_eq!(counts(&bot.json(&import)), json!([3, 3, 0]));
         assert_eq!(log_field(&bot, log, "value"), json!([0, 1, 5, 6, 2, 3, 4]));
-
-        let keep_order = || bot.run(&format!("{import} --keep-order"));
-        assert!(keep_order().contains("Wrote 2 records again"));
-        assert_eq!(log_field(&bot, log, "value"), Value::from_iter(0..7));
-        assert_eq!(log_field(&bot, log, "written_at")[1], 5_001);
-        assert!(!keep_order().contains("again"));
     }
 }
 
