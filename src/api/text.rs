@@ -566,7 +566,6 @@ impl fmt::Display for StatusChange<'_> {
             (Some(MemberStatus::Learner), _) => "is a member without a vote",
             (Some(MemberStatus::Candidate), _) => "is a member, and can vote once it is online",
             (Some(MemberStatus::Validator), _) => "is a voter",
-
             (None, StatusCause::OwnRequest) => "has left the community",
             (None, StatusCause::FailureToVote) => "was removed, because it ignored a proposal",
             (None, StatusCause::Decision(number)) => &self.removal(number),

@@ -59,7 +59,6 @@ pub enum StatusCause {
     Decision(u64),
     /// The member left, gave up its vote, or became a validator after its admission.
     OwnRequest,
-
     /// The member ignored a proposal, and the rules remove such members.
     FailureToVote,
     /// A recovery replaced the voters.

@@ -42,7 +42,6 @@ pub struct Health {
     pub reachable: Vec<BotId>,
     /// The validators that are not reachable.
     pub unreachable: Vec<BotId>,
-
     /// The members that are on another branch, or are linked and have a forked ledger.
     pub diverged: Vec<BotId>,
     /// The number of this bot's proposals, votes and other requests that wait to be committed.
