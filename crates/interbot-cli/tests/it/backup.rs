@@ -43,6 +43,18 @@ fn backup_is_private_overwrites_nothing_and_leaves_nothing_behind() {
 }
 
 #[test]
+fn backup_method_writes_a_named_file_relative_to_the_data_directory() {
+    let mut bot = backed_up();
+    let request = r#"rpc backup {"file":"named.backup"}"#;
+    assert_eq!(bot.json(request), "named.backup");
+    bot.fails(request, 2, "already exists");
+    bot.stop();
+    bot.run("restore bot/named.backup --replace");
+    bot.start("run");
+    assert_eq!(bot.run("get facts tea"), "new\n");
+}
+
+#[test]
 fn restore_over_a_bot_is_refused_and_replacing_keeps_its_state() {
     let mut bot = backed_up();
     bot.fails("restore bot.backup", 1, "in use by a running bot");
