@@ -125,7 +125,9 @@ impl Replica {
             self.blobs.store(blob, value, &mut self.out);
         }
         // An entry that was not pushed may come from a member that is rarely online.
-        if origin != EntryOrigin::Push {
+        if origin != EntryOrigin::Push
+            && matches!(outcome, MergeOutcome::New | MergeOutcome::Replaced)
+        {
             self.out.request_flush();
         }
         if matches!(origin, EntryOrigin::Session | EntryOrigin::Upload) {
