@@ -72,10 +72,7 @@ fn lone_bot_with_a_future_floor_names_resume_and_writes_after_it() {
         let ann = sim.create("ann").await;
         sim.set_clock_offset(&ann, ahead(365 * DAY));
         put(&ann, "tea", "hot").await;
-        for key in (0..40).map(|key| key.to_string()) {
-            put(&ann, &key, "gone").await;
-            ann.map::<String>("facts").delete(&key).await.unwrap();
-        }
+        raise_floor(&ann).await;
         let ann = restart(&sim, &ann, 0).await;
         let error = ann.map("facts").put("tea", &"cold").await.unwrap_err();
         assert_eq!(error.kind, ErrorKind::ClockSkew);

@@ -58,3 +58,11 @@ async fn entry(bot: &Bot, key: &str) -> api::Entry {
     };
     bot.request(get).await.unwrap().unwrap()
 }
+
+/// Makes a bot with a quota of 16 entries collect what it has just written.
+async fn raise_floor(bot: &Bot) {
+    for key in (0..40).map(|key| key.to_string()) {
+        put(bot, &key, "gone").await;
+        bot.map::<String>("facts").delete(&key).await.unwrap();
+    }
+}

@@ -259,3 +259,27 @@ fn backup_with_pending_rewrites_reverts_no_later_write() {
         });
     }
 }
+
+#[test]
+fn backup_with_a_future_floor_voids_no_later_write() {
+    Sim::run(1, async |sim| {
+        let mut rules = api::Rules::default();
+        rules.max_entries = 16;
+        sim.set_rules(rules);
+        let [ann, bob] = sim.community(["ann", "bob"]).await;
+        sim.set_clock_offset(&ann, ahead(30 * DAY));
+        raise_floor(&ann).await;
+        let backup = sim.back_up(&ann);
+        sim.set_clock_offset(&ann, 0);
+        sim.sleep(MINUTE).await;
+        put(&ann, "tea", "hot").await;
+        sim.settle().await;
+
+        let ann = sim.restore(&ann, &backup).await;
+        sim.settle().await;
+        put(&ann, "rust", "red").await;
+        for bot in [&ann, &bob] {
+            assert_eq!(get(bot, "tea").await.as_deref(), Some("hot"));
+        }
+    });
+}

@@ -389,7 +389,10 @@ impl EntryStore {
             (signed.namespace() != Namespace::GC, signed.since(), is_base)
         });
         for signed in future {
-            if signed.namespace() == Namespace::GC {
+            if signed.namespace() == Namespace::GC && self.is_restored {
+                // Any new floor could void the entries that this bot wrote after the backup.
+                self.remove(&self.marker_key(&self.local_id), Removal::Discarded);
+            } else if signed.namespace() == Namespace::GC {
                 // A future floor would void the rewritten entries.
                 let floor = Some(self.index.floor(&self.local_id));
                 let floor = floor.filter(|floor| !is_future(now, *floor));
