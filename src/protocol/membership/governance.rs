@@ -528,6 +528,9 @@ impl Execution {
             Change::Restrict { key, cutoff } => {
                 if self.state.members.contains_key(key) {
                     self.make_reader(*key, *cutoff, cause);
+                } else {
+                    // The subject must not escape the cutoff by leaving before the last vote.
+                    self.remove(*key, *cutoff, cause);
                 }
             }
             Change::SetRole { key, role, name } => {

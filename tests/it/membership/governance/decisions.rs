@@ -397,6 +397,19 @@ fn admission_beyond_10_000_members_has_no_effect() {
     assert_eq!(chain.decide(admit(2)), Passed);
 }
 
+/// M-19
+#[test]
+fn member_that_leaves_before_its_demotion_passes_gets_the_cutoff() {
+    let mut chain = Chain::with_rules(4, Rules::default());
+    let (key, cutoff) = (key(3), CUTOFF);
+    let id = chain.propose(0, Change::Restrict { key, cutoff });
+    chain.commit(chain.departure(3, Departure::Exit));
+    let height = chain.ledger.tip().height;
+    chain.vote(id, Yes, 0..2);
+    assert_eq!(chain.outcome(id), Some(Passed));
+    assert_eq!(chain.former_members(), [(3, CUTOFF, height)]);
+}
+
 /// M-20
 #[test]
 fn non_voter_that_the_decision_makes_a_reader_keeps_its_cutoff() {

@@ -739,6 +739,8 @@ fn readers(c: &mut Recorder) {
     c.accept("SetRole keeps the cutoff of a reader");
     c.leave(1, Departure::Exit);
     c.accept("a reader that leaves keeps its cutoff");
+    c.approve(&[0], restrict(1, 500));
+    c.accept("Restrict replaces the cutoff of a former member");
     c.approve(&[0], set_role(1, Reader, ""));
     c.approve(&[0], set_role(2, Learner, ""));
     c.approve(&[0], set_role(2, Reader, ""));

@@ -626,6 +626,8 @@ impl State {
             Change::Restrict { key, cutoff } => {
                 if self.is_member(key) {
                     self.set_status(key, Status::Reader(*cutoff));
+                } else if let Some(record) = self.former.get_mut(key) {
+                    record.0 = *cutoff;
                 }
             }
             Change::SetRole { key, role, name } => {
