@@ -272,12 +272,14 @@ impl Machines {
         was_stale
     }
 
-    /// Rewrites this bot's future entries if the other members confirm that its clock is right
-    /// (E-7.1, E-7.4).
-    pub(super) fn redate_if_confirmed(&mut self, now: Now) {
+    /// Tells the replica whether the other members confirm this bot's clock, and rewrites its future
+    /// entries if they do (E-7.1, E-7.4).
+    pub(super) fn check_clock(&mut self, now: Now) {
+        let is_confirmed = self.heads.is_clock_confirmed();
+        self.data.set_clock_confirmed(is_confirmed);
         let store = self.data.store();
-        if store.may_have_future_writes(now.wall)
-            && self.heads.is_clock_confirmed()
+        if is_confirmed
+            && store.may_have_future_writes(now.wall)
             && !store.is_clock_behind(now.wall)
         {
             self.data.redate(now);
@@ -401,7 +403,7 @@ fn restore_commands(options: &Options, start: &mut StartContext<'_>) -> Box<Comm
 fn restore_replica(start: &mut StartContext<'_>) -> Box<Replica> {
     let (seed, items) = (start.seed("data"), start.stored.take(b"data/"));
     let crypto = start.crypto.clone();
-    let (data, corrupted) = Replica::restore(
+    let (mut data, corrupted) = Replica::restore(
         crypto,
         start.identity,
         start.community,
@@ -410,5 +412,6 @@ fn restore_replica(start: &mut StartContext<'_>) -> Box<Replica> {
         items,
     );
     start.corrupted_keys.extend(corrupted);
+    data.set_clock_confirmed(false);
     Box::new(data)
 }

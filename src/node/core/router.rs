@@ -157,7 +157,9 @@ impl Core {
             .heads
             .handle_message(self.now, link, message)
             .map_err(|_| PeerError::BadSignature)?;
-        self.machines.redate_if_confirmed(self.now);
+        if self.machines.data.doubts_clock() {
+            self.machines.check_clock(self.now);
+        }
         // M-39: online time resumes as soon as a quorum is back. Otherwise the HEAD timer keeps
         // presence accurate enough.
         let membership = self.machines.membership.as_ref();
@@ -194,7 +196,7 @@ impl Core {
                 machines.propagate_presence(now);
             }
             (MachineId::Heads, _) => machines.invalidate_presence(),
-            (MachineId::Data, _) => machines.redate_if_confirmed(now),
+            (MachineId::Data, _) => machines.check_clock(now),
             _ => {}
         }
         if let Some(machine) = machines.get(id) {

@@ -89,3 +89,34 @@ fn lone_bot_with_a_future_floor_names_resume_and_writes_after_it() {
         put(&ann, "tea", "cold").await;
     });
 }
+
+#[test]
+fn history_expires_only_by_a_clock_that_is_confirmed() {
+    for is_alone in [true, false] {
+        Sim::run(1, async |sim| {
+            let ann = sim.create("ann").await;
+            if !is_alone {
+                admit(&sim, "bob", &ann).await;
+            }
+            put(&ann, "tea", "hot").await;
+            put(&ann, "tea", "cold").await;
+            let versions = async || {
+                let history = api::History {
+                    namespace: "facts".into(),
+                    key: "tea".into(),
+                    ..Default::default()
+                };
+                sim.bot("ann").request(history).await.unwrap().len()
+            };
+            let ann = restart(&sim, &ann, ahead(400 * DAY)).await;
+            sim.sleep(if is_alone { 59 * MINUTE } else { 2 * HOUR })
+                .await;
+            sim.set_clock_offset(&ann, 0);
+            sim.sleep(MINUTE).await;
+            assert_eq!(versions().await, 2);
+            sim.fast_forward(31 * DAY).await;
+            sim.sleep(10 * MINUTE).await;
+            assert_eq!(versions().await, 1);
+        });
+    }
+}

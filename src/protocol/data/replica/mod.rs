@@ -480,6 +480,18 @@ impl Replica {
         count
     }
 
+    /// Sets whether the other members confirm the wall clock. Without that, nothing expires from
+    /// the history, unless this bot counts as synchronised because it is the only member (E-11).
+    pub(crate) fn set_clock_confirmed(&mut self, is_confirmed: bool) {
+        let alone_from = self.sole_member_synchronised_at();
+        self.store.doubts_clock =
+            !is_confirmed && alone_from.is_none_or(|at| at > self.now.instant);
+    }
+
+    pub(crate) const fn doubts_clock(&self) -> bool {
+        self.store.doubts_clock
+    }
+
     /// Lets a restored replica trust its member list, even if that has no other member (E-10).
     pub(crate) fn clear_restored(&mut self, now: Now) {
         self.update_time(now);

@@ -396,10 +396,10 @@ impl EntryStore {
         }
     }
 
-    /// Returns when the oldest entry leaves the history. Returns `None` if none expires, or
-    /// if the retention period is unknown because no policy has been set.
+    /// Returns when the oldest entry leaves the history. Returns `None` if none expires, if the
+    /// clock is in doubt, or if the retention period is unknown because no policy has been set.
     pub(super) fn next_prune(&self) -> Option<UnixMillis> {
-        let oldest = self.history.oldest?;
+        let oldest = self.history.oldest.filter(|_| !self.doubts_clock)?;
         expiry(oldest, self.policy.retention_ms()).filter(|_| !self.policy.members.is_empty())
     }
 }

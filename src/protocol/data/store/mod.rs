@@ -123,6 +123,8 @@ pub struct EntryStore {
     gc: GcSchedule,
     /// `true` if the state was restored from a backup, and has not been synchronised since.
     is_restored: bool,
+    /// `true` while nothing confirms the wall clock. The history then keeps what seems expired.
+    pub(super) doubts_clock: bool,
     shard_ids: ShardIds,
     pub(super) blob_refs: BlobRefs,
     outbox: VecDeque<StoreAction>,
@@ -156,6 +158,7 @@ impl EntryStore {
             notes: Notes::default(),
             gc: GcSchedule::default(),
             is_restored: false,
+            doubts_clock: false,
             shard_ids: ShardIds::new(0),
             blob_refs: BlobRefs::default(),
             outbox: VecDeque::new(),
