@@ -61,7 +61,8 @@ request_types! {
     /// A bot waits for other members before it signs what cannot be undone: after a restore if it
     /// is the only voter or member, and while entries of its own are dated over 10 minutes ahead of
     /// its clock. Resuming forks the community if an absent member has later decisions, and gives
-    /// those entries a wrong date for good if the clock is slow.
+    /// those entries a wrong date for good if the clock is slow. If both waits apply, a request ends
+    /// only the first.
     #[derive(Default)]
     pub struct Resume {}
 

@@ -51,7 +51,8 @@ classify! {
         WriteError::NotAMember => NotAMember,
         WriteError::ValueTooLarge => TooLarge: "split it across several keys",
         WriteError::ClockBehind => ClockSkew:
-            "check this computer's clock; if it is right but was fast before, run `interbot resume`",
+            "check this computer's clock; if it is right but was fast before, read `interbot doctor` \
+             and run `interbot resume`",
         WriteError::NotFound => NotFound,
         WriteError::EntryQuotaExceeded(_) | WriteError::ByteQuotaExceeded(_) => QuotaExceeded,
     }

@@ -112,14 +112,18 @@ pub(super) fn check(core: &Core, request: &Request) -> Result<(), Error> {
 
 pub(super) fn resume(core: &mut Core) -> Reply {
     let (now, was_restored) = (core.now(), awaits_members(core));
+    // The advice about one pause must not end the other, so each takes a request of its own.
+    let mut redated_entries = 0;
     if was_restored {
         core.replica().clear_restored(now);
         if let Ok(membership) = core.membership() {
             membership.resume(now);
         }
+    } else {
+        redated_entries = core.replica().redate(now) as u64;
     }
     Reply::Durable(Response::Resume(api::ResumeReport {
         was_restored,
-        redated_entries: core.replica().redate(now) as u64,
+        redated_entries,
     }))
 }

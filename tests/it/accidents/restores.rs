@@ -283,3 +283,25 @@ fn backup_with_a_future_floor_voids_no_later_write() {
         }
     });
 }
+
+#[test]
+fn resume_after_a_restore_redates_nothing_by_a_slow_clock() {
+    Sim::run(1, async |sim| {
+        let ann = sim.create("ann").await;
+        put(&ann, "tea", "hot").await;
+        let date = entry(&ann, "tea").await.written_at;
+        let backup = sim.back_up(&ann);
+        sim.crash(&ann);
+        sim.set_clock_offset(&ann, -ahead(365 * DAY));
+        let ann = sim.restore(&ann, &backup).await;
+        let report = ann.resume().await.unwrap();
+        assert_eq!((report.was_restored, report.redated_entries), (true, 0));
+        assert!(
+            paused(&ann)
+                .await
+                .unwrap()
+                .starts_with("This computer's clock")
+        );
+        assert_eq!(entry(&ann, "tea").await.written_at, date);
+    });
+}

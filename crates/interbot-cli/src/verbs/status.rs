@@ -103,7 +103,13 @@ impl StatusVerb {
                     .await
             }
             Self::Disconnect { member } => session.perform(api::Disconnect { member }).await,
-            Self::Resume => session.show(api::Resume {}, describe_resume).await,
+            Self::Resume => {
+                session.show(api::Resume {}, describe_resume).await?;
+                if let Some(paused) = session.request(api::GetStatus {}).await?.paused {
+                    output.warning(&paused);
+                }
+                Ok(())
+            }
             Self::Metrics => {
                 session
                     .show(api::GetMetrics {}, |metrics| {
@@ -142,10 +148,7 @@ fn describe_resume(report: &api::ResumeReport) -> String {
     match (report.was_restored, report.redated_entries) {
         (false, 0) => "This bot was not waiting. Nothing has changed.".into(),
         (false, _) => format!("Dated {entries} to the present."),
-        (true, 0) => "This bot no longer waits for other members.".into(),
-        (true, _) => {
-            format!("This bot no longer waits for other members. Dated {entries} to the present.")
-        }
+        (true, _) => "This bot no longer waits for other members.".into(),
     }
 }
 
