@@ -71,6 +71,10 @@ pub(super) async fn obstacle(
     let status = session.request(api::GetStatus {}).await?;
     let cause = match status.data.phase {
         _ if !status.is_member => "it is not a member".into(),
+        // The only member counts as synchronised, but a restored one may only seem to be alone.
+        _ if status.members == 1 && status.paused.is_some() => {
+            "it has paused, which `interbot doctor` explains".into()
+        }
         SyncPhase::Synchronised if requirement == Requirement::Synchronised => return Ok(None),
         SyncPhase::Synchronised => {
             let unconfirmed = session.request(api::CompareData {}).await?;

@@ -55,6 +55,19 @@ fn backup_method_writes_a_named_file_relative_to_the_data_directory() {
 }
 
 #[test]
+fn restored_sole_member_imports_only_after_resume() {
+    let mut bot = backed_up();
+    bot.run("export facts facts.jsonl");
+    bot.stop();
+    bot.run("restore bot.backup --replace");
+    bot.start("run");
+    let import = "import copy facts.jsonl --timeout 0s";
+    assert_eq!(bot.try_run(import), None);
+    bot.run("resume");
+    bot.run(import);
+}
+
+#[test]
 fn restore_over_a_bot_is_refused_and_replacing_keeps_its_state() {
     let mut bot = backed_up();
     bot.fails("restore bot.backup", 1, "in use by a running bot");
