@@ -354,7 +354,7 @@ impl StateDir {
     ) -> Result<Databases, Failure> {
         if items.is_none() && backup.is_some() && reports.is_empty() {
             reports.push(format!(
-                "{} was missing or damaged, and has been rebuilt. Shared data is fetched from other members.",
+                "{} was missing or damaged, and has been rebuilt. Shared data is fetched from other members, if there are any.",
                 self.file(ITEMS, "redb").display()
             ));
         }
@@ -473,16 +473,24 @@ impl StateDir {
             return Ok(());
         };
         let (path, damaged) = (self.file(name, "redb"), self.file(name, "damaged"));
+        // An earlier damaged file may hold the only copy of some writes.
+        let earlier = (1..).map(|number| self.file(name, &format!("damaged-{number}")));
+        if let Some(free) = earlier
+            .take_while(|_| damaged.exists())
+            .find(|it| !it.exists())
+        {
+            files::rename(&damaged, &free)?;
+        }
         files::rename(&path, &damaged)?;
         let remedy = if name == ITEMS {
             "Shared data is fetched again from other members; writes that none of them has received \
-             are lost."
+             are lost. If a backup has those, run `interbot restore FILE --replace`."
         } else {
             "It held only a second copy of the membership."
         };
         reports.push(format!(
-            "{} was damaged ({symptom}), and has been replaced. {remedy} Check the disk; {} can then \
-             be deleted.",
+            "{} was damaged ({symptom}), and has been replaced. {remedy} Check the disk, and keep {} \
+             until the data is back.",
             path.display(),
             damaged.display()
         ));
