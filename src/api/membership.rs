@@ -278,7 +278,7 @@ fn wrong_direction(member: &Member, comparison: &str, verb: &str) -> Error {
         id: member.id,
         name: member.name.clone(),
     };
-    let message = format!("{bot} has a {comparison} role; use `{verb}`");
+    let message = format!("{bot} already has a {comparison} role; to change that, use `{verb}`");
     Error::new(ErrorKind::InvalidArgument, message)
 }
 

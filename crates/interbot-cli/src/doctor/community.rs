@@ -389,7 +389,9 @@ fn clock(offset_s: Option<i64>) -> Finding {
             Finding::failed(format_args!(
                 "this computer's clock is {seconds} s {direction} those of the other members"
             ))
-            .advise("enable time synchronisation (NTP)")
+            .advise(
+                "enable time synchronisation (NTP); if this clock is right, tell the other owners",
+            )
         }
         Some(_) => Finding::ok("agrees with the other members"),
         None => Finding::ok("no difference from the other members is known"),
