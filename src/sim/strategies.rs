@@ -93,10 +93,15 @@ where
         action,
     });
     let steps = proptest::collection::vec(step, 1..=MAX_STEPS);
-    (any::<u32>().no_shrink(), steps)
-        .prop_map(|(seed, steps)| Script {
+    // Proptest tries to delete a step only before it shrinks the others, which can make that step
+    // needless. These flags start as `true`, and shrink last.
+    let is_kept = alloc::vec![proptest::bool::weighted(1.0); MAX_STEPS];
+    (any::<u32>().no_shrink(), steps, is_kept)
+        .prop_map(|(seed, steps, is_kept)| Script {
             seed: seed.into(),
-            steps,
+            steps: (steps.into_iter().zip(is_kept))
+                .filter_map(|(step, is_kept)| is_kept.then_some(step))
+                .collect(),
         })
         .boxed()
 }
