@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use interbot::api::{self, Choice, Json, MemberRole, ProposedChange};
 use interbot::prelude::*;
-use interbot::sim::{Attack, BotRef, Network, Sim};
+use interbot::sim::{AddressRoute, Attack, BotRef, Network, Sim};
 
 use crate::sim_faults::{numbered, running};
 
@@ -154,6 +154,35 @@ fn only_listener_accepts_a_link_from_every_member() {
     });
     net.run_for(SECOND);
     assert_eq!(net.peers(bots[0]).len(), 59);
+}
+
+#[test]
+fn bots_behind_nats_find_the_only_reachable_member_after_any_restart() {
+    let mut net = Network::new(1);
+    net.enable_fast_mode();
+    for index in 1..16 {
+        net.set_route(index.to_string(), AddressRoute::Unreachable);
+    }
+    let server = net.open_founders(api::Rules::default(), 1, |_| {})[0];
+    let mut homes = Vec::new();
+    for _ in 1..16 {
+        let invitation = net.call(server, api::Invite::default());
+        homes.push(net.open_joining(invitation.expect("the server can invite"), |_| {}));
+        net.run_for(5 * SECOND);
+    }
+    for &bot in &homes {
+        net.stop(bot);
+        net.run_for(SECOND);
+        net.restart(bot);
+        net.run_for(3 * SECOND);
+        assert_eq!(net.peers(bot), [net.id(server)]);
+        assert!(net.dials(bot).len() <= 15);
+    }
+    net.stop(server);
+    net.run_for(5 * MINUTE);
+    net.restart(server);
+    net.run_for(31 * SECOND);
+    assert_eq!(net.peers(server).len(), 15);
 }
 
 #[test]

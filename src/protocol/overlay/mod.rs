@@ -12,6 +12,7 @@ mod backoff;
 mod bridge;
 mod contacts;
 mod pool;
+mod search;
 #[cfg(test)]
 mod tests;
 
@@ -26,6 +27,7 @@ use self::pool::Pool;
 pub(crate) use self::pool::PoolId;
 #[cfg(any(test, feature = "sim"))]
 pub(crate) use self::pool::TARGETS_PER_POOL;
+use self::search::Search;
 use crate::crypto::Random;
 use crate::identity::BotId;
 use crate::time::Instant;
@@ -51,6 +53,7 @@ pub(crate) struct Overlay {
     random: Random,
     pools: BTreeMap<PoolId, Pool>,
     bridge: Bridge,
+    search: Search,
     /// The targets that the owner has asked for, and an applicant's inviter.
     pinned: BTreeSet<BotId>,
     parent: Option<BotId>,
@@ -64,6 +67,7 @@ impl Overlay {
             random,
             pools: BTreeMap::new(),
             bridge: Bridge::default(),
+            search: Search::default(),
             pinned: BTreeSet::new(),
             parent,
             backoffs: BTreeMap::new(),
@@ -92,6 +96,7 @@ impl Overlay {
     pub(crate) fn retain(&mut self, keep: impl Fn(&BotId) -> bool) {
         self.pools.values_mut().for_each(|pool| pool.retain(&keep));
         self.bridge.retain(&keep);
+        self.search.retain(&keep);
         self.pinned.retain(&keep);
         self.backoffs.retain(|peer, _| keep(peer));
     }
@@ -124,6 +129,7 @@ impl Overlay {
         if backoff.is_unreachable {
             self.pools.values_mut().for_each(|pool| pool.vacate(&peer));
             self.bridge.retain(|target| *target != peer);
+            self.search.retain(|target| *target != peer);
         }
     }
 
@@ -154,19 +160,31 @@ impl Overlay {
         let mut deadlines = Vec::new();
         if has_parent {
             self.pools.values_mut().for_each(Pool::clear);
-            self.bridge = Bridge::default();
+            (self.bridge, self.search) = Default::default();
         } else {
             for pool in self.pools.values_mut() {
                 deadlines.extend(pool.fill(now, ready_at, is_linked, &mut self.random));
+            }
+            let pools = &self.pools;
+            let may_stay =
+                |peer: &BotId| is_linked(peer) || pools.values().any(|pool| pool.contains(peer));
+            self.bridge.retain(may_stay);
+            self.search.retain(may_stay);
+            if !peers.keys().any(is_linked) {
+                let members: BTreeSet<_> = pools.values().flat_map(Pool::others).copied().collect();
+                let others = members.into_iter().filter(|peer| !self.is_target(peer));
+                let others = others.collect();
+                deadlines.extend(self.search.fill(now, others, ready_at, &mut self.random));
+            } else if pools.values().flat_map(Pool::targets).all(is_linked) {
+                self.search = Search::default();
+            } else {
+                self.search.stop(is_linked);
             }
             let unreachable = (backoffs.iter())
                 .filter(|(peer, backoff)| backoff.is_unreachable && !peers.contains_key(peer))
                 .map(|(peer, _)| *peer)
                 .filter(|peer| self.is_candidate(peer) && !self.is_target(peer))
                 .collect();
-            let pools = &self.pools;
-            self.bridge
-                .retain(|peer| is_linked(peer) || pools.values().any(|pool| pool.contains(peer)));
             let random = &mut self.random;
             deadlines.extend(
                 self.bridge
@@ -212,7 +230,10 @@ impl Overlay {
     /// A target that several pools have drawn is repeated.
     fn targets(&self) -> impl Iterator<Item = BotId> {
         let drawn = self.pools.values().flat_map(Pool::targets);
-        let listed = drawn.chain(&self.pinned).copied();
+        let listed = drawn
+            .chain(self.search.targets())
+            .chain(&self.pinned)
+            .copied();
         listed.chain(self.bridge.targets()).chain(self.parent)
     }
 

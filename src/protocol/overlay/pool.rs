@@ -111,7 +111,8 @@ impl Pool {
         Some(self.replace_at).filter(|at| *at > now)
     }
 
-    fn others(&self) -> impl Iterator<Item = &BotId> {
+    /// Returns the members that are not targets of this pool.
+    pub(super) fn others(&self) -> impl Iterator<Item = &BotId> {
         let members = self.members.iter();
         members.filter(|member| !self.targets.contains(member))
     }

@@ -265,3 +265,48 @@ fn target_that_withdraws_its_addresses_keeps_its_place_until_its_link_ends() {
     fixture.run(60 * SECOND);
     assert_eq!((fixture.dials.len(), fixture.overlay.wake_at()), (1, None));
 }
+
+impl Fixture {
+    /// Advances the time by `duration`, and returns the new dials, which stay in progress.
+    fn start_dials(&mut self, duration: Duration) -> Vec<BotId> {
+        self.now = self.now + duration;
+        let due = self.overlay.update(self.now, &self.peers);
+        self.peers
+            .extend(due.iter().map(|peer| (*peer, PeerState::Dialled)));
+        due
+    }
+}
+
+#[test]
+fn bot_without_a_link_dials_all_members_up_to_a_bound() {
+    for (members, further) in [(15, 11), (200, search::MAX_DIALS)] {
+        let mut fixture = Fixture::new(1, None, 0..members);
+        assert_eq!(fixture.start_dials(Duration::ZERO).len(), TARGETS_PER_POOL);
+        assert_eq!(fixture.overlay.wake_at(), Some(fixture.now + SECOND));
+        let dialled = fixture.start_dials(SECOND);
+        assert_eq!(dialled.len(), further);
+        assert_eq!(fixture.start_dials(SECOND), []);
+
+        // The failed member has its backoff, and its place goes to another.
+        fixture.end(dialled[0], None, Duration::ZERO);
+        let next = fixture.start_dials(Duration::ZERO);
+        assert_eq!(next.len(), usize::from(members == 200));
+        assert!(!next.contains(&dialled[0]));
+    }
+}
+
+#[test]
+fn members_found_by_a_search_stay_only_until_the_drawn_targets_are_linked() {
+    let mut fixture = Fixture::new(1, None, 0..20);
+    let drawn = fixture.start_dials(Duration::ZERO);
+    let found = fixture.start_dials(SECOND);
+    let mut link = |peers: &[BotId]| {
+        (fixture.peers).extend(peers.iter().map(|peer| (*peer, PeerState::Linked)));
+        assert_eq!(fixture.start_dials(SECOND), []);
+        fixture.overlay.targets().collect::<Vec<_>>()
+    };
+    assert_eq!(link(&found[..1]).len(), 20, "the first answer ends no dial");
+    assert_eq!(link(&found).len(), 2 * TARGETS_PER_POOL);
+    let targets = BTreeSet::from_iter(link(&drawn));
+    assert_eq!(targets, BTreeSet::from_iter(drawn));
+}

@@ -44,8 +44,8 @@ pub(super) fn check_heads(net: &Network, subjects: &Subjects, bots: &[usize]) ->
 /// Checks that `bots` have closed their links to former targets (N-4).
 pub(super) fn check_degree(net: &Network, links: &LinkModel, bots: &[usize]) -> Verdict {
     // The simulator has one transport, so there are two pools, and the bridge. Each may be
-    // replacing a target.
-    let limit = 2 * (TARGETS_PER_POOL + 1) + 2 + links.pinned;
+    // replacing a target. A search can have left as many as a pool has (N-7).
+    let limit = 2 * (TARGETS_PER_POOL + 1) + 2 + TARGETS_PER_POOL + links.pinned;
     for &bot in bots {
         let peers = net.node(BotRef(bot)).peers();
         let is_dialled = |peer: &&api::Peer| peer.is_outbound && peer.state == LinkState::Open;

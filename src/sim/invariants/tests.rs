@@ -492,7 +492,7 @@ fn missing_block_is_found() {
 
 #[test]
 fn excess_links_are_found() {
-    let names: [_; 24] = core::array::from_fn(|index| index.to_string());
+    let names: [_; 36] = core::array::from_fn(|index| index.to_string());
     let result = Sim::try_run(1, async |sim| {
         sim.fixed_community(names.each_ref().map(|name| &**name))
             .await;
