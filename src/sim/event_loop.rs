@@ -314,13 +314,9 @@ impl Network {
         Some(from.bot)
     }
 
-    /// Opens the stream of `link`. Returns `false` if `to` cannot be reached, or refuses.
+    /// Opens the stream of `link`. Returns `false` if `to` is down, or refuses.
     pub(super) fn connect(&mut self, from: usize, link: LinkId, to: usize) -> bool {
-        let reachable = to < self.hosts.len()
-            && self.is_reachable(from, to)
-            && self.is_reachable(to, from)
-            && !self.hosts[to].paused;
-        let Some(accepted_link) = reachable.then(|| self.accept(to)).flatten() else {
+        let Some(accepted_link) = self.accept(to) else {
             return false;
         };
         let ends = [(from, link), (to, accepted_link)].map(|(bot, link)| StreamEnd {

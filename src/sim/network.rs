@@ -364,8 +364,8 @@ impl Network {
     /// Partitions the simulated network. Each slice lists the bots of one partition, and all
     /// unlisted bots form one more partition.
     ///
-    /// Streams between partitions stay open but deliver nothing, and dials between them fail. This
-    /// replaces any earlier partitioning.
+    /// Streams between partitions stay open but deliver nothing, and dials between them time out.
+    /// This replaces any earlier partitioning.
     pub fn partition(&mut self, partitions: &[&[BotRef]]) {
         self.disturb();
         self.partitions.fill(0);
@@ -379,7 +379,7 @@ impl Network {
 
     /// Blocks or unblocks traffic from `from` to `to`.
     ///
-    /// Blocked bytes are delayed, not lost. A dial fails if either direction is blocked.
+    /// Blocked bytes are delayed, not lost. A dial times out if either direction is blocked.
     pub fn set_blocked(&mut self, from: BotRef, to: BotRef, blocked: bool) {
         self.disturb();
         if blocked {
@@ -626,7 +626,7 @@ impl Network {
     }
 
     /// Gives `bot` a new address, which it advertises from its next start. Dials to its previous
-    /// address fail.
+    /// address time out.
     pub fn change_address(&mut self, bot: BotRef) {
         self.hosts[bot.0].cold.address_changes += 1;
     }

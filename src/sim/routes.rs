@@ -3,6 +3,7 @@
 use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
+use core::time::Duration;
 
 use super::network::{BotRef, Network, SimEvent};
 use crate::node::{DialAddress, Input, LinkId};
@@ -10,16 +11,23 @@ use crate::protocol::link::ChannelBinding;
 use crate::protocol::link_table::LinkPath;
 use crate::time::Instant;
 
+/// How often a dial repeats a connection request that was lost, as TCP repeats its SYN.
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+
 /// What happens to a connection to an address. See [`Network::set_route`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum AddressRoute {
-    /// It reaches this bot.
+    /// It reaches this bot, and is refused while the bot is down. A partition, a block or a pause
+    /// makes it [unreachable](Self::Unreachable).
     To(BotRef),
     /// It opens, but nobody answers.
     Silent,
     /// It is refused.
     Refused,
+    /// Its packets are lost, as at a NAT or on the way to a computer that is switched off. The dial
+    /// times out after 30 s, unless the route changes before that.
+    Unreachable,
 }
 
 /// A dial that the host has not completed yet.
@@ -34,7 +42,7 @@ impl Network {
     /// Sets where later dials of `address` lead.
     ///
     /// By default the current [address](Self::address) of each bot leads to it, and all others are
-    /// refused. A dial connects to the first of its addresses that accepts.
+    /// unreachable. A dial connects to the first of its addresses that accepts.
     pub fn set_route(&mut self, address: impl Into<String>, route: AddressRoute) {
         self.disturb();
         self.routes.insert(address.into(), route);
@@ -61,7 +69,22 @@ impl Network {
                 .then_some(AddressRoute::To(bot))
         };
         let route = self.routes.get(address).copied();
-        route.or_else(default).unwrap_or(AddressRoute::Refused)
+        route.or_else(default).unwrap_or(AddressRoute::Unreachable)
+    }
+
+    /// Returns the route of `address` from `bot`, under the current faults.
+    fn route_from(&self, bot: usize, address: &str) -> AddressRoute {
+        match self.route(address) {
+            AddressRoute::To(BotRef(peer))
+                if peer >= self.hosts.len()
+                    || !self.is_reachable(bot, peer)
+                    || !self.is_reachable(peer, bot)
+                    || self.hosts[peer].paused =>
+            {
+                AddressRoute::Unreachable
+            }
+            route => route,
+        }
     }
 
     /// Starts a dial, which takes one latency of the path to the first bot among `addresses`.
@@ -78,28 +101,45 @@ impl Network {
         }
         let path = supported.iter().find_map(|one| match self.route(one) {
             AddressRoute::To(peer) => Some(self.path_between(bot, peer.0)),
-            AddressRoute::Silent | AddressRoute::Refused => None,
+            AddressRoute::Silent | AddressRoute::Refused | AddressRoute::Unreachable => None,
         });
         let latency = path.unwrap_or(self.default_path).latency;
         let done_at = self.now + latency.sample(&mut self.rng);
+        self.continue_dial(bot, done_at, link, supported);
+    }
+
+    fn continue_dial(
+        &mut self,
+        bot: usize,
+        done_at: Instant,
+        link: LinkId,
+        addresses: Vec<String>,
+    ) {
         self.hosts[bot].cold.pending_dials.push(PendingDial {
             done_at,
             link,
-            addresses: supported,
+            addresses,
         });
         self.schedule(done_at, SimEvent::dial_done(bot));
     }
 
-    /// Connects to the first address of `dial` that accepts, and tells `bot` the outcome.
+    /// Connects to the first address of `dial` that accepts, and tells `bot` the outcome. If there
+    /// is none and one has not answered, the dial continues until the bot gives up.
     pub(super) fn finish_dial(&mut self, bot: usize, dial: PendingDial) {
         let PendingDial {
             link, addresses, ..
         } = dial;
-        let winner = addresses.iter().find(|one| match self.route(one) {
-            AddressRoute::To(peer) => self.connect(bot, link, peer.0),
-            AddressRoute::Silent => true,
-            AddressRoute::Refused => false,
-        });
+        let winner = addresses
+            .iter()
+            .find(|one| match self.route_from(bot, one) {
+                AddressRoute::To(peer) => self.connect(bot, link, peer.0),
+                AddressRoute::Silent => true,
+                AddressRoute::Refused | AddressRoute::Unreachable => false,
+            });
+        let is_lost = |one: &String| self.route_from(bot, one) == AddressRoute::Unreachable;
+        if winner.is_none() && addresses.iter().any(is_lost) {
+            return self.continue_dial(bot, self.now + RETRY_INTERVAL, link, addresses);
+        }
         let outcome = match (winner, addresses.first()) {
             (Some(address), _) => {
                 let mut path = LinkPath::new("sim");

@@ -150,7 +150,7 @@ impl Sim {
     }
 
     /// Stops `bot` in an orderly way, starts it at a new address, and returns its new handle. Dials
-    /// to its previous address fail, and nobody is told the new one.
+    /// to its previous address time out, and nobody is told the new one.
     pub async fn change_address(&self, bot: &Bot) -> Bot {
         self.stop(bot).await;
         self.disturb(bot, "address changed", Network::change_address);

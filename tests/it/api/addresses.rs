@@ -86,6 +86,7 @@ fn too_many_or_malformed_own_addresses_are_refused() {
 #[test]
 fn dial_has_the_owners_addresses_as_trusted_and_the_signed_ones_as_untrusted() {
     let mut hosts = Hosts::default();
+    hosts.net.set_route("far", AddressRoute::Refused);
     start(&mut hosts, ANN, 2, &["far", "ann"], &[]);
     start(&mut hosts, BOB, 2, &[], &["ann"]);
     hosts.run(10 * SECOND);
@@ -120,6 +121,7 @@ fn addresses_that_answer_first_but_fail_the_handshake_do_not_starve_the_right_on
 #[test]
 fn address_that_failed_a_handshake_is_retried_when_the_others_are_unreachable() {
     let mut hosts = Hosts::default();
+    hosts.net.set_route("dead", AddressRoute::Refused);
     hosts.net.set_route("new", AddressRoute::Silent);
     start(&mut hosts, ANN, 2, &[], &[]);
     start(&mut hosts, BOB, 2, &[], &["dead", "new"]);
@@ -284,4 +286,18 @@ fn peer_shows_the_path_that_the_host_has_last_reported() {
         ),
         (Some("iroh"), true, Some(42))
     );
+}
+
+#[test]
+fn dial_to_an_unknown_address_times_out_unless_the_address_becomes_reachable() {
+    let mut hosts = Hosts::default();
+    start(&mut hosts, ANN, 2, &[], &[]);
+    start(&mut hosts, BOB, 2, &[], &["nowhere"]);
+    hosts.run(29 * SECOND);
+    assert_eq!(hosts.dials(BOB).len(), 1);
+    hosts.run(11 * SECOND);
+    hosts.net.set_route("nowhere", AddressRoute::To(at(ANN)));
+    hosts.run(2 * SECOND);
+    assert_eq!(hosts.dials(BOB).len(), 2);
+    assert_eq!(open_links(&mut hosts, BOB).len(), 1);
 }
