@@ -133,7 +133,7 @@ fuzz_target!(|input: &[u8]| {
     };
     harness.bot.set_members(now, members);
     harness.bot.set_online(|_| true);
-    harness.bot.add_link(now, LinkId(1));
+    harness.bot.add_link(now, LinkId(1), Duration::ZERO);
     let (mut rest, mut tickets) = (input, 0);
     while let Some((&[op, argument], tail)) = rest.split_first_chunk() {
         rest = tail;

@@ -17,12 +17,14 @@ impl Bot {
     /// needs. If it drops the guard, the next claimant gets the task at once. If it dies, that
     /// happens after `lease`.
     ///
-    /// Winning takes one round trip to the online members. It takes 0.6 seconds if more than 16 are
-    /// online, if one of them does not answer, and in this bot's first 15 seconds with a link.
+    /// Winning takes one round trip to the online members. It takes the whole bidding window if
+    /// more than 16 are online, if one of them does not answer, and in this bot's first 15 seconds
+    /// with a link. The window is three round trips of this bot's slowest link, from 0.6 to 3
+    /// seconds.
     ///
     /// A claim is not a lock that protects data. During a partition each side may have a holder,
     /// and a holder that dies between its work and `done` causes the work to be repeated. Bots
-    /// that are more than 300 ms apart may count as partitioned; see the
+    /// whose round trip exceeds both their windows count as partitioned; see the
     /// [guarantees](crate::manual::network#guarantees-of-claims).
     ///
     /// # Errors
@@ -153,7 +155,7 @@ impl ClaimGuard {
     }
 
     /// Reports that the task is done like [`done`](Self::done), but makes later claims of it fail
-    /// only for `retention`, which is raised to at least 1.2 seconds.
+    /// only for `retention`, which is raised to two bidding windows (1.2 to 6 seconds).
     ///
     /// Use this if the key can recur for a new task, like the text of an IRC message.
     ///

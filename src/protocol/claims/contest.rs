@@ -4,9 +4,7 @@ use alloc::collections::{BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::{
-    Announcement, BIDDING_WINDOW, ClaimAction, ClaimUpdate, Claims, TaskId, TaskState, Ticket,
-};
+use super::{Announcement, ClaimAction, ClaimUpdate, Claims, TaskId, TaskState, Ticket};
 use crate::crypto::sha256;
 use crate::identity::BotId;
 use crate::macros::debug;
@@ -22,6 +20,8 @@ pub(super) struct Contest {
     /// The claims with their leases, oldest first. The first one is the one that bids or holds.
     claims: VecDeque<(Ticket, Duration)>,
     phase: ContestPhase,
+    /// The bidding window of the latest bid. Links that open or close later do not change it.
+    window: Duration,
     /// The members that have yet to agree to the latest bid, or `None` if agreements do not count.
     awaited: Option<BTreeSet<BotId>>,
 }
@@ -207,7 +207,7 @@ impl Claims {
                         is_extended,
                     },
                 );
-                self.deadlines.set(task, Some(now + BIDDING_WINDOW));
+                self.deadlines.set(task, Some(now + self.window(task)));
                 self.changed.insert(task);
             }
             Some(ContestPhase::Bidding { bid_at, .. }) => self.win(task, bid_at),
@@ -238,21 +238,21 @@ impl Claims {
     pub(super) fn announce(&mut self, task: TaskId) -> Announcement {
         let now = self.now.instant;
         if self.phase(task) == Some(ContestPhase::Ready) {
-            let awaited = self.members_to_ask();
+            let (awaited, window) = (self.members_to_ask(), self.bidding_window());
             if let Some(contest) = self.contests.get_mut(&task) {
-                contest.awaited = awaited;
+                (contest.awaited, contest.window) = (awaited, window);
                 contest.phase = ContestPhase::Bidding {
                     bid_at: self.now.wall,
                     is_extended: false,
                 };
             }
-            self.deadlines.set(task, Some(now + BIDDING_WINDOW));
+            self.deadlines.set(task, Some(now + window));
         }
         let (state, until, bid_at) = match (self.phase(task), self.finished_until(task)) {
             (_, Some(until)) => (TaskState::Done, until, UnixMillis(0)),
             // The second window leaves time for the winner's announcement to arrive.
             (Some(ContestPhase::Bidding { bid_at, .. }), _) => {
-                (TaskState::Bid, now + 2 * BIDDING_WINDOW, bid_at)
+                (TaskState::Bid, now + 2 * self.window(task), bid_at)
             }
             (Some(ContestPhase::Holding { bid_at, expires_at }), _) => {
                 (TaskState::Held, expires_at, bid_at)
@@ -273,6 +273,11 @@ impl Claims {
 
     fn phase(&self, task: TaskId) -> Option<ContestPhase> {
         Some(self.contests.get(&task)?.phase)
+    }
+
+    fn window(&self, task: TaskId) -> Duration {
+        let contest = self.contests.get(&task);
+        contest.map_or(Duration::ZERO, |contest| contest.window)
     }
 
     fn set_phase(&mut self, task: TaskId, phase: ContestPhase) {

@@ -5,7 +5,7 @@
 //! again when the lease is released or lapses.
 //!
 //! A bid succeeds as soon as all online members have agreed (Ricart and Agrawala, CACM 1981), and
-//! otherwise after [`BIDDING_WINDOW`], as in the probe and defend scheme of Multicast DNS
+//! otherwise after a bidding window, as in the probe and defend scheme of Multicast DNS
 //! (RFC 6762, section 8). A claim therefore needs no coordinator, no quorum and no storage. In
 //! return, claimants that cannot reach each other within the window can both win.
 //!
@@ -40,8 +40,13 @@ use crate::time::{Instant, Now, UnixMillis};
 use crate::util::timers::Deadlines;
 use crate::util::token_bucket::{Rate, TokenBucket};
 
-/// How long a claimant waits at most for competing bids before it takes a task (C-4).
-pub(crate) const BIDDING_WINDOW: Duration = Duration::from_millis(600);
+/// The shortest time for which a claimant without agreements waits for competing bids (C-4).
+const MIN_WINDOW: Duration = Duration::from_millis(600);
+/// The longest bidding window. One slow or malicious neighbour can impose it.
+const MAX_WINDOW: Duration = Duration::from_secs(3);
+/// The bidding window in round trips of the slowest link. Two cover a path of two links, and the
+/// third allows for jitter.
+const ROUND_TRIPS_PER_WINDOW: u32 = 3;
 /// The shortest lease that this bot takes. A lease is renewed three times per period.
 pub(crate) const MIN_LEASE: Duration = Duration::from_secs(1);
 /// Maximum number of this bot's claims that are waiting or held.
@@ -61,7 +66,8 @@ pub struct Claims {
     now: Now,
     /// The community's members. Empty once this bot is shutting down.
     members: BTreeSet<BotId>,
-    links: BTreeSet<LinkId>,
+    /// The open member links, with the round-trip times of their handshakes.
+    links: BTreeMap<LinkId, Duration>,
     /// Since when this bot has had a link without interruption.
     linked_since: Option<Instant>,
     /// The other members that are online, or as many of them as show that there are too many.
@@ -95,7 +101,7 @@ impl Claims {
             local_id,
             now,
             members: BTreeSet::new(),
-            links: BTreeSet::new(),
+            links: BTreeMap::new(),
             linked_since: None,
             online: BTreeSet::new(),
             table: ClaimTable::default(),
@@ -174,7 +180,7 @@ impl Claims {
         let done = Announcement {
             task,
             state: TaskState::Done,
-            lifetime: retention.max(2 * BIDDING_WINDOW),
+            lifetime: retention.max(2 * self.bidding_window()),
             bid_at: UnixMillis(0),
         };
         self.store(self.local_id, &done);
@@ -252,16 +258,17 @@ impl Claims {
         self.send_if_due();
     }
 
-    /// Registers a newly opened link with a member.
-    pub fn add_link(&mut self, now: Now, link: LinkId) {
+    /// Registers a newly opened link with a member, and the round-trip time of its handshake.
+    pub fn add_link(&mut self, now: Now, link: LinkId, round_trip: Duration) {
         self.update_clock(now);
-        if self.links.is_empty() {
+        let is_first = self.links.is_empty();
+        self.links.insert(link, round_trip);
+        if is_first {
             self.linked_since = Some(self.now.instant);
             // C-4.5: no other member has received the bids so far.
             self.restart_bids();
             self.send_if_due();
         }
-        self.links.insert(link);
     }
 
     /// Returns the next action, or `None` if the output queue is empty.
@@ -285,6 +292,14 @@ impl Claims {
             instant: now.instant.max(self.now.instant),
             wall: now.wall,
         };
+    }
+
+    /// Returns the window of a bid that is sent now.
+    fn bidding_window(&self) -> Duration {
+        let slowest = self.links.values().max().copied().unwrap_or_default();
+        slowest
+            .saturating_mul(ROUND_TRIPS_PER_WINDOW)
+            .clamp(MIN_WINDOW, MAX_WINDOW)
     }
 
     /// Checks that this bot is a member, and that `used` is below `limit`.
@@ -355,7 +370,7 @@ impl Claims {
 
 impl StateMachine for Claims {
     fn handle_link_up(&mut self, now: Now, link: &OpenLink) {
-        self.add_link(now, link.id);
+        self.add_link(now, link.id, link.round_trip);
     }
 
     fn handle_link_down(&mut self, _: Now, link: LinkId) {

@@ -6,10 +6,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::future::{join, join_all};
 use interbot::client::{ClaimGuard, ClaimOutcome};
 use interbot::prelude::*;
-use interbot::sim::{BotRef, Sim};
+use interbot::sim::{BotRef, Latency, PathConfig, Sim};
 use interbot::{Action, Monitor, Output, api};
 
 use super::{MINUTE, SECOND};
@@ -96,6 +96,37 @@ fn claim_takes_at_most_three_call_round_trips_contested_or_not() {
         assert_eq!(winners(&bots, "contested", "1").await, 1);
         assert!(sim.now().since(start) <= 3 * round_trip + 3 * round_trip / 2);
     });
+}
+
+#[test]
+fn one_claimant_wins_over_one_or_two_slow_links() {
+    // The one-way delays of the links from bob to ann and to cat, which have no link of their own.
+    for delays_ms in [[700, 700], [10, 1_300], [330, 330], [200, 700]] {
+        Sim::run(1, async |sim| {
+            let bots = sim.fixed_community(["bob", "ann", "cat"]).await;
+            sim.with_network(|net| {
+                let [bob, ann, cat] = [0, 1, 2].map(BotRef::from_index);
+                net.set_blocked(ann, cat, true);
+                for (end, ms) in [ann, cat].into_iter().zip(delays_ms) {
+                    net.set_path(bob, end, PathConfig::new(Latency::Fixed { ms }));
+                    net.set_path(end, bob, PathConfig::new(Latency::Fixed { ms }));
+                }
+            });
+            bots.iter().for_each(|bot| sim.reset_connections(bot));
+            sim.sleep(2 * MINUTE).await;
+            for (first, second) in [(0, 1), (0, 2), (1, 2), (2, 1), (2, 0)] {
+                for lag_ms in (0..1_500).step_by(250) {
+                    let key = format!("{first} {second} {lag_ms}");
+                    let later = async {
+                        sim.sleep(Duration::from_millis(lag_ms)).await;
+                        try_handle(&bots[second], "slow", &key).await
+                    };
+                    let (one, other) = join(try_handle(&bots[first], "slow", &key), later).await;
+                    assert!(one != other, "{delays_ms:?}: {key}");
+                }
+            }
+        });
+    }
 }
 
 #[test]

@@ -319,7 +319,7 @@ PLANTED = [
     ("local_request_succeeds", changed("calm_lost", outcome="unknown", error="timeout")),
     ("local_request_succeeds", changed("storm_lost", outcome="unknown", error="timeout")),
     ("losers_learn_the_winner", {"storm_lost": claim(26, "b", "r")}),
-    ("claim_is_decided", changed("calm_lost", end=230)),
+    ("claim_is_decided", changed("calm_lost", end=231)),
     ("claim_can_be_completed", added(refused("complete_claim", 227, "not_found"))),
     (
         "claim_takes_one_round_trip",

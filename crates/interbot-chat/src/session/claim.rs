@@ -36,6 +36,10 @@ const ERROR_DELAY: Duration = Duration::from_secs(2);
 /// A bot that could not decode a message waits this long for one that could, even if that one first
 /// waits for [`ERROR_DELAY`].
 const UNDECODED_DELAY: Duration = Duration::from_secs(3);
+/// The waits for another bot's claim allow for this time, which suffices on fast links.
+const FAST_CLAIM_TIME: Duration = Duration::from_millis(800);
+/// The longest bidding window, and the way of the winner's announcement over the slowest path.
+const SLOWEST_CLAIM_TIME: Duration = Duration::from_millis(4_500);
 
 type Occurrence = ([u8; 32], u32);
 
@@ -122,6 +126,20 @@ impl Chat {
         self.state().last_winner.clone()
     }
 
+    /// Returns how much longer than on fast links it takes until a claim's winner is known. That
+    /// takes a window of three round trips, and less than a fourth for the announcement.
+    pub(super) async fn claim_delay(&self) -> Result<Duration, Error> {
+        let peers = self.bot().peers().await?;
+        let slowest_ms = peers.iter().filter_map(|peer| peer.round_trip_ms).max();
+        let time = Duration::from_millis(slowest_ms.unwrap_or(0)).saturating_mul(4);
+        Ok(time.min(SLOWEST_CLAIM_TIME).saturating_sub(FAST_CLAIM_TIME))
+    }
+
+    /// Waits for other bots' claims: for `time` on fast links, and longer on slow ones.
+    async fn yield_for(&self, time: Duration) -> Result<(), Error> {
+        self.bot().sleep(time + self.claim_delay().await?).await
+    }
+
     fn task_with_key(&self, channel: &str, key: String) -> Task {
         let network = self.state().config.network.to_ascii_lowercase();
         let channel = text::fold_channel(channel);
@@ -203,10 +221,10 @@ impl MessageTask {
     pub(super) async fn claim(&self, stage: Stage) -> Result<Option<Claim>, Error> {
         let bot = self.task.bot();
         if !self.is_decoded {
-            bot.sleep(UNDECODED_DELAY).await?;
+            self.task.chat.yield_for(UNDECODED_DELAY).await?;
         }
         if stage == Stage::Error {
-            bot.sleep(ERROR_DELAY).await?;
+            self.task.chat.yield_for(ERROR_DELAY).await?;
             let winners = self.task.winners(&[Stage::Run, Stage::Answer]).await?;
             if winners.iter().any(|winner| winner.id != bot.id()) {
                 return Ok(None);
@@ -270,7 +288,7 @@ impl Task {
     /// one. A holder that is muted, stalled or dead is gone after a lease, so only one that stays
     /// for longer counts.
     async fn watch(&self, stage: Stage) -> Result<Option<NamedBot>, Error> {
-        self.bot().sleep(HEAD_START).await?;
+        self.chat.yield_for(HEAD_START).await?;
         let mut watched = Duration::ZERO;
         loop {
             let winner = self.winners(&[stage]).await?.pop();

@@ -4,6 +4,7 @@
 //! output claims, so one that hangs or lacks the command delays nobody.
 
 use std::collections::BTreeMap;
+use std::pin::pin;
 use std::time::Duration;
 
 use futures_channel::mpsc::{self, Receiver, Sender};
@@ -23,7 +24,8 @@ const MAX_CAUSE_AGE: Duration = Duration::from_secs(45);
 /// About an hour, because feeds are commonly polled every 30 minutes. It ends between two whole
 /// minutes, so that no timer repeats its text while the bots are forgetting it.
 const ANNOUNCEMENT_RETENTION: Duration = Duration::from_secs(59 * 60 + 25);
-/// Output that has no decision after this time is sent. It allows for two holders that fail.
+/// Output that has no decision after this time is sent. It allows for two holders that fail,
+/// and thus for three claims.
 const DECISION_TIMEOUT: Duration = Duration::from_secs(8);
 const MAX_CAUSES: usize = 1_024;
 /// The number of lines that can wait for one cause, or without one. Further lines are sent.
@@ -196,7 +198,14 @@ impl Chat {
         output: u64,
         claim: impl Future<Output = Result<Option<Claim>, Error>>,
     ) -> bool {
-        let outcome = self.bot().timeout(DECISION_TIMEOUT, claim).await.flatten();
+        let mut claim = pin!(claim);
+        let mut outcome = self.bot().timeout(DECISION_TIMEOUT, &mut claim).await;
+        if outcome.is_err()
+            && let Ok(delay) = self.claim_delay().await
+        {
+            outcome = self.bot().timeout(3 * delay, claim).await;
+        }
+        let outcome = outcome.flatten();
         let (state, send) = (&mut *self.state(), !matches!(outcome, Ok(None)));
         state.emit(Event::Verdict { output, send });
         self.confirm(state, outcome.ok().flatten());

@@ -203,6 +203,31 @@ fn reader_answers_if_the_holder_fails() {
 }
 
 #[test]
+fn one_answer_is_given_over_slow_links_also_while_a_member_is_silent() {
+    Sim::run(1, async |sim| {
+        let [voter] = irc_bots(&sim, ["teabot"]).await;
+        let silent = voter.admit("urnbot", InvitedRole::Learner).await;
+        let learner = voter.admit("potbot", InvitedRole::Learner).await;
+        let reader = voter.admit("mugbot", InvitedRole::Reader).await;
+        let bots = [voter, learner, reader];
+        sim.with_network(|net| net.set_latency(seconds(7) / 10));
+        bots.iter().for_each(|one| sim.reset_connections(&one.bot));
+        sim.sleep(seconds(60)).await;
+        // Every claim now takes the whole window.
+        sim.pause(&silent.bot, seconds(60));
+
+        bots[0].answer("!dice", "4");
+        bots[1].answer("!dice", "Error: unknown");
+        bots[2].answer("!dice", "6");
+        assert_eq!(said(&bots, 10).await, ["4"]);
+        for bot in &bots[..2] {
+            bot.answer("!coin", "Error: unknown");
+        }
+        assert_eq!(said(&bots, 20).await, ["Error: unknown"]);
+    });
+}
+
+#[test]
 fn former_member_answers() {
     Sim::run(1, async |sim| {
         let [voter] = irc_bots(&sim, ["teabot"]).await;

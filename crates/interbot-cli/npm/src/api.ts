@@ -430,8 +430,10 @@ export class Api {
    * and are told who has won once the holder has sent `complete_claim`. If the holder releases
    * the claim or its lease lapses, the next one wins.
    *
-   * Winning takes one round trip to the online members. It takes 0.6 seconds if more than 16
-   * are online, if one of them does not answer, and in this bot's first 15 seconds with a link.
+   * Winning takes one round trip to the online members. It takes the whole bidding window if
+   * more than 16 are online, if one of them does not answer, and in this bot's first 15 seconds
+   * with a link. The window is three round trips of this bot's slowest link, from 0.6 to 3
+   * seconds. Claimants whose round trip exceeds both their windows can both win.
    *
    * The holder's node renews the lease for as long as the subscription lasts, and ending the
    * subscription releases the claim. During a partition each side may have a holder.

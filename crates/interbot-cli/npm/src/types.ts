@@ -2375,8 +2375,9 @@ export interface CompleteClaimParams {
   /** The key of the claim. */
   key: string;
   /**
-   * How long later claims of the task fail, from 1.2 seconds to 24 hours. Defaults to 10
-   * minutes. Choose a few seconds if the key can recur for a new task.
+   * How long later claims of the task fail, at most 24 hours. It is raised to two bidding
+   * windows, which are 1.2 to 6 seconds. Defaults to 10 minutes. Choose a few seconds if the
+   * key can recur for a new task.
    */
   retention_ms?: number | null;
 }

@@ -1165,9 +1165,10 @@ class Api:
         wait, and are told who has won once the holder has sent `complete_claim`. If the
         holder releases the claim or its lease lapses, the next one wins.
 
-        Winning takes one round trip to the online members. It takes 0.6 seconds if more than
-        16 are online, if one of them does not answer, and in this bot's first 15 seconds with
-        a link.
+        Winning takes one round trip to the online members. It takes the whole bidding window
+        if more than 16 are online, if one of them does not answer, and in this bot's first 15
+        seconds with a link. The window is three round trips of this bot's slowest link, from
+        0.6 to 3 seconds. Claimants whose round trip exceeds both their windows can both win.
 
         The holder's node renews the lease for as long as the subscription lasts, and ending
         the subscription releases the claim. During a partition each side may have a holder.
@@ -1226,9 +1227,9 @@ class Api:
         Args:
             group: The group of the claim.
             key: The key of the claim.
-            retention_ms: How long later claims of the task fail, from 1.2 seconds to 24
-                hours. Defaults to 10 minutes. Choose a few seconds if the key can recur for a
-                new task.
+            retention_ms: How long later claims of the task fail, at most 24 hours. It is
+                raised to two bidding windows, which are 1.2 to 6 seconds. Defaults to 10
+                minutes. Choose a few seconds if the key can recur for a new task.
         """
         reply: None = await self._client.request(
             "complete_claim",

@@ -170,6 +170,35 @@ fn first_link_restarts_bidding_window() {
 }
 
 #[test]
+fn window_is_three_round_trips_of_the_slowest_open_link_within_bounds() {
+    for (round_trip_ms, window_ms) in [(150, 600), (500, 1_500), (u64::MAX, 3_000)] {
+        let mut bot = bot(0, 3);
+        for (link, ms) in [(1, 10), (2, round_trip_ms), (3, 900)] {
+            bot.add_link(now(0), LinkId(link), Duration::from_millis(ms));
+        }
+        bot.handle_link_down(now(0), LinkId(3));
+        bot.claim(now(100), task(1), Ticket(1), LEASE).unwrap();
+        assert_eq!(drain(&mut bot), [sent(Bid, 2 * window_ms, 100)]);
+        assert_eq!(
+            wake(&mut bot, 100 + window_ms),
+            [update(1, Won), sent(Held, 3_000, 100)]
+        );
+    }
+}
+
+#[test]
+fn bid_keeps_its_window_after_the_slow_link_has_closed() {
+    let mut bot = bidder();
+    bot.add_link(now(500), LinkId(1), Duration::from_millis(700));
+    assert_eq!(drain(&mut bot), [sent(Bid, 4_200, 500)]);
+    bot.handle_link_down(now(600), LinkId(1));
+    // The timer is late, so the bid is repeated.
+    bot.handle_timeout(now(3_000));
+    assert_eq!(drain(&mut bot), [sent(Bid, 4_200, 500)]);
+    assert_eq!(bot.wake_at(), Some(now(5_100).instant));
+}
+
+#[test]
 fn two_claims_of_one_bot_hold_task_in_turn() {
     let mut bot = holder();
     bot.claim(now(800), task(1), Ticket(2), LEASE).unwrap();

@@ -28,8 +28,9 @@ from .facts import (
 CATCH_UP_TIME = 110
 # The seconds within which an author stores the sequence number of a post (P-3.3).
 STORAGE_TIME = 30
-# In seconds. Without agreement, a claim takes the whole bidding window.
-BIDDING_WINDOW, MAX_CLAIM_TIME = 0.6, 2
+# In seconds. Without agreement, a claim takes the whole bidding window. A link that has opened
+# during a fault keeps that window at up to 3 s.
+MIN_BIDDING_WINDOW, MAX_CLAIM_TIME = 0.6, 4.4
 # The requests that can add to a bot's entries.
 WRITES = ["put", "put_batch", "delete", "increment", "send", "acknowledge"]
 
@@ -248,7 +249,7 @@ def claims(history: History) -> Violations:
     won = [claim for claim in confirmed(history["claim"]) if claim["result"]["is_won"]]
     times = [c["end"] - c["time"] for c in won if is_calm(history, [c["bot"]], c["time"], c["end"])]
     # The rest may wait for a crashed bot that is still listed as online.
-    if sum(time < BIDDING_WINDOW for time in times) < len(times) / 4:
+    if sum(time < MIN_BIDDING_WINDOW for time in times) < len(times) / 4:
         yield "claim_takes_one_round_trip", times
 
 
