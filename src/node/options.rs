@@ -91,6 +91,8 @@ pub struct Options {
     /// The bot needs an address of the parent, from [`peers`](Self::peers), its invitation or the
     /// parent itself. While the parent cannot be reached, and if this is `None`, the bot links with
     /// members that it draws at random. It accepts links from all members in either case.
+    ///
+    /// The root of a tree names itself, and then draws no members.
     pub parent: Option<BotId>,
     /// `true` to prefer AES-256-GCM to ChaCha20-Poly1305. Set it if the CPU has AES instructions.
     pub prefer_aes: bool,

@@ -143,6 +143,39 @@ fn children_link_only_with_their_parent_while_it_can_be_reached() {
 }
 
 #[test]
+fn hub_mode_with_several_levels_is_a_tree_also_after_a_crash() {
+    let parent = |index: usize| index.saturating_sub(1) / 2;
+    let mut net = Network::new(1);
+    net.enable_fast_mode();
+    let bots = net.open_fixed("test", 9, move |options| {
+        let index: usize = options.name[3..].parse().expect("the name has an index");
+        let id = Network::identity_of(parent(index)).id();
+        options.parent = Some(id);
+        options
+            .peers
+            .extend((index > 0).then(|| (id, parent(index).to_string())));
+    });
+    for (round, &victim) in (1..).zip(&bots[..3]) {
+        net.run_for(20 * MINUTE);
+        for &child in &bots[1..] {
+            assert!(
+                net.peers(child)
+                    .contains(&net.id(bots[parent(child.index())]))
+            );
+        }
+        let link_ends: usize = bots.iter().map(|bot| net.peers(*bot).len()).sum();
+        assert_eq!(link_ends, 2 * (bots.len() - 1), "round {round}");
+
+        net.crash(victim);
+        net.run_for(MINUTE);
+        write(&mut net, bots[8], round);
+        net.run_for(SECOND);
+        assert_eq!(data(&mut net, bots[6]).entries, round);
+        net.restart(victim);
+    }
+}
+
+#[test]
 fn only_listener_accepts_a_link_from_every_member() {
     let mut net = Network::new(1);
     net.enable_fast_mode();

@@ -137,7 +137,8 @@ pub(crate) struct NetworkArgs {
         hide_possible_values = true
     )]
     public_relays: Option<bool>,
-    /// Hub mode: dial only the member with this id, and trust it to forward everything
+    /// Hub mode: dial only the member with this id, and trust it to forward everything. The root of
+    /// a tree names itself
     ///
     /// While it cannot be reached, the bot links with random members, as it does by default.
     #[arg(long, env = "INTERBOT_PARENT", value_name = "ID")]

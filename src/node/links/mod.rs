@@ -118,7 +118,7 @@ impl Links {
             dial_history: BTreeMap::new(),
             restricted: RestrictedDials::restore(start),
             address_book: AddressBook::restore(start),
-            overlay: Overlay::new(options.parent, start.random("overlay")),
+            overlay: Overlay::new(start.identity.id(), options.parent, start.random("overlay")),
             are_targets_stale: false,
             to_fill: BTreeSet::new(),
             was_storage_behind: false,

@@ -50,20 +50,23 @@ pub(crate) enum PeerState {
 /// It mirrors no links. After any input, and at [`Self::wake_at`], the caller passes their state to
 /// [`Self::update`].
 pub(crate) struct Overlay {
+    local_id: BotId,
     random: Random,
     pools: BTreeMap<PoolId, Pool>,
     bridge: Bridge,
     search: Search,
     /// The targets that the owner has asked for, and an applicant's inviter.
     pinned: BTreeSet<BotId>,
+    /// The root of a tree in hub mode is its own parent.
     parent: Option<BotId>,
     backoffs: BTreeMap<BotId, Backoff>,
     wake_at: Option<Instant>,
 }
 
 impl Overlay {
-    pub(crate) fn new(parent: Option<BotId>, random: Random) -> Self {
+    pub(crate) fn new(local_id: BotId, parent: Option<BotId>, random: Random) -> Self {
         Self {
+            local_id,
             random,
             pools: BTreeMap::new(),
             bridge: Bridge::default(),
@@ -156,7 +159,8 @@ impl Overlay {
             let has_failed = backoffs.get(parent).is_some_and(|one| one.is_unreachable);
             self.is_candidate(parent) && !has_failed
         };
-        let has_parent = (self.parent.iter()).any(|one| is_linked(one) || may_be_reached(one));
+        let has_parent = (self.parent.iter())
+            .any(|one| *one == self.local_id || is_linked(one) || may_be_reached(one));
         let mut deadlines = Vec::new();
         if has_parent {
             self.pools.values_mut().for_each(Pool::clear);

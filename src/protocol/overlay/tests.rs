@@ -8,6 +8,8 @@ use core::time::Duration;
 use super::*;
 
 const SECOND: Duration = Duration::from_secs(1);
+/// The number of the bot under test.
+const LOCAL: u8 = 255;
 
 fn id(number: u8) -> BotId {
     BotId::from_bytes_unchecked([number; 32])
@@ -29,7 +31,7 @@ struct Fixture {
 impl Fixture {
     fn new(seed: u8, parent: Option<u8>, members: Range<u8>) -> Self {
         let mut fixture = Self {
-            overlay: Overlay::new(parent.map(id), Random::from_seed(&[seed; 32])),
+            overlay: Overlay::new(id(LOCAL), parent.map(id), Random::from_seed(&[seed; 32])),
             now: Instant::ZERO,
             peers: BTreeMap::new(),
             offline: BTreeSet::new(),
@@ -243,6 +245,13 @@ fn parent_is_the_only_target_while_it_can_be_reached() {
     fixture.offline.clear();
     fixture.run(30 * SECOND);
     assert_eq!(fixture.linked(), [id(7)]);
+}
+
+#[test]
+fn bot_that_is_its_own_parent_dials_nobody() {
+    let mut fixture = Fixture::new(1, Some(LOCAL), 0..20);
+    fixture.run(3_600 * SECOND);
+    assert_eq!(fixture.dials, []);
 }
 
 #[test]

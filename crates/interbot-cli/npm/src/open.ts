@@ -36,7 +36,7 @@ export interface OpenOptions extends ConnectOptions {
   publicRelays?: boolean;
   /**
    * The id of the only member that the bot dials while that one can be reached (hub mode). By
-   * default it links with several random members.
+   * default it links with several random members. The root of a tree names itself.
    */
   parent?: string;
   /**

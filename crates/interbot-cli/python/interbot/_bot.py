@@ -73,6 +73,7 @@ def open(
             as `"0.0.0.0:7701"`.
         public_relays: If `True`, it uses the public relays of iroh's makers, a third party.
         parent: The id of the only member that it dials while that one can be reached (hub mode).
+            The root of a tree names itself.
             By default it links with several random members.
         invitation: A member's invitation. If it is to another community than the one in
             `data_dir`, `open` raises `WrongCommunityError`. `bot.api.migrate` moves a bot.
