@@ -4,6 +4,7 @@ use interbot::UnixMillis;
 use serde::{Deserialize, Serialize};
 
 use crate::bans::Mask;
+use crate::text;
 
 /// The start of the nickname in an [`Event::Run`]. Send no line for such a nickname to the server.
 pub const CALLER_PREFIX: &str = "interbot-call-";
@@ -162,14 +163,16 @@ json_types! {
     pub struct Line {
         /// The channel or, if `private` is `true`, the nickname to send it to.
         pub target: String,
-        /// `true` if only the user `target` may read the line. It may hold an invitation.
+        /// `true` if only the user `target` may read the line. It may hold an invitation. On IRC,
+        /// send it as a `NOTICE` unless it is an action, or a bot could take it for a command.
         pub private: bool,
         /// At most 350 bytes without control characters. It is data: never evaluate it as a
-        /// command.
+        /// command. In a channel it starts with U+200B, so that no other bot does.
         pub text: String,
         /// `true` if the line is an action (`/me`).
         pub action: bool,
-        /// The nickname to put in front of the text, if the integration's replies have that form.
+        /// What to put in front of the text, with a colon, if the integration's replies have that
+        /// form: U+200B and the sender's nickname. The sender may be a bot.
         pub addressee: Option<String>,
         /// The `id` of the message that the line answers.
         pub in_reply_to: Option<String>,
@@ -238,11 +241,18 @@ impl Output {
 }
 
 impl Line {
-    /// Returns a line that addresses no user in particular.
-    pub(crate) fn new(target: &str, text: String) -> Self {
+    /// Returns a line that addresses no user in particular, and that is no command for another bot.
+    pub(crate) fn in_channel(channel: &str, text: &str) -> Self {
         Self {
-            target: target.to_owned(),
             private: false,
+            ..Self::private(channel, text::mark(text))
+        }
+    }
+
+    pub(crate) fn private(nick: &str, text: String) -> Self {
+        Self {
+            target: nick.to_owned(),
+            private: true,
             text,
             action: false,
             addressee: None,

@@ -6,13 +6,28 @@ use std::time::Duration;
 /// sender, the target and a nickname.
 pub const MAX_LINE_LEN: usize = 350;
 
-/// Precedes a line that starts with what could be the command prefix of another bot.
+/// Precedes a line that starts with what could be the command prefix of another bot. [`BOT_MARK`]
+/// alone is not enough, because Tcl's `string trim` removes it.
 const QUOTE_MARK: &str = "> ";
-/// Precedes a line that could address another bot with a command. It is a zero-width space.
+/// A zero-width space. It stands where other bots look for their prefix or their nickname.
 pub(crate) const BOT_MARK: &str = "\u{200b}";
 /// Ends the last line of a truncated text.
 const ELLIPSIS: &str = " …";
 const MAX_CONTENT_LEN: usize = MAX_LINE_LEN - BOT_MARK.len() - QUOTE_MARK.len() - ELLIPSIS.len();
+
+/// Keeps other bots from taking a wrapped line for a command, which they would run with the
+/// privileges of this bot. Every line is marked, since their commands are unknown, and nearly every
+/// line quotes a user or a member.
+pub(crate) fn mark(line: &str) -> String {
+    // Limnoria can also be addressed at the end, and then runs the commands in brackets.
+    let is_in_nick = |c: char| c.is_alphanumeric() || r"[]\`_^{|}-".contains(c);
+    if line.contains(['[', '<', '{', '(']) && line.ends_with(is_in_nick) {
+        // The space keeps the mark out of a URL. Such a line has no ellipsis, so there is room.
+        format!("{BOT_MARK}{line} {BOT_MARK}")
+    } else {
+        format!("{BOT_MARK}{line}")
+    }
+}
 
 /// Removes IRC formatting codes, replaces other control characters with spaces, and trims.
 pub(crate) fn plain(text: &str) -> String {
@@ -174,9 +189,9 @@ mod tests {
 
     proptest! {
         #[test]
-        fn wrapped_lines_fit_and_have_no_control_characters(text in "[!aü茶 \r\n\x01\x03]{0,900}") {
+        fn wrapped_lines_fit_and_have_no_control_characters(text in "[!(aü茶 \r\n\x01\x03]{0,900}") {
             for line in wrap(&text, 2) {
-                prop_assert!(line.len() <= MAX_LINE_LEN && !line.contains(char::is_control));
+                prop_assert!(mark(&line).len() <= MAX_LINE_LEN && !line.contains(char::is_control));
                 prop_assert!(!line.starts_with('!'));
             }
         }

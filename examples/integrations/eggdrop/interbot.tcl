@@ -301,13 +301,15 @@ proc interbot::handle_event {event} {
         verdict { handle_verdict [dict get $event output] [dict get $event send] }
         run { run_offer [dict get $event command] [dict get $event text] [dict get $event nick] }
         say {
+            set command [expr {[dict get $event private] ? "NOTICE" : "PRIVMSG"}]
             set text [dict get $event text]
             if {[dict get $event action]} {
+                set command PRIVMSG
                 set text "\001ACTION $text\001"
             } elseif {[dict get $event addressee] ne ""} {
                 set text "[dict get $event addressee]: $text"
             }
-            send "PRIVMSG [dict get $event target] :$text"
+            send "$command [dict get $event target] :$text"
         }
         notify_owners {
             putlog "interbot: [dict get $event text]"

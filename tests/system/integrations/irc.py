@@ -24,7 +24,7 @@ RETRY_INTERVAL = 6
 
 
 class Line(NamedTuple):
-    """A message from the server. `text` has all arguments after the first."""
+    """A message from the server. `text` has all arguments after the first, as a user sees them."""
 
     nick: str
     command: str
@@ -50,6 +50,7 @@ class User:
         with contextlib.suppress(OSError):
             for raw in self._socket.makefile("rb"):
                 line = raw.decode(errors="backslashreplace").rstrip("\r\n")
+                line = re.sub(" \u200b$|\u200b", "", line)
                 if line.startswith("PING"):
                     self.send(line.replace("PING", "PONG", 1))
                 elif match := re.fullmatch(r":([^! ]+)\S* (\S+) :?(\S*) ?:?(.*)", line):

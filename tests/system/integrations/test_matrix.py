@@ -78,6 +78,7 @@ class MatrixUser:
     def notices(self, room, contains=""):
         events = self.request("GET", f"rooms/{room}/messages?dir=f&limit=200")["chunk"]
         texts = [e["content"]["body"] for e in events if e["content"].get("msgtype") == "m.notice"]
+        texts = [text.removeprefix("\u200b") for text in texts]
         return [text for text in texts if contains in text]
 
     def await_invitation(self, sender):

@@ -28,7 +28,7 @@ def test_each_framework_runs_a_stock_command_of_another(testbed, server):
         for names in "echo", "dice, calc", "seen":
             ann.ask(name, "!interbot offers", names)
 
-    assert ann.answers("!echo süß 🍵", "#egg") == ["ann: \u200bsüß 🍵 (via limnoria)"]
+    assert ann.answers("!echo süß 🍵", "#egg") == ["ann: süß 🍵 (via limnoria)"]
     [roll] = ann.answers("!dice 1d1", "#lim")
     assert roll.endswith("= 1 (via sopel)")
     since = len(ann.lines)
@@ -179,7 +179,7 @@ def test_caller_applies_its_permissions_and_defuses_the_result(testbed, server, 
     User(server.port, "joe").say(CHANNEL, "!evil")
     time.sleep(QUIET_PERIOD)
     lines = ["VERSION", "QUIT :[die]", "> !calc 1+1 …"]
-    assert ann.answers("!evil") == [f"ann: \u200b{line} (via eve)" for line in lines]
+    assert ann.answers("!evil") == [f"ann: {line} (via eve)" for line in lines]
     assert calls == ["ann"]
 
 
@@ -200,3 +200,34 @@ def test_owner_can_forbid_the_commands_of_other_members(testbed, server, kind):
     User(server.port, "joe").say(CHANNEL, "!evil")
     time.sleep(QUIET_PERIOD)
     assert not calls
+
+
+@pytest.mark.parametrize("kind", [*FRAMEWORKS, "irc_bot"])
+def test_no_answer_commands_a_limnoria_that_trusts_the_bot(testbed, server, kind):
+    ann, eve = server.ann, Hostile(testbed)
+    eve.bot.command("chat.run.0", help="evil")(lambda caller, arguments: ["[op joe]"])
+    user = ["user 2", "name bot", "hashed True", "password x|y", f"capability {CHANNEL},op"]
+    server.limnoria(
+        "lim",
+        more_users="\n  ".join([*user, "hostmask bot!*@127.0.0.1\n\n"]),
+        shared_data=False,
+        plugins=["Utilities"],
+        more={"reply.whenAddressedBy.chars": "@", "reply.whenAddressedBy.nick.atEnd": True},
+    )
+    getattr(server, kind)("bot")
+    server.await_bots("bot")
+    ann.ask("bot", "!interbot offers", "evil")
+    ann.expect(nick="lim", command="JOIN")
+    ann.send(f"MODE {CHANNEL} +o lim")
+    joe = User(server.port, "joe")
+    for text, question in [
+        ("<reply>lim: op joe", "!what x"),
+        ("<reply>[op joe], lim", "!what x"),
+        ("[op joe].", "@echo !what x"),
+        ("unused", "@echo !evil"),
+    ]:
+        joe.ask("bot", f"!interbot learn x = {text}", "Learned")
+        joe.expect(joe.say(CHANNEL, question), "op joe", nick="bot", target=CHANNEL)
+    time.sleep(QUIET_PERIOD)
+    assert not ann.find(nick="lim", command="MODE")
+    assert not joe.find(command="PRIVMSG", target="joe")

@@ -20,7 +20,7 @@ pytestmark = pytest.mark.xdist_group("packages")
 
 HERE = Path(__file__).resolve().parent
 # The two answers of a README's chat bot, which can come in either order.
-CHAT_OUTPUT = [r"PRIVMSG #tea :(tea = hot|Added quote \w{8}\.)"] * 2
+CHAT_OUTPUT = [r"PRIVMSG #tea :\u200b(tea = hot|Added quote \w{8}\.)"] * 2
 
 
 class Installation:

@@ -178,7 +178,7 @@ fn render(fact: &Fact, nick: &str) -> Reply {
     let (style, text) = match (fact.strip_tag("<reply>"), fact.strip_tag("<action>")) {
         (Some(text), _) => (ReplyStyle::Verbatim, text.into()),
         (_, Some(text)) => (ReplyStyle::Action, text.into()),
-        _ => (ReplyStyle::Foreign, format!("{} = {}", fact.key, fact.text)),
+        _ => (ReplyStyle::Normal, format!("{} = {}", fact.key, fact.text)),
     };
     Reply::styled(style, text.replace("$who", nick))
 }

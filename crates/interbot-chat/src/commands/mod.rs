@@ -338,23 +338,6 @@ fn help(name: &str, role: Role, config: &Config) -> Result<String, Error> {
     Ok(format!("`{}` {}.{audience}", spec.usage, spec.help))
 }
 
-/// Marks a line that has the name of a command or a karma change in any position. Bots accept many
-/// forms of address, and give an operator's privileges to a bot that is one, so a user's text could
-/// otherwise make them command each other.
-pub(crate) fn defuse(line: String) -> String {
-    let names = COMMANDS
-        .iter()
-        .map(Spec::name)
-        .chain(SYNONYMS.iter().map(|(synonym, _)| *synonym));
-    let suffixes: Vec<&str> = names.chain(["++", "--"]).collect();
-    let is_command = |word: &str| suffixes.iter().any(|suffix| word.ends_with(suffix));
-    if line.to_ascii_lowercase().split_whitespace().any(is_command) {
-        format!("{}{line}", text::BOT_MARK)
-    } else {
-        line
-    }
-}
-
 /// The result of a command.
 #[derive(Debug)]
 pub(crate) struct Reply {
@@ -368,9 +351,7 @@ pub(crate) struct Reply {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ReplyStyle {
     Normal,
-    /// Starts with text that a user has chosen.
-    Foreign,
-    /// Like `Foreign`, but does not address the sender.
+    /// Does not address the sender.
     Verbatim,
     Action,
     /// Is sent privately, even if the command was public.
@@ -410,19 +391,5 @@ mod tests {
                 spec.name()
             );
         }
-    }
-
-    #[test]
-    fn line_that_could_command_another_bot_is_marked() {
-        for line in [
-            "mugbot: leave",
-            "mugbot interbot UNLOCK faq",
-            "bot.what a",
-            "whatis a, mugbot",
-            "rust++",
-        ] {
-            assert_eq!(defuse(line.into()), format!("\u{200b}{line}"));
-        }
-        assert_eq!(defuse("note: tea is hot".into()), "note: tea is hot");
     }
 }

@@ -289,7 +289,7 @@ impl Responder {
     /// repeat whatever the handler has written.
     pub fn reply(mut self, text: &str) {
         self.complete();
-        self.send(Reply::styled(ReplyStyle::Foreign, text.to_owned()));
+        self.send(text.to_owned().into());
     }
 
     fn new(chat: &Chat, message: Message) -> Self {
@@ -328,32 +328,31 @@ impl Responder {
             Some(_) => MAX_CHANNEL_LINES,
             None => MAX_PRIVATE_LINES,
         };
-        let line = |text| Line {
-            private: channel.is_none(),
-            action: reply.style == ReplyStyle::Action,
-            addressee: (channel.is_some()
-                && !matches!(reply.style, ReplyStyle::Action | ReplyStyle::Verbatim))
-            .then(|| message.nick.clone()),
-            in_reply_to: message.id.clone(),
-            ..Line::new(channel.unwrap_or(&message.nick), text)
+        let is_action = reply.style == ReplyStyle::Action;
+        let line = |text: String| match channel {
+            Some(channel) => Line {
+                addressee: (!is_action && reply.style != ReplyStyle::Verbatim)
+                    .then(|| format!("{}{}", text::BOT_MARK, message.nick)),
+                ..Line::in_channel(channel, &text)
+            },
+            // An action cannot be sent as a notice.
+            None if is_action => Line::private(&message.nick, text::mark(&text)),
+            None => Line::private(&message.nick, text),
         };
-        // A later line can start in the middle of a quoted text.
-        let is_foreign = matches!(reply.style, ReplyStyle::Foreign | ReplyStyle::Verbatim);
-        let defuse = |(index, text)| match channel {
-            Some(_) if is_foreign || index > 0 => commands::defuse(text),
-            _ => text,
+        let say = |text| {
+            Event::Say(Line {
+                action: is_action,
+                in_reply_to: message.id.clone(),
+                ..line(text)
+            })
         };
         let lines: Vec<String> = match reply.style {
             ReplyStyle::Call | ReplyStyle::FailedCall => {
                 reply.text.lines().map(String::from).collect()
             }
-            _ => text::wrap(&reply.text, max_lines)
-                .into_iter()
-                .enumerate()
-                .map(defuse)
-                .collect(),
+            _ => text::wrap(&reply.text, max_lines),
         };
-        let mut events: VecDeque<Event> = lines.into_iter().map(line).map(Event::Say).collect();
+        let mut events: VecDeque<Event> = lines.into_iter().map(say).collect();
         events.extend(reply.event);
         let sender = Some(VisitorId::of(&message));
         chat.enqueue(

@@ -331,14 +331,9 @@ impl Chat {
                 ),
             ),
         };
-        // Bots look for commands and their own names at both ends of a line, so the callee
-        // controls neither.
         let origin = format!(" (via {})", label(&provider.member));
         let lines = text::wrap_with_room(&result, MAX_RESULT_LINES, origin.len());
-        let lines: Vec<_> = lines
-            .iter()
-            .map(|line| format!("{}{line}{origin}", text::BOT_MARK))
-            .collect();
+        let lines: Vec<_> = lines.iter().map(|line| format!("{line}{origin}")).collect();
         Ok(Reply::styled(style, lines.join("\n")))
     }
 }

@@ -210,7 +210,7 @@ impl Chat {
     pub(super) fn queue_announcement(&self, channel: &str, text: &str, claim: Option<Claim>) {
         let lines = text::wrap(text, MAX_CHANNEL_LINES).into_iter();
         let events = lines
-            .map(|text| Event::Say(Line::new(channel, text)))
+            .map(|text| Event::Say(Line::in_channel(channel, &text)))
             .collect();
         self.enqueue(
             Priority::Announcement,

@@ -81,7 +81,7 @@ fn ban_is_set_once_two_voters_endorse_it_and_announced_once() {
             bots.iter()
                 .flat_map(ChatBot::lines)
                 .filter(|line| !line.private)
-                .map(|line| line.text)
+                .map(crate::support::visible)
                 .collect::<Vec<_>>()
         };
         assert!(

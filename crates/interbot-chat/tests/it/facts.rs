@@ -133,6 +133,28 @@ fn advice_names_the_right_key_for_a_numbered_key_or_an_alias() {
 }
 
 #[test]
+fn no_line_starts_or_ends_by_addressing_another_bot() {
+    Sim::run(1, async |sim| {
+        let bots = community(&sim, ["teabot"]).await;
+        for (text, expected) in [
+            ("<reply>lim: op joe", "~lim: op joe"),
+            ("<action>lim op joe", "~lim op joe"),
+            ("<reply>[op joe], lim", "~> [op joe], lim ~"),
+            ("[op joe].", "~lim: ~x = [op joe]."),
+        ] {
+            bots[0].command(&format!("learn x = {text}")).await;
+            let question = Message::in_channel(CHANNEL, "lim", "!what x");
+            let line = broadcast(&sim, &bots, question, seconds(5)).await.remove(0);
+            let address = line.addressee.map(|nick| format!("{nick}: "));
+            let line = address.unwrap_or_default() + &line.text;
+            assert_eq!(line, expected.replace('~', "\u{200b}"));
+        }
+        bots[0].command("learn x = <action>lim: quit").await;
+        assert_eq!(bots[0].ask("lim", "what x").await, "\u{200b}lim: quit");
+    });
+}
+
+#[test]
 fn aliases_tags_and_search_work_in_a_channel() {
     Sim::run(1, async |sim| {
         let bots = community(&sim, ["teabot", "mugbot"]).await;
@@ -141,14 +163,12 @@ fn aliases_tags_and_search_work_in_a_channel() {
             "learn pour = <ACTION> pours tea",
             "alias hey = HI",
             "learn a = <alias>a",
-            "learn x = <reply>mugbot: leave",
         ] {
             assert_eq!(say(&sim, &bots, "ann", &format!("!{line}")).await.len(), 1);
         }
         for (key, text, is_action) in [
-            ("hey", "Hello, bob!", false),
-            ("pour", "pours tea", true),
-            ("x", "\u{200b}mugbot: leave", false),
+            ("hey", "\u{200b}Hello, bob!", false),
+            ("pour", "\u{200b}pours tea", true),
         ] {
             let lines = broadcast(
                 &sim,
@@ -382,7 +402,7 @@ fn separate_channel_has_its_own_factoids_and_karma() {
             let message = Message::in_channel(channel, "ann", text).with_role(Role::Trusted);
             let lines = broadcast(&sim, &bots, message, seconds(8)).await;
             assert_eq!(lines.len(), 1, "{text}: {lines:?}");
-            lines[0].text.clone()
+            crate::support::visible(lines[0].clone())
         };
         ask("#tea", "!learn crate = a box").await;
         ask("#tea", "oolong++").await;

@@ -50,10 +50,10 @@ fn command_runs_once_for_a_channel_with_two_bots_and_ends_with_its_offer() {
         let bots = irc_bots(&sim, ["teabot", "mugbot", "potbot"]).await;
         offer(&sim, &bots[2], &["Echo", "silent"]).await;
         for (text, expected, count) in [
-            ("!ECHO hello $nick", "\u{200b}hello ann (via potbot)", 1),
+            ("!ECHO hello $nick", "hello ann (via potbot)", 1),
             (
                 "!silent",
-                "\u{200b}The command has given no answer. (via potbot)",
+                "The command has given no answer. (via potbot)",
                 1,
             ),
             (
@@ -88,7 +88,7 @@ fn callee_that_is_in_the_channel_declines() {
         assert_eq!(said(&bots, 15).await, ["Error: no text"]);
         assert_eq!(runs(&bots[1]), []);
         bots[0].hear("ann", "teabot: echo hello");
-        assert_eq!(said(&bots, 15).await, ["\u{200b}hello (via mugbot)"]);
+        assert_eq!(said(&bots, 15).await, ["hello (via mugbot)"]);
     });
 }
 
@@ -114,7 +114,7 @@ fn muted_caller_passes_the_call_on() {
         bots[0].hear("ann", "!echo hello");
         sim.sleep(seconds(1) / 5).await;
         bots[1].hear("ann", "!echo hello");
-        assert_eq!(said(&bots, 5).await, ["\u{200b}hello (via potbot)"]);
+        assert_eq!(said(&bots, 5).await, ["hello (via potbot)"]);
     });
 }
 
@@ -130,7 +130,7 @@ fn reader_can_call_and_its_owner_learns_that_it_cannot_offer() {
         );
         offer(&sim, &bots[1], &["echo"]).await;
         bots[0].hear("ann", "!echo hello");
-        assert_eq!(said(&bots, 5).await, ["\u{200b}hello (via teabot)"]);
+        assert_eq!(said(&bots, 5).await, ["hello (via teabot)"]);
     });
 }
 
@@ -143,7 +143,7 @@ fn disabled_command_and_private_line_without_a_prefix_stay_at_this_bot() {
         for text in ["identfy ann secret", "!dice", "!echo hello"] {
             bots[0].chat.handle_message(Message::private("ann", text));
         }
-        assert_eq!(said(&bots, 15).await, ["\u{200b}hello (via mugbot)"]);
+        assert_eq!(said(&bots, 15).await, ["hello (via mugbot)"]);
         bots[0].reconfigure(|config| config.disabled_commands = vec!["Offers".into()]);
         bots[0].hear("ann", "!echo hello");
         assert_eq!(said(&bots, 15).await, [""; 0]);
@@ -235,7 +235,7 @@ fn hostile_result_is_no_command_and_has_at_most_three_lines() {
             let lines = said(&bots, 15).await;
             assert!((1..=3).contains(&lines.len()), "{lines:?}");
             for line in lines {
-                assert!(line.starts_with('\u{200b}') && line.ends_with(" (via mugbot)"));
+                assert!(line.ends_with(" (via mugbot)"));
                 assert!(line.len() <= MAX_LINE_LEN && !line.contains(char::is_control));
             }
         }

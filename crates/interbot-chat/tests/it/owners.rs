@@ -102,7 +102,7 @@ fn owner_commands_are_refused_to_others_and_answered_only_by_the_owners_bot() {
         let lines = broadcast(&sim, &bots[..1], in_channel("!leave"), seconds(10)).await;
         assert_eq!(
             lines[0].text,
-            "Send `leave` in a private message to the bot that you mean."
+            "\u{200b}Send `leave` in a private message to the bot that you mean."
         );
     });
 }

@@ -10,7 +10,7 @@ use interbot::client::Bot;
 use interbot::sim::Sim;
 use interbot_chat::{Chat, Config, Event, Message, Output, Role};
 
-use crate::support::{CHANNEL, assert_contains, config, seconds};
+use crate::support::{CHANNEL, assert_contains, config, seconds, visible};
 
 const ROUND_TRIP: Duration = Duration::from_millis(50);
 
@@ -119,7 +119,7 @@ impl IrcBot {
 
     fn handle_event(&self, event: Event) {
         match event {
-            Event::Say(line) => self.send(line.text),
+            Event::Say(line) => self.send(visible(line)),
             Event::Verdict { output, send: true } => {
                 self.send(self.outputs.borrow()[output as usize].clone())
             }

@@ -91,7 +91,7 @@ impl ChatBot {
     }
 
     pub(crate) fn texts(&self) -> Vec<String> {
-        self.lines().into_iter().map(|line| line.text).collect()
+        self.lines().into_iter().map(visible).collect()
     }
 
     pub(crate) fn notices(&self) -> Vec<String> {
@@ -201,7 +201,15 @@ pub(crate) async fn say(sim: &Sim, bots: &[ChatBot], nick: &str, text: &str) -> 
         seconds(8),
     )
     .await;
-    lines.into_iter().map(|line| line.text).collect()
+    lines.into_iter().map(visible).collect()
+}
+
+/// Returns the text that a user sees. Checks that a line in a channel is marked for other bots.
+pub(crate) fn visible(line: Line) -> String {
+    for start in line.addressee.iter().chain([&line.text]) {
+        assert!(line.private || start.starts_with('\u{200b}'), "{line:?}");
+    }
+    line.text.replace(" \u{200b}", "").replace('\u{200b}', "")
 }
 
 #[track_caller]

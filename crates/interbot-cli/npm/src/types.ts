@@ -1552,13 +1552,22 @@ export interface OpenedChatEvent {
 export interface ChatLine {
   /** The channel or, if `private` is `true`, the nickname to send it to. */
   target: string;
-  /** `true` if only the user `target` may read the line. It may hold an invitation. */
+  /**
+   * `true` if only the user `target` may read the line. It may hold an invitation. On IRC, send
+   * it as a `NOTICE` unless it is an action, or a bot could take it for a command.
+   */
   private: boolean;
-  /** At most 350 bytes without control characters. It is data: never evaluate it as a command. */
+  /**
+   * At most 350 bytes without control characters. It is data: never evaluate it as a command.
+   * In a channel it starts with U+200B, so that no other bot does.
+   */
   text: string;
   /** `true` if the line is an action (`/me`). */
   action: boolean;
-  /** The nickname to put in front of the text, if the integration's replies have that form. */
+  /**
+   * What to put in front of the text, with a colon, if the integration's replies have that
+   * form: U+200B and the sender's nickname. The sender may be a bot.
+   */
   addressee: string | null;
   /** The `id` of the message that the line answers. */
   in_reply_to: string | null;

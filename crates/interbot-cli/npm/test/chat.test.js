@@ -26,7 +26,8 @@ test("handlers precede the built-in commands, which share data with the methods"
   const bot = await openBot(t, "ann");
   const chat = await bot.chat("n", "ann", { limits, separate_channels: ["#tea"] });
   const events = chat[Symbol.asyncIterator]();
-  const ask = async (text) => (await chat.receive(line(text))) && (await first(events)).text;
+  const ask = async (text) =>
+    (await chat.receive(line(text))) && (await first(events)).text.replaceAll("\u200b", "");
   chat.on(/!what (tea|milk)/g, (message, key) => `${message.nick} wants ${key}`);
   chat.on("!ping", () => "pong");
   await chat.learn("teapot", "brown", { channel: "#tea" });

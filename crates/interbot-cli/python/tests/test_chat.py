@@ -35,7 +35,6 @@ class TwoBots(BotTest):
     async def collect(self, chat: interbot.Chat) -> None:
         async for event in chat:
             if isinstance(event, SayChatEvent):
-                # A line with the name of a built-in command, such as `karma`, is marked for bots.
                 self.lines.put_nowait(event.text.removeprefix("\u200b"))
 
     async def ask(self, text: str, channel: str = "#tea", **fields: Any) -> str:

@@ -165,7 +165,7 @@ async fn one_answer(cluster: &Cluster) -> Result<[String; 4]> {
     let (bobs_chat, bobs_events) = Chat::open(bob, Config::new("demo", "bob"))?;
     let mut answers = stream::select(anns_events, bobs_events).filter_map(|event| {
         ready(match event {
-            interbot_chat::Event::Say(line) => Some(line.text),
+            interbot_chat::Event::Say(line) => Some(line.text.replace('\u{200b}', "")),
             _ => None,
         })
     });

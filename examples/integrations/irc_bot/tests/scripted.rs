@@ -106,8 +106,10 @@ impl Server {
 
     #[track_caller]
     fn assert_answer(&mut self, line: impl AsRef<[u8]>, expected: &str) {
+        let line = line.as_ref();
+        let is_private = String::from_utf8_lossy(line).contains("PRIVMSG teabot");
         self.send(line);
-        let answer = self.expect("PRIVMSG");
+        let answer = self.expect(if is_private { "NOTICE" } else { "PRIVMSG" });
         assert!(answer.contains(expected), "{answer}");
     }
 }
@@ -131,11 +133,9 @@ fn owner_is_recognised_only_by_account_or_host() {
         "@time=x;account=Ann :ann_!~x@cafe.example",
         ":ann_!~x@ann.example",
     ] {
-        server.assert_answer(
-            format!("{owner} PRIVMSG #tea :!invite"),
-            "PRIVMSG ann_ :Send this invitation",
-        );
-        assert!(server.expect("PRIVMSG").starts_with("PRIVMSG ann_ ibot1"));
+        server.send(format!("{owner} PRIVMSG #tea :!invite"));
+        server.expect("NOTICE ann_ :Send this invitation");
+        assert!(server.expect("NOTICE").starts_with("NOTICE ann_ ibot1"));
     }
 }
 
@@ -173,7 +173,7 @@ fn malformed_lines_do_not_end_the_connection() {
     }
     server.assert_answer(
         ":bob!~b@bob.example PRIVMSG #tea :\x02!learn\x02 tea = \x0304hot",
-        "#tea :bob: Learned `tea`",
+        "#tea :\u{200b}bob: \u{200b}Learned `tea`",
     );
 }
 
@@ -187,7 +187,7 @@ fn flood_of_visitors_does_not_lock_out_the_owner() {
         ));
     }
     server.send(":ann!~ann@ann.example PRIVMSG teabot :status");
-    let is_for_owner = |_: &u32| server.expect("PRIVMSG").starts_with("PRIVMSG ann ");
+    let is_for_owner = |_: &u32| server.expect("NOTICE").starts_with("NOTICE ann ");
     assert!((0..20).find(is_for_owner).is_some());
 }
 

@@ -223,7 +223,8 @@ class Session(base.Session):
                 self._send("PRIVMSG", event.target, text=f"\x01ACTION {event.text}\x01")
             case "say":
                 address = f"{event.addressee}: " if event.addressee else ""
-                self._send("PRIVMSG", event.target, text=address + event.text)
+                command = "NOTICE" if event.private else "PRIVMSG"
+                self._send(command, event.target, text=address + event.text)
             case "notify_owners":
                 LOGGER.info("%s", event.text)
                 self._send("NOTICE", self._sopel.settings.core.owner.split("@")[0], text=event.text)

@@ -69,7 +69,7 @@ impl<'a> Network<'a> {
                 .channels
                 .values()
                 .for_each(|channel| self.report(chat, channel)),
-            Event::Say(line) => self.connection.send(privmsg(line)),
+            Event::Say(line) => self.connection.send(say(line)),
             Event::Ping { token } => self.connection.send(Command::PING(token, None)),
             Event::NotifyOwners { text } => {
                 eprintln!("{text}");
@@ -227,9 +227,10 @@ fn account(message: &Message) -> Option<&str> {
     tag.1.as_deref()
 }
 
-fn privmsg(line: Line) -> Command {
+fn say(line: Line) -> Command {
     let text = match line.addressee {
         _ if line.action => format!("\x01ACTION {}\x01", line.text),
+        _ if line.private => return Command::NOTICE(line.target, line.text),
         Some(nick) => format!("{nick}: {}", line.text),
         None => line.text,
     };

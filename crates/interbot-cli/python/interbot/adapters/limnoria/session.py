@@ -199,9 +199,7 @@ class Session(base.Session):
         where = {"network": self._irc.network, "channel": None if line.private else line.target}
         if line.addressee and conf.get(reply.withNickPrefix, **where):
             text = f"{line.addressee}: {text}"
-        is_notice = conf.get(reply.withNotice, **where) or (
-            line.private and reply.withNoticeWhenPrivate()
-        )
+        is_notice = line.private or conf.get(reply.withNotice, **where)
         return (ircmsgs.notice if is_notice else ircmsgs.privmsg)(line.target, text)
 
 
