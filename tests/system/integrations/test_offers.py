@@ -115,9 +115,9 @@ def test_flood_of_calls_is_refused_and_does_not_reach_the_server(testbed, server
     server.await_bots("bot")
     since, started_at = len(server.ann.lines), time.monotonic()
     with ThreadPoolExecutor(8) as pool:
-        results = list(pool.map(lambda _: eve.call("calc", "6*7"), range(40)))
-    refusals = [result for result in results if "12 calls a minute" in result]
-    assert 12 <= 40 - len(refusals) <= 12 + (time.monotonic() - started_at) / 5
+        results = list(pool.map(lambda _: eve.call("calc", "6*7"), range(60)))
+    refusals = [result for result in results if "40 calls a minute" in result]
+    assert 20 <= 60 - len(refusals) <= 20 + (time.monotonic() - started_at) / 1.5
     assert all(result.endswith("42") for result in results if result not in refusals)
     assert not server.ann.find(since, "42", nick="bot")
     assert server.ann.answers("!calc 1+1")[0].endswith("2")

@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Chat;
 use super::dispatch::after_name;
+use super::visitors::COMMAND_RATE;
 use crate::commands::{Reply, ReplyStyle, WORD, describe};
 use crate::config::Config;
 use crate::facts::MAX_NICK_LEN;
@@ -29,10 +30,10 @@ const MAX_NAME_LEN: usize = 32;
 /// About what fits into an IRC message.
 const MAX_TEXT_LEN: usize = 450;
 const MAX_RESULT_LINES: usize = 3;
-/// The limit for each member: twelve calls a minute.
+/// The limit for each member. It is twice that of a visitor, who thus cannot use it up alone.
 const CALL_RATE: Rate = Rate {
-    burst: 12,
-    interval: Duration::from_secs(5),
+    burst: 2 * COMMAND_RATE.burst,
+    interval: Duration::from_millis(COMMAND_RATE.interval.as_millis() as u64 / 2),
 };
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// Leaves time for the response to reach the caller.
@@ -207,7 +208,7 @@ impl Chat {
                 .or_default()
                 .try_acquire(now, CALL_RATE)
             {
-                return Err(invalid("each bot may make 12 calls a minute"));
+                return Err(invalid("each bot may make 40 calls a minute"));
             }
             let caller = describe::bot(&invocation.caller);
             state.emit(Event::Log {

@@ -13,7 +13,7 @@ use crate::message::Message;
 use crate::rate::{Limiter, Rate};
 
 const DAY: Duration = Duration::from_secs(86_400);
-const COMMAND_RATE: Rate = Rate {
+pub(super) const COMMAND_RATE: Rate = Rate {
     burst: 10,
     interval: Duration::from_secs(3),
 };

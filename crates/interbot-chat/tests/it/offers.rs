@@ -193,7 +193,7 @@ fn hostile_caller_chooses_no_identity_and_exhausts_only_its_own_limit() {
             futures_util::future::join_all(calls).await;
         }
         let runs: std::collections::BTreeMap<_, _> = runs(&callee).into_iter().collect();
-        assert_eq!(runs.len(), 12);
+        assert_eq!(runs.len(), 20);
         for (nick, text) in runs {
             assert!(nick.starts_with(CALLER_PREFIX) && nick.len() == 40);
             assert_eq!(text, "a  QUIT");
@@ -202,6 +202,26 @@ fn hostile_caller_chooses_no_identity_and_exhausts_only_its_own_limit() {
             call(&honest, &callee, "echo", "1 / 2 / 3 / 4").await,
             Ok(json!(["1", "2", "3"]))
         );
+    });
+}
+
+#[test]
+fn one_user_cannot_use_up_the_calls_of_a_bot() {
+    Sim::run(1, async |sim| {
+        let bots = irc_bots(&sim, ["teabot", "mugbot"]).await;
+        offer(&sim, &bots[1], &["echo"]).await;
+        bots[0].reconfigure(|config| config.limits.line_interval_ms = 100);
+        for second in 0..120 {
+            let flood = Message::private("eve", "!echo flood");
+            bots[0].chat.handle_message(flood);
+            sim.sleep(seconds(1)).await;
+            if second % 10 == 9 {
+                bots[0].hear("ann", &format!("!echo tea {second}"));
+            }
+        }
+        let lines = said(&bots, 15).await;
+        let answers = lines.iter().filter(|line| line.starts_with("tea"));
+        assert_eq!(answers.count(), 12, "{lines:?}");
     });
 }
 
