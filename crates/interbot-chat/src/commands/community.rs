@@ -46,15 +46,7 @@ impl CommunityCommand {
     pub(super) async fn execute(self, chat: &Chat, nick: &str) -> Result<Reply, Error> {
         let bot = chat.bot();
         let text = match self {
-            // If no bot answers in a channel, this shows the owner which member pretends to.
-            Self::Status => match (status(bot).await?, chat.last_winner()) {
-                (status, None) => status,
-                (status, Some(winner)) => format!(
-                    "{} This bot last left an answer to {}.",
-                    status.trim_end(),
-                    describe::bot(&winner)
-                ),
-            },
+            Self::Status => status(bot).await?,
             Self::Health => bot.health().await?.summary,
             Self::Members => text::list(members(bot).await?, MAX_LISTED_MEMBERS, "; "),
             Self::Proposals => proposals(bot).await?,

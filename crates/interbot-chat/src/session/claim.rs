@@ -121,11 +121,6 @@ pub(super) struct MessageTask {
 }
 
 impl Chat {
-    /// Returns the bot that did the latest task which this one claimed in vain.
-    pub(crate) fn last_winner(&self) -> Option<NamedBot> {
-        self.state().last_winner.clone()
-    }
-
     /// Returns how much longer than on fast links it takes until a claim's winner is known. That
     /// takes a window of three round trips, and less than a fourth for the announcement.
     pub(super) async fn claim_delay(&self) -> Result<Duration, Error> {
@@ -278,9 +273,7 @@ impl Task {
             self.channel,
             describe::bot(&winner)
         );
-        let mut state = self.chat.state();
-        state.emit(Event::Log { text });
-        state.last_winner = Some(winner);
+        self.chat.state().emit(Event::Log { text });
         Ok(None)
     }
 

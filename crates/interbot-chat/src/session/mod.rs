@@ -64,8 +64,6 @@ struct State {
     delivery: delivery::Delivery,
     held: once::HeldOutput,
     calls: offers::Calls,
-    /// The bot that did the latest task which this one claimed in vain.
-    last_winner: Option<interbot::api::NamedBot>,
     visitors: visitors::Visitors,
     notices: notices::NoticeLimits,
     /// The number of commands that are waiting for a claim or running, indexed by `Role`.
@@ -114,7 +112,6 @@ impl Chat {
             delivery: delivery::Delivery::default(),
             held,
             calls: offers::Calls::default(),
-            last_winner: None,
             visitors: visitors::Visitors::default(),
             notices: notices::NoticeLimits::default(),
             running_commands: [0; 3],
