@@ -41,10 +41,6 @@ pub use migration::{migration_failure, migration_notice};
 pub use session::{Chat, Events, Responder};
 pub use text::MAX_LINE_LEN;
 
-/// The prefix of the namespaces in which this crate stores its data. Write to them only through
-/// this crate, which ignores entries that break its rules.
-pub const NAMESPACE_PREFIX: &str = "chat-";
-
 fn invalid(message: impl std::fmt::Display) -> Error {
     Error::new(ErrorKind::InvalidArgument, message)
 }
