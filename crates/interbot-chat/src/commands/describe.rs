@@ -8,7 +8,7 @@ use std::time::Duration;
 use interbot::UnixMillis;
 use interbot::api::{
     Choice, Error, JoinProgress, JoinRequest, MemberRole, MemberStatus, NamedBot, Proposal,
-    ProposalOutcome, RecoveryPreview,
+    ProposalOutcome,
 };
 
 use crate::bans::Ban;
@@ -190,17 +190,9 @@ pub(crate) fn join_request(request: &JoinRequest) -> String {
 }
 
 pub(crate) fn join_progress(progress: &JoinProgress) -> String {
-    let preview = progress
-        .preview
-        .as_ref()
-        .map(|it| format!("\n{}", preview(it)));
-    format!("{}{}", progress.message, preview.unwrap_or_default())
-}
-
-fn preview(preview: &RecoveryPreview) -> String {
-    format!(
-        "{}\nNothing has changed yet. If you trust these voters, run `interbot confirm {}` in a shell.",
-        preview.summary.join("\n"),
-        preview.checkpoint
-    )
+    let advice = match progress.preview {
+        Some(_) => " In a shell, `interbot status` shows what to confirm.",
+        None => "",
+    };
+    format!("{}{advice}", progress.message)
 }
