@@ -79,15 +79,25 @@ namespace eval interbot {
 
 # ---- JSON ----
 
-# Encodes a string, using only ASCII.
+# Encodes a string, using only ASCII. Half of a surrogate pair, which Tcl accepts, becomes U+FFFD.
 proc interbot::json_string {text} {
     binary scan [encoding convertto unicode $text] tu* codes
     set json ""
-    foreach code $codes {
+    set previous 0
+    foreach code $codes next [lrange $codes 1 end] {
+        set is_paired [expr {
+            [is_surrogate_pair $previous $code] || ($next ne "" && [is_surrogate_pair $code $next])
+        }]
+        set previous $code
+        if {($code & 0xf800) == 0xd800 && !$is_paired} { set code 0xfffd }
         set is_plain [expr {$code >= 32 && $code <= 126 && $code != 34 && $code != 92}]
         append json [format [expr {$is_plain ? "%c" : "\\u%04x"}] $code]
     }
     return "\"$json\""
+}
+
+proc interbot::is_surrogate_pair {high low} {
+    expr {($high & 0xfc00) == 0xd800 && ($low & 0xfc00) == 0xdc00}
 }
 
 proc interbot::json_bool {value} { expr {$value ? "true" : "false"} }

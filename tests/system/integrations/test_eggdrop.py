@@ -8,7 +8,8 @@ import pytest
 from interbot.types import ChatConfig
 from testbed import until
 
-from .existing import start
+from .deployment import QUIET_PERIOD
+from .existing import await_links, link, start
 from .irc import CHANNEL
 from .test_bans import Voters, start_as_operator
 
@@ -105,3 +106,17 @@ def test_bot_answers_although_the_program_refuses_its_settings(server):
     server.ann.expect(nick="egg", command="JOIN")
     server.ann.ask("egg", "interbot status", "refused the settings")
     assert server.ann.answers("!calc 1+1") == ["ann: 2"]
+
+
+def test_line_with_half_a_surrogate_pair_is_answered_once(testbed, server):
+    ann, names = server.ann, ["one", "two"]
+    link(testbed, *names)
+    for name in names:
+        start(server, "eggdrop", name, once=True)
+    await_links(server, *names)
+    since = len(ann.lines)
+    for nick in [b"a\xed\xa0\x80", b"\xed\xb0\x80\xed\xa0\x80b"]:
+        ann.send(b"PRIVMSG #tea :!seen " + nick)
+    until(lambda: len(ann.find(since, target=CHANNEL)) >= 2)
+    time.sleep(QUIET_PERIOD)
+    assert len(ann.find(since, target=CHANNEL)) == 2
