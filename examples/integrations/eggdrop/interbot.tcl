@@ -68,9 +68,9 @@ namespace eval interbot {
         variable loading {}
         # The serial number of the last observed message, and that and its sender while it is handled.
         variable last_serial 0 cause {}
-        # The lines that are held back, by id, and when flood control would have sent the last.
+        # The held lines with their queues, by id, and when flood control would have sent the last.
         variable last_output 0 held {} busy_until 0
-        # The outputs that wait for flood control, and the seconds in which the program was silent.
+        # The outputs that wait for flood control, by priority, and the seconds of the program's silence.
         variable waiting {} silence 0
         # Whether this script is sending, and the nickname of the call that it is running.
         variable is_sending 0 caller ""
@@ -443,18 +443,26 @@ proc interbot::handle_output {queue line status} {
     }
     lassign $cause serial sender
     if {![is_open] || !([answers_once $target] || [string equal -nocase $target $sender])} { return 0 }
+    # Like eggdrop's queues, skip a line that is still waiting.
+    if {$queue ne "noqueue" && ![set ::double-$queue]} {
+        if {[lsearch -exact -nocase [dict values $held] [list $line $queue]] >= 0} { return 1 }
+    }
     if {[dict size $held] >= ${::max-queue-msg}} { return 0 }
     if {[dict size $held] == 0} {
         after cancel interbot::watch_program
         after 1000 interbot::watch_program
     }
-    set cost [expr {$queue eq "noqueue" ? 0 : 1000 * ${::msg-rate}}]
-    dict set held [incr last_output] [list $line $cost]
-    lappend waiting $last_output $cost [json_object id $last_output target [json_string $target] \
+    dict set held [incr last_output] [list $line $queue]
+    set output [json_object id $last_output target [json_string $target] \
         text [json_string $text] cause [expr {$serial eq "" ? "null" : $serial}]]
+    lappend waiting [list [lsearch {noqueue mode server help} $queue] $last_output $queue $output]
+    set waiting [lsort -integer -index 0 $waiting]
     submit_waiting
     return 1
 }
+
+# Returns the milliseconds that flood control charges for a line.
+proc interbot::cost {queue} { expr {$queue eq "noqueue" ? 0 : 1000 * ${::msg-rate}} }
 
 # A bot may bid only for a line that it can send at once, so this takes the place of eggdrop's flood
 # control: each line costs `msg-rate` seconds, and the bot may be 8 seconds in debt.
@@ -466,9 +474,12 @@ proc interbot::submit_waiting {} {
         # The upper bound matters after the clock was set back.
         set debt [expr {min(max($busy_until - $now, 0), 8000 + 1000 * ${::msg-rate})}]
         set busy_until [expr {$now + $debt}]
-        if {$debt > 8000} { return [after [expr {$debt - 8000}] interbot::submit_waiting] }
-        set waiting [lassign $waiting id cost output]
-        incr busy_until $cost
+        lassign [lindex $waiting 0] priority id queue output
+        if {$debt > 8000 && [cost $queue]} {
+            return [after [expr {$debt - 8000}] interbot::submit_waiting]
+        }
+        set waiting [lrange $waiting 1 end]
+        incr busy_until [cost $queue]
         chat output [list output $output] "" [list interbot::handle_verdict $id 1]
     }
 }
@@ -476,9 +487,9 @@ proc interbot::submit_waiting {} {
 proc interbot::handle_verdict {output must_send} {
     variable held; variable busy_until
     if {![dict exists $held $output]} return
-    lassign [dict get $held $output] line cost
+    lassign [dict get $held $output] line queue
     dict unset held $output
-    if {$must_send} { send_now $line } else { incr busy_until -$cost }
+    if {$must_send} { send_now $line } else { incr busy_until -[cost $queue] }
     submit_waiting
 }
 
@@ -489,10 +500,13 @@ proc interbot::watch_program {} {
     if {[is_open]} { after 1000 interbot::watch_program } else send_held
 }
 
-# Returns the lines to eggdrop's queue. The session must not be open.
+# Returns the lines to eggdrop's queues. The session must not be open.
 proc interbot::send_held {} {
     variable held
-    foreach item [dict values $held] { putserv [lindex $item 0] }
+    foreach item [dict values $held] {
+        lassign $item line queue
+        [dict get {noqueue putnow mode putquick server putserv help puthelp} $queue] $line
+    }
     variable held {} waiting {}
 }
 

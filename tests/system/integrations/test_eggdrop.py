@@ -120,3 +120,26 @@ def test_line_with_half_a_surrogate_pair_is_answered_once(testbed, server):
     until(lambda: len(ann.find(since, target=CHANNEL)) >= 2)
     time.sleep(QUIET_PERIOD)
     assert len(ann.find(since, target=CHANNEL)) == 2
+
+
+def test_answering_once_skips_waiting_duplicates_and_keeps_priorities(server):
+    ann = server.ann
+    script = """
+        set double-help 0
+        bind pub - !help help
+        proc help {nick uhost handle channel text} {
+            for {set line 0} {$line < 10} {incr line} { puthelp "PRIVMSG $channel :help $line" }
+        }
+        bind pub - !quick quick
+        proc quick {nick uhost handle channel text} { putquick "PRIVMSG $channel :quick" }
+    """
+    start(server, "eggdrop", "egg", once=True, more=script)
+    server.await_bots("egg")
+    since = len(ann.lines)
+    ann.send("\r\n".join(f"PRIVMSG {CHANNEL} :!{name}" for name in [*["help"] * 10, "quick"]))
+    ann.expect(since, "help 9")
+    time.sleep(2 * QUIET_PERIOD)
+    lines = [line.text for line in ann.find(since, target=CHANNEL)]
+    # The first five are sent at once, and can then be queued again.
+    assert lines.count("help 9") == 1 and len(lines) <= 16
+    assert lines.index("quick") < lines.index("help 9")
