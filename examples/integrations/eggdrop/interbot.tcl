@@ -22,7 +22,7 @@ namespace eval interbot {
     default advertise ""
     # The text that starts a command.
     default prefix !
-    # Users with this global flag may invite, vote and ban in this bot's name.
+    # On the party line, users with this global flag may invite, vote and ban in this bot's name.
     default owner-flag n
     # Masks that no shared ban may match, besides the owners' hosts. Each has the form HANDLE=MASK,
     # as in {ann=$a:ann}.
@@ -70,7 +70,7 @@ namespace eval interbot {
         variable last_serial 0 cause {}
         # The held lines with their queues, by id, and when flood control would have sent the last.
         variable last_output 0 held {} busy_until 0
-        # The outputs that wait for flood control, by priority, and the seconds of the program's silence.
+        # The outputs that wait for flood control, by priority, and the seconds without an event.
         variable waiting {} silence 0
         # Whether this script is sending, and the nickname of the call that it is running.
         variable is_sending 0 caller ""
@@ -310,17 +310,7 @@ proc interbot::handle_event {event} {
         ping { send "PING :[dict get $event token]" }
         verdict { handle_verdict [dict get $event output] [dict get $event send] }
         run { run_offer [dict get $event command] [dict get $event text] [dict get $event nick] }
-        say {
-            set command [expr {[dict get $event private] ? "NOTICE" : "PRIVMSG"}]
-            set text [dict get $event text]
-            if {[dict get $event action]} {
-                set command PRIVMSG
-                set text "\001ACTION $text\001"
-            } elseif {[dict get $event addressee] ne ""} {
-                set text "[dict get $event addressee]: $text"
-            }
-            send "$command [dict get $event target] :$text"
-        }
+        say { say $event }
         notify_owners {
             putlog "interbot: [dict get $event text]"
             foreach handle [userlist $::interbot(owner-flag)] {
@@ -340,6 +330,26 @@ proc interbot::handle_event {event} {
                 pushmode $channel -b $mask
             }
         }
+    }
+}
+
+proc interbot::say {line} {
+    set target [dict get $line target]
+    set text [dict get $line text]
+    if {[regexp {^(.+)@partyline$} $target -> handle]} {
+        foreach connection [dcclist chat] {
+            lassign $connection idx user
+            if {$user eq $handle} { putdcc $idx [to_eggdrop $text] }
+        }
+    } elseif {[dict get $line action]} {
+        send "PRIVMSG $target :\001ACTION $text\001"
+    } elseif {[dict get $line private]} {
+        regsub {only for this bot's owners} $text {&, who type `.interbot` on the party line} text
+        send "NOTICE $target :$text"
+    } elseif {[dict get $line addressee] ne ""} {
+        send "PRIVMSG $target :[dict get $line addressee]: $text"
+    } else {
+        send "PRIVMSG $target :$text"
     }
 }
 
@@ -367,12 +377,12 @@ proc interbot::handle_message {from keyword arguments} {
     if {[isbotnick $channel]} { set channel "" } elseif {![validchan $channel]} { return 0 }
     set is_ctcp [string match \001* $text]
     set handle [finduser $from]
-    set role visitor
-    if {[matchattr $handle $::interbot(owner-flag)]} {
-        set role owner
-    } elseif {$channel ne "" && ([isop $nick $channel] || [matchattr $handle o|o $channel])} {
-        set role trusted
-    }
+    # A hostmask does not make an owner: eggdrop itself asks for the password.
+    set has_owner_flag [matchattr $handle $::interbot(owner-flag)]
+    set is_operator [expr {
+        $channel ne "" && ([isop $nick $channel] || [matchattr $handle o|o $channel])
+    }]
+    set role [expr {$has_owner_flag || $is_operator ? "trusted" : "visitor"}]
     set fields [list channel [expr {$channel eq "" ? "null" : [json_string $channel]}] \
         nick [json_string $nick] host [json_string $host] role [json_string $role] \
         text [json_string $text]]
@@ -390,8 +400,24 @@ proc interbot::handle_message {from keyword arguments} {
     if {[is_open]} {
         set message [list message [json_object {*}$fields]]
         chat permissions $message [list interbot::pass_if_permitted $message $handle $channel]
-    } elseif {$role eq "owner" && $word in [list interbot $::interbot(prefix)interbot]} {
+    } elseif {$has_owner_flag && $word in [list interbot $::interbot(prefix)interbot]} {
         puthelp "NOTICE $nick :The interbot program is not running: $problem."
+    }
+    return 0
+}
+
+# Handles `.interbot` on the party line. The sender is HANDLE@partyline, which no nickname can be.
+proc interbot::handle_party_line {handle idx text} {
+    variable problem
+    if {![matchattr $handle $::interbot(owner-flag)]} {
+        putdcc $idx "This command needs the flag $::interbot(owner-flag)."
+    } elseif {![is_open]} {
+        putdcc $idx "The interbot program is not running: $problem."
+    } else {
+        # The arguments can hold an invitation.
+        putcmdlog "#$handle# interbot [lindex [split [string trim $text]] 0]"
+        chat message [list message [json_object nick [json_string $handle@partyline] \
+            role {"owner"} text [json_string "interbot $text"]]]
     }
     return 0
 }
@@ -719,6 +745,7 @@ proc interbot::run_offer {name text nick} {
 
 # With `exclusive-binds`, a `pubm` bind would disable the commands of all other scripts.
 bind raw - PRIVMSG interbot::handle_message
+bind dcc - interbot interbot::handle_party_line
 bind raw - PONG interbot::handle_pong
 bind out - "% queued" interbot::handle_output
 bind join - * interbot::handle_join

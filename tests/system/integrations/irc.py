@@ -18,6 +18,7 @@ from .deployment import INTEGRATIONS, QUIET_PERIOD
 CHANNEL = "#tea"
 OWNER_MASK = "*!~ann@127.0.0.1"
 KINDS = ["eggdrop", "limnoria", "irc_bot"]
+PASSWORD = "oolong"
 NOBODY = 65534
 # The seconds after which `User.ask` repeats a command.
 RETRY_INTERVAL = 6
@@ -113,6 +114,28 @@ class User:
         return masks
 
 
+class PartyLine:
+    """Ann's login to an eggdrop."""
+
+    def __init__(self, testbed, bot):
+        address = "127.0.0.1", testbed.port(f"{bot} party line")
+        self._socket = testbed.enter_context(socket.create_connection(address, TIMEOUT))
+        self._lines = self._socket.makefile(errors="replace")
+        self.ask("", "Please enter your")
+        self.ask("ann", "password")
+        self.ask(PASSWORD, "joined the party line")
+
+    def ask(self, command, expected):
+        """Returns the next line that contains `expected`."""
+        if command:
+            self._socket.sendall(f"{command}\r\n".encode())
+        for line in self._lines:
+            print("party line <-", line.rstrip())
+            if expected in line:
+                return line.strip()
+        raise AssertionError(f"the party line has closed after `{command}`")
+
+
 class IrcServer:
     """ngIRCd, on which `ann` is the operator of the channel and the owner of all bots."""
 
@@ -174,7 +197,11 @@ class IrcServer:
             foreach module {{blowfish dns channels server ctcp irc}} {{ loadmodule $module }}
             set flood-msg 0:0; set max-bans 100; set max-modes 100
             channel add {channel} {{ flood-chan 0:0 }}
-            if {{![file exists users]}} {{ adduser ann {OWNER_MASK}; chattr ann +n; utimer 1 save }}
+            listen {testbed.port(f"{name} party line")} users
+            set ident-timeout 0; set resolve-timeout 1; set protect-telnet 0
+            if {{![file exists users]}} {{
+                adduser ann {OWNER_MASK}; chattr ann +np; setuser ann PASS {PASSWORD}; utimer 1 save
+            }}
             set interbot(program) {os.environ["INTERBOT_PROGRAM"]}
             set interbot(data-dir) {testbed.data_dir(name)}
             set interbot(listen) {testbed.address(name)}

@@ -9,7 +9,7 @@ import pytest
 from testbed import until
 
 from .deployment import QUIET_PERIOD, count_voters
-from .irc import CHANNEL, User
+from .irc import CHANNEL, PartyLine, User
 
 pytestmark = pytest.mark.integrations
 
@@ -29,11 +29,11 @@ def test_new_bots_of_all_kinds_form_one_community(testbed, server):
         ann.ask(bot, f'!interbot learn {bot} = süß 🍵 [x] $y \\ "', "Learned")
 
     invitation = ann.ask("lim", "!interbot invite voter", "ibot1")
-    since = ann.say("egg", f"!interbot join \x02{invitation}\x02")
-    ann.expect(since, "has moved", nick="egg", command="NOTICE")
+    party_line = PartyLine(testbed, "egg")
+    party_line.ask(f".interbot join \x02{invitation}\x02", "interbot: The bot has moved")
     until(lambda: count_voters(testbed.connect("lim")) == 2)
 
-    since = ann.say("tea", "!interbot join " + ann.ask("egg", "!interbot invite voter", "ibot1"))
+    since = ann.say("tea", "!interbot join " + party_line.ask(".interbot invite voter", "ibot1"))
     ann.expect(since, "vote 2 yes", nick="lim", command="NOTICE")
     assert "tea" in ann.ask("lim", "!interbot vote 2 yes", "yes")
     ann.expect(since, "has moved", nick="tea", command="NOTICE")

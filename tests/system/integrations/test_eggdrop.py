@@ -10,7 +10,7 @@ from testbed import until
 
 from .deployment import QUIET_PERIOD
 from .existing import await_links, link, start
-from .irc import CHANNEL
+from .irc import CHANNEL, PartyLine, User
 from .test_bans import Voters, start_as_operator
 
 pytestmark = pytest.mark.integrations
@@ -82,7 +82,8 @@ def test_rehash_loads_the_script_and_then_keeps_the_program(testbed, server):
     until((testbed.root / "egg/users").exists)
     testbed.processes["egg"].send_signal(signal.SIGHUP)
     server.await_bots("egg")
-    assert "on TeaNet" in ann.answers("!interbot ban add *!*@spam.example here spam")[0]
+    bot = testbed.connect("egg")
+    until(lambda: bot.per_author("chat-nicks").get(bot.id, "teanet"))
 
     pid = testbed.program_pid("egg")
     testbed.processes["egg"].send_signal(signal.SIGHUP)
@@ -143,3 +144,17 @@ def test_answering_once_skips_waiting_duplicates_and_keeps_priorities(server):
     # The first five are sent at once, and can then be queued again.
     assert lines.count("help 9") == 1 and len(lines) <= 16
     assert lines.index("quick") < lines.index("help 9")
+
+
+def test_owners_hostmask_is_not_enough_for_the_owners_commands(testbed, server):
+    server.eggdrop("egg")
+    server.await_bots("egg")
+    party_line = PartyLine(testbed, "egg")
+    mallory = User(server.port, "mallory", user="ann")
+    mallory.say(CHANNEL, "!interbot invite voter")
+    for command in "invite voter", "join ibot1", "leave":
+        mallory.ask("egg", f"interbot {command}", "on the party line")
+    assert not mallory.find(contains="ibot1")
+    party_line.ask(".interbot invite", "ibot1")
+    party_line.ask(".chattr ann -n", "Global flags")
+    party_line.ask(".interbot invite", "needs the flag n")

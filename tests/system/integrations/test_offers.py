@@ -10,7 +10,7 @@ from testbed import until
 
 from .deployment import QUIET_PERIOD
 from .existing import FRAMEWORKS, await_links, link, serve_site, start
-from .irc import CHANNEL, OWNER_MASK, User
+from .irc import CHANNEL, OWNER_MASK, PartyLine, User
 
 pytestmark = pytest.mark.integrations
 
@@ -152,8 +152,9 @@ def test_eggdrop_offers_only_binds_without_flags_and_evaluates_nothing(testbed, 
     """
     start(server, "eggdrop", "bot", offer=["whoami", "secret", "die"], more=script)
     server.await_bots("bot")
-    server.ann.ask("bot", "interbot offers", '"secret": it needs the flags -|o')
-    server.ann.expect(contains='"die": no script has')
+    party_line = PartyLine(testbed, "bot")
+    party_line.ask(".interbot offers", '"secret": it needs the flags -|o')
+    party_line.ask("", '"die": no script has')
     text = '[die] $botnick { " \\ 🍵'
     assert eve.call("whoami", f"{text}\nQUIT") == f"interbot@interbot.invalid * {text} QUIT"
     assert "not on offer" in eve.call("secret")
