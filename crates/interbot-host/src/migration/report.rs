@@ -58,9 +58,7 @@ impl fmt::Display for MigrationReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let without_data = "The bot has moved without data, because";
         match self.outcome {
-            MigrationOutcome::Copied => {
-                write!(f, "The bot has moved. Values taken along: {}.", self.taken)
-            }
+            MigrationOutcome::Copied => f.write_str("The bot has moved with its data."),
             MigrationOutcome::NotSoleMember => {
                 write!(f, "{without_data} it was not its community's only member.")
             }
@@ -87,7 +85,7 @@ impl fmt::Display for MigrationReport {
         }
         if let Some(path) = &self.previous_state {
             write!(f, "\nThe previous data is in {}. ", path.display())?;
-            f.write_str("`interbot help migrate` says how to export it.")?;
+            f.write_str("In a shell, `interbot help migrate` says how to export it.")?;
         }
         Ok(())
     }

@@ -60,13 +60,14 @@ async fn migration_carries_all_values_in_effect_and_reports_the_rest() {
 
     let report = migrate(&dirs, "ann", &ann, &invite(&friend).await).await;
     let previous = dirs.path("ann").join("state.previous-1");
+    assert_eq!(report.taken, 5);
     assert_eq!(
         report.to_string(),
         format!(
-            "The bot has moved. Values taken along: 5.\n\
+            "The bot has moved with its data.\n\
              Former members' own values, such as their bans, left behind: 1.\n\
              Keys where the new community's version was kept: 2 (facts/conflict, facts/deleted there).\n\
-             The previous data is in {}. `interbot help migrate` says how to export it.",
+             The previous data is in {}. In a shell, `interbot help migrate` says how to export it.",
             previous.display()
         )
     );
