@@ -101,7 +101,7 @@ classify! {
         | InvalidTransaction::InvalidKey
         | InvalidTransaction::InvalidRules(_) => InvalidArgument,
         InvalidTransaction::LastVoter => InvalidState:
-            "admit or promote another voter first",
+            "admit or promote another voter first; a bot that is the only member need not leave",
         _ => InvalidState,
     }
 

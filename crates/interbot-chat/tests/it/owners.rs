@@ -116,6 +116,7 @@ fn mistakes_are_answered_with_the_next_step() {
                 "vote 1 perhaps",
                 "Usage: `vote NUMBER yes|no`. `help vote` explains it.",
             ),
+            ("leave", "a bot that is the only member need not leave."),
             (
                 "what caf\u{fffd}",
                 "The message is not valid UTF-8. Set your chat client to UTF-8.",
