@@ -219,6 +219,11 @@ impl Invocation {
         }
     }
 
+    /// Returns `true` if this bot does not have the command, or has switched it off.
+    pub(crate) fn is_unknown(&self) -> bool {
+        matches!(self.kind, Kind::Unknown)
+    }
+
     /// Returns the role that the command requires.
     pub(crate) fn role(&self) -> Role {
         match self.kind {

@@ -26,6 +26,8 @@ const MAX_BACKLOG: usize = 64;
 const MAX_MESSAGE_LEN: usize = 8_192;
 /// For this long, changing one's own factoid does not count as a removal.
 const OWN_TEXT_PERIOD_MS: u64 = 86_400_000;
+/// The head start of the errors of bots that have a command, which are more useful.
+const UNKNOWN_COMMAND_DELAY: Duration = Duration::from_secs(1);
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
 
 impl Chat {
@@ -168,6 +170,9 @@ impl Chat {
                 (describe::error(&error).into(), stage)
             }
         };
+        if stage == Stage::Error && task.is_some() && invocation.is_unknown() {
+            self.bot().sleep(UNKNOWN_COMMAND_DELAY).await?;
+        }
         // A lost confirmation does less harm than a change that is made twice. A call, however, is
         // made for its result, and is repeated by another bot unless that arrives.
         if invocation.shared_name().is_none() {

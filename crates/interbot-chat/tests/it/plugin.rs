@@ -193,6 +193,19 @@ fn plugin_takes_only_its_command_word_until_a_feature_is_on() {
 }
 
 #[test]
+fn bot_that_has_a_command_switched_off_yields_to_another_bots_error() {
+    Sim::run(1, async |sim| {
+        let bots = irc_bots(&sim, ["teabot", "mugbot"]).await;
+        bots[0].reconfigure(|config| config.factoids = false);
+        bots[0].hear("ann", "!interbot whatis zz");
+        sim.sleep(seconds(1) / 2).await;
+        bots[1].hear("ann", "!interbot whatis zz");
+        let lines = said(&bots, 10).await;
+        assert!(lines.len() == 1 && lines[0].contains("`zz`"), "{lines:?}");
+    });
+}
+
+#[test]
 fn permission_on_a_command_covers_its_spellings_and_equivalents() {
     Sim::run(1, async |sim| {
         let [bot] = irc_bots(&sim, ["teabot"]).await;
