@@ -42,6 +42,8 @@ def test_user_who_may_not_learn_cannot_change_a_factoid(server, kind):
     eve.say(CHANNEL, "!interbot alias download = evil")
     time.sleep(QUIET_PERIOD)
     eve.ask("bot", "!interbot what download", "download = good.example")
+    if kind == "limnoria":
+        eve.ask("bot", "!learn download = x", "don't have the factoids.learn capability")
 
 
 @pytest.mark.parametrize("kind", FRAMEWORKS)

@@ -112,7 +112,7 @@ class Interbot(callbacks.Plugin):
             msg.tag(COMMAND, text)
         elif not text and session.is_open and self.registryValue("karma"):
             if not irc.getCallback("Karma"):
-                session.handle_command(session.message(msg), self._implicit_permission(msg))
+                session.handle_command(session.message(msg), self._implicit_permission(msg, []))
         return msg
 
     def outFilter(self, irc, msg):
@@ -149,13 +149,17 @@ class Interbot(callbacks.Plugin):
             return
         has_prefix = callbacks.addressed(irc, msg) != msg.args[1]
         message = session.message(msg, command=" ".join(tokens) if has_prefix else None)
-        is_handled = session.handle_command(message, self._implicit_permission(msg))
+        refusals = []
+        is_handled = session.handle_command(message, self._implicit_permission(msg, refusals))
         if not futures.wait([is_handled], DISPATCH_TIMEOUT).done:
             self._overdue = is_handled
         elif is_handled.result():
             self.poll_often()
             irc.noReply()
             irc.repliedTo = True
+        elif refusals and "capability" in refusals[0]:
+            # As for Limnoria's own commands, one that is disabled counts as unknown.
+            irc.error(refusals[0])
 
     def interbot(self, irc, msg, args):
         """<command> [<arguments>]
@@ -201,11 +205,19 @@ class Interbot(callbacks.Plugin):
             and not self.isDisabled("interbot")
         )
 
-    def _implicit_permission(self, msg):
-        """An alias must not be able to vote or ban in the name of an owner who triggers it."""
-        return lambda group, commands: (
-            group not in ("community", "bans") and not self._refusal(msg, group, commands)
-        )
+    def _implicit_permission(self, msg, refusals):
+        """Returns a check that adds to `refusals` why a factoid or karma command is refused."""
+
+        def is_permitted(group, commands):
+            # An alias must not be able to vote or ban in the name of an owner who triggers it.
+            if group in ("community", "bans"):
+                return False
+            refusal = self._refusal(msg, group, commands)
+            if refusal and group != "offers":
+                refusals.append(refusal)
+            return not refusal
+
+        return is_permitted
 
     def _refusal(self, msg, group, commands):
         """Applies Limnoria's rules as if the commands were in this plugin, and in one that has the
