@@ -24,9 +24,10 @@ const MAX_CAUSE_AGE: Duration = Duration::from_secs(45);
 /// About an hour, because feeds are commonly polled every 30 minutes. It ends between two whole
 /// minutes, so that no timer repeats its text while the bots are forgetting it.
 const ANNOUNCEMENT_RETENTION: Duration = Duration::from_secs(59 * 60 + 25);
-/// Output that has no decision after this time is sent. It allows for two holders that fail,
-/// and thus for three claims.
+/// Output that has no decision after this time is sent. It allows for two holders that fail.
 const DECISION_TIMEOUT: Duration = Duration::from_secs(8);
+/// On slow links, the timeout grows by the delay of this many claims: theirs, and this bot's.
+const SLOW_CLAIMS: usize = 3;
 const MAX_CAUSES: usize = 1_024;
 /// The number of lines that can wait for one cause, or without one. Further lines are sent.
 const MAX_WAITING: usize = 256;
@@ -94,7 +95,8 @@ impl Chat {
 
     /// Asks whether this bot should send a line that one of its own plugins has produced. Hold the
     /// line back until its [`Event::Verdict`], which comes at most 8 seconds after the previous one.
-    /// If the session ends first, send the line.
+    /// On slow links it can take 20 seconds, but the session is then never without an event for more
+    /// than 8. If the session ends first, send the line.
     ///
     /// Call this after the bot's flood control, because a line that takes more than 3 seconds to
     /// arrive is passed on to another bot.
@@ -200,10 +202,17 @@ impl Chat {
     ) -> bool {
         let mut claim = pin!(claim);
         let mut outcome = self.bot().timeout(DECISION_TIMEOUT, &mut claim).await;
-        if outcome.is_err()
-            && let Ok(delay) = self.claim_delay().await
-        {
-            outcome = self.bot().timeout(3 * delay, claim).await;
+        for _ in 0..SLOW_CLAIMS {
+            if outcome.is_err()
+                && let Ok(delay) = self.claim_delay().await
+                && !delay.is_zero()
+            {
+                // An integration takes a longer silence for a hung program, and sends the line.
+                self.state().emit(Event::Log {
+                    text: "holding a line back for longer, because a link is slow".into(),
+                });
+                outcome = self.bot().timeout(delay, &mut claim).await;
+            }
         }
         let outcome = outcome.flatten();
         let (state, send) = (&mut *self.state(), !matches!(outcome, Ok(None)));

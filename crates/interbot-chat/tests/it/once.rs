@@ -228,6 +228,22 @@ fn one_answer_is_given_over_slow_links_also_while_a_member_is_silent() {
 }
 
 #[test]
+fn session_is_not_silent_while_a_verdict_takes_long() {
+    Sim::run(1, async |sim| {
+        let bots = irc_bots(&sim, ["teabot", "mugbot"]).await;
+        sim.with_network(|net| net.set_latency(seconds(7) / 10));
+        sim.reset_connections(&bots[0].bot);
+        sim.sleep(seconds(60)).await;
+        bots[0].events.take();
+        // The error waits for a bot that could decode the line, and then for one with an answer.
+        bots[0].answer("!caf\u{fffd}", "Error: unknown");
+        assert_eq!(said(&bots, 9).await, [""; 0]);
+        assert!(matches!(bots[0].events.take()[..], [Event::Log { .. }]));
+        assert_eq!(said(&bots, 11).await, ["Error: unknown"]);
+    });
+}
+
+#[test]
 fn former_member_answers() {
     Sim::run(1, async |sim| {
         let [voter] = irc_bots(&sim, ["teabot"]).await;
