@@ -93,7 +93,7 @@ pub use migration::{Migration, MigrationOutcome, MigrationReport, ValueKey, wait
 pub use runtime::{Builder, parse_invitation, shutdown_signal};
 /// The `rustls` crate, whose types appear in [`TlsConfig`].
 pub use rustls;
-pub use storage::{FileStorage, MemoryStorage, Storage, StorageBatch};
+pub use storage::{FileStorage, MemoryStorage, Storage, StorageBatch, Visit};
 pub use system::{Clock, has_aes, random_seed};
 pub use tls::{TlsConfig, TlsStreams};
 pub use url::{Address, ListenAddress};

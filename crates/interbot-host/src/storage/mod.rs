@@ -55,10 +55,7 @@ pub trait Storage: Send + 'static {
     ///
     /// Fails if `visit` fails, and with [`io::ErrorKind::InvalidData`] if an item is damaged. That
     /// fails the backup, and the bot keeps running.
-    fn for_each(
-        &mut self,
-        visit: &mut dyn FnMut(&[u8], &[u8]) -> io::Result<()>,
-    ) -> io::Result<()> {
+    fn for_each(&mut self, visit: Visit<'_>) -> io::Result<()> {
         for StorageItem { key, mut value } in self.load()? {
             if key.starts_with(StorageItem::BLOB_PREFIX.as_bytes()) {
                 value = self.read(&key)?.ok_or_else(|| {
@@ -78,5 +75,5 @@ pub trait Storage: Send + 'static {
     }
 }
 
-/// The callback of [`Storage::for_each`].
-pub(crate) type Visit<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> io::Result<()>;
+/// The callback of [`Storage::for_each`], which gets the key and the value of an item.
+pub type Visit<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> io::Result<()>;

@@ -13,7 +13,10 @@ use super::{mixed_order_key, padded};
 
 fn gossip() -> Value {
     let chain = Chain::with_open_proposal();
-    let (block, open) = (chain.block_by(2), chain.open_proposal().unwrap());
+    let (block, open) = (
+        chain.block_by(2),
+        chain.open_proposal().expect("one is open"),
+    );
     let mut valid = chain.sample_items();
     valid.push((
         "polka with other prevotes and the same id",
