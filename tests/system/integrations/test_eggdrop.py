@@ -129,21 +129,18 @@ def test_answering_once_skips_waiting_duplicates_and_keeps_priorities(server):
         set double-help 0
         bind pub - !help help
         proc help {nick uhost handle channel text} {
-            for {set line 0} {$line < 10} {incr line} { puthelp "PRIVMSG $channel :help $line" }
+            for {set n 0} {$n < 70} {incr n} { puthelp "PRIVMSG $channel :help [expr {$n % 7}]" }
+            putquick "PRIVMSG $channel :quick"
         }
-        bind pub - !quick quick
-        proc quick {nick uhost handle channel text} { putquick "PRIVMSG $channel :quick" }
     """
     start(server, "eggdrop", "egg", once=True, more=script)
     server.await_bots("egg")
-    since = len(ann.lines)
-    ann.send("\r\n".join(f"PRIVMSG {CHANNEL} :!{name}" for name in [*["help"] * 10, "quick"]))
-    ann.expect(since, "help 9")
-    time.sleep(2 * QUIET_PERIOD)
-    lines = [line.text for line in ann.find(since, target=CHANNEL)]
-    # The first five are sent at once, and can then be queued again.
-    assert lines.count("help 9") == 1 and len(lines) <= 16
-    assert lines.index("quick") < lines.index("help 9")
+    since = ann.say(CHANNEL, "!help")
+    ann.expect(since, "help 6")
+    time.sleep(QUIET_PERIOD)
+    # Flood control lets the first five pass at once.
+    expected = [*(f"help {number}" for number in range(5)), "quick", "help 5", "help 6"]
+    assert [line.text for line in ann.find(since, target=CHANNEL)] == expected
 
 
 def test_owners_hostmask_is_not_enough_for_the_owners_commands(testbed, server):
