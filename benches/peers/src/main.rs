@@ -15,14 +15,16 @@ const USAGE: &str = "usage: cargo run --release -- COMPARISON
 comparisons:
   posts    posts, writes and calls among eleven bots, against NATS; needs nats-server
   memory   the same without the database, which shows its share
+  delay    the same among five bots, with 20 ms of delay on every link
   store    bulk write, cold sync and online replica, against iroh-docs
   restart  time and memory of a restart with a large store; needs 3 GB of disk space";
 
 fn main() -> Result<ExitCode> {
     let args: Vec<String> = std::env::args().skip(1).collect();
     match args.iter().map(String::as_str).collect::<Vec<_>>()[..] {
-        ["posts"] => posts::compare(posts::Backend::Redb),
-        ["memory"] => posts::compare(posts::Backend::Memory),
+        ["posts"] => posts::compare(posts::Setting::LOOPBACK),
+        ["memory"] => posts::compare(posts::Setting::MEMORY),
+        ["delay"] => posts::compare(posts::Setting::DELAY),
         ["store"] => store::compare()?,
         ["restart"] => restart::measure_all()?,
         [restart::CHILD_ARGUMENT, dir] => restart::child(dir)?,

@@ -1,6 +1,7 @@
-//! The interbot side of the comparison with NATS: eleven bots of one community, running on the
+//! The interbot side of the comparison with NATS: the bots of one community, running on the
 //! tokio host.
 
+use std::net::TcpListener;
 use std::time::{Duration, Instant};
 
 use interbot::Identity;
@@ -9,9 +10,12 @@ use interbot_host::{Builder, MemoryStorage};
 use tempfile::TempDir;
 use tokio::sync::mpsc;
 
-use super::{Backend, Delivery, RECEIVERS, SETTLE, System, TIMEOUT, temp_dir};
+use super::delay::delayed_address;
+use super::{Backend, Delivery, READ_PREFIX, Setting, System, TIMEOUT, temp_dir};
 
 const ECHO: Command<u64, u64> = Command::new("echo");
+/// Only the first receiver offers this command.
+const SOLE_ECHO: Command<u64, u64> = Command::new("sole-echo");
 const TOPIC: &str = "bench";
 
 async fn start(builder: Builder) -> Bot {
@@ -26,6 +30,7 @@ fn text(bytes: Vec<u8>) -> String {
 
 /// A running community of bots for the benchmark: one publishes posts, and the others receive them.
 pub(super) struct Interbot {
+    setting: Setting,
     author: Bot,
     receivers: Vec<Bot>,
     deliveries: mpsc::UnboundedReceiver<Delivery>,
@@ -35,38 +40,54 @@ pub(super) struct Interbot {
 impl Interbot {
     /// Creates the benchmark's community, admits the receiving bots, and waits until the publishing
     /// bot's posts reach all of them.
-    pub(super) async fn start(backend: Backend) -> Self {
+    pub(super) async fn start(setting: Setting) -> Self {
         let dir = temp_dir();
         let builder = |name: &str| {
-            let builder = match backend {
+            let builder = match setting.backend {
                 Backend::Redb => Builder::new(dir.path().join(name)),
                 Backend::Memory => {
                     let identity = Identity::from_seed(blake3::hash(name.as_bytes()).into());
                     Builder::with_storage(identity, MemoryStorage::default())
                 }
             };
-            builder.name(name).listen("127.0.0.1:0")
+            let listener = TcpListener::bind("127.0.0.1:0").expect("failed to listen");
+            let address = listener
+                .local_addr()
+                .and_then(|address| delayed_address(address, setting.delay))
+                .expect("failed to start a proxy");
+            builder
+                .name(name)
+                .listener(listener)
+                .advertise(address.to_string())
         };
         let author = start(builder("author").create()).await;
         let (sender, deliveries) = mpsc::unbounded_channel();
         let mut receivers = Vec::new();
-        for index in 0..RECEIVERS {
+        for index in 0..setting.receivers {
             // Learners are admitted by the author's vote alone.
             let invitation = author
                 .invite()
                 .await
                 .expect("failed to create an invitation");
-            let builder = builder(&index.to_string()).command(ECHO, async |_, number| Ok(number));
+            let mut builder =
+                builder(&index.to_string()).command(ECHO, async |_, number| Ok(number));
+            if index == 0 {
+                builder = builder.command(SOLE_ECHO, async |_, number| Ok(number));
+            }
             let receiver = start(builder.join(invitation)).await;
             let (mut posts, sender) = (receiver.topic::<String>(TOPIC).subscribe(), sender.clone());
-            let mut changes = receiver
-                .map::<String>(if index == 0 { "facts" } else { "unused" })
-                .watch("");
+            let facts = receiver.map::<String>(if index == 0 { "facts" } else { "unused" });
+            let mut changes = facts.watch("");
             tokio::spawn(async move {
                 loop {
                     let _ = sender.send(tokio::select! {
                         Some(post) = posts.next() => if post.is_ok() { Delivery::Post } else { continue },
-                        Some(_) = changes.next() => Delivery::Value,
+                        Some(Ok(change)) = changes.next() => {
+                            if change.key.starts_with(READ_PREFIX) {
+                                assert!(matches!(facts.get(&change.key).await, Ok(Some(_))));
+                            }
+                            Delivery::Value
+                        }
                         else => return,
                     });
                 }
@@ -74,6 +95,7 @@ impl Interbot {
             receivers.push(receiver);
         }
         let mut interbot = Self {
+            setting,
             author,
             receivers,
             deliveries,
@@ -95,7 +117,7 @@ impl Interbot {
             self.post(b"probe".to_vec()).await;
             tokio::time::sleep(Duration::from_millis(250)).await;
             let deliveries = std::iter::from_fn(|| self.deliveries.try_recv().ok()).count();
-            consecutive = if deliveries == RECEIVERS {
+            consecutive = if deliveries == self.setting.receivers {
                 consecutive + 1
             } else {
                 0
@@ -112,7 +134,7 @@ impl Interbot {
         let done = claim.expect("the task is new").done().await;
         done.expect("failed to complete a claim");
         // The floods that follow a claim must not overlap the next measurement.
-        tokio::time::sleep(SETTLE).await;
+        self.setting.settle().await;
         elapsed
     }
 
@@ -149,6 +171,11 @@ impl System for Interbot {
             .on(self.receivers[0].id())
             .await
             .expect("the echo call failed")
+    }
+
+    async fn call_any(&self, number: u64) -> u64 {
+        let result = self.author.call(SOLE_ECHO, number).await;
+        result.expect("the echo call failed")
     }
 
     fn deliveries(&mut self) -> &mut mpsc::UnboundedReceiver<Delivery> {

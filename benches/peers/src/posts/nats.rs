@@ -1,4 +1,4 @@
-//! The NATS baseline: a server process, one publishing client and ten subscribing clients.
+//! The NATS baseline: a server process, one publishing client and several subscribing clients.
 
 use std::net::TcpListener;
 use std::process::{Child, Command, Stdio};
@@ -11,7 +11,8 @@ use futures_util::StreamExt;
 use tempfile::TempDir;
 use tokio::sync::mpsc;
 
-use super::{Delivery, RECEIVERS, System, temp_dir};
+use super::delay::delayed_address;
+use super::{Delivery, READ_PREFIX, Setting, System, temp_dir};
 
 /// A running NATS server and its clients.
 pub(super) struct Nats {
@@ -34,7 +35,7 @@ impl Drop for Server {
 
 impl Nats {
     /// Starts a NATS server and connects the benchmark's clients to it.
-    pub(super) async fn start() -> Self {
+    pub(super) async fn start(setting: Setting) -> Self {
         let dir = temp_dir();
         let file = |name: &str| dir.path().join(name);
         let certified = rcgen::generate_simple_self_signed(["localhost".to_owned()])
@@ -43,12 +44,14 @@ impl Nats {
             .expect("failed to write to the temporary directory");
         std::fs::write(file("key.pem"), certified.signing_key.serialize_pem())
             .expect("failed to write to the temporary directory");
-        let port = TcpListener::bind("127.0.0.1:0")
+        let address = TcpListener::bind("127.0.0.1:0")
             .and_then(|free| free.local_addr())
-            .expect("failed to find a free port")
+            .expect("failed to find a free port");
+        let port = delayed_address(address, setting.delay)
+            .expect("failed to start a proxy")
             .port();
         let settings = format!(
-            "listen: \"127.0.0.1:{port}\"\ntls {{ cert_file: {cert:?}, key_file: {key:?} }}\njetstream {{ store_dir: {store:?} }}\n",
+            "listen: \"{address}\"\ntls {{ cert_file: {cert:?}, key_file: {key:?} }}\njetstream {{ store_dir: {store:?} }}\n",
             cert = file("cert.pem"),
             key = file("key.pem"),
             store = file("store"),
@@ -98,7 +101,7 @@ impl Nats {
             .await
             .expect("failed to open the key-value bucket");
         let (sender, deliveries) = mpsc::unbounded_channel();
-        for index in 0..RECEIVERS {
+        for index in 0..setting.receivers {
             let (client, sender) = (connect().await, sender.clone());
             let mut posts = client
                 .subscribe("posts")
@@ -127,12 +130,9 @@ impl Nats {
                 let sender = sender.clone();
                 tokio::spawn(async move {
                     while let Some(Ok(change)) = changes.next().await {
-                        assert!(
-                            facts
-                                .get(change.key)
-                                .await
-                                .is_ok_and(|value| value.is_some())
-                        );
+                        if change.key.starts_with(READ_PREFIX) {
+                            assert!(matches!(facts.get(change.key).await, Ok(Some(_))));
+                        }
                         let _ = sender.send(Delivery::Value);
                     }
                 });
@@ -185,6 +185,11 @@ impl System for Nats {
                 .try_into()
                 .expect("the response has 8 bytes"),
         )
+    }
+
+    async fn call_any(&self, number: u64) -> u64 {
+        // A request names only its subject.
+        self.call(number).await
     }
 
     fn deliveries(&mut self) -> &mut mpsc::UnboundedReceiver<Delivery> {
