@@ -38,9 +38,10 @@ const MAX_IMMEDIATE_COOKIE_RETRIES: u8 = 8;
 /// The state of an outgoing call at one of its callees.
 #[derive(Clone, Debug)]
 struct Callee {
-    /// The latest status that this callee reported for the call, unless a later attempt may have
-    /// overtaken it.
+    /// The latest status that this callee reported for the call.
     status: Option<CallStatus>,
+    /// The number of CALL messages to this callee that it has not declined or answered with READY.
+    unanswered: u8,
     /// The latest freshness cookie that this callee issued, which retransmissions of the call echo.
     cookie: Option<Cookie>,
     cookie_retries: u8,
@@ -55,6 +56,13 @@ impl Callee {
     /// Returns `true` until this callee has reported a final status for the call.
     fn is_pending(&self) -> bool {
         !self.status.as_ref().is_some_and(CallStatus::is_final)
+    }
+
+    /// Returns the status to report if the call ends now. K-6.4: a refusal says nothing about the
+    /// other attempts, which the callee may have accepted without saying so.
+    fn outcome(self) -> Option<CallStatus> {
+        self.status
+            .filter(|status| *status == CallStatus::Accepted || self.unanswered == 0)
     }
 }
 
@@ -199,6 +207,7 @@ impl Commands {
         for member in candidates {
             let callee = Callee {
                 status: None,
+                unanswered: 0,
                 cookie: None,
                 cookie_retries: 0,
                 attempts: 0,
@@ -241,6 +250,7 @@ impl Commands {
             return;
         }
         open.give_up_at = None;
+        callee.unanswered = callee.unanswered.saturating_sub(1);
         callee.cookie = Some(cookie);
         if callee.cookie_retries < MAX_IMMEDIATE_COOKIE_RETRIES {
             callee.cookie_retries += 1;
@@ -276,6 +286,9 @@ impl Commands {
             trace!(%from, "dropping STATUS from member that is not a callee");
             return;
         };
+        if matches!(status, CallStatus::Busy | CallStatus::ClockSkew) {
+            callee.unanswered = callee.unanswered.saturating_sub(1);
+        }
         let is_update = match &callee.status {
             None => true,
             // Messages can be reordered, so a `Busy` after `Accepted` is the older of the two.
@@ -337,7 +350,7 @@ impl Commands {
                     .callees
                     .into_iter()
                     .filter(|(_, callee)| callee.is_pending())
-                    .map(|(member, callee)| (member, callee.status))
+                    .map(|(member, callee)| (member, callee.outcome()))
                     .collect();
                 self.notify(CommandEvent::Ended {
                     call: id,
@@ -348,6 +361,9 @@ impl Commands {
             }
             if core::mem::take(&mut open.needs_broadcast) {
                 self.send(None, CommandMessage::Call(open.call.clone()));
+                for callee in open.callees.values_mut() {
+                    callee.unanswered = 1;
+                }
             }
             self.send_to_due_callees(&mut open);
             open.update_due_at(now);
@@ -374,10 +390,7 @@ impl Commands {
             let jitter = Duration::from_millis(self.random.below(max_jitter_ms));
             callee.send_at = now + interval + jitter;
             callee.attempts = callee.attempts.saturating_add(1);
-            // K-6.4: the callee may accept this attempt without saying so.
-            callee
-                .status
-                .take_if(|status| *status != CallStatus::Accepted);
+            callee.unanswered = callee.unanswered.saturating_add(1);
             let message = open.message_for(member, &open.callees[&member]);
             self.send(Some(member), message);
         }

@@ -368,15 +368,22 @@ fn sole_online_provider_is_called_without_a_cookie_and_without_failover() {
 }
 
 #[test]
-fn busy_is_not_the_outcome_of_a_call_that_was_retransmitted_since() {
-    for (is_retransmitted, outcome) in [(false, Some(CallStatus::Busy)), (true, None)] {
+fn busy_is_the_outcome_of_a_call_only_if_it_answered_every_attempt() {
+    let cases: [(&[u64], _); 3] = [
+        (&[1], None),
+        (&[3_001], None),
+        (&[1, 3_001], Some(CallStatus::Busy)),
+    ];
+    for (refused_at, outcome) in cases {
         let mut bot = bot(0);
         let call = bot.call(now(0), request(CallTarget::One(id(1)))).unwrap();
-        bot.handle_message(now(1), id(1), status_message(call, CallStatus::Busy));
-        if is_retransmitted {
-            bot.handle_timeout(now(3_000));
+        for at in [1, 3_001] {
+            bot.handle_timeout(now(at));
+            if refused_at.contains(&at) {
+                bot.handle_message(now(at), id(1), status_message(call, CallStatus::Busy));
+            }
         }
-        drain(&mut bot);
+        assert_eq!(calls(drain(&mut bot)).len(), 2);
         bot.handle_timeout(now(30_000));
         assert_eq!(drain(&mut bot), [ended(call, &[(1, outcome)])]);
     }
