@@ -23,6 +23,8 @@ const ID_LEN: usize = 8;
 const MAX_SCOPE_LEN: usize = 500;
 /// Maximum number of logs whose order is kept for the scans in progress.
 const MAX_SORTED_LOGS: usize = 4;
+/// After more changes between two pages, a log is sorted again. Its scan has probably been abandoned.
+const MAX_CHANGES_PER_PAGE: usize = 100;
 
 /// The records of one scope in a last-writer-wins namespace.
 struct LogView<'a> {
@@ -65,7 +67,15 @@ impl<'a> LogView<'a> {
             .map(|signed| (signed.since().0, self.id(signed)))
     }
 
-    /// Reads one page of the records at `positions`, and skips those that have been removed.
+    /// Returns the first half of the position of the record `id`.
+    fn since(&self, core: &Core, id: &str) -> Option<u64> {
+        let key = self.key(id)?;
+        let mut entries = (core.store()).effective_entries(core.now().wall, self.namespace, &key);
+        let signed = entries.next().filter(|signed| signed.key() == key)?;
+        Some(signed.since().0)
+    }
+
+    /// Reads one page of the records at `positions`, and skips those that are no longer there.
     fn read_page<'p>(
         &self,
         core: &Core,
@@ -74,7 +84,8 @@ impl<'a> LogView<'a> {
         missing: &mut MissingBlobs,
     ) -> Result<api::Page<api::LogRecord>, Error> {
         let (store, wall) = (core.store(), core.now().wall);
-        let sizes = positions.filter_map(|(since, id)| {
+        let current = positions.filter(|(since, id)| self.since(core, id) == Some(*since));
+        let sizes = current.filter_map(|(since, id)| {
             let found = store.get(wall, self.namespace, None, &self.key(id)?)?;
             Some(((since, id), found.value.length()))
         });
@@ -192,11 +203,13 @@ fn parse_position(cursor: &str) -> Result<LogPosition<'_>, Error> {
         .ok_or_else(|| invalid_argument("the cursor is not from a scan of a log"))
 }
 
-/// The positions of all records of a log, oldest first. Some may have been removed since.
+/// The positions of all records of a log, oldest first. Some may be empty by now.
 struct SortedLog {
     namespace: Namespace,
     prefix: String,
     positions: Vec<(u64, String)>,
+    /// The ids of the records that were added or have moved since the last page.
+    changed: Vec<String>,
 }
 
 impl SortedLog {
@@ -208,6 +221,18 @@ impl SortedLog {
             namespace: log.namespace,
             prefix: log.prefix.clone(),
             positions,
+            changed: Vec::new(),
+        }
+    }
+
+    fn insert_changed(&mut self, core: &Core, log: &LogView<'_>) {
+        for id in self.changed.drain(..) {
+            let Some(position) = log.since(core, &id).map(|since| (since, id)) else {
+                continue;
+            };
+            if let Err(index) = self.positions.binary_search(&position) {
+                self.positions.insert(index, position);
+            }
         }
     }
 }
@@ -240,9 +265,10 @@ impl LogScans {
                 read_page(&mut first.into_iter())?
             }
             Some(cursor) => {
-                let sorted = self
+                let mut sorted = self
                     .take(&log)
                     .unwrap_or_else(|| SortedLog::new(core, &log));
+                sorted.insert_changed(core, &log);
                 let all = &sorted.positions;
                 let page = if params.newest_first {
                     let end = all.partition_point(|other| borrow_position(other) < cursor);
@@ -267,12 +293,17 @@ impl LogScans {
         self.0.remove(self.0.iter().position(is_match)?)
     }
 
-    /// Forgets the order of a log in which a record was added or has moved.
+    /// Notes a record that was added to a sorted log or has moved in it.
     pub(super) fn handle_change(&mut self, change: &ValueChange) {
-        self.0.retain(|sorted| {
-            let id = change.key.strip_prefix(&sorted.prefix[..]);
-            let is_in_log = sorted.namespace == change.namespace && id.is_some_and(is_record_id);
-            !is_in_log || change.value.is_none()
+        self.0.retain_mut(|sorted| {
+            if sorted.namespace == change.namespace
+                && let Some(id) = change.key.strip_prefix(&sorted.prefix[..])
+                && is_record_id(id)
+                && change.value.is_some()
+            {
+                sorted.changed.push(id.into());
+            }
+            sorted.changed.len() <= MAX_CHANGES_PER_PAGE
         });
     }
 }

@@ -126,13 +126,17 @@ fn work_per_record_of_a_whole_scan_does_not_grow_with_the_log() {
             let [ann] = sim.fixed_community(["ann"]).await;
             let entries = (0..records).map(|number| (number.to_string(), number));
             ann.map("quotes").put_many(entries).await.expect("written");
-            if let Some(newest_first) = scan {
-                let (mut cursor, mut count) = (None, 0);
-                while count == 0 || cursor.is_some() {
+            let (mut cursor, mut count) = (None, 0);
+            for _ in 0..records / 2 {
+                // The log is in use meanwhile.
+                let log = ann.log::<u32>("quotes");
+                let id = log.append(&0).await.expect("appended");
+                log.remove(&id).await.expect("removed");
+                if let Some(newest_first) = scan {
                     count += next_page(&ann, newest_first, &mut cursor).await.len();
                 }
-                assert_eq!(count, records as usize);
             }
+            assert_eq!(count, scan.map_or(0, |_| records as usize));
         };
         allocation_counter::measure(|| Sim::run(1, run)).bytes_total
     };
