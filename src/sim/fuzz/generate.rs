@@ -74,7 +74,7 @@ generators! {
 
 /// Returns one of the stable inputs. The hidden ones are reached through requests.
 fn input(u: &mut Unstructured<'_>) -> Result<Input> {
-    Ok(match u.int_in_range(0..=13)? {
+    Ok(match u.int_in_range(0..=14)? {
         0 => Input::Timeout,
         1 => Input::Accepted(u.arbitrary()?),
         2 => Input::Dialled(u.arbitrary()?, u.arbitrary()?),
@@ -107,6 +107,7 @@ fn input(u: &mut Unstructured<'_>) -> Result<Input> {
             };
             Input::Path(u.arbitrary()?, path)
         }
+        13 => Input::Flush,
         _ => Input::ShutDown,
     })
 }
