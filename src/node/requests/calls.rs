@@ -58,7 +58,7 @@ impl Calls {
             None if !is_offered(cx.core, &command) => {
                 let message = format!("no member has registered the command `{command}`");
                 return Err(Error::new(ErrorKind::UnknownCommand, message)
-                    .with_hint("check its name, and that a member which offers it is online"));
+                    .with_hint("check its name. A member that has been offline since this bot started may offer it"));
             }
             None if !is_offered_locally(cx.core, &command) => {}
             _ => return handlers.call_locally(cx, id, request),
@@ -288,7 +288,7 @@ fn call_result(
         Some(CallStatus::Accepted | CallStatus::Expired) => {
             (Timeout, "the command did not finish in time")
         }
-        None => (Timeout, "no result arrived in time"),
+        None => (Timeout, "no result arrived in time, and it may have run"),
     };
     Err(Error::new(
         kind,
