@@ -417,6 +417,9 @@ export class Api {
    * command. The subscription then ends. A member that is offline is reported at once, with the
    * error `unavailable`. If it only appears to be offline, it may still run the command.
    *
+   * A bot knows only the commands of the members that have been online since it started. In its
+   * first 5 seconds, it waits for the others to connect before it makes the call.
+   *
    * All members can read the arguments. The results are encrypted end to end.
    */
   callAll(params: types.CallAllParams): Subscription<types.Event> {

@@ -278,7 +278,8 @@ class Bot:
     ) -> Any:
         """Calls a command on the member `on`, or on any that has it, and returns the result.
 
-        The command runs at most once. After a `TimeoutError` it may or may not have run.
+        The command runs at most once. After a `TimeoutError` it may or may not have run. If the
+        callee is offline, `UnavailableError` is raised after 3 seconds, and it has not run.
         Cancelling the call only ends the wait for its result.
         """
         member = None if on is None else _member(on)
@@ -290,7 +291,10 @@ class Bot:
     def call_all(
         self, command: str, arguments: Any = None, *, timeout: Duration = 30
     ) -> Subscription[types.CallResultEvent]:
-        """Calls a command on all other members that have it, and yields each one's outcome."""
+        """Calls a command on all other members that have it, and yields each one's outcome.
+
+        Members that are offline are not awaited. Their outcome is the error `unavailable`.
+        """
         events = self.api.call_all(command=command, arguments=arguments, timeout_ms=millis(timeout))
         return only(events, types.CallResultEvent)
 
