@@ -123,9 +123,11 @@ async fn former_member_and_the_one_that_remains_keep_their_damaged_files() {
     put(&ann, "tea", "a hot drink").await;
     assert_replicated(&bob, "tea", "a hot drink").await;
     bob.leave().await.unwrap();
-    for (name, bot) in [("bob", bob), ("ann", ann)] {
+    for bot in [bob, ann] {
         eventually(async || (bot.status().await.unwrap().members == 1).then_some(())).await;
         bot.stop().await.unwrap();
+    }
+    for name in ["bob", "ann"] {
         flip_bits(&dirs.path(name), b"a hot drink");
         assert_kept(&dirs, name).await;
     }
