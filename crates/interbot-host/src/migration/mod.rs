@@ -363,9 +363,9 @@ fn without_data(outcome: MigrationOutcome) -> MigrationReport {
 }
 
 fn offline(builder: Builder) -> Builder {
-    builder
-        .disable_transport(BuiltinTransport::Tcp)
-        .disable_transport(BuiltinTransport::WebSocket)
+    #[cfg(feature = "websocket")]
+    let builder = builder.disable_transport(BuiltinTransport::WebSocket);
+    builder.disable_transport(BuiltinTransport::Tcp)
 }
 
 /// Replaces the directory `to` by a durable copy of `from`.
