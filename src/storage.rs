@@ -142,8 +142,8 @@ pub(crate) fn decode_item_as<T: Codec>(
     T::decode_exact(&decode_item(local_id, key, value)?).map_err(|_| ItemError::Corrupted)
 }
 
-/// Returns `true` if `item` is intact, and was written in a newer format than this library's.
-pub(crate) fn is_from_newer_version(StorageItem { key, value }: &StorageItem) -> bool {
+/// Returns `true` if an item is intact, and was written in a newer format than this library's.
+fn is_from_newer_version(key: &[u8], value: &[u8]) -> bool {
     value
         .split_last_chunk::<CHECKSUM_LEN>()
         .is_some_and(|(contents, found)| {
@@ -237,18 +237,27 @@ impl StorageItem {
 #[derive(Default)]
 pub(crate) struct StoredState(BTreeMap<Bytes, Bytes>);
 
+/// Replays the items as writes: the last one of a key counts, and an empty value deletes the key.
 impl FromIterator<StorageItem> for StoredState {
     fn from_iter<T: IntoIterator<Item = StorageItem>>(items: T) -> Self {
-        Self(
-            items
-                .into_iter()
-                .map(|StorageItem { key, value }| (key, value))
-                .collect(),
-        )
+        let pairs = items.into_iter().map(|item| (item.key, item.value));
+        let mut state = Self(pairs.collect());
+        state.0.retain(|_, value| !value.is_empty());
+        state
     }
 }
 
 impl StoredState {
+    pub(crate) fn get(&self, key: &[u8]) -> Option<&Bytes> {
+        self.0.get(key)
+    }
+
+    /// Returns `true` if any item was written in a newer format than this library's.
+    pub(crate) fn is_from_newer_version(&self) -> bool {
+        let mut items = self.0.iter();
+        items.any(|(key, value)| is_from_newer_version(key, value))
+    }
+
     /// Removes and returns the storage items whose keys start with `prefix`, in key order.
     pub(crate) fn take(&mut self, prefix: &'static [u8]) -> Vec<(Bytes, Bytes)> {
         let mut matching = self.0.split_off(prefix);
@@ -290,7 +299,7 @@ mod tests {
         let keys = [&b"data/a"[..], b"data/b", b"datb", b"data", b"ledger/1"];
         let item = |key| StorageItem {
             key: Bytes::from_static(key),
-            value: Bytes::new(),
+            value: Bytes::from_static(b"value"),
         };
         let mut items: StoredState = keys.into_iter().map(item).collect();
         let taken = items.take(b"data/");

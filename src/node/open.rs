@@ -5,7 +5,6 @@ use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use bytes::Bytes;
 use zeroize::Zeroizing;
 
 use super::core::Core;
@@ -18,7 +17,7 @@ use crate::crypto::{CryptoProvider, Random};
 use crate::identity::{BotId, CommunityId, Identity};
 use crate::protocol::data::mailbox::Mailbox;
 use crate::protocol::membership::{Bootstrap, Genesis, Membership, StoredCommunity};
-use crate::storage::{self, ItemError, RestoreError, StorageItem, StoredState};
+use crate::storage::{ItemError, RestoreError, StorageItem, StoredState};
 use crate::time::Now;
 
 /// The resources from which the parts of a node are restored.
@@ -69,16 +68,13 @@ struct StoredStart {
 }
 
 impl StoredStart {
-    fn read(local_id: &BotId, items: &[StorageItem]) -> Result<Self, Error> {
-        if items.iter().any(storage::is_from_newer_version) {
+    fn read(local_id: &BotId, items: &StoredState) -> Result<Self, Error> {
+        if items.is_from_newer_version() {
             let message = "the stored state was written by a newer version of interbot";
             return Err(Error::new(ErrorKind::UnsupportedVersion, message)
                 .with_hint("run that version again; nothing was changed"));
         }
-        let find = |key: &[u8]| -> Option<&Bytes> {
-            let item = items.iter().find(|item| item.key == key)?;
-            Some(&item.value).filter(|value| !value.is_empty())
-        };
+        let find = |key: &[u8]| items.get(key);
         let settings = find(Settings::STORAGE_KEY).map(|value| Settings::decode(local_id, value));
         if let Some(Err(ItemError::WrongIdentity(other))) = settings {
             return Err(RestoreError::WrongIdentity(other).into());
@@ -182,7 +178,7 @@ impl Node {
     ///   all ephemeral keys are derived from it.
     /// - `items` are the storage items that earlier runs have persisted, in any order, and are
     ///   empty at the first start. For a key that starts with [`StorageItem::BLOB_PREFIX`], any
-    ///   non-empty value will do.
+    ///   non-empty value will do. If a key occurs several times, its last item counts.
     ///
     /// The node replicates the shared data and chooses its neighbours by itself. It already has
     /// actions queued, so [poll](Self::poll) it before waiting for input.
@@ -240,7 +236,7 @@ impl Node {
         identity: &Identity,
         seed: &[u8; 32],
         now: Now,
-        mut items: Vec<StorageItem>,
+        items: Vec<StorageItem>,
     ) -> Result<Self, Error> {
         for monitor in &options.monitors {
             monitor.on_open(&items);
@@ -250,6 +246,7 @@ impl Node {
         for (_, address) in &options.peers {
             check_address(address)?;
         }
+        let mut items: StoredState = items.into_iter().collect();
         let mut stored = StoredStart::read(&identity.id(), &items)?;
         if !options.name.is_empty() {
             stored.settings.set_name(options.name.clone());
@@ -260,7 +257,7 @@ impl Node {
         let chosen = stored.choose(&options, identity, nonce, &*crypto)?;
         let community = chosen.id();
         if matches!(stored.voted, Some(StoredCommunity::Application(other)) if other != community) {
-            items.retain(|item| !item.key.starts_with(Membership::STORAGE_PREFIX));
+            items.take(Membership::STORAGE_PREFIX);
         }
         for (peer, address) in &options.peers {
             stored.settings.add_peer(*peer, address.clone());
@@ -271,7 +268,7 @@ impl Node {
             community,
             crypto,
             now,
-            stored: items.into_iter().collect(),
+            stored: items,
             corrupted_keys: Vec::new(),
             seed,
         };

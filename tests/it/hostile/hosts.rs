@@ -7,6 +7,29 @@ fn is_idle(node: &mut Host) -> bool {
 }
 
 #[test]
+fn restart_from_log_of_writes_uses_last_item_of_each_key() {
+    let mut node = Host::open(fixed_members(&[1, 2, 3]), 1, 9, []).expect("the options are valid");
+    let mut log = node.drain(T0).written;
+    let members = vec![id(1).into(), id(2).into()];
+    let former_members = Vec::new();
+    node.request(
+        T0,
+        api::SetMembers {
+            members,
+            former_members,
+        },
+    );
+    log.extend(node.drain(T0).written);
+
+    let mut node = Host::open(Options::default(), 1, 10, log).expect("the log is intact");
+    let Ok(api::Response::ListMembers(members)) = node.call(T0, api::ListMembers {}) else {
+        panic!("the members are listed");
+    };
+    assert_eq!(members.len(), 2);
+    assert!(members.iter().all(|member| member.id != id(3)));
+}
+
+#[test]
 fn disconnecting_peer_also_closes_its_inbound_link() {
     let mut node = node();
     let member = connect(&mut node, 2);
