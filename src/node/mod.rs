@@ -75,8 +75,8 @@ const MAX_STEPS: usize = 1 << 20;
 ///    request of the application. The node processes each call at once.
 /// 2. Call [`poll`](Self::poll) and execute each [`Action`], in order, until the node returns
 ///    [`Output::Idle`].
-/// 3. Wait for I/O or a request. If the deadline in [`Output::Idle`] passes first, pass
-///    [`Input::Timeout`].
+/// 3. Wait for I/O, a request, or the deadline in [`Output::Idle`]. Once that has passed, pass
+///    [`Input::Timeout`], even if other inputs keep arriving.
 ///
 /// The loop ends with [`Action::Stopped`]. The [host guide](crate::manual::host) lists all
 /// obligations of a host.
@@ -91,58 +91,9 @@ const MAX_STEPS: usize = 1 << 20;
 ///
 /// # Examples
 ///
-/// A blocking host has one thread that owns the node, and waits for other threads or the next
-/// deadline.
-///
-/// ```
-/// use std::sync::mpsc::{Receiver, RecvTimeoutError};
-/// use std::time::Duration;
-///
-/// use interbot::{Action, Input, Node, Now, Output, api};
-///
-/// enum Message {
-///     Io(Input),
-///     Request(api::Request),
-/// }
-///
-/// fn run(
-///     mut node: Node,
-///     now: impl Fn() -> Now,
-///     messages: Receiver<Message>,
-///     mut execute: impl FnMut(Action),
-/// ) -> Result<(), api::Error> {
-///     loop {
-///         let wake_at = loop {
-///             match node.poll() {
-///                 Output::Do(Action::Stopped) => return Ok(()),
-///                 Output::Do(action) => execute(action),
-///                 Output::Idle { wake_at } => break wake_at,
-///             }
-///         };
-///         let timeout = wake_at.map_or(Duration::MAX, |deadline| deadline.since(now().instant));
-///         match messages.recv_timeout(timeout) {
-///             Ok(Message::Io(input)) => node.handle(now(), input)?,
-///             Ok(Message::Request(request)) => _ = node.request(now(), request),
-///             Err(RecvTimeoutError::Timeout) => node.handle(now(), Input::Timeout)?,
-///             Err(RecvTimeoutError::Disconnected) => return Err(api::Error::stopped()),
-///         }
-///     }
-/// }
-/// # let now = || Now { instant: interbot::Instant::ZERO, wall: interbot::UnixMillis(1 << 40) };
-/// # let mut options = interbot::Options::default();
-/// # options.start = interbot::Start::Fixed { community: "example".into(), members: Vec::new() };
-/// # let node = Node::open(options, &interbot::Identity::from_seed([1; 32]), [2; 32], now(), [])?;
-/// # let (sender, messages) = std::sync::mpsc::channel();
-/// # sender.send(Message::Request(api::Stop {}.into())).unwrap();
-/// # run(node, now, messages, |action| {
-/// #     if let Action::Persist { id, .. } = action {
-/// #         sender.send(Message::Io(Input::Persisted(id))).unwrap();
-/// #     }
-/// # })?;
-/// # Ok::<(), api::Error>(())
-/// ```
-///
-/// The [crate documentation](crate) connects two nodes.
+/// The [crate documentation](crate#writing-a-host) connects two nodes in memory. In the repository,
+/// `examples/blocking_host.rs` is a short host with sockets and threads, and `examples/mio_host.rs`
+/// a complete one.
 pub struct Node {
     core: Box<Core>,
     requests: Box<Requests>,
