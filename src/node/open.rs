@@ -188,8 +188,8 @@ impl Node {
     /// Nothing has been written if this fails. The error's kind is
     ///
     /// - [`InvalidArgument`](ErrorKind::InvalidArgument) or [`TooLarge`](ErrorKind::TooLarge) for
-    ///   an invalid name, address or rule, and for a fixed member list or quota that would remove
-    ///   stored entries;
+    ///   an invalid name, address, limit or rule, and for a fixed member list or quota that would
+    ///   remove stored entries;
     /// - [`NoCommunity`](ErrorKind::NoCommunity) if there is nothing to resume;
     /// - [`WrongCommunity`](ErrorKind::WrongCommunity) if the items belong to another community or
     ///   another key;
@@ -241,6 +241,7 @@ impl Node {
         for monitor in &options.monitors {
             monitor.on_open(&items);
         }
+        options.check_limits()?;
         Settings::check_name(&options.name)?;
         check_advertised(&options.addresses)?;
         for (_, address) in &options.peers {

@@ -1,18 +1,20 @@
 //! The settings with which a bot starts.
 
 use alloc::boxed::Box;
+use alloc::format;
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use super::{Limits, Monitor};
-use crate::api::{FormerBot, NamedBot, Rules};
+use crate::api::{Error, ErrorKind, FormerBot, NamedBot, Rules};
 use crate::crypto::CryptoProvider;
 use crate::identity::BotId;
 use crate::protocol::commands::CommandLimits;
 use crate::protocol::data::Quota;
 use crate::protocol::link::Capabilities;
 use crate::protocol::membership::{Genesis, Invitation};
+use crate::util::token_bucket::Rate;
 
 /// The community that a bot is to be a member of.
 ///
@@ -98,4 +100,38 @@ pub struct Options {
     pub prefer_aes: bool,
     /// The flags that this bot announces in handshakes, such as [`Capabilities::CLIENT_ONLY`].
     pub capabilities: Capabilities,
+}
+
+impl Options {
+    /// Refuses a limit that would stop all traffic of its kind.
+    pub(super) fn check_limits(&self) -> Result<(), Error> {
+        let (limits, calls) = (&self.limits, &self.command_limits);
+        let lower = |rate: Rate| rate.per_second.min(rate.burst) as usize;
+        let running_call = CommandLimits::RUNNING_CALL_BYTES;
+        let minimums = [
+            ("max_pending_handshakes", limits.max_pending_handshakes, 1),
+            ("handshake_rate", lower(limits.handshake_rate), 1),
+            ("link_message_rate", lower(limits.link_message_rate), 1),
+            // The bot itself publishes at most half of this.
+            ("max_author_posts", limits.max_author_posts, 2),
+            ("max_queued_outputs", limits.max_queued_outputs, 1),
+            ("call_rate", lower(calls.call_rate), 1),
+            ("broadcast_rate", lower(calls.broadcast_rate), 1),
+            ("max_running_per_caller", calls.max_running_per_caller, 1),
+            ("max_running", calls.max_running, 1),
+            (
+                "max_stored_bytes_per_caller",
+                calls.max_stored_bytes_per_caller,
+                running_call,
+            ),
+            ("max_stored_bytes", calls.max_stored_bytes, running_call),
+        ];
+        for (name, value, minimum) in minimums {
+            if value < minimum {
+                let message = format!("the limit `{name}` must be at least {minimum}");
+                return Err(Error::new(ErrorKind::InvalidArgument, message));
+            }
+        }
+        Ok(())
+    }
 }

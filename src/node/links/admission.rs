@@ -139,9 +139,9 @@ impl Links {
         if self.is_client_only() {
             return Err(AcceptError::ClientOnly);
         }
-        if self.table.pending_handshakes() >= self.limits.max_pending_handshakes {
-            let oldest = self.table.oldest_pending_handshake();
-            let oldest = oldest.ok_or(AcceptError::TooManyHandshakes)?;
+        if self.table.pending_handshakes() >= self.limits.max_pending_handshakes
+            && let Some(oldest) = self.table.oldest_pending_handshake()
+        {
             debug!(link = ?oldest, "evicting pending handshake");
             self.terminate(cx, oldest, CloseReason::Local(CloseCode::Full));
         }

@@ -83,7 +83,7 @@ classify! {
     AcceptError {
         AcceptError::ClientOnly => InvalidState,
         AcceptError::ShutDown => Stopped,
-        AcceptError::OutputQueueFull(_) | AcceptError::TooManyHandshakes => Busy,
+        AcceptError::OutputQueueFull(_) => Busy,
     }
 
     DialError {

@@ -10,7 +10,7 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 use super::CommandLimits;
-use super::message::{Call, CallId, CallStatus, MAX_PAYLOAD};
+use super::message::{Call, CallId, CallStatus};
 use crate::identity::BotId;
 use crate::time::UnixMillis;
 
@@ -19,7 +19,7 @@ use crate::time::UnixMillis;
 const GUARANTEED_SHARE_DIVISOR: usize = 512;
 /// The bytes that each call in the deduplication table is charged in addition to its result, to
 /// cover its overhead in memory and on disk.
-const ENTRY_OVERHEAD: usize = 256;
+pub(super) const ENTRY_OVERHEAD: usize = 256;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct DedupEntry {
@@ -46,7 +46,7 @@ impl DedupEntry {
             ENTRY_OVERHEAD + self.status.to_parts().1.len()
         } else {
             // Reserve space for the largest result, so that storing the result cannot fail.
-            ENTRY_OVERHEAD + MAX_PAYLOAD
+            CommandLimits::RUNNING_CALL_BYTES
         }
     }
 }

@@ -1,11 +1,14 @@
 //! The configurable limits on incoming calls (K-5).
 
+use super::dedup::ENTRY_OVERHEAD;
+use super::message::MAX_PAYLOAD;
 use crate::util::token_bucket::Rate;
 
 /// Limits on the command calls that other members can make this bot serve or relay.
 ///
 /// Start from [`CommandLimits::default`] and change individual fields. A call above a limit gets
 /// the status `Busy`, and its caller retries until the call times out.
+/// [`Node::open`](crate::Node::open) refuses a limit that leaves no room for one call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
@@ -36,6 +39,9 @@ pub struct CommandLimits {
 }
 
 impl CommandLimits {
+    /// The stored size of a running call, whose result may have the maximum length.
+    pub(crate) const RUNNING_CALL_BYTES: usize = ENTRY_OVERHEAD + MAX_PAYLOAD;
+
     /// Returns the rate limit on all command messages from one member.
     ///
     /// It allows for retransmissions, and for the member's responses to this bot's own calls. These

@@ -31,10 +31,6 @@ pub enum AcceptError {
     /// The node has been shut down.
     #[error("the node has been shut down")]
     ShutDown,
-    /// The node has no room for an inbound handshake and none to evict, because
-    /// [`Limits::max_pending_handshakes`] is 0.
-    #[error("too many pending handshakes")]
-    TooManyHandshakes,
 }
 
 /// The reason why a node rejected a request to dial a peer. The request had no effect.

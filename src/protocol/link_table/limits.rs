@@ -28,6 +28,9 @@ pub(crate) const STALL_MIN_BYTES: usize = 16 * 1024;
 ///
 /// Start from [`Limits::default`] and change individual fields. Sections 12 and 14 of the
 /// [specification](crate::manual::protocol) describe the mechanisms.
+///
+/// [`Node::open`](crate::Node::open) refuses a limit that would stop all traffic of its kind, such
+/// as a rate of 0.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]

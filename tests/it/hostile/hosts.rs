@@ -30,6 +30,46 @@ fn restart_from_log_of_writes_uses_last_item_of_each_key() {
 }
 
 #[test]
+fn limit_that_stops_all_traffic_is_refused_by_name() {
+    type Change = fn(&mut Options);
+    let cases: [(&str, Change); 12] = [
+        ("max_pending_handshakes", |o| {
+            o.limits.max_pending_handshakes = 0
+        }),
+        ("handshake_rate", |o| o.limits.handshake_rate.burst = 0),
+        ("link_message_rate", |o| {
+            o.limits.link_message_rate.burst = 0
+        }),
+        ("link_message_rate", |o| {
+            o.limits.link_message_rate.per_second = 0
+        }),
+        ("max_author_posts", |o| o.limits.max_author_posts = 1),
+        ("max_queued_outputs", |o| o.limits.max_queued_outputs = 0),
+        ("call_rate", |o| o.command_limits.call_rate.burst = 0),
+        ("broadcast_rate", |o| {
+            o.command_limits.broadcast_rate.burst = 0
+        }),
+        ("max_running_per_caller", |o| {
+            o.command_limits.max_running_per_caller = 0
+        }),
+        ("max_running", |o| o.command_limits.max_running = 0),
+        ("max_stored_bytes_per_caller", |o| {
+            o.command_limits.max_stored_bytes_per_caller = 16_639
+        }),
+        ("max_stored_bytes", |o| {
+            o.command_limits.max_stored_bytes = 16_639
+        }),
+    ];
+    for (name, change) in cases {
+        let mut options = fixed_members(&[1, 2]);
+        change(&mut options);
+        let error = Host::open(options, 1, 9, []).err().expect(name);
+        assert_eq!(error.kind, ErrorKind::InvalidArgument);
+        assert!(error.message.contains(&format!("`{name}`")), "{error}");
+    }
+}
+
+#[test]
 fn disconnecting_peer_also_closes_its_inbound_link() {
     let mut node = node();
     let member = connect(&mut node, 2);

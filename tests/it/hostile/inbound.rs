@@ -83,15 +83,6 @@ fn flood_of_replayed_handshake_requests_does_not_lock_out_members() {
 }
 
 #[test]
-fn inbound_connection_is_refused_if_pending_handshake_limit_is_zero() {
-    let mut node = node_with(|options| options.limits.max_pending_handshakes = 0);
-    assert_eq!(
-        node.try_accept(T0).map_err(|error| error.kind),
-        Err(ErrorKind::Busy)
-    );
-}
-
-#[test]
 fn oldest_connection_that_sent_nothing_is_evicted_first() {
     let mut node = node_with(|options| options.limits.max_pending_handshakes = 3);
     let mut slots = [0, 1, 2].map(|_| node.accept(T0)).to_vec();
