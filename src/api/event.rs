@@ -285,6 +285,8 @@ api_types! {
         Rollback,
         /// Stored items were damaged. Shared data is fetched again from other members.
         StorageCorrupted,
+        /// The storage has left a write or a read unanswered for 30 s.
+        StorageStalled,
         /// A member has signed conflicting messages.
         Misbehaviour,
         /// A member has a different member list or quota than this bot.

@@ -597,6 +597,10 @@ pub(crate) enum Notice {
     /// This many storage items were damaged.
     DamagedItems(usize),
     DamagedValue,
+    /// The host has confirmed no write for this many seconds.
+    UnconfirmedWrite(u64),
+    /// The host has left a load unanswered for this many seconds.
+    UnansweredLoad(u64),
     FutureWrite(NamedBot),
     /// The local clock is ahead by this many seconds, which may be negative.
     ClockAhead(i64),
@@ -625,6 +629,9 @@ impl Notice {
         match self {
             Self::DamagedSettings | Self::DamagedItems(_) | Self::DamagedValue => {
                 (WarningKind::StorageCorrupted, None)
+            }
+            Self::UnconfirmedWrite(_) | Self::UnansweredLoad(_) => {
+                (WarningKind::StorageStalled, None)
             }
             Self::FutureWrite(bot) => (WarningKind::ClockSkew, Some(bot)),
             Self::ClockAhead(_) => (WarningKind::ClockSkew, None),
@@ -657,6 +664,18 @@ impl fmt::Display for Notice {
             Self::DamagedValue => f.write_str(
                 "A stored value was damaged. It is fetched again from the other members. Check the \
                  disk.",
+            ),
+            Self::UnconfirmedWrite(secs) => write!(
+                f,
+                "This bot's storage has not confirmed a write for {secs} s. Writes, votes and an \
+                 orderly stop wait for it. Check the disk. A custom host must answer \
+                 `Action::Persist` with `Input::Persisted`."
+            ),
+            Self::UnansweredLoad(secs) => write!(
+                f,
+                "This bot's storage has not answered a read for {secs} s. Requests for that value \
+                 wait for it. Check the disk. A custom host must answer `Action::Load` with \
+                 `Input::Loaded`."
             ),
             Self::FutureWrite(bot) => write!(
                 f,

@@ -3,6 +3,7 @@
 use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
+use core::time::Duration;
 
 use crate::crypto::CipherSuite;
 use crate::identity::BotId;
@@ -73,5 +74,12 @@ pub enum Event {
     StorageCorrupted {
         /// The keys of those items.
         keys: Vec<String>,
+    },
+    /// The host has left a storage action unanswered.
+    StorageStalled {
+        /// `true` for a write, and `false` for a load.
+        is_write: bool,
+        /// How long the node has waited.
+        waited: Duration,
     },
 }

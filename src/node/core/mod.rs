@@ -5,6 +5,7 @@
 
 mod advertisement;
 mod router;
+mod storage_watch;
 
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -13,6 +14,7 @@ use core::time::Duration;
 use bytes::Bytes;
 
 use self::advertisement::Advertisement;
+use self::storage_watch::StorageWatch;
 use super::links::{LinkContext, Links, ReadStep};
 use super::machines::{MachineId, Machines};
 use super::members::Members;
@@ -58,6 +60,7 @@ pub(super) struct Core {
     random: Random,
     /// For each write of a state machine, the number by which that state machine knows it.
     writes: AfterWrite<(MachineId, u64)>,
+    storage_watch: StorageWatch,
     /// The time of each state machine's latest `handle_timeout`, indexed by [`MachineId`].
     last_timeouts: [Instant; MachineId::ALL.len()],
     /// `true` if a state machine has work that waits for the host to poll.
@@ -94,6 +97,7 @@ impl Core {
             ),
             random: start.random("requests"),
             writes: AfterWrite::default(),
+            storage_watch: StorageWatch::default(),
             last_timeouts: Default::default(),
             is_deferred: false,
         });
@@ -216,7 +220,13 @@ impl Core {
     }
 
     pub(super) fn handle_persisted(&mut self, id: PersistId) {
+        let was_durable = self.outbox.last_durable();
         self.outbox.confirm(id);
+        if self.outbox.last_durable() > was_durable {
+            let are_all_durable = self.outbox.last_durable() == self.outbox.last_write();
+            self.storage_watch
+                .handle_persisted(self.now.instant, are_all_durable);
+        }
         let mut latest = [None; MachineId::ALL.len()];
         while let Some((machine, write)) = self.writes.pop(self.outbox.last_durable()) {
             latest[machine as usize] = Some(write);
@@ -229,6 +239,7 @@ impl Core {
     }
 
     pub(super) fn handle_loaded(&mut self, key: &Bytes, value: Option<Bytes>) {
+        self.storage_watch.handle_loaded(key);
         self.machines.data.handle_loaded(self.now, key, value);
     }
 
@@ -247,21 +258,29 @@ impl Core {
         if flush_at.is_some_and(|at| at <= self.now.instant) {
             self.outbox.flush();
         }
+        if let Some(event) = self.storage_watch.handle_timeout(self.now.instant) {
+            self.outbox.notify(event);
+        }
     }
 
     pub(super) fn wake_at(&mut self) -> Option<Instant> {
         let (links, flush) = (self.links.wake_at(), self.outbox.flush_at());
+        let storage = self.storage_watch.wake_at();
         let deferred = self
             .is_deferred
             .then(|| self.now.instant + TIMER_GRANULARITY);
         let machines = MachineId::ALL.iter().filter_map(|id| self.deadline_of(*id));
-        machines.chain(links).chain(deferred).chain(flush).min()
+        let others = [links, deferred, flush, storage];
+        machines.chain(others.into_iter().flatten()).min()
     }
 
     pub(super) fn poll_action(&mut self) -> Option<Action> {
         loop {
             match self.outbox.pop()? {
-                QueuedOutput::Action(action) => return Some(*action),
+                QueuedOutput::Action(action) => {
+                    self.storage_watch.handle_polled(self.now.instant, &action);
+                    return Some(*action);
+                }
                 QueuedOutput::Send(link) => {
                     if let Some(bytes) = self.links.take_output(link) {
                         return Some(Action::Send { link, bytes });

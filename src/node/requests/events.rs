@@ -62,6 +62,11 @@ impl Requests {
                 claims::handle_update(cx, ticket, update);
             }
             Event::StorageCorrupted { keys } => cx.warn(Notice::DamagedItems(keys.len())),
+            Event::StorageStalled { is_write, waited } => cx.warn(if is_write {
+                Notice::UnconfirmedWrite(waited.as_secs())
+            } else {
+                Notice::UnansweredLoad(waited.as_secs())
+            }),
         }
     }
 

@@ -352,3 +352,73 @@ fn garbage_collecting_many_store_entries_fills_at_most_half_of_output_queue() {
     }
     assert_eq!(entries(&node), 1, "only the GC marker remains");
 }
+
+/// Stores and reads a large value on a host that does not answer an action if `is_lost` holds.
+/// Returns the warnings of the first two minutes, each with its second.
+fn warnings_of_host_that_loses(is_lost: fn(&Action) -> bool) -> Vec<(u64, api::Warning)> {
+    let mut node = Host::start(fixed_members(&[1]), 1, 9);
+    node.request(T0, api::Events {});
+    let (namespace, key) = (String::from("facts"), String::from("tea"));
+    let value = Json::parse(&format!("\"{}\"", "a".repeat(2_000))).expect("it is a string");
+    node.request(
+        T0,
+        api::Put {
+            namespace: namespace.clone(),
+            key: key.clone(),
+            value,
+            ..Default::default()
+        },
+    );
+    let mut read = Some(api::Get {
+        namespace,
+        key,
+        ..Default::default()
+    });
+    let (mut now, mut stored, mut warnings) = (T0, std::collections::BTreeMap::new(), Vec::new());
+    while now < at(120_000) {
+        match node.poll() {
+            Output::Do(action) if is_lost(&action) => {
+                if let Action::Persist { item, .. } = action {
+                    stored.insert(item.key, item.value);
+                }
+            }
+            Output::Do(Action::Persist { id, item }) => {
+                stored.insert(item.key, item.value);
+                node.input(now, Input::Persisted(id));
+            }
+            Output::Do(Action::Load { key }) => {
+                let value = stored.get(&key).cloned();
+                node.input(now, Input::Loaded(key, value));
+            }
+            Output::Do(Action::Deliver {
+                event: api::Event::Warning(warning),
+                ..
+            }) => {
+                warnings.push((now.since(T0).as_secs(), warning));
+            }
+            Output::Do(_) => {}
+            Output::Idle { wake_at } => match read.take() {
+                Some(read) => _ = node.request(now, read),
+                None => {
+                    now = wake_at.expect("a timer is running");
+                    node.input(now, Input::Timeout);
+                }
+            },
+        }
+    }
+    warnings
+}
+
+#[test]
+fn unanswered_write_or_load_causes_one_warning_that_names_the_input() {
+    assert_eq!(warnings_of_host_that_loses(|_| false), []);
+    let writes = warnings_of_host_that_loses(|action| matches!(action, Action::Persist { .. }));
+    let loads = warnings_of_host_that_loses(|action| matches!(action, Action::Load { .. }));
+    for (warnings, input) in [(writes, "Input::Persisted"), (loads, "Input::Loaded")] {
+        let [(30, warning)] = &warnings[..] else {
+            panic!("{input}: {warnings:?}");
+        };
+        assert_eq!(warning.kind, api::WarningKind::StorageStalled);
+        assert!(warning.message.contains(input), "{warning:?}");
+    }
+}

@@ -863,6 +863,7 @@ export type WarningKind =
   | "duplicate_identity"
   | "rollback"
   | "storage_corrupted"
+  | "storage_stalled"
   | "misbehaviour"
   | "configuration_mismatch"
   | "data_diverged"
