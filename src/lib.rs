@@ -246,7 +246,7 @@ pub mod data {
 ///
 /// use interbot::crypto::RustCrypto;
 /// use interbot::link::{
-///     ChallengeCache, HandshakeConfig, Link, LinkKind, LinkStep, LinkTimeouts, PeerParams,
+///     ChallengeCache, LinkConfig, Link, LinkKind, LinkStep, LinkTimeouts, PeerParams,
 /// };
 /// use interbot::{ChannelBinding, CommunityId, Identity, Instant};
 ///
@@ -255,7 +255,7 @@ pub mod data {
 /// let config = |seed| {
 ///     let identity = Identity::from_seed([seed; 32]);
 ///     let params = PeerParams::default();
-///     HandshakeConfig::new(Arc::new(RustCrypto), &identity, community, true, params)
+///     LinkConfig::new(Arc::new(RustCrypto), &identity, community, true, params)
 /// };
 /// let (ann, bob) = (Arc::new(config(1)?), Arc::new(config(2)?));
 /// let now = Instant::ZERO;
@@ -295,8 +295,8 @@ pub mod data {
 pub mod link {
     pub use crate::protocol::link::{
         AuthenticatedPeer, Capabilities, ChallengeCache, ChannelBinding, CloseCode, CloseReason,
-        CredentialsTooLong, HandshakeConfig, KeepaliveConfig, Link, LinkKind, LinkStep,
-        LinkTimeouts, MAX_MESSAGE_LEN, PeerError, PeerParams, Side,
+        CredentialsTooLong, KeepaliveConfig, Link, LinkConfig, LinkKind, LinkStep, LinkTimeouts,
+        MAX_MESSAGE_LEN, PeerError, PeerParams, Side,
     };
 }
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use interbot::crypto::CryptoProvider;
-use interbot::link::{ChallengeCache, HandshakeConfig, Link, LinkKind, LinkStep, LinkTimeouts};
+use interbot::link::{ChallengeCache, Link, LinkConfig, LinkKind, LinkStep, LinkTimeouts};
 use interbot::{ChannelBinding, CommunityId, Identity, Instant};
 
 /// The constant time that all link benchmarks pass as the current time, so that no timeout ever
@@ -13,8 +13,8 @@ pub(crate) const NOW: Instant = Instant::ZERO;
 /// A benchmark fixture with the state that a client and a server keep from one link handshake to
 /// the next.
 pub(crate) struct Pair {
-    client: Arc<HandshakeConfig>,
-    server: Arc<HandshakeConfig>,
+    client: Arc<LinkConfig>,
+    server: Arc<LinkConfig>,
     client_challenges: ChallengeCache,
     server_challenges: ChallengeCache,
     /// The number of handshakes that this benchmark fixture has performed, used to vary the random
@@ -29,7 +29,7 @@ impl Pair {
         let config = |seed| {
             let identity = Identity::from_seed([seed; 32]);
             let community = CommunityId::from_name("benches");
-            let config = HandshakeConfig::new(
+            let config = LinkConfig::new(
                 crypto.clone(),
                 &identity,
                 community,

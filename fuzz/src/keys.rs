@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
 
 use interbot::crypto::{CryptoProvider, RustCrypto};
-use interbot::link::HandshakeConfig;
+use interbot::link::LinkConfig;
 use interbot::{BotId, CommunityId, Identity};
 
 use crate::crypto::HashCrypto;
@@ -67,7 +67,7 @@ pub fn community() -> CommunityId {
     CommunityId::from_name("fuzz")
 }
 
-/// The options from which a fuzz target's [`HandshakeConfig`] is built.
+/// The options from which a fuzz target's [`LinkConfig`] is built.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct HandshakeOptions {
     /// Whether to use the fast, insecure [`HashCrypto`] instead of real cryptography.
@@ -82,8 +82,8 @@ pub struct HandshakeOptions {
 /// Returns the handshake configuration for the test identity with the given index. Each
 /// configuration is built once per process.
 #[must_use]
-pub fn handshake_config(key_index: usize, options: HandshakeOptions) -> Arc<HandshakeConfig> {
-    static CONFIGS: [OnceLock<Arc<HandshakeConfig>>; 8 * KEY_COUNT] =
+pub fn handshake_config(key_index: usize, options: HandshakeOptions) -> Arc<LinkConfig> {
+    static CONFIGS: [OnceLock<Arc<LinkConfig>>; 8 * KEY_COUNT] =
         [const { OnceLock::new() }; 8 * KEY_COUNT];
     let HandshakeOptions {
         hash_crypto,
@@ -106,7 +106,7 @@ pub fn handshake_config(key_index: usize, options: HandshakeOptions) -> Arc<Hand
             community()
         };
         Arc::new(
-            HandshakeConfig::new(
+            LinkConfig::new(
                 crypto,
                 identity(key_index),
                 community,

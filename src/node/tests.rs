@@ -8,8 +8,8 @@ use super::*;
 use crate::crypto::{Aead, CipherSuite, CryptoProvider, Ephemeral, RustCrypto, Signer};
 use crate::identity::{CommunityId, Identity};
 use crate::protocol::link::{
-    ChallengeCache, CloseCode, CloseReason, HandshakeConfig, Link, LinkKind, LinkStep,
-    LinkTimeouts, PeerParams,
+    ChallengeCache, CloseCode, CloseReason, Link, LinkConfig, LinkKind, LinkStep, LinkTimeouts,
+    PeerParams,
 };
 use crate::time::{Instant, UnixMillis};
 
@@ -70,7 +70,7 @@ fn reported_peer_after_refusal(non_member: BotId) -> Option<BotId> {
     let id = node
         .accept(clocks, ChannelBinding::None)
         .expect("a handshake slot is free");
-    let handshake_config = HandshakeConfig::new(
+    let handshake_config = LinkConfig::new(
         Arc::new(RustCrypto),
         &Identity::without_secret(non_member),
         community,

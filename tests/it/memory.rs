@@ -12,7 +12,7 @@ use interbot::internal::protocol::link_table::limits::{
     BROADCAST_QUEUE_MAX_BYTES, SEND_WINDOW_BYTES,
 };
 use interbot::link::{
-    ChallengeCache, HandshakeConfig, Link, LinkKind, LinkStep, LinkTimeouts, PeerParams,
+    ChallengeCache, Link, LinkConfig, LinkKind, LinkStep, LinkTimeouts, PeerParams,
 };
 use interbot::{ChannelBinding, CommunityId, Input, Instant, LinkId};
 
@@ -51,7 +51,7 @@ fn expire_post_cache(node: &mut Host, now: Instant) {
 }
 
 fn dial_as(seed: u8, link_seed: u64) -> Link {
-    let setup = HandshakeConfig::new(
+    let setup = LinkConfig::new(
         Arc::new(RustCrypto),
         &identity(seed),
         community(),

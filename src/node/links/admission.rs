@@ -17,7 +17,7 @@ use crate::node::open::StartContext;
 use crate::node::{Event, Options};
 use crate::protocol::OpenLink;
 use crate::protocol::link::{
-    Capabilities, ChallengeCache, ChannelBinding, CloseCode, CloseReason, HandshakeConfig, Link,
+    Capabilities, ChallengeCache, ChannelBinding, CloseCode, CloseReason, Link, LinkConfig,
     LinkKind, PeerError, PeerParams, Side,
 };
 use crate::protocol::link_table::{
@@ -33,7 +33,7 @@ const RESTRICTED_RETRY_AFTER: Duration = Duration::from_secs(15);
 
 /// The state that the handshakes of all links share.
 pub(super) struct Handshakes {
-    config: Arc<HandshakeConfig>,
+    config: Arc<LinkConfig>,
     /// Limits the rate of inbound handshakes (L-17).
     limiter: TokenBucket,
     /// The challenges that this bot has recently sent to any server (L-24).
@@ -54,7 +54,7 @@ impl Handshakes {
             credentials: Bytes::copy_from_slice(&start.random("run id").u64().to_be_bytes()),
             ..PeerParams::default()
         };
-        let config = HandshakeConfig::new(
+        let config = LinkConfig::new(
             start.crypto.clone(),
             start.identity,
             start.community,
@@ -91,7 +91,7 @@ impl Handshakes {
         self.config = Arc::new(config.expect("the credentials are unchanged"));
     }
 
-    pub(super) fn config_with(&self, credentials: Option<Bytes>) -> Arc<HandshakeConfig> {
+    pub(super) fn config_with(&self, credentials: Option<Bytes>) -> Arc<LinkConfig> {
         let Some(credentials) = credentials else {
             return self.config.clone();
         };

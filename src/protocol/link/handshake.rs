@@ -34,7 +34,7 @@ use crate::wire::{FrameKind, HEADER_LEN, put_header};
 
 /// The signing key, community and parameters that all handshakes of one bot share.
 #[derive(Clone)]
-pub struct HandshakeConfig {
+pub struct LinkConfig {
     pub(super) crypto: Arc<dyn CryptoProvider>,
     signer: Arc<dyn Signer>,
     id: BotId,
@@ -55,7 +55,7 @@ pub struct HandshakeConfig {
 #[error("credentials have {0} bytes, the limit is {MAX_CREDENTIALS_LEN}")]
 pub struct CredentialsTooLong(pub usize);
 
-impl HandshakeConfig {
+impl LinkConfig {
     /// Creates the handshake configuration for the bot with `identity`.
     ///
     /// Set `prefer_aes` if the CPU has AES instructions, to prefer AES-256-GCM over
@@ -139,7 +139,7 @@ impl HandshakeConfig {
     }
 }
 
-redacted_debug!(HandshakeConfig: id, suites);
+redacted_debug!(LinkConfig: id, suites);
 
 /// Whether a bot is the client or the server of a link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -188,7 +188,7 @@ pub(super) struct RecordLayer {
 /// Writes a handshake frame that consists of the cleartext `head`, followed by the local bot's id,
 /// parameters and transcript signature in encrypted form.
 fn write_proof(
-    config: &HandshakeConfig,
+    config: &LinkConfig,
     suite: CipherSuite,
     key: &[u8; 32],
     (kind, head): (FrameKind, &[u8]),
@@ -212,7 +212,7 @@ fn write_proof(
 /// Decrypts and decodes the id, parameters and transcript signature that the peer sent in the
 /// handshake. The caller must verify the signature.
 fn open_proof<'a>(
-    config: &HandshakeConfig,
+    config: &LinkConfig,
     suite: CipherSuite,
     key: &[u8; 32],
     header: &[u8; HEADER_LEN],
@@ -251,7 +251,7 @@ pub(super) struct WaitConnectAck {
 impl WaitConnectAck {
     /// Starts the client's handshake by writing CONNECT to `out` (rule L-16).
     pub(super) fn start(
-        config: &HandshakeConfig,
+        config: &LinkConfig,
         binding: &ChannelBinding,
         kind: LinkKind,
         peer: BotId,
@@ -293,7 +293,7 @@ impl WaitConnectAck {
     /// The server is fully authenticated before the client reveals its identity (L-19).
     pub(super) fn handle_connect_ack(
         self,
-        config: &HandshakeConfig,
+        config: &LinkConfig,
         now: Instant,
         header: &[u8; HEADER_LEN],
         body: &mut [u8],
@@ -364,7 +364,7 @@ impl WaitConnectAck {
 
     /// Returns `true` if the client accepts the server's choice of cipher suite. The server may
     /// choose AES only if that is the client's first preference (rule L-36).
-    fn is_suite_allowed(&self, config: &HandshakeConfig, suite: CipherSuite) -> bool {
+    fn is_suite_allowed(&self, config: &LinkConfig, suite: CipherSuite) -> bool {
         suite == CipherSuite::ChaCha20Poly1305 || config.suites.first() == Some(&suite)
     }
 }
@@ -431,7 +431,7 @@ impl ConnectReceived {
     /// the server sends a cleartext KO with that code, because the client has shown that it knows
     /// the community id.
     pub(super) fn handle_connect(
-        config: &HandshakeConfig,
+        config: &LinkConfig,
         binding: &ChannelBinding,
         body: &[u8],
     ) -> Result<Result<Self, CloseCode>, PeerError> {
@@ -461,7 +461,7 @@ impl ConnectReceived {
     /// Writes CONNECT+ACK to `out`. This costs one X25519 exchange and one signature.
     pub(super) fn send_connect_ack(
         self,
-        config: &HandshakeConfig,
+        config: &LinkConfig,
         random: &mut Random,
         out: &mut BytesMut,
     ) -> Result<WaitAck, PeerError> {
@@ -544,7 +544,7 @@ impl WaitAck {
     /// Authenticates the client by its ACK, and derives the traffic keys (L-22).
     pub(super) fn handle_ack(
         self,
-        config: &HandshakeConfig,
+        config: &LinkConfig,
         now: Instant,
         header: &[u8; HEADER_LEN],
         body: &mut [u8],

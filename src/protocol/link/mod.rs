@@ -33,7 +33,7 @@ use zeroize::Zeroizing;
 
 pub use challenge_cache::ChallengeCache;
 pub use close::{CloseCode, CloseReason, PeerError};
-pub use handshake::{AuthenticatedPeer, CredentialsTooLong, HandshakeConfig, Side};
+pub use handshake::{AuthenticatedPeer, CredentialsTooLong, LinkConfig, Side};
 use handshake::{
     ConnectReceived, PeerAuthenticated, RecordLayer, WaitAck, WaitChallenge, WaitConnectAck,
     WaitVerdict, generate_challenge_string, read_cleartext_ko, write_cleartext_ko,
@@ -156,7 +156,7 @@ pub struct Link {
     reader: FrameReader,
     out: BytesMut,
     state: State,
-    config: Arc<HandshakeConfig>,
+    config: Arc<LinkConfig>,
     cold: Box<ColdState>,
 }
 
@@ -184,7 +184,7 @@ impl Link {
     )]
     #[must_use]
     pub fn dial(
-        config: Arc<HandshakeConfig>,
+        config: Arc<LinkConfig>,
         now: Instant,
         seed: [u8; 32],
         binding: ChannelBinding,
@@ -219,7 +219,7 @@ impl Link {
     /// `seed` must be random, secret and unique to this link.
     #[must_use]
     pub fn accept(
-        config: Arc<HandshakeConfig>,
+        config: Arc<LinkConfig>,
         now: Instant,
         seed: [u8; 32],
         binding: ChannelBinding,
@@ -230,12 +230,7 @@ impl Link {
         link
     }
 
-    fn new(
-        config: Arc<HandshakeConfig>,
-        now: Instant,
-        seed: [u8; 32],
-        timeouts: LinkTimeouts,
-    ) -> Self {
+    fn new(config: Arc<LinkConfig>, now: Instant, seed: [u8; 32], timeouts: LinkTimeouts) -> Self {
         let random = Random::from_seed(&Zeroizing::new(seed));
         Self {
             reader: FrameReader::default(),

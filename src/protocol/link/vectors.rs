@@ -22,12 +22,12 @@ use interbot_testkit::vectors::{array, check, committed, hex, unhex};
 
 const T0: Instant = Instant::ZERO;
 
-fn default_config(seed: u8) -> Arc<HandshakeConfig> {
+fn default_config(seed: u8) -> Arc<LinkConfig> {
     let (identity, community) = (
         Identity::from_seed([seed; 32]),
         CommunityId::from_name("vectors"),
     );
-    let config = HandshakeConfig::new(
+    let config = LinkConfig::new(
         Arc::new(RustCrypto),
         &identity,
         community,
@@ -145,7 +145,7 @@ fn handshake(index: u8, case: HandshakeCase) -> Value {
     } = case;
     let identities = [0x10 + index, 0x20 + index].map(|seed| Identity::from_seed([seed; 32]));
     let [client_setup, server_setup] = [0, 1].map(|side| {
-        HandshakeConfig::new(
+        LinkConfig::new(
             Arc::new(RustCrypto),
             &identities[side],
             community,

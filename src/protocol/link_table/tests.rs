@@ -12,7 +12,7 @@ use super::*;
 use crate::crypto::{Random, RustCrypto};
 use crate::identity::{CommunityId, Identity};
 use crate::protocol::link::{
-    ChallengeCache, ChannelBinding, HandshakeConfig, LinkKind, LinkStep, LinkTimeouts,
+    ChallengeCache, ChannelBinding, LinkConfig, LinkKind, LinkStep, LinkTimeouts,
 };
 
 fn at(seconds: u64) -> Instant {
@@ -34,7 +34,7 @@ fn broadcast(len: usize) -> Bytes {
 fn open_link() -> Link {
     let community = CommunityId::from_name("links");
     let config = |seed| {
-        HandshakeConfig::new(
+        LinkConfig::new(
             Arc::new(RustCrypto),
             &Identity::from_seed([seed; 32]),
             community,

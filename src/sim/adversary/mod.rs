@@ -23,7 +23,7 @@ use crate::protocol::broadcast::{DeliveryCursors, Post, PostCounter, PostDeliver
 use crate::protocol::data::Namespace;
 use crate::protocol::data::Quota;
 use crate::protocol::link::{
-    Capabilities, ChallengeCache, ChannelBinding, CloseCode, CloseReason, HandshakeConfig, Link,
+    Capabilities, ChallengeCache, ChannelBinding, CloseCode, CloseReason, Link, LinkConfig,
     LinkKind, LinkStep, LinkTimeouts, PeerParams,
 };
 use crate::time::{Instant, UnixMillis};
@@ -191,7 +191,7 @@ impl AdversaryConfig {
 pub struct Adversary {
     attack: Attack,
     config: AdversaryConfig,
-    handshake_config: Arc<HandshakeConfig>,
+    handshake_config: Arc<LinkConfig>,
     /// Two post signers with the same key and sequence counter, with which the adversary signs
     /// conflicting posts under one id.
     sequencers: [PostSequencer; 2],
@@ -223,7 +223,7 @@ impl Adversary {
             capabilities: config.capabilities,
             ..PeerParams::default()
         };
-        let handshake_config = HandshakeConfig::new(
+        let handshake_config = LinkConfig::new(
             config.crypto.clone(),
             identity,
             config.community,
@@ -547,12 +547,12 @@ impl Adversary {
     }
 
     /// Returns the handshake configuration for a dial. A Sybil attacker uses a new key each time.
-    fn dial_handshake_config(&mut self) -> Arc<HandshakeConfig> {
+    fn dial_handshake_config(&mut self) -> Arc<LinkConfig> {
         if !matches!(self.attack, Attack::Sybil { .. }) {
             return self.handshake_config.clone();
         }
         let (config, identity) = (&self.config, Identity::from_seed(*self.rng.secret()));
-        let handshake_config = HandshakeConfig::new(
+        let handshake_config = LinkConfig::new(
             config.crypto.clone(),
             &identity,
             config.community,

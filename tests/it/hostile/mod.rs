@@ -19,8 +19,8 @@ use interbot::internal::protocol::broadcast::{
     DeliveryCursors, Post, PostCounter, PostDelivery, PostSequencer,
 };
 use interbot::link::{
-    Capabilities, ChallengeCache, CloseCode, CloseReason, HandshakeConfig, Link, LinkKind,
-    LinkStep, LinkTimeouts, PeerError, PeerParams,
+    Capabilities, ChallengeCache, CloseCode, CloseReason, Link, LinkConfig, LinkKind, LinkStep,
+    LinkTimeouts, PeerError, PeerParams,
 };
 use interbot::{
     Action, BotId, ChannelBinding, CommunityId, Input, Instant, LinkId, Options, Output, Rate,
@@ -78,10 +78,10 @@ struct ScriptedPeer {
     id: LinkId,
 }
 
-fn handshake_config(seed: u8) -> Arc<HandshakeConfig> {
+fn handshake_config(seed: u8) -> Arc<LinkConfig> {
     let community = CommunityId::from_name("test");
     Arc::new(
-        HandshakeConfig::new(
+        LinkConfig::new(
             Arc::new(RustCrypto),
             &identity(seed),
             community,

@@ -51,7 +51,7 @@ fn accept(
         .expect("the node has a ledger")
         .genesis()
         .community();
-    let config = HandshakeConfig::new(
+    let config = LinkConfig::new(
         Arc::new(RustCrypto),
         &identity(seed),
         community,

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use interbot::crypto::{Aead, CipherSuite, CryptoProvider, Ephemeral, RustCrypto, Signer};
 use interbot::internal::protocol::broadcast::{DeliveryCursors, PostCounter, PostSequencer};
 use interbot::link::{
-    ChallengeCache, CloseCode, HandshakeConfig, Link, LinkKind, LinkStep, LinkTimeouts, PeerParams,
+    ChallengeCache, CloseCode, Link, LinkConfig, LinkKind, LinkStep, LinkTimeouts, PeerParams,
 };
 use interbot::{ChannelBinding, CommunityId, Identity, Instant};
 use zeroize::Zeroizing;
@@ -197,7 +197,7 @@ fn page() -> String {
     let [ann, bob] = [1, 2].map(|seed| Identity::from_seed([seed; 32]));
     let [anns, bobs] = [(); 2].map(|()| CapturingCrypto::default());
     let config = |captured: &CapturingCrypto, identity| {
-        let config = HandshakeConfig::new(
+        let config = LinkConfig::new(
             Arc::new(captured.clone()),
             identity,
             community,

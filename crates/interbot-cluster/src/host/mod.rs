@@ -14,7 +14,7 @@ use std::{fmt, format, io};
 use bytes::{Bytes, BytesMut};
 use interbot::api::{Error, ErrorKind};
 use interbot::crypto::RustCrypto;
-use interbot::link::{ChallengeCache, HandshakeConfig, PeerParams};
+use interbot::link::{ChallengeCache, LinkConfig, PeerParams};
 use interbot::{BotId, Identity, LinkId, Now, StorageItem};
 use interbot_host::transport::{self, Connection, DialTarget, TcpTransport, Transport};
 use interbot_host::{AddressFilter, Clock, Storage, has_aes, random_seed};
@@ -89,7 +89,7 @@ pub struct Host {
     storage: Box<dyn Storage>,
     transport: Arc<TcpTransport>,
     relay: Option<BotId>,
-    handshake: Arc<HandshakeConfig>,
+    handshake: Arc<LinkConfig>,
     own_challenges: ChallengeCache,
     peer_challenges: BTreeMap<BotId, ChallengeCache>,
     challenge_key: [u8; 32],
@@ -127,7 +127,7 @@ impl Host {
             .map_or(0, |address| address.port());
         let (crypto, params) = (Arc::new(RustCrypto), PeerParams::default());
         let handshake =
-            HandshakeConfig::new(crypto.clone(), identity, config.network, has_aes(), params)
+            LinkConfig::new(crypto.clone(), identity, config.network, has_aes(), params)
                 .expect("the default parameters are valid");
         let (clock, transport, mut tasks) = (Clock::start(), Arc::new(transport), JoinSet::new());
         let (accepted_sender, accepted) = mpsc::channel(QUEUE_LEN);

@@ -4,7 +4,7 @@ use std::io;
 use std::sync::Arc;
 
 use interbot::crypto::RustCrypto;
-use interbot::link::{ChallengeCache, HandshakeConfig, Link, LinkKind, LinkStep, LinkTimeouts};
+use interbot::link::{ChallengeCache, Link, LinkConfig, LinkKind, LinkStep, LinkTimeouts};
 use interbot::{BotId, CommunityId, Identity, Instant};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
@@ -54,7 +54,7 @@ async fn authenticate(connection: Connection, community: CommunityId, bot: BotId
     let (mut stream, binding) = connection.into_parts();
     let identity = Identity::from_seed(random_seed());
     let crypto = Arc::new(RustCrypto);
-    let config = HandshakeConfig::new(crypto, &identity, community, false, <_>::default()).ok()?;
+    let config = LinkConfig::new(crypto, &identity, community, false, <_>::default()).ok()?;
     let mut link = Link::dial(
         Arc::new(config),
         Instant::ZERO,

@@ -13,10 +13,10 @@ use crate::identity::{BotId, CommunityId, Identity};
 
 const T0: Instant = Instant::ZERO;
 
-fn config_in(seed: u8, community: &str, prefer_aes: bool) -> Arc<HandshakeConfig> {
+fn config_in(seed: u8, community: &str, prefer_aes: bool) -> Arc<LinkConfig> {
     let community = CommunityId::from_name(community);
     Arc::new(
-        HandshakeConfig::new(
+        LinkConfig::new(
             Arc::new(RustCrypto),
             &Identity::from_seed([seed; 32]),
             community,
@@ -27,11 +27,11 @@ fn config_in(seed: u8, community: &str, prefer_aes: bool) -> Arc<HandshakeConfig
     )
 }
 
-fn config(seed: u8) -> Arc<HandshakeConfig> {
+fn config(seed: u8) -> Arc<LinkConfig> {
     config_in(seed, "test", true)
 }
 
-fn client_of(config: Arc<HandshakeConfig>, peer: BotId) -> Link {
+fn client_of(config: Arc<LinkConfig>, peer: BotId) -> Link {
     Link::dial(
         config,
         T0,
@@ -44,7 +44,7 @@ fn client_of(config: Arc<HandshakeConfig>, peer: BotId) -> Link {
     )
 }
 
-fn server_of(config: Arc<HandshakeConfig>) -> Link {
+fn server_of(config: Arc<LinkConfig>) -> Link {
     Link::accept(
         config,
         T0,

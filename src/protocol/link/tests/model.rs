@@ -184,7 +184,7 @@ impl LinkModel {
             Arc::new(InsecureCrypto)
         };
         let community = CommunityId::from_name("model");
-        let config = HandshakeConfig::new(
+        let config = LinkConfig::new(
             crypto,
             &identity(name),
             community,

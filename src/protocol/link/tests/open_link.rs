@@ -145,7 +145,7 @@ fn mobile_capability_triples_keepalive_interval() {
         capabilities: Capabilities::MOBILE,
         ..PeerParams::default()
     };
-    let ann = HandshakeConfig::new(
+    let ann = LinkConfig::new(
         Arc::new(RustCrypto),
         &Identity::from_seed([1; 32]),
         CommunityId::from_name("test"),
@@ -312,7 +312,7 @@ fn debug_output_of_link_omits_secrets() {
     let suites = "[Aes256Gcm, ChaCha20Poly1305]";
     assert_eq!(
         format!("{:?}", config(1)),
-        format!("HandshakeConfig {{ id: {us:?}, suites: {suites}, .. }}")
+        format!("LinkConfig {{ id: {us:?}, suites: {suites}, .. }}")
     );
     assert_eq!(
         format!("{:?}", ChannelBinding::TlsExporter([0xab; 32])),

@@ -287,9 +287,9 @@ fn add_group_order(signature: &mut [u8; 64]) {
 
 /// Returns the handshake configuration of a simulated attacker, which claims to be `id`, signs with
 /// the key of test bot 1, and passes each signature through `corrupt`.
-fn forging_config(id: [u8; 32], corrupt: fn(&mut [u8; 64])) -> Arc<HandshakeConfig> {
+fn forging_config(id: [u8; 32], corrupt: fn(&mut [u8; 64])) -> Arc<LinkConfig> {
     let community = CommunityId::from_name("test");
-    let mut config = HandshakeConfig::new(
+    let mut config = LinkConfig::new(
         Arc::new(RustCrypto),
         &Identity::from_seed([1; 32]),
         community,
