@@ -155,6 +155,7 @@ macro_rules! invariant {
 pub mod api;
 #[cfg(feature = "client")]
 pub mod client;
+mod convention;
 pub mod crypto;
 mod identity;
 mod ids;
@@ -175,6 +176,7 @@ mod wire;
 
 /// The `bytes` crate, whose types appear in this API.
 pub use bytes;
+pub use convention::UsageError;
 pub use identity::{BotId, CommunityId, IdError, Identity};
 pub use ids::LinkId;
 pub use node::{
@@ -245,33 +247,18 @@ pub mod data {
 /// use std::sync::Arc;
 ///
 /// use interbot::crypto::RustCrypto;
-/// use interbot::link::{
-///     ChallengeCache, LinkConfig, Link, LinkKind, LinkStep, LinkTimeouts, PeerParams,
-/// };
+/// use interbot::link::{Link, LinkConfig, LinkStep};
 /// use interbot::{ChannelBinding, CommunityId, Identity, Instant};
 ///
 /// // Fixed seeds keep the example short. Real seeds must be random and secret.
 /// let community = CommunityId::from_name("example");
 /// let config = |seed| {
 ///     let identity = Identity::from_seed([seed; 32]);
-///     let params = PeerParams::default();
-///     LinkConfig::new(Arc::new(RustCrypto), &identity, community, true, params)
+///     Arc::new(LinkConfig::new(Arc::new(RustCrypto), &identity, community))
 /// };
-/// let (ann, bob) = (Arc::new(config(1)?), Arc::new(config(2)?));
-/// let now = Instant::ZERO;
-/// let timeouts = LinkTimeouts::default();
-///
-/// let mut client = Link::dial(
-///     ann,
-///     now,
-///     [3; 32],
-///     ChannelBinding::None,
-///     LinkKind::Member,
-///     bob.id(),
-///     &mut ChallengeCache::default(),
-///     timeouts,
-/// );
-/// let mut server = Link::accept(bob, now, [4; 32], ChannelBinding::None, timeouts);
+/// let (ann, bob, now) = (config(1), config(2), Instant::ZERO);
+/// let mut client = Link::dial(ann, now, [3; 32], ChannelBinding::None, bob.id());
+/// let mut server = Link::accept(bob, now, [4; 32], ChannelBinding::None);
 ///
 /// // First round trip: CONNECT and CONNECT+ACK.
 /// let connect = client.take_output();
@@ -295,8 +282,7 @@ pub mod data {
 pub mod link {
     pub use crate::protocol::link::{
         AuthenticatedPeer, Capabilities, ChallengeCache, ChannelBinding, CloseCode, CloseReason,
-        CredentialsTooLong, KeepaliveConfig, Link, LinkConfig, LinkKind, LinkStep, LinkTimeouts,
-        MAX_MESSAGE_LEN, PeerError, PeerParams, Side,
+        Link, LinkConfig, LinkKind, LinkStep, MAX_MESSAGE_LEN, PeerError, PeerParams, Side,
     };
 }
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use interbot::crypto::CryptoProvider;
-use interbot::link::{ChallengeCache, Link, LinkConfig, LinkKind, LinkStep, LinkTimeouts};
+use interbot::link::{ChallengeCache, Link, LinkConfig, LinkStep};
 use interbot::{ChannelBinding, CommunityId, Identity, Instant};
 
 /// The constant time that all link benchmarks pass as the current time, so that no timeout ever
@@ -15,7 +15,6 @@ pub(crate) const NOW: Instant = Instant::ZERO;
 pub(crate) struct Pair {
     client: Arc<LinkConfig>,
     server: Arc<LinkConfig>,
-    client_challenges: ChallengeCache,
     server_challenges: ChallengeCache,
     /// The number of handshakes that this benchmark fixture has performed, used to vary the random
     /// seeds.
@@ -29,19 +28,13 @@ impl Pair {
         let config = |seed| {
             let identity = Identity::from_seed([seed; 32]);
             let community = CommunityId::from_name("benches");
-            let config = LinkConfig::new(
-                crypto.clone(),
-                &identity,
-                community,
-                prefer_aes,
-                Default::default(),
-            );
-            Arc::new(config.expect("empty credentials are within the limit"))
+            let config =
+                LinkConfig::new(crypto.clone(), &identity, community).with_prefer_aes(prefer_aes);
+            Arc::new(config)
         };
         Self {
             client: config(1),
             server: config(2),
-            client_challenges: ChallengeCache::default(),
             server_challenges: ChallengeCache::default(),
             links: 0,
         }
@@ -56,18 +49,9 @@ impl Pair {
             NOW,
             client_seed,
             ChannelBinding::None,
-            LinkKind::Member,
             self.server.id(),
-            &mut self.client_challenges,
-            LinkTimeouts::default(),
         );
-        let mut server = Link::accept(
-            self.server.clone(),
-            NOW,
-            server_seed,
-            ChannelBinding::None,
-            LinkTimeouts::default(),
-        );
+        let mut server = Link::accept(self.server.clone(), NOW, server_seed, ChannelBinding::None);
 
         let connect = client.take_output();
         assert_eq!(

@@ -9,10 +9,8 @@ use std::time::Duration;
 
 use arbitrary::Arbitrary;
 use interbot::internal::protocol::link::KEY_LIFETIME;
-use interbot::link::{
-    ChallengeCache, Link, LinkKind, LinkStep, LinkTimeouts, MAX_MESSAGE_LEN, PeerError, Side,
-};
 use interbot::link::{CloseCode, CloseReason};
+use interbot::link::{Link, LinkStep, MAX_MESSAGE_LEN, PeerError, Side};
 use interbot::{ChannelBinding, Instant};
 use interbot_fuzz::edit::{Edit, apply};
 use interbot_fuzz::keys::{HandshakeOptions, LOW_MEMBER, NODE, handshake_config, id};
@@ -79,23 +77,19 @@ fn open_pair(aes: bool, now: Instant) -> [Link; 2] {
         aes,
         other_community: false,
     };
-    let (expect, challenges) = (id(NODE), &mut ChallengeCache::default());
+    let expect = id(NODE);
     let client = Link::dial(
         handshake_config(LOW_MEMBER, options),
         now,
         [1; 32],
         ChannelBinding::None,
-        LinkKind::Member,
         expect,
-        challenges,
-        LinkTimeouts::default(),
     );
     let server = Link::accept(
         handshake_config(NODE, options),
         now,
         [2; 32],
         ChannelBinding::None,
-        LinkTimeouts::default(),
     );
     let mut client = MonitoredLink::new(client, Side::Client, Admission::Admit);
     let mut server = MonitoredLink::new(server, Side::Server, Admission::Admit);

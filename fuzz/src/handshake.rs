@@ -6,11 +6,12 @@
 //! has the expected key and community, only if no handshake byte was modified, and that both sides
 //! then have the same transcript hash.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use arbitrary::Arbitrary;
 use interbot::link::CloseCode;
-use interbot::link::{ChallengeCache, Link, LinkKind, LinkTimeouts, Side};
+use interbot::link::{Link, LinkKind, Side};
 use interbot::{ChannelBinding, Instant};
 
 use crate::edit::{Edit, apply};
@@ -125,26 +126,11 @@ pub fn run(side: Side, input: &Input) {
     };
     let now = Instant::from_millis(1_000);
     let subject = match side {
-        Side::Server => Link::accept(
-            handshake_config(NODE, options),
-            now,
-            [100; 32],
-            binding,
-            LinkTimeouts::default(),
-        ),
+        Side::Server => Link::accept(handshake_config(NODE, options), now, [100; 32], binding),
         Side::Client => {
-            let (expect, mut challenges) = (id(NODE), ChallengeCache::default());
+            let expect = id(NODE);
             let handshake_config = handshake_config(LOW_MEMBER, options);
-            Link::dial(
-                handshake_config,
-                now,
-                [100; 32],
-                binding,
-                LinkKind::Member,
-                expect,
-                &mut challenges,
-                LinkTimeouts::default(),
-            )
+            Link::dial(handshake_config, now, [100; 32], binding, expect)
         }
     };
     let subject = MonitoredLink::new(subject, side, admission);
@@ -185,27 +171,17 @@ impl Harness {
                         2 => (LinkKind::Member, id(NON_MEMBER)),
                         _ => (LinkKind::Member, id(NODE)),
                     };
-                    let challenges = &mut ChallengeCache::default();
                     let link = Link::dial(
-                        handshake_config,
+                        Arc::new(Arc::unwrap_or_clone(handshake_config).with_kind(kind)),
                         now,
                         seed,
                         ChannelBinding::None,
-                        kind,
                         expect,
-                        challenges,
-                        LinkTimeouts::default(),
                     );
                     MonitoredLink::new(link, Side::Client, admission)
                 }
                 Side::Client => {
-                    let link = Link::accept(
-                        handshake_config,
-                        now,
-                        seed,
-                        ChannelBinding::None,
-                        LinkTimeouts::default(),
-                    );
+                    let link = Link::accept(handshake_config, now, seed, ChannelBinding::None);
                     MonitoredLink::new(link, Side::Server, admission)
                 }
             }

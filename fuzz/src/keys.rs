@@ -105,16 +105,7 @@ pub fn handshake_config(key_index: usize, options: HandshakeOptions) -> Arc<Link
         } else {
             community()
         };
-        Arc::new(
-            LinkConfig::new(
-                crypto,
-                identity(key_index),
-                community,
-                aes,
-                Default::default(),
-            )
-            .expect("empty credentials are within the size limit"),
-        )
+        Arc::new(LinkConfig::new(crypto, identity(key_index), community).with_prefer_aes(aes))
     };
     CONFIGS[slot].get_or_init(make).clone()
 }

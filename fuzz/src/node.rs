@@ -25,7 +25,7 @@ use interbot::internal::protocol::broadcast::{
     DeliveryCursors, Post, PostCounter, PostDelivery, PostId, PostSequencer,
 };
 use interbot::internal::protocol::link_table::limits::SEND_WINDOW_BYTES;
-use interbot::link::{ChallengeCache, CloseCode, CloseReason, Link, LinkKind, LinkTimeouts, Side};
+use interbot::link::{CloseCode, CloseReason, Link, LinkKind, Side};
 
 use interbot::internal::wire::MessageKind;
 use interbot::{
@@ -323,7 +323,6 @@ struct Harness {
     last_delivered: BTreeMap<BotId, PostId>,
 
     incarnation: u8,
-    challenges: ChallengeCache,
 }
 
 /// Runs the first 96 operations of the fuzz input against a new node, then shuts the node down.
@@ -354,7 +353,6 @@ pub fn run(input: &Input) {
         last_delivered: BTreeMap::new(),
 
         incarnation: 1,
-        challenges: ChallengeCache::default(),
     };
     for op in input.ops.iter().take(96) {
         harness.step(op);
@@ -571,14 +569,11 @@ impl Harness {
             );
             let (expect, seed) = (id(NODE), self.seed());
             let end = Link::dial(
-                handshake_config,
+                Arc::new(Arc::unwrap_or_clone(handshake_config).with_kind(kind)),
                 self.now,
                 seed,
                 binding,
-                kind,
                 expect,
-                &mut self.challenges,
-                LinkTimeouts::default(),
             );
             let end = MonitoredLink::new(end, Side::Client, Admission::Admit);
             Peer {
@@ -643,13 +638,7 @@ impl Harness {
                         ..HandshakeOptions::default()
                     },
                 );
-                let end = Link::accept(
-                    handshake_config,
-                    self.now,
-                    seed,
-                    ChannelBinding::None,
-                    LinkTimeouts::default(),
-                );
+                let end = Link::accept(handshake_config, self.now, seed, ChannelBinding::None);
                 let member = stream.dialled == Some(id(key_index));
                 Peer {
                     end: MonitoredLink::new(end, Side::Server, admission),

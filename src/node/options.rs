@@ -12,7 +12,7 @@ use crate::crypto::CryptoProvider;
 use crate::identity::BotId;
 use crate::protocol::commands::CommandLimits;
 use crate::protocol::data::Quota;
-use crate::protocol::link::Capabilities;
+use crate::protocol::link::{Capabilities, IDLE_TIMEOUTS};
 use crate::protocol::membership::{Genesis, Invitation};
 use crate::util::token_bucket::Rate;
 
@@ -131,6 +131,10 @@ impl Options {
                 let message = format!("the limit `{name}` must be at least {minimum}");
                 return Err(Error::new(ErrorKind::InvalidArgument, message));
             }
+        }
+        if !IDLE_TIMEOUTS.contains(&limits.idle_timeout) {
+            let message = format!("the limit `idle_timeout` must be within {IDLE_TIMEOUTS:?}");
+            return Err(Error::new(ErrorKind::InvalidArgument, message));
         }
         Ok(())
     }

@@ -7,10 +7,7 @@ use zeroize::Zeroizing;
 use super::*;
 use crate::crypto::{Aead, CipherSuite, CryptoProvider, Ephemeral, RustCrypto, Signer};
 use crate::identity::{CommunityId, Identity};
-use crate::protocol::link::{
-    ChallengeCache, CloseCode, CloseReason, Link, LinkConfig, LinkKind, LinkStep, LinkTimeouts,
-    PeerParams,
-};
+use crate::protocol::link::{CloseCode, CloseReason, Link, LinkConfig, LinkKind, LinkStep};
 use crate::time::{Instant, UnixMillis};
 
 /// Accepts every signature.
@@ -74,22 +71,13 @@ fn reported_peer_after_refusal(non_member: BotId) -> Option<BotId> {
         Arc::new(RustCrypto),
         &Identity::without_secret(non_member),
         community,
-        false,
-        PeerParams::default(),
-    );
-    let (handshake_config, challenges) = (
-        Arc::new(handshake_config.expect("empty credentials fit")),
-        &mut ChallengeCache::default(),
     );
     let mut link = Link::dial(
-        handshake_config,
+        Arc::new(handshake_config.with_kind(LinkKind::Restricted)),
         now,
         [3; 32],
         ChannelBinding::None,
-        LinkKind::Restricted,
         identity.id(),
-        challenges,
-        LinkTimeouts::default(),
     );
     for _ in 0..2 {
         node.handle(clocks, Input::Bytes(id, link.take_output()))

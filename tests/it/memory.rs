@@ -11,9 +11,7 @@ use interbot::internal::protocol::broadcast::{DeliveryCursors, PostCounter, Post
 use interbot::internal::protocol::link_table::limits::{
     BROADCAST_QUEUE_MAX_BYTES, SEND_WINDOW_BYTES,
 };
-use interbot::link::{
-    ChallengeCache, Link, LinkConfig, LinkKind, LinkStep, LinkTimeouts, PeerParams,
-};
+use interbot::link::{Link, LinkConfig, LinkStep};
 use interbot::{ChannelBinding, CommunityId, Input, Instant, LinkId};
 
 use crate::host::{Host, T0, fixed_members, identity};
@@ -51,27 +49,12 @@ fn expire_post_cache(node: &mut Host, now: Instant) {
 }
 
 fn dial_as(seed: u8, link_seed: u64) -> Link {
-    let setup = LinkConfig::new(
-        Arc::new(RustCrypto),
-        &identity(seed),
-        community(),
-        false,
-        PeerParams::default(),
-    );
+    let setup = LinkConfig::new(Arc::new(RustCrypto), &identity(seed), community());
     let mut full = [seed; 32];
     full[..8].copy_from_slice(&link_seed.to_be_bytes());
-    let (expect, challenges) = (identity(1).id(), &mut ChallengeCache::default());
-    let setup = Arc::new(setup.expect("empty credentials fit"));
-    Link::dial(
-        setup,
-        T0,
-        full,
-        ChannelBinding::None,
-        LinkKind::Member,
-        expect,
-        challenges,
-        LinkTimeouts::default(),
-    )
+    let expect = identity(1).id();
+    let setup = Arc::new(setup);
+    Link::dial(setup, T0, full, ChannelBinding::None, expect)
 }
 
 /// Connects a test member, whose key is derived from `seed`, to the node. Returns the node's id for

@@ -54,15 +54,14 @@ impl Handshakes {
             credentials: Bytes::copy_from_slice(&start.random("run id").u64().to_be_bytes()),
             ..PeerParams::default()
         };
-        let config = LinkConfig::new(
-            start.crypto.clone(),
-            start.identity,
-            start.community,
-            options.prefer_aes,
-            params,
-        );
+        let config = LinkConfig::new(start.crypto.clone(), start.identity, start.community)
+            .with_prefer_aes(options.prefer_aes)
+            .with_params(params)
+            .expect("a run id fits the credentials")
+            .with_idle_timeout(options.limits.idle_timeout)
+            .expect("the limits were checked");
         Self {
-            config: Arc::new(config.expect("a run id fits the credentials")),
+            config: Arc::new(config),
             limiter: TokenBucket::new(options.limits.handshake_rate, start.now.instant),
             sent_challenges: ChallengeCache::default(),
             received_challenges: BTreeMap::new(),
@@ -87,18 +86,24 @@ impl Handshakes {
             branch_id: branch.id.0,
             ..self.config.params().clone()
         };
-        let config = self.config.with_params(params);
+        let config = LinkConfig::clone(&self.config).with_params(params);
         self.config = Arc::new(config.expect("the credentials are unchanged"));
     }
 
-    pub(super) fn config_with(&self, credentials: Option<Bytes>) -> Arc<LinkConfig> {
-        let Some(credentials) = credentials else {
+    /// Returns the configuration for a dial, with other `credentials` than the run id if given.
+    pub(super) fn config_with(
+        &self,
+        kind: LinkKind,
+        credentials: Option<Bytes>,
+    ) -> Arc<LinkConfig> {
+        if kind == LinkKind::Member && credentials.is_none() {
             return self.config.clone();
-        };
-        let config = self.config.with_params(PeerParams {
-            credentials,
-            ..self.config.params().clone()
-        });
+        }
+        let mut params = self.config.params().clone();
+        params.credentials = credentials.unwrap_or(params.credentials);
+        let config = LinkConfig::clone(&self.config)
+            .with_kind(kind)
+            .with_params(params);
         Arc::new(config.expect("a token hash fits the credentials"))
     }
 
@@ -147,7 +152,7 @@ impl Links {
         }
         let (config, now) = (self.handshakes.config.clone(), cx.now.instant);
         let seed = *self.random.secret();
-        let link = Link::accept(config, now, seed, binding, self.limits.link_timeouts);
+        let link = Link::accept(config, now, seed, binding);
         let stage = LinkStage::Connected(link);
         let entry = LinkEntry::new(stage, None, &self.limits, &mut self.random, now);
         Ok(self.table.insert(entry))

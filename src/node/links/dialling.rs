@@ -7,7 +7,9 @@ use super::{LinkContext, Links};
 use crate::identity::BotId;
 use crate::ids::LinkId;
 use crate::node::Action;
-use crate::protocol::link::{ChannelBinding, CloseCode, CloseReason, Link, LinkKind};
+use crate::protocol::link::{
+    ChannelBinding, CloseCode, CloseReason, Link, LinkKind, PROBE_TIMEOUT,
+};
 use crate::protocol::link_table::{LinkEntry, LinkStage, RestrictedLink};
 use crate::protocol::overlay::PeerState;
 
@@ -91,7 +93,7 @@ impl Links {
             ..
         } = reason
         {
-            let probe = self.limits.link_timeouts.keepalive.probe_timeout + PROBE_MARGIN;
+            let probe = PROBE_TIMEOUT + PROBE_MARGIN;
             self.overlay.handle_duplicate(now, peer, now + probe);
         }
         if entry.opened_at.is_none() {
@@ -142,14 +144,10 @@ impl Links {
             // M-46: the peer or this bot was removed while the dial was in progress.
             return self.terminate(cx, id, CloseReason::Local(CloseCode::UnknownMember));
         }
-        let (now, seed, timeouts) = (
-            cx.now.instant,
-            *self.random.secret(),
-            self.limits.link_timeouts,
-        );
-        let config = self.handshakes.config_with(credentials);
+        let (now, seed) = (cx.now.instant, *self.random.secret());
+        let config = self.handshakes.config_with(kind, credentials);
         let challenges = &mut self.handshakes.sent_challenges;
-        let link = Link::dial(config, now, seed, binding, kind, peer, challenges, timeouts);
+        let link = Link::dial_with_cache(config, now, seed, binding, peer, challenges);
         if let Some(entry) = self.table.get_mut(id) {
             entry.stage = LinkStage::Connected(link);
             entry.restricted = (kind == LinkKind::Restricted).then(|| RestrictedLink::new(now));

@@ -8,138 +8,28 @@
 
 use alloc::boxed::Box;
 use alloc::string::String;
-use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::time::Duration;
 
 use bytes::{BufMut, BytesMut};
 use subtle::ConstantTimeEq;
-use zeroize::Zeroizing;
 
 use super::close::{CloseCode, CloseReason, PeerError};
+use super::config::LinkConfig;
 use super::key_schedule::{
-    self, ApplicationKeys, ChannelBinding, HandshakeKeys, Prologue, client_signature_payload,
+    ApplicationKeys, ChannelBinding, HandshakeKeys, Prologue, client_signature_payload,
     extend_transcript, server_signature_payload,
 };
 use super::message::{
-    self, ConnectAckHeader, ConnectHeader, IdentityProof, LinkKind, MAX_CREDENTIALS_LEN,
-    PeerParams, TAG_LEN, VERSION, choose_suite, reverse,
+    self, ConnectAckHeader, ConnectHeader, IdentityProof, LinkKind, PeerParams, TAG_LEN, VERSION,
+    choose_suite, reverse,
 };
 use super::records::{Opener, Plaintext, Sealer};
-use crate::crypto::{CipherSuite, CryptoProvider, Ephemeral, Random, Signer, is_wire_key};
-use crate::identity::{BotId, CommunityId, Identity};
+use crate::crypto::{CipherSuite, Ephemeral, Random, is_wire_key};
+use crate::identity::BotId;
 use crate::macros::redacted_debug;
 use crate::time::Instant;
 use crate::wire::{FrameKind, HEADER_LEN, put_header};
-
-/// The signing key, community and parameters that all handshakes of one bot share.
-#[derive(Clone)]
-pub struct LinkConfig {
-    pub(super) crypto: Arc<dyn CryptoProvider>,
-    signer: Arc<dyn Signer>,
-    id: BotId,
-    community: CommunityId,
-    tag_key: Zeroizing<[u8; 32]>,
-    suites: Vec<CipherSuite>,
-    params: PeerParams,
-    params_bytes: Vec<u8>,
-    /// A test-only switch that lets a handshake succeed although the peer presents the local bot's
-    /// own id, so that tests can simulate impersonation.
-    #[cfg(test)]
-    skip_self_check: bool,
-}
-
-/// The credentials that a bot would present in its handshakes ([`PeerParams`]) exceed 1,024 bytes.
-/// Holds their length in bytes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("credentials have {0} bytes, the limit is {MAX_CREDENTIALS_LEN}")]
-pub struct CredentialsTooLong(pub usize);
-
-impl LinkConfig {
-    /// Creates the handshake configuration for the bot with `identity`.
-    ///
-    /// Set `prefer_aes` if the CPU has AES instructions, to prefer AES-256-GCM over
-    /// ChaCha20-Poly1305. The library does not detect this itself, so that the same inputs give the
-    /// same outputs on any computer.
-    ///
-    /// # Errors
-    ///
-    /// Returns an error if the credentials in `params` exceed 1,024 bytes.
-    pub fn new(
-        crypto: Arc<dyn CryptoProvider>,
-        identity: &Identity,
-        community: CommunityId,
-        prefer_aes: bool,
-        params: PeerParams,
-    ) -> Result<Self, CredentialsTooLong> {
-        let mut suites = [CipherSuite::Aes256Gcm, CipherSuite::ChaCha20Poly1305].to_vec();
-        if !prefer_aes {
-            suites.reverse();
-        }
-        let config = Self {
-            signer: crypto.signer(identity.seed()).into(),
-            crypto,
-            id: identity.id(),
-            tag_key: key_schedule::tag_key(&community),
-            community,
-            suites,
-            params_bytes: Vec::new(),
-            params: PeerParams::default(),
-            #[cfg(test)]
-            skip_self_check: false,
-        };
-        config.with_params(params)
-    }
-
-    /// Returns a copy of this handshake configuration in which the advertised capabilities, ledger
-    /// position and credentials are replaced by `params`.
-    ///
-    /// # Errors
-    ///
-    /// Returns an error if the credentials in `params` exceed 1,024 bytes.
-    pub fn with_params(&self, params: PeerParams) -> Result<Self, CredentialsTooLong> {
-        if params.credentials.len() > MAX_CREDENTIALS_LEN {
-            return Err(CredentialsTooLong(params.credentials.len()));
-        }
-        Ok(Self {
-            params_bytes: params.encode(),
-            params,
-            ..self.clone()
-        })
-    }
-
-    /// Makes handshakes claim `id` and pass each signature through `corrupt`, to simulate an
-    /// attacker.
-    #[cfg(test)]
-    pub(super) fn forge(&mut self, id: [u8; 32], corrupt: fn(&mut [u8; 64])) {
-        struct CorruptingSigner(Arc<dyn Signer>, fn(&mut [u8; 64]));
-        impl Signer for CorruptingSigner {
-            fn sign(&self, message: &[u8]) -> [u8; 64] {
-                let mut signature = self.0.sign(message);
-                self.1(&mut signature);
-                signature
-            }
-        }
-        let signer = self.signer.clone();
-        self.signer = Arc::new(CorruptingSigner(signer, corrupt));
-        self.id = BotId::from_bytes_unchecked(id);
-        self.skip_self_check = true;
-    }
-
-    /// Returns the id of the local bot.
-    #[must_use]
-    pub const fn id(&self) -> BotId {
-        self.id
-    }
-
-    /// Returns the parameters that the local bot advertises in its handshakes.
-    #[must_use]
-    pub const fn params(&self) -> &PeerParams {
-        &self.params
-    }
-}
-
-redacted_debug!(LinkConfig: id, suites);
 
 /// Whether a bot is the client or the server of a link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -253,13 +143,12 @@ impl WaitConnectAck {
     pub(super) fn start(
         config: &LinkConfig,
         binding: &ChannelBinding,
-        kind: LinkKind,
         peer: BotId,
         string: String,
         random: &mut Random,
         out: &mut BytesMut,
     ) -> Self {
-        let prologue = Prologue::new(binding, &config.community);
+        let (prologue, kind) = (Prologue::new(binding, &config.community), config.kind);
         let ephemeral = config.crypto.ephemeral(random.secret());
         let mut challenge = [0; 32];
         random.fill(&mut challenge);

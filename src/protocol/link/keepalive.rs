@@ -1,60 +1,26 @@
 //! Keepalive: detection of dead peers with PING and ECHO records (rules L-42 to L-49).
 //!
 //! The server pings an idle link, and the client applies a plain idle timeout. Any valid record
-//! counts as activity.
+//! counts as activity. A client with a shortened timeout cannot rely on the server's PINGs, so it
+//! behaves like a server (L-43).
 
 use alloc::collections::VecDeque;
+use core::ops::RangeInclusive;
 use core::time::Duration;
 
 use super::close::PeerError;
 use super::handshake::Side;
 use crate::time::Instant;
 
-/// Keepalive intervals and timeouts for an open link.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-#[non_exhaustive]
-pub struct KeepaliveConfig {
-    /// Time without sending, or without receiving, after which the server sends a PING. Defaults to
-    /// 20 s.
-    pub interval: Duration,
-    /// Time that the server waits for any traffic after a keepalive PING before it counts that PING
-    /// as missed. Defaults to 5 s.
-    pub timeout: Duration,
-    /// Number of consecutive missed PINGs at which the server closes the link. Defaults to 3.
-    pub max_missed: u8,
-    /// Time without any traffic from the server after which the client closes the link. Defaults to
-    /// 35 s.
-    pub client_idle_timeout: Duration,
-    /// Time to wait for any record after an on-demand [liveness probe](super::Link::probe) before
-    /// closing the link. Defaults to 10 s.
-    pub probe_timeout: Duration,
-}
-
-impl Default for KeepaliveConfig {
-    fn default() -> Self {
-        Self {
-            interval: Duration::from_secs(20),
-            timeout: Duration::from_secs(5),
-            max_missed: 3,
-            client_idle_timeout: Duration::from_secs(35),
-            probe_timeout: Duration::from_secs(10),
-        }
-    }
-}
-
-impl KeepaliveConfig {
-    /// Returns the configuration for a link with a mobile peer, with tripled idle times (rule
-    /// L-44).
-    pub(super) fn for_mobile(self) -> Self {
-        Self {
-            interval: self.interval.saturating_mul(3),
-            client_idle_timeout: self.client_idle_timeout.saturating_mul(3),
-            ..self
-        }
-    }
-}
-
+/// The time after which a silent peer counts as dead (L-42, L-43).
+pub(crate) const DEFAULT_IDLE_TIMEOUT: Duration = Duration::from_secs(35);
+/// The idle timeouts that work with any peer.
+pub(crate) const IDLE_TIMEOUTS: RangeInclusive<Duration> =
+    Duration::from_secs(1)..=DEFAULT_IDLE_TIMEOUT;
+/// The time to wait for any record after a probe (L-48).
+pub(crate) const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
+/// The number of consecutive missed PINGs at which the link closes (L-42).
+const MAX_MISSED_PINGS: u8 = 3;
 /// Maximum number of keepalive PINGs awaiting their ECHO response (rule L-47). A peer that sends
 /// data but never responds to PINGs hits this limit after about ten minutes by default.
 const MAX_OUTSTANDING_PINGS: usize = 32;
@@ -64,8 +30,12 @@ const LATE_TIMER_THRESHOLD: Duration = Duration::from_secs(1);
 /// The keepalive state that a bot maintains for one established link.
 #[derive(Debug)]
 pub(super) struct Keepalive {
-    config: KeepaliveConfig,
-    side: Side,
+    /// `false` for a client that relies on the server's PINGs.
+    sends_pings: bool,
+    /// The silence after which this end sends a PING, or closes the link if it sends none.
+    interval: Duration,
+    /// The time after which an unanswered PING counts as missed.
+    ping_timeout: Duration,
     last_received: Instant,
     /// When this bot last sent anything on the link. A server that has been silent for too long
     /// sends a keepalive PING even if the client is active.
@@ -87,10 +57,20 @@ pub(super) struct Keepalive {
 }
 
 impl Keepalive {
-    pub(super) fn new(config: KeepaliveConfig, side: Side, now: Instant) -> Self {
+    pub(super) fn new(idle_timeout: Duration, side: Side, is_mobile: bool, now: Instant) -> Self {
+        let sends_pings = side == Side::Server || idle_timeout < DEFAULT_IDLE_TIMEOUT;
+        // By default, 35 s are an interval of 20 s and three PINGs of 5 s each.
+        let ping_timeout = idle_timeout / 7;
+        let interval = if sends_pings {
+            idle_timeout - ping_timeout * MAX_MISSED_PINGS.into()
+        } else {
+            idle_timeout
+        };
         Self {
-            config,
-            side,
+            sends_pings,
+            // L-44: both ends use the longer intervals if either is mobile.
+            interval: interval * if is_mobile { 3 } else { 1 },
+            ping_timeout,
             last_received: now,
             last_sent: now,
             ping_sent_at: None,
@@ -127,7 +107,7 @@ impl Keepalive {
         if self.probe_deadline.is_some() {
             return false;
         }
-        self.probe_deadline = Some(now + self.config.probe_timeout);
+        self.probe_deadline = Some(now + PROBE_TIMEOUT);
         true
     }
 
@@ -156,14 +136,13 @@ impl Keepalive {
     pub(super) fn wake_at(&self) -> Option<Instant> {
         if self.paused {
             // L-49: a paused server keeps pinging, so that the client does not time out.
-            let may_ping =
-                self.side == Side::Server && self.outstanding.len() < MAX_OUTSTANDING_PINGS;
-            return may_ping.then(|| self.last_sent + self.config.interval);
+            let may_ping = self.sends_pings && self.outstanding.len() < MAX_OUTSTANDING_PINGS;
+            return may_ping.then(|| self.last_sent + self.interval);
         }
-        let regular = match (self.side, self.ping_sent_at) {
-            (Side::Client, _) => self.last_received + self.config.client_idle_timeout,
-            (Side::Server, None) => self.last_received.min(self.last_sent) + self.config.interval,
-            (Side::Server, Some(sent_at)) => sent_at + self.config.timeout,
+        let regular = match (self.sends_pings, self.ping_sent_at) {
+            (false, _) => self.last_received + self.interval,
+            (true, None) => self.last_received.min(self.last_sent) + self.interval,
+            (true, Some(sent_at)) => sent_at + self.ping_timeout,
         };
         Some(
             self.probe_deadline
@@ -182,9 +161,7 @@ impl Keepalive {
         // L-49: if the local process was suspended, the response may be waiting unread.
         if now.since(due) > LATE_TIMER_THRESHOLD
             && !self.late_timer_ignored
-            && (self.ping_sent_at.is_some()
-                || self.side == Side::Client
-                || self.probe_deadline.is_some())
+            && (self.ping_sent_at.is_some() || !self.sends_pings || self.probe_deadline.is_some())
         {
             self.late_timer_ignored = true;
             self.last_sent = now;
@@ -199,12 +176,12 @@ impl Keepalive {
         }
         // L-42, L-43: only the server sends PING when idle, so a client that hears nothing gives
         // up.
-        match (self.side, self.ping_sent_at) {
-            (Side::Client, _) => Err(PeerError::IdleTimeout),
-            (Side::Server, None) => Ok(true),
-            (Side::Server, Some(_)) => {
+        match (self.sends_pings, self.ping_sent_at) {
+            (false, _) => Err(PeerError::IdleTimeout),
+            (true, None) => Ok(true),
+            (true, Some(_)) => {
                 self.missed += 1;
-                if self.missed >= self.config.max_missed {
+                if self.missed >= MAX_MISSED_PINGS {
                     Err(PeerError::IdleTimeout)
                 } else {
                     Ok(true)
@@ -220,7 +197,7 @@ impl Keepalive {
     fn restart_timers(&mut self, now: Instant) {
         self.last_received = now;
         self.ping_sent_at = self.ping_sent_at.map(|_| now);
-        self.probe_deadline = self.probe_deadline.map(|_| now + self.config.probe_timeout);
+        self.probe_deadline = self.probe_deadline.map(|_| now + PROBE_TIMEOUT);
     }
 }
 
@@ -230,7 +207,8 @@ mod tests {
 
     #[test]
     fn liveness_probe_timeout_is_ignored_once_if_timer_fires_late() {
-        let mut keepalive = Keepalive::new(KeepaliveConfig::default(), Side::Server, Instant::ZERO);
+        let mut keepalive =
+            Keepalive::new(DEFAULT_IDLE_TIMEOUT, Side::Server, false, Instant::ZERO);
         assert!(keepalive.start_probe(Instant::ZERO));
         let late = Instant::from_millis(11_001);
         assert!(matches!(keepalive.handle_timeout(late), Ok(false)));
@@ -244,7 +222,7 @@ mod tests {
 
     #[test]
     fn keepalive_timeout_is_ignored_only_if_timer_is_over_one_second_late() {
-        let client = || Keepalive::new(KeepaliveConfig::default(), Side::Client, Instant::ZERO);
+        let client = || Keepalive::new(DEFAULT_IDLE_TIMEOUT, Side::Client, false, Instant::ZERO);
         assert!(matches!(
             client().handle_timeout(Instant::from_millis(36_000)),
             Err(PeerError::IdleTimeout)
@@ -257,7 +235,8 @@ mod tests {
 
     #[test]
     fn resuming_link_restarts_idle_timeout_only_if_it_was_paused() {
-        let mut keepalive = Keepalive::new(KeepaliveConfig::default(), Side::Client, Instant::ZERO);
+        let mut keepalive =
+            Keepalive::new(DEFAULT_IDLE_TIMEOUT, Side::Client, false, Instant::ZERO);
         for (second, paused, wake_at) in [
             (5, false, Some(35)),
             (6, true, None),
@@ -276,7 +255,8 @@ mod tests {
 
     #[test]
     fn server_that_keeps_pausing_and_resuming_still_pings() {
-        let mut keepalive = Keepalive::new(KeepaliveConfig::default(), Side::Server, Instant::ZERO);
+        let mut keepalive =
+            Keepalive::new(DEFAULT_IDLE_TIMEOUT, Side::Server, false, Instant::ZERO);
         for second in 1..=20 {
             let now = Instant::from_millis(second * 1000);
             keepalive.handle_received(now);

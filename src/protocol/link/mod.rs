@@ -13,6 +13,7 @@
 
 mod challenge_cache;
 mod close;
+mod config;
 mod handshake;
 mod keepalive;
 mod key_schedule;
@@ -33,13 +34,14 @@ use zeroize::Zeroizing;
 
 pub use challenge_cache::ChallengeCache;
 pub use close::{CloseCode, CloseReason, PeerError};
-pub use handshake::{AuthenticatedPeer, CredentialsTooLong, LinkConfig, Side};
+pub use config::LinkConfig;
+pub use handshake::{AuthenticatedPeer, Side};
 use handshake::{
     ConnectReceived, PeerAuthenticated, RecordLayer, WaitAck, WaitChallenge, WaitConnectAck,
     WaitVerdict, generate_challenge_string, read_cleartext_ko, write_cleartext_ko,
 };
 use keepalive::Keepalive;
-pub use keepalive::KeepaliveConfig;
+pub(crate) use keepalive::{DEFAULT_IDLE_TIMEOUT, IDLE_TIMEOUTS, PROBE_TIMEOUT};
 pub use key_schedule::ChannelBinding;
 pub use message::{Capabilities, LinkKind, PeerParams};
 pub use records::KEY_LIFETIME;
@@ -55,6 +57,13 @@ use crate::wire::{FrameKind, FrameReader, HEADER_LEN, MAX_PLAINTEXT};
 /// minus the record's type byte.
 pub const MAX_MESSAGE_LEN: usize = MAX_PLAINTEXT - 1;
 
+/// The time after accepting a stream within which the server must receive CONNECT.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The time after the stream opens within which the handshake must complete. Received bytes do not
+/// extend it.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(15);
+
 /// Upper bound on the retry delay that a peer can request when it refuses or closes a link with an
 /// authenticated message (rule L-58).
 const MAX_RETRY_AFTER: Duration = Duration::from_secs(3600);
@@ -66,32 +75,6 @@ const MAX_UNAUTHENTICATED_RETRY_AFTER: Duration = Duration::from_secs(60);
 /// capped at [`MAX_RETRY_AFTER`].
 fn retry_after(seconds: u32) -> Duration {
     Duration::from_secs(u64::from(seconds)).min(MAX_RETRY_AFTER)
-}
-
-/// The handshake deadlines and keepalive settings of a link.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-#[non_exhaustive]
-pub struct LinkTimeouts {
-    /// Time after accepting a connection within which the server must receive the client's complete
-    /// first handshake message (CONNECT). Defaults to 5 s.
-    pub connect: Duration,
-    /// Time after the stream opens within which the handshake must complete. Defaults to 15 s.
-    ///
-    /// Received bytes do not extend this deadline.
-    pub handshake: Duration,
-    /// The keepalive settings that apply once the link is open.
-    pub keepalive: KeepaliveConfig,
-}
-
-impl Default for LinkTimeouts {
-    fn default() -> Self {
-        Self {
-            connect: Duration::from_secs(5),
-            handshake: Duration::from_secs(15),
-            keepalive: KeepaliveConfig::default(),
-        }
-    }
 }
 
 /// The result of [`Link::step`]. The enum is exhaustive because the caller must handle every case.
@@ -124,10 +107,6 @@ pub enum LinkStep {
 
 /// The state of a link's protocol state machine, from the handshake until the link is closed
 /// (section 10 of the specification).
-#[expect(
-    clippy::large_enum_variant,
-    reason = "almost all links are open, so boxing would only add an indirection"
-)]
 enum State {
     WaitConnectAck(Box<WaitConnectAck>),
     WaitVerdict(Box<WaitVerdict>),
@@ -162,7 +141,6 @@ pub struct Link {
 
 /// The rarely used fields of a [`Link`]. They are boxed to keep the frequently used fields compact.
 struct ColdState {
-    timeouts: LinkTimeouts,
     started_at: Instant,
     /// When this bot sent the handshake message from whose response it measures the link's
     /// round-trip time.
@@ -175,25 +153,30 @@ impl Link {
     /// Creates the client side of a link on a newly opened stream, and queues the first handshake
     /// message (CONNECT) for sending.
     ///
-    /// The handshake fails unless the server authenticates as `peer`. `seed` must be random, secret
-    /// and unique to this link. `challenges` holds the challenge strings that this bot has sent;
-    /// use one cache for all its outbound links.
-    #[expect(
-        clippy::too_many_arguments,
-        reason = "the arguments are independent, and none has a default"
-    )]
+    /// The handshake fails unless the server authenticates as `peer` within 15 s. `seed` must be
+    /// random, secret and unique to this link: its ephemeral key and challenge are derived from it.
     #[must_use]
     pub fn dial(
         config: Arc<LinkConfig>,
         now: Instant,
         seed: [u8; 32],
         binding: ChannelBinding,
-        kind: LinkKind,
+        peer: BotId,
+    ) -> Self {
+        let challenges = &mut ChallengeCache::default();
+        Self::dial_with_cache(config, now, seed, binding, peer, challenges)
+    }
+
+    /// Like [`dial`](Self::dial), but avoids the strings in `challenges` even if `seed` repeats.
+    pub(crate) fn dial_with_cache(
+        config: Arc<LinkConfig>,
+        now: Instant,
+        seed: [u8; 32],
+        binding: ChannelBinding,
         peer: BotId,
         challenges: &mut ChallengeCache,
-        timeouts: LinkTimeouts,
     ) -> Self {
-        let mut link = Self::new(config, now, seed, timeouts);
+        let mut link = Self::new(config, now, seed);
         // L-24: never reuse a recent challenge string.
         let string = loop {
             let string = generate_challenge_string(&mut link.cold.random);
@@ -204,7 +187,6 @@ impl Link {
         let wait = WaitConnectAck::start(
             &link.config,
             &binding,
-            kind,
             peer,
             string,
             &mut link.cold.random,
@@ -223,14 +205,13 @@ impl Link {
         now: Instant,
         seed: [u8; 32],
         binding: ChannelBinding,
-        timeouts: LinkTimeouts,
     ) -> Self {
-        let mut link = Self::new(config, now, seed, timeouts);
+        let mut link = Self::new(config, now, seed);
         link.state = State::WaitConnect(binding);
         link
     }
 
-    fn new(config: Arc<LinkConfig>, now: Instant, seed: [u8; 32], timeouts: LinkTimeouts) -> Self {
+    fn new(config: Arc<LinkConfig>, now: Instant, seed: [u8; 32]) -> Self {
         let random = Random::from_seed(&Zeroizing::new(seed));
         Self {
             reader: FrameReader::default(),
@@ -238,7 +219,6 @@ impl Link {
             state: State::Closed,
             config,
             cold: Box::new(ColdState {
-                timeouts,
                 started_at: now,
                 flight_sent_at: now,
                 round_trip: Duration::ZERO,
@@ -439,7 +419,7 @@ impl Link {
 
     /// Sends a PING to test whether an open link is alive (rule L-48).
     ///
-    /// The link closes unless a record arrives within [`KeepaliveConfig::probe_timeout`]. Does
+    /// The link closes unless a record arrives within 10 s. Does
     /// nothing if a probe is already in progress.
     pub fn probe(&mut self, now: Instant) {
         if let State::Open(open) = &mut self.state
@@ -506,8 +486,8 @@ impl Link {
         match &self.state {
             State::Closed => None,
             State::Open(open) => open.keepalive.wake_at(),
-            State::WaitConnect(_) => Some(self.cold.started_at + self.cold.timeouts.connect),
-            _ => Some(self.cold.started_at + self.cold.timeouts.handshake),
+            State::WaitConnect(_) => Some(self.cold.started_at + CONNECT_TIMEOUT),
+            _ => Some(self.cold.started_at + HANDSHAKE_TIMEOUT),
         }
     }
 
@@ -582,16 +562,11 @@ impl Link {
 
     /// Marks the link as established after a successful handshake, and starts its keepalive timers.
     fn open(&mut self, now: Instant, authenticated: AuthenticatedPeer, records: RecordLayer) {
-        // L-44: both ends use the longer intervals if either is mobile.
-        let mobile = [&authenticated.params, self.config.params()]
+        let is_mobile = [&authenticated.params, self.config.params()]
             .iter()
             .any(|params| params.capabilities.contains(Capabilities::MOBILE));
-        let timeouts = if mobile {
-            self.cold.timeouts.keepalive.for_mobile()
-        } else {
-            self.cold.timeouts.keepalive
-        };
-        let keepalive = Keepalive::new(timeouts, authenticated.side, now);
+        let idle_timeout = self.config.idle_timeout;
+        let keepalive = Keepalive::new(idle_timeout, authenticated.side, is_mobile, now);
         self.state = State::Open(OpenState {
             authenticated: Box::new(authenticated),
             records,

@@ -27,28 +27,18 @@ fn default_config(seed: u8) -> Arc<LinkConfig> {
         Identity::from_seed([seed; 32]),
         CommunityId::from_name("vectors"),
     );
-    let config = LinkConfig::new(
-        Arc::new(RustCrypto),
-        &identity,
-        community,
-        false,
-        PeerParams::default(),
-    );
-    Arc::new(config.expect("empty credentials are valid"))
+    let config = LinkConfig::new(Arc::new(RustCrypto), &identity, community);
+    Arc::new(config)
 }
 
 fn default_client() -> Link {
     let server_id = default_config(2).id();
-    let mut challenges = ChallengeCache::default();
     Link::dial(
         default_config(1),
         T0,
         [3; 32],
         ChannelBinding::None,
-        LinkKind::Member,
         server_id,
-        &mut challenges,
-        LinkTimeouts::default(),
     )
 }
 
@@ -145,14 +135,10 @@ fn handshake(index: u8, case: HandshakeCase) -> Value {
     } = case;
     let identities = [0x10 + index, 0x20 + index].map(|seed| Identity::from_seed([seed; 32]));
     let [client_setup, server_setup] = [0, 1].map(|side| {
-        LinkConfig::new(
-            Arc::new(RustCrypto),
-            &identities[side],
-            community,
-            prefer_aes[side],
-            params[side].clone(),
-        )
-        .expect("short credentials")
+        LinkConfig::new(Arc::new(RustCrypto), &identities[side], community)
+            .with_prefer_aes(prefer_aes[side])
+            .with_params(params[side].clone())
+            .expect("short credentials")
     });
     let seeds = [[0x30 + index; 32], [0x40 + index; 32]];
     // Reproduce each side's random values, in order: string (client only), ephemeral secret,
@@ -175,20 +161,14 @@ fn handshake(index: u8, case: HandshakeCase) -> Value {
     // Run real links. Two identical servers produce both an OK and a KO.
     let (client_setup, server_setup) = (Arc::new(client_setup), Arc::new(server_setup));
     let server_id = identities[1].id();
-    let timeouts = LinkTimeouts::default();
-    let mut strings = ChallengeCache::default();
     let mut client = Link::dial(
-        client_setup.clone(),
+        Arc::new(LinkConfig::clone(&client_setup).with_kind(kind)),
         T0,
         seeds[0],
         binding,
-        kind,
         server_id,
-        &mut strings,
-        timeouts,
     );
-    let mut servers =
-        [(); 2].map(|()| Link::accept(server_setup.clone(), T0, seeds[1], binding, timeouts));
+    let mut servers = [(); 2].map(|()| Link::accept(server_setup.clone(), T0, seeds[1], binding));
     let connect = client.take_output();
     let responses = servers.each_mut().map(|server| {
         assert_eq!(
@@ -441,13 +421,7 @@ fn encrypted_records_match_test_vectors() {
 /// Returns how the server reacts when a client sends `plaintext` as its first encrypted record.
 fn server_on_first_record(plaintext: &[u8]) -> LinkStep {
     let mut client = default_client();
-    let mut server = Link::accept(
-        default_config(2),
-        T0,
-        [4; 32],
-        ChannelBinding::None,
-        LinkTimeouts::default(),
-    );
+    let mut server = Link::accept(default_config(2), T0, [4; 32], ChannelBinding::None);
     let one = client.take_output();
     assert_eq!(server.step(T0, &mut &one[..]), LinkStep::ConnectReceived);
     server.send_connect_ack().expect("valid ephemeral key");

@@ -4,7 +4,7 @@
 
 use core::time::Duration;
 
-use crate::protocol::link::LinkTimeouts;
+use crate::protocol::link::DEFAULT_IDLE_TIMEOUT;
 use crate::util::token_bucket::Rate;
 
 /// Time that the host may take to open an outbound stream, including TLS.
@@ -53,8 +53,11 @@ pub struct Limits {
     /// [`CloseCode::Full`](crate::link::CloseCode::Full), even voters. The host should
     /// therefore pass on fewer streams than this, and share them fairly among their sources.
     pub handshake_rate: Rate,
-    /// The handshake deadlines and keepalive settings for all links.
-    pub link_timeouts: LinkTimeouts,
+    /// Time after which a link closes if the peer is silent, from 1 s to the default of 35 s.
+    ///
+    /// Members need not use the same value. See
+    /// [`LinkConfig::with_idle_timeout`](crate::link::LinkConfig::with_idle_timeout).
+    pub idle_timeout: Duration,
     /// Rate limit on messages received per link. Defaults to 5,000 per second with a burst of
     /// 10,000.
     ///
@@ -93,7 +96,7 @@ impl Default for Limits {
                 per_second: 400,
                 burst: 800,
             },
-            link_timeouts: LinkTimeouts::default(),
+            idle_timeout: DEFAULT_IDLE_TIMEOUT,
             link_message_rate: Rate {
                 per_second: 5_000,
                 burst: 10_000,

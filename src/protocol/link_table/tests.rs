@@ -11,9 +11,7 @@ use super::send_queue::{QueuedMessage, SendQueue};
 use super::*;
 use crate::crypto::{Random, RustCrypto};
 use crate::identity::{CommunityId, Identity};
-use crate::protocol::link::{
-    ChallengeCache, ChannelBinding, LinkConfig, LinkKind, LinkStep, LinkTimeouts,
-};
+use crate::protocol::link::{ChannelBinding, LinkConfig, LinkStep};
 
 fn at(seconds: u64) -> Instant {
     Instant::from_millis(1_000 * seconds)
@@ -38,30 +36,12 @@ fn open_link() -> Link {
             Arc::new(RustCrypto),
             &Identity::from_seed([seed; 32]),
             community,
-            false,
-            Default::default(),
         )
     };
-    let [ann, bob] =
-        [1, 2].map(|seed| Arc::new(config(seed).expect("empty credentials are valid")));
-    let (server_id, challenges) = (bob.id(), &mut ChallengeCache::default());
-    let mut client = Link::dial(
-        ann,
-        at(0),
-        [3; 32],
-        ChannelBinding::None,
-        LinkKind::Member,
-        server_id,
-        challenges,
-        LinkTimeouts::default(),
-    );
-    let mut server = Link::accept(
-        bob,
-        at(0),
-        [4; 32],
-        ChannelBinding::None,
-        LinkTimeouts::default(),
-    );
+    let [ann, bob] = [1, 2].map(|seed| Arc::new(config(seed)));
+    let server_id = bob.id();
+    let mut client = Link::dial(ann, at(0), [3; 32], ChannelBinding::None, server_id);
+    let mut server = Link::accept(bob, at(0), [4; 32], ChannelBinding::None);
     while !client.is_open() {
         let bytes = client.take_output();
         let mut input = &bytes[..];

@@ -23,8 +23,7 @@ use crate::protocol::broadcast::{DeliveryCursors, Post, PostCounter, PostDeliver
 use crate::protocol::data::Namespace;
 use crate::protocol::data::Quota;
 use crate::protocol::link::{
-    Capabilities, ChallengeCache, ChannelBinding, CloseCode, CloseReason, Link, LinkConfig,
-    LinkKind, LinkStep, LinkTimeouts, PeerParams,
+    Capabilities, ChannelBinding, CloseCode, CloseReason, Link, LinkConfig, LinkStep, PeerParams,
 };
 use crate::time::{Instant, UnixMillis};
 
@@ -153,7 +152,6 @@ pub(super) struct AdversaryConfig {
     quota: Quota,
     prefer_aes: bool,
     capabilities: Capabilities,
-    link_timeouts: LinkTimeouts,
 }
 
 impl AdversaryConfig {
@@ -182,7 +180,6 @@ impl AdversaryConfig {
             quota: options.quota,
             prefer_aes: options.prefer_aes,
             capabilities: options.capabilities,
-            link_timeouts: options.limits.link_timeouts,
         }
     }
 }
@@ -198,7 +195,6 @@ pub struct Adversary {
     cursors: DeliveryCursors,
     received: VecDeque<Post>,
     rng: Random,
-    challenges: ChallengeCache,
     links: BTreeMap<LinkId, Option<AdversaryLink>>,
     gossip: GossipAdversary,
     data: DataAdversary,
@@ -223,13 +219,10 @@ impl Adversary {
             capabilities: config.capabilities,
             ..PeerParams::default()
         };
-        let handshake_config = LinkConfig::new(
-            config.crypto.clone(),
-            identity,
-            config.community,
-            config.prefer_aes,
-            params,
-        );
+        let handshake_config = LinkConfig::new(config.crypto.clone(), identity, config.community)
+            .with_prefer_aes(config.prefer_aes)
+            .with_params(params)
+            .expect("there are no credentials");
         let counter = PostCounter {
             incarnation: Random::derive(seed, "adversary incarnation").u64(),
             next_seq: 1,
@@ -247,14 +240,11 @@ impl Adversary {
         };
         Self {
             attack,
-            handshake_config: Arc::new(
-                handshake_config.expect("default parameters are within the size limit"),
-            ),
+            handshake_config: Arc::new(handshake_config),
             sequencers: [sequencers(), sequencers()],
             cursors: DeliveryCursors::default(),
             received: VecDeque::new(),
             rng: Random::derive(seed, "adversary"),
-            challenges: ChallengeCache::default(),
             links: BTreeMap::new(),
             gossip: GossipAdversary::new(attack, &config, identity, seed, now),
             data: DataAdversary::new(attack, &config, identity, seed, now),
@@ -399,13 +389,7 @@ impl Adversary {
         let id = self.next_link();
         let seed = *self.rng.secret();
         let local_now = self.local_time(now);
-        let link = Link::accept(
-            self.handshake_config.clone(),
-            local_now,
-            seed,
-            binding,
-            self.config.link_timeouts,
-        );
+        let link = Link::accept(self.handshake_config.clone(), local_now, seed, binding);
         self.links.insert(id, Some(AdversaryLink::new(link)));
         id
     }
@@ -422,17 +406,7 @@ impl Adversary {
         let handshake_config = self.dial_handshake_config();
         let seed = *self.rng.secret();
         let local_now = self.local_time(now);
-        let timeouts = self.config.link_timeouts;
-        let link = Link::dial(
-            handshake_config,
-            local_now,
-            seed,
-            binding,
-            LinkKind::Member,
-            peer,
-            &mut self.challenges,
-            timeouts,
-        );
+        let link = Link::dial(handshake_config, local_now, seed, binding, peer);
         self.links.insert(id, Some(AdversaryLink::new(link)));
         self.flush(id);
     }
@@ -552,14 +526,9 @@ impl Adversary {
             return self.handshake_config.clone();
         }
         let (config, identity) = (&self.config, Identity::from_seed(*self.rng.secret()));
-        let handshake_config = LinkConfig::new(
-            config.crypto.clone(),
-            &identity,
-            config.community,
-            config.prefer_aes,
-            PeerParams::default(),
-        );
-        Arc::new(handshake_config.expect("default parameters are within the size limit"))
+        let handshake_config = LinkConfig::new(config.crypto.clone(), &identity, config.community)
+            .with_prefer_aes(config.prefer_aes);
+        Arc::new(handshake_config)
     }
 
     fn handle_link_up(&mut self, now: Instant, id: LinkId) {

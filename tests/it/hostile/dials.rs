@@ -7,13 +7,7 @@ fn dial_that_reaches_wrong_member_is_closed_and_retried() {
     let mut node = node();
     let link = dial(&mut node, 2);
     node.input(T0, Input::Dialled(link, ChannelBinding::None));
-    let mut impostor = Link::accept(
-        handshake_config(3),
-        T0,
-        [5; 32],
-        ChannelBinding::None,
-        LinkTimeouts::default(),
-    );
+    let mut impostor = Link::accept(handshake_config(3), T0, [5; 32], ChannelBinding::None);
     let sent = node
         .drain(T0)
         .sent
@@ -56,7 +50,6 @@ fn client_aborts_handshake_silently_if_server_is_non_member_or_itself() {
             T0,
             [5; 32],
             ChannelBinding::None,
-            LinkTimeouts::default(),
         );
         let sent = node
             .drain(T0)

@@ -32,7 +32,11 @@ fn restart_from_log_of_writes_uses_last_item_of_each_key() {
 #[test]
 fn limit_that_stops_all_traffic_is_refused_by_name() {
     type Change = fn(&mut Options);
-    let cases: [(&str, Change); 12] = [
+    let cases: [(&str, Change); 14] = [
+        ("idle_timeout", |o| o.limits.idle_timeout = Duration::ZERO),
+        ("idle_timeout", |o| {
+            o.limits.idle_timeout = Duration::from_secs(36)
+        }),
         ("max_pending_handshakes", |o| {
             o.limits.max_pending_handshakes = 0
         }),
@@ -82,13 +86,7 @@ fn unknown_capability_bits_are_sent_as_zero() {
     let mut node = node_with(|options| options.capabilities = Capabilities::from_bits(u32::MAX));
     let link = dial(&mut node, 2);
     node.input(T0, Input::Dialled(link, ChannelBinding::None));
-    let mut server = Link::accept(
-        handshake_config(2),
-        T0,
-        [1; 32],
-        ChannelBinding::None,
-        LinkTimeouts::default(),
-    );
+    let mut server = Link::accept(handshake_config(2), T0, [1; 32], ChannelBinding::None);
     let mut steps = Vec::new();
     for _ in 0..2 {
         let bytes = node
@@ -206,19 +204,6 @@ fn post_is_held_until_output_queue_drains() {
     node.input(now, Input::Timeout);
     let responses = node.drain(now).responses;
     assert!(responses[&posts[1]].is_ok());
-}
-
-#[test]
-fn extreme_timeouts_do_not_panic() {
-    let mut node = node_with(|options| {
-        options.limits.link_timeouts.keepalive.client_idle_timeout = Duration::MAX;
-        options.capabilities = Capabilities::MOBILE;
-    });
-    connect(&mut node, 2);
-    let dialled = dial(&mut node, 3);
-    node.input(T0, Input::Disconnected(dialled));
-    node.drain(T0);
-    assert!(node.call(T0, publish_request(b"still here")).is_ok());
 }
 
 #[test]

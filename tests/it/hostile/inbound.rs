@@ -343,16 +343,13 @@ fn simultaneous_mutual_dials_leave_one_link_per_peer() {
     let dialled = dial(&mut node, peer);
     let link_in = |node: &mut Host, link_seed| {
         let link_id = node.accept(T0);
-        let (expect, challenges) = (id(ours), &mut ChallengeCache::default());
+        let expect = id(ours);
         let link = Link::dial(
             handshake_config(peer),
             T0,
             [link_seed; 32],
             ChannelBinding::None,
-            LinkKind::Member,
             expect,
-            challenges,
-            LinkTimeouts::default(),
         );
         let mut scripted = ScriptedPeer { link, id: link_id };
         exchange(node, &mut scripted, T0)

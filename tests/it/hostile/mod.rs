@@ -19,8 +19,8 @@ use interbot::internal::protocol::broadcast::{
     DeliveryCursors, Post, PostCounter, PostDelivery, PostSequencer,
 };
 use interbot::link::{
-    Capabilities, ChallengeCache, CloseCode, CloseReason, Link, LinkConfig, LinkKind, LinkStep,
-    LinkTimeouts, PeerError, PeerParams,
+    Capabilities, CloseCode, CloseReason, Link, LinkConfig, LinkKind, LinkStep, PeerError,
+    PeerParams,
 };
 use interbot::{
     Action, BotId, ChannelBinding, CommunityId, Input, Instant, LinkId, Options, Output, Rate,
@@ -80,29 +80,21 @@ struct ScriptedPeer {
 
 fn handshake_config(seed: u8) -> Arc<LinkConfig> {
     let community = CommunityId::from_name("test");
-    Arc::new(
-        LinkConfig::new(
-            Arc::new(RustCrypto),
-            &identity(seed),
-            community,
-            false,
-            PeerParams::default(),
-        )
-        .expect("empty credentials fit"),
-    )
+    Arc::new(LinkConfig::new(
+        Arc::new(RustCrypto),
+        &identity(seed),
+        community,
+    ))
 }
 
 fn dial_as(seed: u8, kind: LinkKind, link_seed: u8) -> Link {
-    let (expect, challenges) = (id(1), &mut ChallengeCache::default());
+    let expect = id(1);
     Link::dial(
-        handshake_config(seed),
+        Arc::new(LinkConfig::clone(&handshake_config(seed)).with_kind(kind)),
         T0,
         [link_seed; 32],
         ChannelBinding::None,
-        kind,
         expect,
-        challenges,
-        LinkTimeouts::default(),
     )
 }
 
@@ -202,7 +194,6 @@ fn answer_dial(node: &mut Host, now: Instant, link_seed: u8) -> ScriptedPeer {
         now,
         [link_seed; 32],
         ChannelBinding::None,
-        LinkTimeouts::default(),
     );
     for _ in 0..2 {
         let sent = node

@@ -51,26 +51,17 @@ fn accept(
         .expect("the node has a ledger")
         .genesis()
         .community();
-    let config = LinkConfig::new(
-        Arc::new(RustCrypto),
-        &identity(seed),
-        community,
-        false,
-        params,
-    )
-    .expect("the credentials fit");
-    let (binding, timeouts) = (ChannelBinding::None, LinkTimeouts::default());
-    let challenges = &mut ChallengeCache::default();
+    let config = LinkConfig::new(Arc::new(RustCrypto), &identity(seed), community)
+        .with_params(params)
+        .expect("the credentials fit");
+    let binding = ChannelBinding::None;
     ScriptedPeer {
         link: Link::dial(
-            Arc::new(config),
+            Arc::new(config.with_kind(kind)),
             T0,
             [seed; 32],
             binding,
-            kind,
             id(1),
-            challenges,
-            timeouts,
         ),
         id: node.accept(T0),
     }

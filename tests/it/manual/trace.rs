@@ -11,9 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use interbot::crypto::{Aead, CipherSuite, CryptoProvider, Ephemeral, RustCrypto, Signer};
 use interbot::internal::protocol::broadcast::{DeliveryCursors, PostCounter, PostSequencer};
-use interbot::link::{
-    ChallengeCache, CloseCode, Link, LinkConfig, LinkKind, LinkStep, LinkTimeouts, PeerParams,
-};
+use interbot::link::{CloseCode, Link, LinkConfig, LinkStep};
 use interbot::{ChannelBinding, CommunityId, Identity, Instant};
 use zeroize::Zeroizing;
 
@@ -197,34 +195,19 @@ fn page() -> String {
     let [ann, bob] = [1, 2].map(|seed| Identity::from_seed([seed; 32]));
     let [anns, bobs] = [(); 2].map(|()| CapturingCrypto::default());
     let config = |captured: &CapturingCrypto, identity| {
-        let config = LinkConfig::new(
-            Arc::new(captured.clone()),
-            identity,
-            community,
-            true,
-            PeerParams::default(),
-        );
-        Arc::new(config.expect("empty credentials are valid"))
+        let config =
+            LinkConfig::new(Arc::new(captured.clone()), identity, community).with_prefer_aes(true);
+        Arc::new(config)
     };
-    let (now, server_id, mut challenges) = (Instant::ZERO, bob.id(), ChallengeCache::default());
-    let (kind, times) = (LinkKind::Member, LinkTimeouts::default());
+    let (now, server_id) = (Instant::ZERO, bob.id());
     let mut client = Link::dial(
         config(&anns, &ann),
         now,
         [3; 32],
         ChannelBinding::None,
-        kind,
         server_id,
-        &mut challenges,
-        times,
     );
-    let mut server = Link::accept(
-        config(&bobs, &bob),
-        now,
-        [4; 32],
-        ChannelBinding::None,
-        times,
-    );
+    let mut server = Link::accept(config(&bobs, &bob), now, [4; 32], ChannelBinding::None);
 
     let connect = client.take_output();
     assert_eq!(step(&mut server, now, &connect), LinkStep::ConnectReceived);

@@ -135,11 +135,7 @@ async fn bind() -> Result<(TcpListener, SocketAddr)> {
 }
 
 fn shorten_keepalive(options: &mut Options) {
-    let keepalive = &mut options.limits.link_timeouts.keepalive;
-    keepalive.interval = KEEPALIVE_TIMEOUT / 4;
-    keepalive.timeout = KEEPALIVE_TIMEOUT / 4;
-    keepalive.max_missed = 3;
-    keepalive.client_idle_timeout = KEEPALIVE_TIMEOUT;
+    options.limits.idle_timeout = KEEPALIVE_TIMEOUT;
 }
 
 /// Forwards the connections of `relay` to `target` while there is no partition.

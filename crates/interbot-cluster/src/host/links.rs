@@ -9,7 +9,7 @@ use bytes::Bytes;
 use interbot::address::source_prefix;
 use interbot::api::Error;
 use interbot::link::{CloseCode, CloseReason};
-use interbot::link::{Link, LinkKind, LinkStep, LinkTimeouts, PeerParams};
+use interbot::link::{Link, LinkConfig, LinkStep, PeerParams};
 use interbot::{BotId, ChannelBinding, LinkId};
 use interbot_host::random_seed;
 use interbot_host::transport::Connection;
@@ -54,13 +54,7 @@ impl Host {
         self.evict_unauthorized(connection.source());
         let (handshake, now) = (self.handshake.clone(), self.clock.now().instant);
         self.add_stream(connection, None, |binding| {
-            Link::accept(
-                handshake,
-                now,
-                random_seed(),
-                binding,
-                LinkTimeouts::default(),
-            )
+            Link::accept(handshake, now, random_seed(), binding)
         });
     }
 
@@ -99,24 +93,18 @@ impl Host {
         };
         let mut params = PeerParams::default();
         params.credentials = credentials;
-        let handshake = self
-            .handshake
+        let handshake = LinkConfig::clone(&self.handshake)
             .with_params(params)
             .expect("the credentials are short");
-        let mut challenges = std::mem::take(&mut self.own_challenges);
         let stream = self.add_stream(connection, Some((id, peer)), |binding| {
             Link::dial(
                 Arc::new(handshake),
                 now.instant,
                 random_seed(),
                 binding,
-                LinkKind::Member,
                 peer,
-                &mut challenges,
-                LinkTimeouts::default(),
             )
         });
-        self.own_challenges = challenges;
         self.routes.insert(id, Route::Stream(stream));
         self.flush(stream);
     }

@@ -14,7 +14,7 @@ use std::{fmt, format, io};
 use bytes::{Bytes, BytesMut};
 use interbot::api::{Error, ErrorKind};
 use interbot::crypto::RustCrypto;
-use interbot::link::{ChallengeCache, LinkConfig, PeerParams};
+use interbot::link::{ChallengeCache, LinkConfig};
 use interbot::{BotId, Identity, LinkId, Now, StorageItem};
 use interbot_host::transport::{self, Connection, DialTarget, TcpTransport, Transport};
 use interbot_host::{AddressFilter, Clock, Storage, has_aes, random_seed};
@@ -90,7 +90,6 @@ pub struct Host {
     transport: Arc<TcpTransport>,
     relay: Option<BotId>,
     handshake: Arc<LinkConfig>,
-    own_challenges: ChallengeCache,
     peer_challenges: BTreeMap<BotId, ChallengeCache>,
     challenge_key: [u8; 32],
     streams: BTreeMap<StreamId, LinkStream>,
@@ -125,10 +124,9 @@ impl Host {
         config.port = transport
             .local_address()
             .map_or(0, |address| address.port());
-        let (crypto, params) = (Arc::new(RustCrypto), PeerParams::default());
+        let crypto = Arc::new(RustCrypto);
         let handshake =
-            LinkConfig::new(crypto.clone(), identity, config.network, has_aes(), params)
-                .expect("the default parameters are valid");
+            LinkConfig::new(crypto.clone(), identity, config.network).with_prefer_aes(has_aes());
         let (clock, transport, mut tasks) = (Clock::start(), Arc::new(transport), JoinSet::new());
         let (accepted_sender, accepted) = mpsc::channel(QUEUE_LEN);
         let (input_sender, inputs) = mpsc::channel(QUEUE_LEN);
@@ -141,7 +139,6 @@ impl Host {
             storage: Box::new(storage),
             transport,
             handshake: Arc::new(handshake),
-            own_challenges: ChallengeCache::default(),
             peer_challenges: BTreeMap::new(),
             challenge_key: random_seed(),
             streams: BTreeMap::new(),

@@ -4,7 +4,7 @@ use std::io;
 use std::sync::Arc;
 
 use interbot::crypto::RustCrypto;
-use interbot::link::{ChallengeCache, Link, LinkConfig, LinkKind, LinkStep, LinkTimeouts};
+use interbot::link::{Link, LinkConfig, LinkStep};
 use interbot::{BotId, CommunityId, Identity, Instant};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
@@ -54,17 +54,8 @@ async fn authenticate(connection: Connection, community: CommunityId, bot: BotId
     let (mut stream, binding) = connection.into_parts();
     let identity = Identity::from_seed(random_seed());
     let crypto = Arc::new(RustCrypto);
-    let config = LinkConfig::new(crypto, &identity, community, false, <_>::default()).ok()?;
-    let mut link = Link::dial(
-        Arc::new(config),
-        Instant::ZERO,
-        random_seed(),
-        binding,
-        LinkKind::Member,
-        bot,
-        &mut ChallengeCache::default(),
-        LinkTimeouts::default(),
-    );
+    let config = LinkConfig::new(crypto, &identity, community);
+    let mut link = Link::dial(Arc::new(config), Instant::ZERO, random_seed(), binding, bot);
     stream.write_all(&link.take_output()).await.ok()?;
     stream.flush().await.ok()?;
     let mut buffer = vec![0; IO_CHUNK_LEN];

@@ -159,18 +159,14 @@ fn slow_loris_does_not_extend_handshake_deadline() {
 fn matching_channel_binding_opens_link() {
     let binding = ChannelBinding::TlsExporter([9; 32]);
     let server_id = config(2).id();
-    let mut challenges = ChallengeCache::default();
     let mut client = Link::dial(
-        config(1),
+        Arc::new(LinkConfig::clone(&config(1)).with_kind(LinkKind::Restricted)),
         T0,
         [3; 32],
         binding,
-        LinkKind::Restricted,
         server_id,
-        &mut challenges,
-        LinkTimeouts::default(),
     );
-    let mut server = Link::accept(config(2), T0, [4; 32], binding, LinkTimeouts::default());
+    let mut server = Link::accept(config(2), T0, [4; 32], binding);
     exchange(&mut client, &mut server, T0);
     for seen in [client.peer(), server.peer()] {
         assert!(
@@ -217,22 +213,8 @@ fn client_closes_link_on_wrong_response_to_handshake_challenge() {
 #[test]
 fn challenge_already_sent_to_another_server_is_regenerated() {
     let connect = |sent: &mut ChallengeCache| {
-        let (binding, kind, timeouts) = (
-            ChannelBinding::None,
-            LinkKind::Member,
-            LinkTimeouts::default(),
-        );
-        Link::dial(
-            config(1),
-            T0,
-            [3; 32],
-            binding,
-            kind,
-            config(2).id(),
-            sent,
-            timeouts,
-        )
-        .take_output()
+        let binding = ChannelBinding::None;
+        Link::dial_with_cache(config(1), T0, [3; 32], binding, config(2).id(), sent).take_output()
     };
     let mut sent = ChallengeCache::default();
     let first = connect(&mut sent);
@@ -322,17 +304,9 @@ fn client_does_not_repeat_handshake_challenge_even_with_same_random_seed() {
     let (mut own, mut seen) = (ChallengeCache::default(), ChallengeCache::default());
     for _ in 0..3 {
         let server_id = config(2).id();
-        let (binding, timeouts) = (ChannelBinding::None, LinkTimeouts::default());
-        let mut client = Link::dial(
-            config(1),
-            T0,
-            [3; 32],
-            binding,
-            LinkKind::Member,
-            server_id,
-            &mut own,
-            timeouts,
-        );
+        let binding = ChannelBinding::None;
+        let mut client =
+            Link::dial_with_cache(config(1), T0, [3; 32], binding, server_id, &mut own);
         let mut server = server_of(config(2));
         let ack = third_flight(&mut client, &mut server);
         assert_eq!(server.step(T0, &mut &ack[..]), LinkStep::PeerAuthenticated);

@@ -20,10 +20,8 @@ fn config_in(seed: u8, community: &str, prefer_aes: bool) -> Arc<LinkConfig> {
             Arc::new(RustCrypto),
             &Identity::from_seed([seed; 32]),
             community,
-            prefer_aes,
-            PeerParams::default(),
         )
-        .expect("empty credentials are valid"),
+        .with_prefer_aes(prefer_aes),
     )
 }
 
@@ -32,26 +30,11 @@ fn config(seed: u8) -> Arc<LinkConfig> {
 }
 
 fn client_of(config: Arc<LinkConfig>, peer: BotId) -> Link {
-    Link::dial(
-        config,
-        T0,
-        [3; 32],
-        ChannelBinding::None,
-        LinkKind::Member,
-        peer,
-        &mut ChallengeCache::default(),
-        LinkTimeouts::default(),
-    )
+    Link::dial(config, T0, [3; 32], ChannelBinding::None, peer)
 }
 
 fn server_of(config: Arc<LinkConfig>) -> Link {
-    Link::accept(
-        config,
-        T0,
-        [4; 32],
-        ChannelBinding::None,
-        LinkTimeouts::default(),
-    )
+    Link::accept(config, T0, [4; 32], ChannelBinding::None)
 }
 
 fn new_pair() -> (Link, Link) {

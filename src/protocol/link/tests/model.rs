@@ -184,41 +184,21 @@ impl LinkModel {
             Arc::new(InsecureCrypto)
         };
         let community = CommunityId::from_name("model");
-        let config = LinkConfig::new(
-            crypto,
-            &identity(name),
-            community,
-            true,
-            PeerParams::default(),
-        )
-        .expect("empty credentials are valid");
-        let (config, binding, timeouts) = (
-            Arc::new(config),
-            ChannelBinding::None,
-            LinkTimeouts::default(),
-        );
+        let config = LinkConfig::new(crypto, &identity(name), community).with_prefer_aes(true);
+        let (config, binding) = (Arc::new(config), ChannelBinding::None);
         let seed = [seed; 32];
         if matches!(
             actor,
             LinkActor::Bob | LinkActor::SecondBob | LinkActor::MalloryServer
         ) {
-            return Link::accept(config, T0, seed, binding, timeouts);
+            return Link::accept(config, T0, seed, binding);
         }
         let peer = if (actor, self.fault) == (LinkActor::Ann, InjectedFault::WrongKey) {
             id(MALLORY)
         } else {
             id(BOB)
         };
-        Link::dial(
-            config,
-            T0,
-            seed,
-            binding,
-            LinkKind::Member,
-            peer,
-            &mut ChallengeCache::default(),
-            timeouts,
-        )
+        Link::dial(config, T0, seed, binding, peer)
     }
 
     /// Feeds the `delivered` frames to the real link implementation of a participant in the

@@ -149,9 +149,9 @@ fn mobile_capability_triples_keepalive_interval() {
         Arc::new(RustCrypto),
         &Identity::from_seed([1; 32]),
         CommunityId::from_name("test"),
-        true,
-        params,
-    );
+    )
+    .with_prefer_aes(true)
+    .with_params(params);
     let (mut client, mut server) = (
         client_of(
             Arc::new(ann.expect("within the size limit")),
@@ -348,5 +348,37 @@ fn replayed_or_reordered_record_closes_link() {
             Some(&LinkStep::Closed(PeerError::DecryptFailed.into())),
             "{order:?}"
         );
+    }
+}
+
+#[test]
+fn any_two_idle_timeouts_keep_link_open_and_each_detects_silence() {
+    const TICK: Duration = Duration::from_millis(100);
+    let timeouts = [1, 7, 34, 35].map(Duration::from_secs);
+    let with = |seed, timeout| {
+        let config = LinkConfig::clone(&config(seed)).with_idle_timeout(timeout);
+        Arc::new(config.expect("the timeout is in range"))
+    };
+    for pair in timeouts.into_iter().flat_map(|a| timeouts.map(|b| [a, b])) {
+        let mut client = client_of(with(1, pair[0]), config(2).id());
+        let mut server = server_of(with(2, pair[1]));
+        let mut now = T0;
+        while now < Instant::from_millis(200_000) {
+            now = now + TICK;
+            exchange(&mut client, &mut server, now);
+            let reasons = (client.handle_timeout(now), server.handle_timeout(now));
+            assert_eq!(reasons, (None, None), "{pair:?} at {now:?}");
+        }
+        for (mut link, timeout) in [client, server].into_iter().zip(pair) {
+            while let Some(at) = link.wake_at() {
+                assert!(at <= now + timeout, "{pair:?}");
+                link.handle_timeout(at);
+            }
+            assert!(link.is_closed());
+        }
+    }
+    for timeout in [999, 35_001].map(Duration::from_millis) {
+        let config = LinkConfig::clone(&config(1)).with_idle_timeout(timeout);
+        assert!(config.is_err(), "{timeout:?}");
     }
 }

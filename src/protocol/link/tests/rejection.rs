@@ -11,7 +11,7 @@ fn handshake_with_wrong_community_or_channel_binding_gets_no_response() {
         ),
         (new_pair().0, ChannelBinding::TlsExporter([0; 32])),
     ] {
-        let mut server = Link::accept(config(2), T0, [4; 32], binding, LinkTimeouts::default());
+        let mut server = Link::accept(config(2), T0, [4; 32], binding);
         let connect = client.take_output();
         assert_eq!(
             feed(&mut server, T0, &connect),
@@ -293,10 +293,8 @@ fn forging_config(id: [u8; 32], corrupt: fn(&mut [u8; 64])) -> Arc<LinkConfig> {
         Arc::new(RustCrypto),
         &Identity::from_seed([1; 32]),
         community,
-        true,
-        PeerParams::default(),
     )
-    .expect("empty credentials are valid");
+    .with_prefer_aes(true);
     config.forge(id, corrupt);
     Arc::new(config)
 }
