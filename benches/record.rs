@@ -13,7 +13,7 @@ use std::sync::Arc;
 use aes_gcm::Aes256Gcm;
 use chacha20poly1305::ChaCha20Poly1305;
 use interbot::crypto::RustCrypto;
-use interbot::link::LinkStep;
+use interbot::link::LinkAction;
 use interbot_testkit::timing::{Case, take_turns};
 
 use pair::NOW;
@@ -81,8 +81,8 @@ fn report_allocations() {
     let mut link = OpenLink::new(Arc::new(RustCrypto), true, 1024);
     let message = [5; 1024];
     let mut send = || {
-        assert!(link.sender.send(NOW, &message));
-        link.sender.take_output()
+        assert!(link.sender.send(NOW, &message).is_ok());
+        pair::output(&mut link.sender)
     };
     for _ in 0..WARM_UP_FRAMES {
         send();
@@ -102,13 +102,13 @@ fn report_allocations() {
     let mut link = OpenLink::new(Arc::new(RustCrypto), true, 1024);
     let mut frames = Vec::new();
     for _ in 0..WARM_UP_FRAMES + MEASURED_FRAMES {
-        assert!(link.sender.send(NOW, &message));
-        frames.push(link.sender.take_output().to_vec());
+        assert!(link.sender.send(NOW, &message).is_ok());
+        frames.push(pair::output(&mut link.sender).to_vec());
     }
     let mut open_all = |frames: &[Vec<u8>]| {
         for frame in frames {
-            let step = link.receiver.step(NOW, &mut &frame[..]);
-            assert!(matches!(step, LinkStep::Message(_)));
+            let action = pair::receive(&mut link.receiver, frame);
+            assert!(matches!(action, LinkAction::Message(_)));
         }
     };
     let (warm_up, measured) = frames.split_at(WARM_UP_FRAMES);

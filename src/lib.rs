@@ -161,6 +161,7 @@ mod identity;
 mod ids;
 #[doc(hidden)]
 pub mod internal;
+pub mod machine;
 #[doc(hidden)]
 pub mod macros;
 pub mod manual;
@@ -176,12 +177,12 @@ mod wire;
 
 /// The `bytes` crate, whose types appear in this API.
 pub use bytes;
-pub use convention::UsageError;
+pub use convention::{Output, UsageError};
 pub use identity::{BotId, CommunityId, IdError, Identity};
 pub use ids::LinkId;
 pub use node::{
-    Action, DialAddress, Direction, Input, Limits, LinkPath, Monitor, Node, Options, Output,
-    PersistId, Roster, Start, StorageItem,
+    Action, DialAddress, Direction, Input, Limits, LinkPath, Monitor, Node, Options, PersistId,
+    Roster, Start, StorageItem,
 };
 pub use protocol::broadcast::{MAX_POST_BODY, MAX_TOPIC_LEN};
 pub use time::{Instant, Now, UnixMillis};
@@ -237,52 +238,15 @@ pub mod data {
 /// `Link` directly to carry a protocol of your own. Rules L-n of the
 /// [specification](manual::protocol) define the protocol.
 ///
-/// A link performs no I/O. Pass received bytes to [`step`](link::Link::step), write the result of
-/// [`take_output`](link::Link::take_output) to the stream, and call
-/// [`handle_timeout`](link::Link::handle_timeout) at [`wake_at`](link::Link::wake_at).
-///
-/// # Examples
-///
-/// ```
-/// use std::sync::Arc;
-///
-/// use interbot::crypto::RustCrypto;
-/// use interbot::link::{Link, LinkConfig, LinkStep};
-/// use interbot::{ChannelBinding, CommunityId, Identity, Instant};
-///
-/// // Fixed seeds keep the example short. Real seeds must be random and secret.
-/// let community = CommunityId::from_name("example");
-/// let config = |seed| {
-///     let identity = Identity::from_seed([seed; 32]);
-///     Arc::new(LinkConfig::new(Arc::new(RustCrypto), &identity, community))
-/// };
-/// let (ann, bob, now) = (config(1), config(2), Instant::ZERO);
-/// let mut client = Link::dial(ann, now, [3; 32], ChannelBinding::None, bob.id());
-/// let mut server = Link::accept(bob, now, [4; 32], ChannelBinding::None);
-///
-/// // First round trip: CONNECT and CONNECT+ACK.
-/// let connect = client.take_output();
-/// assert_eq!(server.step(now, &mut &connect[..]), LinkStep::ConnectReceived);
-/// server.send_connect_ack()?;
-/// let connect_ack = server.take_output();
-/// assert_eq!(client.step(now, &mut &connect_ack[..]), LinkStep::NeedMore);
-///
-/// // Second round trip: ACK and OK. A real server checks `server.peer()` before it admits.
-/// let ack = client.take_output();
-/// assert_eq!(server.step(now, &mut &ack[..]), LinkStep::PeerAuthenticated);
-/// server.admit(now);
-/// let ok = server.take_output();
-/// assert_eq!(client.step(now, &mut &ok[..]), LinkStep::Open);
-///
-/// assert!(client.send(now, b"hello"));
-/// let record = client.take_output();
-/// assert_eq!(server.step(now, &mut &record[..]), LinkStep::Message("hello".into()));
-/// # Ok::<(), Box<dyn std::error::Error>>(())
-/// ```
+/// A link follows the [convention](machine) of all state machines. The manual has examples of the
+/// [handshake](manual::mechanisms#handshake), the
+/// [challenge](manual::mechanisms#reversed-string-challenge) and
+/// [keepalive](manual::mechanisms#keepalive).
 pub mod link {
     pub use crate::protocol::link::{
         AuthenticatedPeer, Capabilities, ChallengeCache, ChannelBinding, CloseCode, CloseReason,
-        Link, LinkConfig, LinkKind, LinkStep, MAX_MESSAGE_LEN, PeerError, PeerParams, Side,
+        Link, LinkAction, LinkConfig, LinkInput, LinkKind, MAX_MESSAGE_LEN, PeerError, PeerParams,
+        Side,
     };
 }
 

@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
+use interbot::bytes::Bytes;
 use interbot::crypto::CryptoProvider;
-use interbot::link::{ChallengeCache, Link, LinkConfig, LinkStep};
-use interbot::{ChannelBinding, CommunityId, Identity, Instant};
+use interbot::link::{ChallengeCache, Link, LinkAction, LinkConfig, LinkInput};
+use interbot::{ChannelBinding, CommunityId, Identity, Instant, Output};
 
 /// The constant time that all link benchmarks pass as the current time, so that no timeout ever
 /// expires.
@@ -53,26 +54,22 @@ impl Pair {
         );
         let mut server = Link::accept(self.server.clone(), NOW, server_seed, ChannelBinding::None);
 
-        let connect = client.take_output();
-        assert_eq!(
-            server.step(NOW, &mut &connect[..]),
-            LinkStep::ConnectReceived
-        );
-        server
-            .send_connect_ack()
-            .expect("the client's ephemeral key is valid");
-        let connect_ack = server.take_output();
-        assert_eq!(client.step(NOW, &mut &connect_ack[..]), LinkStep::NeedMore);
-        let ack = client.take_output();
-        assert_eq!(server.step(NOW, &mut &ack[..]), LinkStep::PeerAuthenticated);
+        let connect = receive(&mut server, &output(&mut client));
+        assert!(matches!(connect, LinkAction::ConnectReceived(_)));
+        server.send_connect_ack().expect("a client waits");
+        let LinkAction::Send(ack) = receive(&mut client, &output(&mut server)) else {
+            panic!("the client rejects the server");
+        };
+        assert_eq!(receive(&mut server, &ack), LinkAction::PeerAuthenticated);
+        let challenge = &server.peer().expect("authenticated").challenge;
+        let key = self.client.id();
         assert!(
-            server.check_challenge(self.client.id().as_bytes(), &mut self.server_challenges),
+            self.server_challenges.insert(key.as_bytes(), challenge),
             "the challenge string was reused"
         );
-        server.admit(NOW);
-        let ok = server.take_output();
-        assert_eq!(client.step(NOW, &mut &ok[..]), LinkStep::Open);
-        assert!(server.is_open());
+        server.admit(NOW).expect("a client waits");
+        assert_eq!(receive(&mut client, &output(&mut server)), LinkAction::Open);
+        assert_eq!(server.poll(), Output::Do(LinkAction::Open));
         (client, server)
     }
 
@@ -84,5 +81,23 @@ impl Pair {
             seed[..8].copy_from_slice(&self.links.to_be_bytes());
             seed
         })
+    }
+}
+
+/// Returns the bytes that `link` wants to send.
+pub(crate) fn output(link: &mut Link) -> Bytes {
+    match link.poll() {
+        Output::Do(LinkAction::Send(bytes)) => bytes,
+        other => panic!("expected bytes to send, got {other:?}"),
+    }
+}
+
+/// Passes `bytes` to `link`, and returns the first action that results.
+pub(crate) fn receive(link: &mut Link, bytes: &[u8]) -> LinkAction {
+    link.handle(NOW, LinkInput::Bytes(bytes))
+        .expect("the link was polled");
+    match link.poll() {
+        Output::Do(action) => action,
+        Output::Idle { .. } => panic!("the bytes had no effect"),
     }
 }

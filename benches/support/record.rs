@@ -7,9 +7,9 @@ use std::sync::Arc;
 use aes_gcm::aead::consts::{U12, U16};
 use aes_gcm::aead::{AeadInOut, KeyInit};
 use interbot::crypto::CryptoProvider;
-use interbot::link::{Link, LinkStep};
+use interbot::link::{Link, LinkAction};
 
-use crate::pair::{NOW, Pair};
+use crate::pair::{NOW, Pair, output, receive};
 
 /// A benchmark fixture: the sender and the receiver of an established link, and the message to send
 /// over it.
@@ -36,10 +36,10 @@ impl OpenLink {
     /// Encrypts the benchmark's message at the sending end of the link, and decrypts it at the
     /// receiving end.
     pub(crate) fn seal_and_open(&mut self) {
-        assert!(self.sender.send(NOW, black_box(&self.message)));
-        let bytes = self.sender.take_output();
-        match self.receiver.step(NOW, &mut &bytes[..]) {
-            LinkStep::Message(message) => assert_eq!(message.len(), self.message.len()),
+        assert!(self.sender.send(NOW, black_box(&self.message)).is_ok());
+        let bytes = output(&mut self.sender);
+        match receive(&mut self.receiver, &bytes) {
+            LinkAction::Message(message) => assert_eq!(message.len(), self.message.len()),
             other => panic!("expected a message, got {other:?}"),
         }
     }

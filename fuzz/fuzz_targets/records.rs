@@ -10,8 +10,8 @@ use std::time::Duration;
 use arbitrary::Arbitrary;
 use interbot::internal::protocol::link::KEY_LIFETIME;
 use interbot::link::{CloseCode, CloseReason};
-use interbot::link::{Link, LinkStep, MAX_MESSAGE_LEN, PeerError, Side};
-use interbot::{ChannelBinding, Instant};
+use interbot::link::{Link, LinkAction, LinkInput, MAX_MESSAGE_LEN, PeerError, Side};
+use interbot::{ChannelBinding, Instant, Output};
 use interbot_fuzz::edit::{Edit, apply};
 use interbot_fuzz::keys::{HandshakeOptions, LOW_MEMBER, NODE, handshake_config, id};
 use interbot_fuzz::monitor::{Admission, MonitoredLink};
@@ -112,7 +112,7 @@ impl Harness {
                     Len::Medium(len) => usize::from(*len),
                     Len::Long(len) => MAX_MESSAGE_LEN + 2 - usize::from(*len) % 4,
                 };
-                let accepted = self.ends[from].send(now, &vec![*fill; len]);
+                let accepted = self.ends[from].send(now, &vec![*fill; len]).is_ok();
                 assert_eq!(
                     accepted,
                     self.ends[from].is_open() && len <= MAX_MESSAGE_LEN
@@ -137,28 +137,29 @@ impl Harness {
             Op::Timeout { end } => {
                 let end = usize::from(*end);
                 let was_open = self.ends[end].is_open();
-                let reason = self.ends[end].handle_timeout(now);
-                assert!(reason.is_none() || was_open, "close was reported twice");
+                assert_eq!(self.ends[end].handle(now, LinkInput::Timeout), Ok(()));
+                match &self.collect(end)[..] {
+                    [] => {}
+                    [LinkAction::Closed(CloseReason::PeerError(PeerError::IdleTimeout))] => {
+                        assert!(was_open, "close was reported twice");
+                    }
+                    other => panic!("{other:?} after a timeout"),
+                }
                 assert!(
-                    reason.is_none_or(
-                        |reason| reason == CloseReason::PeerError(PeerError::IdleTimeout)
-                    ),
-                    "{reason:?}"
-                );
-                assert!(
-                    self.ends[end]
-                        .wake_at()
-                        .is_none_or(|deadline| deadline > now),
+                    !matches!(self.ends[end].poll(), Output::Idle { wake_at: Some(at) } if at <= now),
                     "deadline is not in the future"
                 );
-                self.collect(end);
             }
             Op::ExpireKeys => self.now = now + KEY_LIFETIME,
             Op::Probe { end } => {
-                self.ends[usize::from(*end)].probe(now);
+                let link = &mut self.ends[usize::from(*end)];
+                assert_eq!(link.probe(now).is_ok(), link.is_open());
                 self.collect(usize::from(*end));
             }
-            Op::Pause { end, paused } => self.ends[usize::from(*end)].set_paused(now, *paused),
+            Op::Pause { end, paused } => {
+                let link = &mut self.ends[usize::from(*end)];
+                assert_eq!(link.set_paused(now, *paused).is_ok(), link.is_open());
+            }
             Op::Close {
                 end,
                 code,
@@ -166,13 +167,13 @@ impl Harness {
             } => {
                 let end = usize::from(*end);
                 let sends_close = self.ends[end].is_open() && !silently;
-                self.ends[end].close(
+                let _ = self.ends[end].close(
                     now,
                     CloseCode::from_wire(*code),
                     Duration::from_secs(u64::from(*code)),
                 );
                 if *silently {
-                    let _ = self.ends[end].take_output();
+                    while let Output::Do(_) = self.ends[end].poll() {}
                 }
                 self.collect(end);
                 if sends_close {
@@ -181,24 +182,29 @@ impl Harness {
                 }
             }
         }
-        for end in &self.ends {
+        for end in &mut self.ends {
             assert_eq!(end.is_open(), !end.is_closed());
-            assert!(
-                end.is_open()
-                    || (end.wake_at().is_none() && end.output_len() == 0 && end.peer().is_none())
-            );
+            assert!(end.is_open() || end.poll() == Output::Idle { wake_at: None });
         }
     }
 
-    /// Queues the pending output of the link endpoint `from` for delivery to the other endpoint.
-    fn collect(&mut self, from: usize) {
-        let (bytes, direction) = (self.ends[from].take_output(), &mut self.directions[from]);
-        assert!(
-            direction.close_offset.is_none() || bytes.is_empty(),
-            "closed link produced output"
-        );
-        direction.tracker.emitted.extend_from_slice(&bytes);
-        direction.in_flight.extend_from_slice(&bytes);
+    /// Queues the pending output of the link endpoint `from` for delivery to the other endpoint,
+    /// and returns its other actions.
+    fn collect(&mut self, from: usize) -> Vec<LinkAction> {
+        let (direction, mut actions) = (&mut self.directions[from], Vec::new());
+        while let Output::Do(action) = self.ends[from].poll() {
+            let LinkAction::Send(bytes) = action else {
+                actions.push(action);
+                continue;
+            };
+            assert!(
+                direction.close_offset.is_none(),
+                "closed link produced output"
+            );
+            direction.tracker.emitted.extend_from_slice(&bytes);
+            direction.in_flight.extend_from_slice(&bytes);
+        }
+        actions
     }
 
     /// Delivers up to `len` queued bytes from the link endpoint `from` to the other endpoint, and
@@ -207,23 +213,22 @@ impl Harness {
         let (now, to) = (self.now, 1 - from);
         let len = len.min(self.directions[from].in_flight.len());
         let bytes: Vec<u8> = self.directions[from].in_flight.drain(..len).collect();
-        if self.ends[to].is_closed() {
-            assert_eq!(self.ends[to].step(now, &mut &bytes[..]), LinkStep::NeedMore);
-            return self.collect(to);
+        let was_closed = self.ends[to].is_closed();
+        assert_eq!(self.ends[to].handle(now, LinkInput::Bytes(&bytes)), Ok(()));
+        let actions = self.collect(to);
+        if was_closed {
+            return assert_eq!(actions, []);
         }
         self.directions[from].tracker.deliver(&bytes);
-        let mut input = &bytes[..];
-        loop {
-            let step = self.ends[to].step(now, &mut input);
+        for action in actions {
             let Direction {
                 tracker,
                 sent,
                 close_offset,
                 ..
             } = &mut self.directions[from];
-            match step {
-                LinkStep::NeedMore => break,
-                LinkStep::Message(message) => {
+            match action {
+                LinkAction::Message(message) => {
                     let (end, len, fill) = sent.pop_front().expect("received message was sent");
                     assert!(end <= tracker.intact_len, "modified record was delivered");
                     assert!(
@@ -231,20 +236,19 @@ impl Harness {
                         "message was corrupted or reordered"
                     );
                 }
-                LinkStep::Closed(CloseReason::Peer { code, .. }) => {
+                LinkAction::Closed(CloseReason::Peer { code, .. }) => {
                     assert!(
                         close_offset.is_some_and(|end| end <= tracker.intact_len),
                         "reported close code {code:?} was not sent"
                     );
                     assert!(sent.is_empty(), "close overtook earlier messages");
                 }
-                LinkStep::Closed(CloseReason::PeerError(error)) => {
+                LinkAction::Closed(CloseReason::PeerError(error)) => {
                     assert!(tracker.is_modified(), "{error:?} on an unmodified stream")
                 }
                 other => panic!("{other:?} on an open link"),
             }
         }
-        self.collect(to);
         let Direction { tracker, sent, .. } = &self.directions[from];
         if self.ends[to].is_open() {
             assert!(

@@ -254,12 +254,15 @@ impl Harness {
                     other.timeout(self.now);
                 }
             }
-            Op::Close { silently } => self.subject.with(|link| {
-                link.close(now, CloseCode::GoingAway, Duration::ZERO);
+            Op::Close { silently } => {
+                let (sent, was_closed) =
+                    (self.subject.emitted.len(), self.subject.link.is_closed());
+                let close = |link: &mut Link| link.close(now, CloseCode::GoingAway, Duration::ZERO);
+                assert_eq!(self.subject.with(now, close).is_err(), was_closed);
                 if *silently {
-                    let _ = link.take_output();
+                    self.subject.emitted.truncate(sent);
                 }
-            }),
+            }
         }
     }
 

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use interbot::Instant;
 use interbot::link::{CloseCode, CloseReason};
-use interbot::link::{Link, LinkStep, Side};
+use interbot::link::{Link, LinkAction, LinkInput, Side};
+use interbot::{Instant, Output, UsageError};
 
 /// A server's decision about an incoming handshake.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -28,7 +28,7 @@ pub struct MonitoredLink {
     pub link: Link,
     side: Side,
     admission: Admission,
-    /// All input bytes that the monitored link consumed before it closed.
+    /// All input bytes that the monitored link was given before it closed.
     pub consumed: Vec<u8>,
     /// All bytes that the monitored link has produced for its peer.
     pub emitted: Vec<u8>,
@@ -44,9 +44,8 @@ pub struct MonitoredLink {
     pub transcript: Option<[u8; 32]>,
     /// Whether the monitored server has received a valid CONNECT, the first frame of the handshake.
     connect_received: bool,
-    /// `Some` once the link has closed. The inner value is the reported reason, or `None` if the
-    /// harness closed the link.
-    pub closed: Option<Option<CloseReason>>,
+    /// Why the link has closed, once it has.
+    pub closed: Option<CloseReason>,
 }
 
 /// Upper bound on the bytes that a client or a server sends during a link handshake.
@@ -70,76 +69,30 @@ impl MonitoredLink {
             connect_received: false,
             closed: None,
         };
-        monitored.collect(false);
+        monitored.drain(Instant::ZERO);
         monitored
     }
 
     /// Passes received `bytes` to the monitored link, and handles the resulting handshake progress,
     /// messages and closure.
     pub fn feed(&mut self, now: Instant, bytes: &[u8]) {
-        let was_closed = self.closed.is_some();
-        let mut input = bytes;
-        loop {
-            let before = input;
-            let step = self.link.step(now, &mut input);
-            let consumed = &before[..before.len() - input.len()];
-            if self.closed.is_none() {
-                self.consumed.extend_from_slice(consumed);
-            }
-            match step {
-                LinkStep::NeedMore => {
-                    assert!(input.is_empty(), "NeedMore with unconsumed input");
-                    break;
-                }
-                LinkStep::ConnectReceived => {
-                    assert!(!self.connect_received && self.side == Side::Server);
-                    self.connect_received = true;
-                    if let Admission::RefuseConnect(code) = self.admission {
-                        self.link.refuse(now, code, Duration::from_secs(1));
-                        self.close(None);
-                    } else if let Err(error) = self.link.send_connect_ack() {
-                        self.close(Some(error.into()));
-                    }
-                }
-                LinkStep::PeerAuthenticated => {
-                    assert!(self.connect_received && self.link.peer().is_some());
-                    if let Admission::RefuseAuthenticated(code) = self.admission {
-                        self.link.refuse(now, code, Duration::from_secs(1));
-                        self.close(None);
-                    } else {
-                        self.link.admit(now);
-                        self.opened();
-                    }
-                }
-                LinkStep::Open => {
-                    assert_eq!(self.side, Side::Client);
-                    self.opened();
-                }
-                LinkStep::Message(message) => self.messages.push(message),
-                LinkStep::Closed(reason) => self.close(Some(reason)),
-            }
+        if self.closed.is_none() {
+            self.consumed.extend_from_slice(bytes);
         }
-        self.collect(was_closed);
+        let result = self.with(now, |link| link.handle(now, LinkInput::Bytes(bytes)));
+        result.expect("the link was polled");
     }
 
-    /// Fires the monitored link's expired timers, and records the reason if this closes the link.
+    /// Fires the monitored link's expired timers.
     pub fn timeout(&mut self, now: Instant) {
-        let was_closed = self.closed.is_some();
-        if let Some(reason) = self.link.handle_timeout(now) {
-            self.close(Some(reason));
-        }
-        self.collect(was_closed);
+        let result = self.with(now, |link| link.handle(now, LinkInput::Timeout));
+        result.expect("a timeout is always accepted");
     }
 
-    /// Calls `f` on the monitored link, then logs the bytes that the link has output and checks its
-    /// invariants.
-    pub fn with<T>(&mut self, f: impl FnOnce(&mut Link) -> T) -> T {
-        let was_closed = self.closed.is_some();
+    /// Calls `f` on the monitored link, then executes its actions and checks its invariants.
+    pub fn with<T>(&mut self, now: Instant, f: impl FnOnce(&mut Link) -> T) -> T {
         let result = f(&mut self.link);
-        if self.link.is_closed() && !was_closed {
-            self.close(None);
-        }
-        self.collect(was_closed);
+        self.drain(now);
         result
     }
 
@@ -150,47 +103,73 @@ impl MonitoredLink {
         output
     }
 
+    fn execute(&mut self, now: Instant, action: LinkAction) -> Result<(), UsageError> {
+        const RETRY_AFTER: Duration = Duration::from_secs(1);
+        assert!(self.closed.is_none(), "{action:?} after the link closed");
+        match action {
+            LinkAction::Send(bytes) => self.emitted.extend_from_slice(&bytes),
+            LinkAction::ConnectReceived(_) => {
+                assert!(!self.connect_received && self.side == Side::Server);
+                self.connect_received = true;
+                return match self.admission {
+                    // Most codes are not allowed in cleartext.
+                    Admission::RefuseConnect(code) => (self.link.refuse(now, code, RETRY_AFTER))
+                        .or_else(|_| self.link.refuse(now, CloseCode::Full, RETRY_AFTER)),
+                    _ => self.link.send_connect_ack(),
+                };
+            }
+            LinkAction::PeerAuthenticated => {
+                assert!(self.connect_received && self.link.peer().is_some());
+                return match self.admission {
+                    Admission::RefuseAuthenticated(code) => {
+                        self.link.refuse(now, code, RETRY_AFTER)
+                    }
+                    _ => self.link.admit(now),
+                };
+            }
+            LinkAction::Open => self.opened(),
+            LinkAction::Message(message) => self.messages.push(message),
+            LinkAction::Closed(reason) => self.closed = Some(reason),
+        }
+        Ok(())
+    }
+
     fn opened(&mut self) {
-        assert!(
-            self.link.is_open() && self.opened_at_offset.is_none(),
-            "link is not open, or opened twice"
-        );
+        assert!(self.opened_at_offset.is_none(), "link opened twice");
         let peer = self.link.peer().expect("open link has a peer");
         assert_eq!(peer.side, self.side);
-        self.transcript = Some(peer.transcript);
-        self.opened_at_offset = Some(self.consumed.len());
-    }
-
-    fn close(&mut self, reason: Option<CloseReason>) {
         assert!(
-            self.closed.is_none(),
-            "link closed twice: {:?}, then {reason:?}",
-            self.closed
+            peer.reply.chars().eq(peer.challenge.chars().rev()) && peer.reply != peer.challenge,
+            "link opened without a reversed challenge"
         );
-        assert!(self.link.is_closed());
-        self.closed = Some(reason);
+        self.transcript = Some(peer.transcript);
+        // A client has read CONNECT+ACK and OK, and a server CONNECT, ACK and the challenge.
+        let frames = if self.side == Side::Client { 2 } else { 3 };
+        self.opened_at_offset = Some((0..frames).fold(0, |offset, _| {
+            let length = self.consumed[offset..].first_chunk().expect("a frame");
+            offset + 4 + u32::from_be_bytes(*length) as usize
+        }));
     }
 
-    /// Moves the link's output to `emitted`, and checks the invariants that hold after every call.
-    fn collect(&mut self, was_closed: bool) {
-        let out = self.link.take_output();
-        assert!(!was_closed || out.is_empty(), "closed link produced output");
-        self.emitted.extend_from_slice(&out);
+    /// Executes all actions, and checks the invariants that hold after every call.
+    fn drain(&mut self, now: Instant) {
+        let wake_at = loop {
+            match self.link.poll() {
+                Output::Do(action) => self.execute(now, action).expect("the link asked for it"),
+                Output::Idle { wake_at } => break wake_at,
+            }
+        };
         assert_eq!(
             self.link.is_closed(),
             self.closed.is_some(),
             "link closed without reporting it"
         );
         assert_eq!(
-            self.link.wake_at().is_none(),
+            wake_at.is_none(),
             self.closed.is_some(),
             "link must have a deadline exactly until it closes"
         );
-        assert_eq!(self.link.output_len(), 0);
-        let refused = matches!(
-            self.closed,
-            Some(Some(CloseReason::Local(CloseCode::Version)))
-        );
+        let refused = self.closed == Some(CloseReason::Local(CloseCode::Version));
         assert!(
             self.side == Side::Client
                 || self.connect_received

@@ -682,7 +682,7 @@ impl Harness {
         let Some(peer) = &mut stream.peer else { return };
         peer.end.feed(now, &bytes);
         let honest = peer.member && !stream.tracker.is_modified();
-        if let Some(Some(CloseReason::PeerError(error))) = peer.end.closed {
+        if let Some(CloseReason::PeerError(error)) = peer.end.closed {
             assert!(!honest, "honest peer detected {error:?} by the node");
         }
         let received = peer.end.messages[peer.checked..].to_vec();
@@ -770,14 +770,14 @@ impl Harness {
             PeerMessage::Bytes(bytes) => out.extend_from_slice(bytes),
             PeerMessage::Pings(times) => return self.pings(link, 2 * usize::from(*times)),
             PeerMessage::Close(code) => {
-                peer.end.with(|link| {
+                let _ = peer.end.with(now, |link| {
                     link.close(now, CloseCode::from_wire(*code), Duration::from_secs(7))
                 });
                 return stream.collect();
             }
         }
         // `send` fails if the message is too long or the link is not open.
-        let _ = peer.end.with(|link| link.send(now, &out));
+        let _ = peer.end.with(now, |link| link.send(now, &out));
         stream.collect();
     }
 
@@ -797,7 +797,8 @@ impl Harness {
             if !stream.to_node.is_empty() || stream.paused || stream.close_seen {
                 return;
             }
-            peer.end.with(|end| end.probe(self.now));
+            let probed = peer.end.with(self.now, |end| end.probe(self.now));
+            probed.expect("the link is open");
             stream.collect();
             self.feed_node(link, usize::MAX);
             self.drain();

@@ -15,6 +15,10 @@ pub mod overview {}
 pub mod tutorial {}
 
 #[doc = include_str!("links.txt")]
+#[doc = include_str!("mechanisms.md")]
+pub mod mechanisms {}
+
+#[doc = include_str!("links.txt")]
 #[doc = include_str!("protocol.md")]
 pub mod protocol {}
 

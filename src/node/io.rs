@@ -7,14 +7,13 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 #[cfg(doc)]
-use super::Node;
+use super::{Node, Output};
 use crate::api;
 use crate::identity::BotId;
 use crate::ids::LinkId;
 use crate::protocol::link::ChannelBinding;
 use crate::protocol::link_table::LinkPath;
 use crate::storage::StorageItem;
-use crate::time::Instant;
 
 /// Something that has happened to a node. The host passes it to [`Node::handle`].
 ///
@@ -87,28 +86,6 @@ pub enum Input {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct PersistId(pub u64);
-
-/// The result of [`Node::poll`]: either the next action, or the time at which the node needs to run
-/// again.
-///
-/// This enum is exhaustive on purpose, so that a new kind of output breaks the build of every host.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-#[must_use = "the host must execute every action"]
-#[allow(
-    clippy::large_enum_variant,
-    reason = "a host matches on it at once, and does not store it"
-)]
-pub enum Output {
-    /// The host must execute this action and then poll again.
-    Do(Action),
-    /// The output queue is empty. The host can wait for the next input.
-    Idle {
-        /// The time at which the host must pass [`Input::Timeout`], or `None` if no timer is
-        /// pending. It replaces any earlier deadline.
-        wake_at: Option<Instant>,
-    },
-}
 
 /// An operation that the host must perform on behalf of the node.
 ///

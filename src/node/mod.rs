@@ -45,13 +45,14 @@ use alloc::vec::Vec;
 
 pub use event::Event;
 pub use inspect::{Roster, Stats};
-pub use io::{Action, DialAddress, Input, Output, PersistId};
+pub use io::{Action, DialAddress, Input, PersistId};
 pub use monitor::{Direction, Monitor};
 pub use options::{Options, Start};
 
 use self::core::Core;
 use self::requests::Requests;
 use crate::api::{self, Request, RequestId};
+pub(crate) use crate::convention::Output;
 use crate::identity::BotId;
 pub(crate) use crate::ids::LinkId;
 use crate::macros::redacted_debug;
@@ -236,7 +237,7 @@ impl Node {
     ///     }
     /// }
     /// ```
-    pub fn poll(&mut self) -> Output {
+    pub fn poll(&mut self) -> Output<Action> {
         let output = match self.core.poll_action() {
             Some(action) => Output::Do(action),
             None if self.requests.has_stopped() => Output::Idle { wake_at: None },

@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 #[cfg(doc)]
 use super::Node;
-use super::{Event, Input, Output};
+use super::{Action, Event, Input, Output};
 use crate::identity::BotId;
 use crate::ids::LinkId;
 use crate::storage::StorageItem;
@@ -59,7 +59,7 @@ pub trait Monitor: fmt::Debug + Send + Sync {
     fn on_event(&self, _event: &Event) {}
 
     /// Called with each result of [`Node::poll`].
-    fn on_output(&self, _output: &Output) {}
+    fn on_output(&self, _output: &Output<Action>) {}
 
     /// Called with the plaintext of each message that is received or queued on an open link.
     ///

@@ -57,7 +57,7 @@ impl Monitor for NodeContract {
         }
     }
 
-    fn on_output(&self, output: &Output) {
+    fn on_output(&self, output: &Output<Action>) {
         let mut state = self.state();
         match output {
             Output::Do(Action::Respond { id, result }) => {

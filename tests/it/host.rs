@@ -161,7 +161,7 @@ impl Host {
         response.expect("the request is answered at once")
     }
 
-    pub(crate) fn poll(&mut self) -> Output {
+    pub(crate) fn poll(&mut self) -> Output<Action> {
         self.node.poll()
     }
 

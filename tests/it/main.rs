@@ -15,6 +15,7 @@ mod host;
 mod host_check;
 mod hostile;
 mod hpke;
+mod link;
 mod manual;
 mod membership;
 mod memory;

@@ -11,10 +11,11 @@ use interbot::internal::protocol::broadcast::{DeliveryCursors, PostCounter, Post
 use interbot::internal::protocol::link_table::limits::{
     BROADCAST_QUEUE_MAX_BYTES, SEND_WINDOW_BYTES,
 };
-use interbot::link::{Link, LinkConfig, LinkStep};
+use interbot::link::{Link, LinkAction, LinkConfig};
 use interbot::{ChannelBinding, CommunityId, Input, Instant, LinkId};
 
 use crate::host::{Host, T0, fixed_members, identity};
+use crate::link::TestLink;
 
 const KIB: i64 = 1024;
 /// An allowance for the capacity that the replica and the overlay keep once they have had a link.
@@ -48,28 +49,24 @@ fn expire_post_cache(node: &mut Host, now: Instant) {
     }
 }
 
-fn dial_as(seed: u8, link_seed: u64) -> Link {
+fn dial_as(seed: u8, link_seed: u64) -> TestLink {
     let setup = LinkConfig::new(Arc::new(RustCrypto), &identity(seed), community());
     let mut full = [seed; 32];
     full[..8].copy_from_slice(&link_seed.to_be_bytes());
     let expect = identity(1).id();
     let setup = Arc::new(setup);
-    Link::dial(setup, T0, full, ChannelBinding::None, expect)
+    TestLink::from(Link::dial(setup, T0, full, ChannelBinding::None, expect))
 }
 
 /// Connects a test member, whose key is derived from `seed`, to the node. Returns the node's id for
 /// the link and the member's link state machine.
-fn connect(node: &mut Host, now: Instant, seed: u8, link_seed: u64) -> (LinkId, Link) {
+fn connect(node: &mut Host, now: Instant, seed: u8, link_seed: u64) -> (LinkId, TestLink) {
     let id = node.accept(now);
     let mut link = dial_as(seed, link_seed);
     while !link.is_open() {
         let bytes = link.take_output();
         node.receive(now, id, &bytes);
-        let (back, mut steps) = (drain(node, now, id, true), Vec::new());
-        let mut back = &back[..];
-        while !matches!(steps.last(), Some(LinkStep::NeedMore | LinkStep::Closed(_))) {
-            steps.push(link.step(now, &mut back));
-        }
+        let steps = link.receive(now, &drain(node, now, id, true));
         assert!(!link.is_closed(), "{steps:?}");
     }
     (id, link)
@@ -133,7 +130,10 @@ fn memory_for_stalled_peer_is_bounded_by_send_window_and_queue() {
         let (sender, mut link) = connect(node, T0, 3, 2);
         // Fill the stalled link's queue almost completely.
         for _ in 0..820 {
-            assert!(link.send(T0, &encoded_post(&mut posts, &[7; 10_000])));
+            assert!(
+                link.send(T0, &encoded_post(&mut posts, &[7; 10_000]))
+                    .is_ok()
+            );
             let bytes = link.take_output();
             node.receive(T0, sender, &bytes);
             let _ = drain(node, T0, stalled, false);
@@ -145,7 +145,10 @@ fn memory_for_stalled_peer_is_bounded_by_send_window_and_queue() {
         let (stalled, _link) = connect(node, T0, 2, 1);
         let (sender, mut link) = connect(node, T0, 3, 2);
         for _ in 0..850 {
-            assert!(link.send(T0, &encoded_post(&mut posts, &[7; 10_000])));
+            assert!(
+                link.send(T0, &encoded_post(&mut posts, &[7; 10_000]))
+                    .is_ok()
+            );
             let bytes = link.take_output();
             node.receive(T0, sender, &bytes);
             let _ = drain(node, T0, stalled, false);
@@ -168,7 +171,10 @@ fn posts_with_ever_new_incarnation_numbers_use_constant_memory() {
             let (id, mut link) = connect(node, T0, 2, 1);
             for incarnation in 0..incarnations {
                 let now = T0 + Duration::from_millis(incarnation);
-                assert!(link.send(now, &encoded_post(&mut sequencer(2, incarnation), b"x")));
+                assert!(
+                    link.send(now, &encoded_post(&mut sequencer(2, incarnation), b"x"))
+                        .is_ok()
+                );
                 let sealed = link.take_output();
                 node.receive(now, id, &sealed);
                 let _ = drain(node, now, id, true);
@@ -210,12 +216,9 @@ fn authenticated_non_members_retain_no_memory() {
                     let bytes = link.take_output();
                     node.receive(T0, id, &bytes);
                     let back = drain(node, T0, id, true);
-                    let step = link.step(T0, &mut &back[..]);
-                    assert_eq!(
-                        matches!(step, LinkStep::Closed(_)),
-                        link.is_closed(),
-                        "{step:?}"
-                    );
+                    let actions = link.receive(T0, &back);
+                    let has_closed = matches!(actions[..], [LinkAction::Closed(_)]);
+                    assert_eq!(has_closed, link.is_closed(), "{actions:?}");
                 }
                 assert!(link.is_closed(), "the non-member is refused");
             }
@@ -236,12 +239,12 @@ fn peer_that_floods_pings_without_reading_replies_is_disconnected() {
             let now = T0 + Duration::from_micros(n);
             // Only one probe can be outstanding, so the peer must process each echo before the
             // next.
-            link.probe(now);
+            link.probe(now).expect("the link is open");
             let sealed = link.take_output();
             if sealed.is_empty() {
                 let echo = drain(node, now, id, false);
                 echo_bytes += i64::try_from(echo.len()).expect("the size fits an i64");
-                let _ = link.step(now, &mut &echo[..]);
+                link.receive(now, &echo);
             } else {
                 node.receive(now, id, &sealed);
             }

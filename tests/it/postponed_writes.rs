@@ -25,7 +25,7 @@ impl Commits {
 }
 
 impl Monitor for Commits {
-    fn on_output(&self, output: &Output) {
+    fn on_output(&self, output: &Output<Action>) {
         match output {
             Output::Do(Action::Persist { item, .. }) if item.key.starts_with(b"data/") => {
                 self.has_writes.store(true, Ordering::Relaxed);

@@ -135,7 +135,7 @@ fn author_that_starts_from_one_backup_with_one_clock_uses_new_post_ids() {
 struct PostWrites(AtomicUsize);
 
 impl Monitor for PostWrites {
-    fn on_output(&self, output: &Output) {
+    fn on_output(&self, output: &Output<Action>) {
         if let Output::Do(Action::Persist { item, .. }) = output
             && item.key.starts_with(b"posts/")
         {

@@ -169,7 +169,7 @@ impl WireBytes {
 }
 
 impl Monitor for WireBytes {
-    fn on_output(&self, output: &Output) {
+    fn on_output(&self, output: &Output<Action>) {
         if let Output::Do(Action::Send { bytes, .. }) = output {
             let size = bytes.len() + Self::PER_WRITE;
             self.0.fetch_add(size as u64, Ordering::Relaxed);

@@ -701,7 +701,7 @@ fn host_with_overlapping_suspensions_resumes_when_last_one_ends() {
 struct WriteSizes(Mutex<Vec<usize>>);
 
 impl Monitor for WriteSizes {
-    fn on_output(&self, output: &Output) {
+    fn on_output(&self, output: &Output<Action>) {
         if let Output::Do(Action::Send { bytes, .. }) = output {
             self.0.lock().expect("no panic").push(bytes.len());
         }

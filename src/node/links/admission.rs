@@ -171,12 +171,15 @@ impl Links {
             return;
         };
         // L-17: check the rate limit before the key exchange and the signature.
-        if !self.handshakes.limiter.try_consume(now) {
+        let answered = if self.handshakes.limiter.try_consume(now) {
+            link.send_connect_ack()
+        } else {
             debug!(link = ?id, "handshake rate limit exceeded");
-            link.refuse(now, CloseCode::Full, HANDSHAKE_RETRY_AFTER);
-            self.terminate(cx, id, CloseReason::Local(CloseCode::Full));
-        } else if let Err(error) = link.send_connect_ack() {
-            self.terminate(cx, id, error.into());
+            link.refuse(now, CloseCode::Full, HANDSHAKE_RETRY_AFTER)
+        };
+        invariant!(answered.is_ok(), "the link has no CONNECT to answer");
+        if let Some(reason) = link.close_reason() {
+            self.terminate(cx, id, reason);
         }
     }
 
@@ -197,8 +200,9 @@ impl Links {
                 if let Some(old) = replaces {
                     self.close(cx, old, CloseCode::Replaced);
                 }
-                if let Some(link) = self.table.get_mut(id).and_then(LinkEntry::link_mut) {
-                    link.admit(now);
+                if let Some(link) = self.table.get_mut(id).and_then(LinkEntry::link_mut)
+                    && link.admit(now).is_ok()
+                {
                     self.on_open(cx, id);
                 }
             }
@@ -208,7 +212,8 @@ impl Links {
                     self.table.probe_duplicate(now, id);
                 }
                 if let Some(link) = self.table.get_mut(id).and_then(LinkEntry::link_mut) {
-                    link.refuse(now, code, retry_after);
+                    let refused = link.refuse(now, code, retry_after);
+                    invariant!(refused.is_ok(), "the link waits for no verdict");
                 }
                 self.terminate(cx, id, CloseReason::Local(code));
             }
@@ -244,7 +249,7 @@ impl Links {
         }
         // L-24: a member must not reuse a challenge string.
         let seen = self.handshakes.received_challenges.entry(peer).or_default();
-        if !link.check_challenge(&self.handshakes.challenge_key, seen) {
+        if !seen.insert(&self.handshakes.challenge_key, &proof.challenge) {
             return AdmissionDecision::Drop(PeerError::BadChallenge);
         }
         // L-55: the process that has the link keeps it, and both are told.

@@ -107,7 +107,7 @@ impl Links {
     pub(in crate::node) fn probe_all(&mut self, now: Instant) {
         for id in self.table.ids_where(LinkEntry::is_open) {
             if let Some(link) = self.table.get_mut(id).and_then(LinkEntry::link_mut) {
-                link.probe(now);
+                _ = link.probe(now);
             }
         }
     }
@@ -132,7 +132,8 @@ impl Links {
             // L-49: a link that is paused or has a backlog must not time out.
             let suspend_keepalive = pause || entry.send_queue.has_backlog();
             if let Some(link) = entry.link_mut() {
-                link.set_paused(cx.now.instant, suspend_keepalive);
+                // A link has no keepalive until it opens.
+                _ = link.set_paused(cx.now.instant, suspend_keepalive);
             }
             if pause != entry.send_queue.paused {
                 entry.send_queue.paused = pause;

@@ -24,7 +24,7 @@ impl Links {
         let Some(old) = old.and_then(|old| self.table.get_mut(old)?.link_mut()) else {
             return false;
         };
-        old.probe(now);
+        _ = old.probe(now);
         if let Some(entry) = self.table.get_mut(id) {
             entry.verdict_at = Some(now + PROBE_WAIT);
         }

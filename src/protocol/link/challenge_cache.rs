@@ -7,6 +7,9 @@ use super::key_schedule::short_hash;
 
 /// A replay cache of the last [`CAPACITY`](Self::CAPACITY) handshake challenge strings, stored in
 /// FIFO order as keyed 8-byte hashes.
+///
+/// A server keeps one for each peer, and closes a link whose
+/// [challenge](super::AuthenticatedPeer::challenge) it has seen before (rule L-24).
 #[derive(Clone, Debug, Default)]
 pub struct ChallengeCache(VecDeque<u64>);
 
@@ -17,7 +20,8 @@ impl ChallengeCache {
     /// Adds a handshake challenge string to the replay cache. Returns `false` if the string was
     /// already there.
     ///
-    /// `key` keys the hash, and must be the same in every call on this cache.
+    /// `key` keys the hash. It must be the same in every call on this cache, and secret if peers
+    /// choose the strings.
     pub fn insert(&mut self, key: &[u8; 32], string: &str) -> bool {
         let hash = short_hash(key, string);
         if self.0.contains(&hash) {

@@ -63,8 +63,11 @@ pub struct AuthenticatedPeer {
     /// The hash of the complete handshake transcript (`th4` in the specification). Both peers
     /// compute the same value, and it is unique to the link.
     pub transcript: [u8; 32],
-    /// The random string that the client sent, and that the server returns reversed (L-24).
+    /// The random string that the client sent (L-24).
     pub challenge: String,
+    /// The server's reply, which is the challenge with its characters in reverse order (L-25). At
+    /// the client this is the string that arrived, and at the server the one that it sends.
+    pub reply: String,
 }
 
 redacted_debug!(AuthenticatedPeer: peer, side, kind, suite, channel_bound);
@@ -237,6 +240,8 @@ impl WaitConnectAck {
         };
         let authenticated = AuthenticatedPeer {
             challenge: self.challenge_string,
+            // The reply arrives with the verdict.
+            reply: String::new(),
             peer: self.peer,
             side: Side::Client,
             kind: self.kind,
@@ -292,6 +297,7 @@ impl WaitVerdict {
                 if !bool::from(expected.as_bytes().ct_eq(returned.as_bytes())) {
                     return Err(PeerError::BadChallenge.into());
                 }
+                self.authenticated.reply = returned.into();
                 Ok((self.authenticated, self.records))
             }
             Plaintext::Ko(code, retry_after_secs) => Err(CloseReason::Peer {
@@ -452,6 +458,7 @@ impl WaitAck {
         let authenticated = AuthenticatedPeer {
             // The challenge arrives in the next record.
             challenge: String::new(),
+            reply: String::new(),
             peer: BotId::from_bytes_unchecked(proof.id),
             side: Side::Server,
             kind: self.kind,
@@ -496,10 +503,10 @@ impl WaitChallenge {
             return Err(PeerError::BadChallenge);
         }
         self.authenticated.challenge = string.into();
+        self.authenticated.reply = reversed;
         Ok(PeerAuthenticated {
             authenticated: self.authenticated,
             records: self.records,
-            reversed,
         })
     }
 }
@@ -509,7 +516,6 @@ impl WaitChallenge {
 pub(super) struct PeerAuthenticated {
     pub(super) authenticated: AuthenticatedPeer,
     records: RecordLayer,
-    pub(super) reversed: String,
 }
 
 impl PeerAuthenticated {
@@ -522,7 +528,7 @@ impl PeerAuthenticated {
     ) -> (AuthenticatedPeer, RecordLayer) {
         self.records
             .sealer
-            .seal(now, out, Plaintext::Ok(&self.reversed));
+            .seal(now, out, Plaintext::Ok(&self.authenticated.reply));
         (self.authenticated, self.records)
     }
 

@@ -6,15 +6,15 @@
 //! The open link carries AEAD records as in TLS 1.3 (RFC 8446), with keepalive, rekeying and close
 //! codes. The L rules of the [specification](crate::manual::protocol) define the protocol.
 //!
-//! The entry point is [`Link`]. It performs no I/O: pass received bytes to [`Link::step`], write
-//! the result of [`Link::take_output`] to the stream, and call [`Link::handle_timeout`] at
-//! [`Link::wake_at`].
-//! The public module [`link`](crate::link) has an example.
+//! The entry point is [`Link`], and the [manual](crate::manual::mechanisms) has examples. A node
+//! calls [`Link::step`] and [`Link::take_output`], which are below [`Link::handle`] and
+//! [`Link::poll`], because each message must take effect before the next is decrypted.
 
 mod challenge_cache;
 mod close;
 mod config;
 mod handshake;
+mod io;
 mod keepalive;
 mod key_schedule;
 mod message;
@@ -40,6 +40,8 @@ use handshake::{
     ConnectReceived, PeerAuthenticated, RecordLayer, WaitAck, WaitChallenge, WaitConnectAck,
     WaitVerdict, generate_challenge_string, read_cleartext_ko, write_cleartext_ko,
 };
+use io::Unpolled;
+pub use io::{LinkAction, LinkInput};
 use keepalive::Keepalive;
 pub(crate) use keepalive::{DEFAULT_IDLE_TIMEOUT, IDLE_TIMEOUTS, PROBE_TIMEOUT};
 pub use key_schedule::ChannelBinding;
@@ -47,6 +49,7 @@ pub use message::{Capabilities, LinkKind, PeerParams};
 pub use records::KEY_LIFETIME;
 use records::{MAX_FIRST_RECORD, Plaintext};
 
+use crate::convention::UsageError;
 use crate::crypto::Random;
 use crate::identity::BotId;
 use crate::macros::debug;
@@ -77,31 +80,20 @@ fn retry_after(seconds: u32) -> Duration {
     Duration::from_secs(u64::from(seconds)).min(MAX_RETRY_AFTER)
 }
 
-/// The result of [`Link::step`]. The enum is exhaustive because the caller must handle every case.
+/// The error of a call that needs an open link.
+const NOT_OPEN: UsageError = UsageError::WrongState("the link is not open");
+
+/// The result of [`Link::step`]. The other variants are those of [`LinkAction`].
 #[derive(Debug, PartialEq, Eq)]
 #[must_use = "the link may need a decision from the caller before it can continue"]
-pub enum LinkStep {
+pub(crate) enum LinkStep {
     /// All input was consumed, and the link needs more bytes.
     NeedMore,
-    /// The server received a valid first handshake message (CONNECT), which shows that the client
-    /// knows the community id.
-    ///
-    /// Call [`Link::send_connect_ack`], which costs a key exchange and a signature, or
-    /// [`Link::refuse`].
     ConnectReceived,
-    /// The handshake has authenticated the client, and the server's caller must now decide whether
-    /// to admit or refuse it.
-    ///
-    /// Inspect [`Link::peer`] and [`Link::check_challenge`], then call [`Link::admit`] or
-    /// [`Link::refuse`].
     PeerAuthenticated,
-    /// The server admitted this client, so the handshake is complete, the link can carry messages,
-    /// and [`Link::peer`] is available.
+    /// Only a client gets this step, because a server opens in [`Link::admit`].
     Open,
-    /// A message was received and decrypted.
     Message(Bytes),
-    /// The link has closed. This is returned once. Write any remaining output, then close the
-    /// stream.
     Closed(CloseReason),
 }
 
@@ -123,14 +115,14 @@ enum State {
 
 /// The state of a link after the handshake has completed.
 struct OpenState {
-    /// The peer's identity and the negotiated parameters. They are boxed, because sending and
-    /// receiving messages does not access them.
-    authenticated: Box<AuthenticatedPeer>,
     records: RecordLayer,
     keepalive: Keepalive,
 }
 
 /// One end of an authenticated, encrypted link, as a sans-IO state machine.
+///
+/// Pass it inputs with [`handle`](Self::handle), and after each call of any method
+/// [`poll`](Self::poll) it until it is idle. The [manual](crate::manual::mechanisms) has examples.
 pub struct Link {
     reader: FrameReader,
     out: BytesMut,
@@ -147,6 +139,9 @@ struct ColdState {
     flight_sent_at: Instant,
     round_trip: Duration,
     random: Random,
+    /// `Some` once the link has opened.
+    peer: Option<AuthenticatedPeer>,
+    unpolled: Unpolled,
 }
 
 impl Link {
@@ -223,6 +218,8 @@ impl Link {
                 flight_sent_at: now,
                 round_trip: Duration::ZERO,
                 random,
+                peer: None,
+                unpolled: Unpolled::default(),
             }),
         }
     }
@@ -232,12 +229,12 @@ impl Link {
     ///
     /// Handle the result, then call this again with the rest of `input` until it returns
     /// [`LinkStep::NeedMore`]. A closed link discards its input.
-    pub fn step(&mut self, now: Instant, input: &mut &[u8]) -> LinkStep {
+    pub(crate) fn step(&mut self, now: Instant, input: &mut &[u8]) -> LinkStep {
         match self.try_step(now, input) {
             Ok(step) => step,
             Err(reason) => {
                 debug!(peer = ?self.peer_id(), %reason, "link closed while processing input");
-                self.state = State::Closed;
+                self.end(reason);
                 LinkStep::Closed(reason)
             }
         }
@@ -324,80 +321,125 @@ impl Link {
         }
     }
 
-    /// Continues the server's handshake after [`LinkStep::ConnectReceived`], by queuing its
-    /// response (CONNECT+ACK). Does nothing in other states.
+    /// Continues the server's handshake after [`LinkAction::ConnectReceived`], by sending its
+    /// response (CONNECT+ACK). That costs a key exchange and a signature.
+    ///
+    /// The link closes if the client's ephemeral key has low order.
     ///
     /// # Errors
     ///
-    /// Returns [`PeerError::LowOrderPoint`], and closes the link, if the client's ephemeral key has
-    /// low order.
-    pub fn send_connect_ack(&mut self) -> Result<(), PeerError> {
-        match core::mem::replace(&mut self.state, State::Closed) {
-            State::ConnectReceived(connect) => {
-                let wait =
-                    connect.send_connect_ack(&self.config, &mut self.cold.random, &mut self.out)?;
-                self.state = State::WaitAck(Box::new(wait));
-            }
-            other => self.state = other,
+    /// Returns [`UsageError::WrongState`] unless the link waits for this decision.
+    pub fn send_connect_ack(&mut self) -> Result<(), UsageError> {
+        let connect = match core::mem::replace(&mut self.state, State::Closed) {
+            State::ConnectReceived(connect) => connect,
+            other => return self.restore(other, "no CONNECT waits for a response"),
+        };
+        self.cold.unpolled.is_decision_requested = false;
+        match connect.send_connect_ack(&self.config, &mut self.cold.random, &mut self.out) {
+            Ok(wait) => self.state = State::WaitAck(Box::new(wait)),
+            Err(error) => self.end(error.into()),
         }
         Ok(())
     }
 
-    /// Admits the authenticated client after [`LinkStep::PeerAuthenticated`]: queues the final
-    /// handshake message (OK) and opens the link. Does nothing in other states.
-    pub fn admit(&mut self, now: Instant) {
-        match core::mem::replace(&mut self.state, State::Closed) {
-            State::PeerAuthenticated(pending) => {
-                let (authenticated, records) = pending.admit(now, &mut self.out);
-                self.open(now, authenticated, records);
-            }
-            other => self.state = other,
-        }
+    /// Admits the client after [`LinkAction::PeerAuthenticated`]: sends the final handshake message
+    /// (OK), which contains the reply to the challenge, and opens the link.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`UsageError::WrongState`] unless the link waits for this decision.
+    pub fn admit(&mut self, now: Instant) -> Result<(), UsageError> {
+        let pending = match core::mem::replace(&mut self.state, State::Closed) {
+            State::PeerAuthenticated(pending) => pending,
+            other => return self.restore(other, "no authenticated client waits for a verdict"),
+        };
+        let (authenticated, records) = pending.admit(now, &mut self.out);
+        self.open(now, authenticated, records);
+        Ok(())
     }
 
-    /// Refuses the client during the handshake, by queuing a refusal message (KO) and closing the
-    /// link.
+    /// Refuses the client during the handshake: sends a refusal (KO) and closes the link.
     ///
-    /// After [`LinkStep::ConnectReceived`] the KO is cleartext, and `code` must be
-    /// [`CloseCode::Full`] or [`CloseCode::Version`]. After [`LinkStep::PeerAuthenticated`] it is
-    /// encrypted. Does nothing in other states.
-    pub fn refuse(&mut self, now: Instant, code: CloseCode, retry_after: Duration) {
+    /// After [`LinkAction::ConnectReceived`] the KO is cleartext, and after
+    /// [`LinkAction::PeerAuthenticated`] it is encrypted. `retry_after` asks the client to wait
+    /// that long before it dials again.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`UsageError::WrongState`] unless the link waits for one of these decisions, and
+    /// [`UsageError::InvalidArgument`] for a cleartext KO whose `code` is neither
+    /// [`CloseCode::Full`] nor [`CloseCode::Version`].
+    pub fn refuse(
+        &mut self,
+        now: Instant,
+        code: CloseCode,
+        retry_after: Duration,
+    ) -> Result<(), UsageError> {
+        // L-28: only these two codes are allowed before keys exist.
+        if matches!(self.state, State::ConnectReceived(_))
+            && !matches!(code, CloseCode::Full | CloseCode::Version)
+        {
+            return Err(UsageError::InvalidArgument(
+                "a cleartext refusal must have the code `Full` or `Version`",
+            ));
+        }
         debug!(peer = ?self.peer_id(), %code, "refusing client");
         let seconds = u32::try_from(retry_after.as_secs()).unwrap_or(u32::MAX);
         match core::mem::replace(&mut self.state, State::Closed) {
             State::ConnectReceived(_) => write_cleartext_ko(code, seconds, &mut self.out),
             State::PeerAuthenticated(pending) => pending.refuse(now, code, seconds, &mut self.out),
-            other => self.state = other,
+            other => return self.restore(other, "no client waits for a decision"),
         }
+        self.end(CloseReason::Local(code));
+        Ok(())
     }
 
-    /// Closes the link. If it was open, writes a CLOSE record with `code` and `retry_after`.
-    pub fn close(&mut self, now: Instant, code: CloseCode, retry_after: Duration) {
-        if let State::Open(open) = &mut self.state {
-            let seconds = u32::try_from(retry_after.as_secs()).unwrap_or(u32::MAX);
-            open.records
-                .sealer
-                .seal(now, &mut self.out, Plaintext::Close(code, seconds));
-        }
-        self.state = State::Closed;
-    }
-
-    /// Encrypts `message` and appends the record to the output.
+    /// Closes the link. If it was open, sends a CLOSE record with `code` and `retry_after`.
     ///
-    /// Returns `false`, and does nothing, if the link is not open or the message exceeds
-    /// [`MAX_MESSAGE_LEN`].
-    #[must_use = "the message was not sent if this returns `false`"]
-    pub fn send(&mut self, now: Instant, message: &[u8]) -> bool {
+    /// # Errors
+    ///
+    /// Returns [`UsageError::WrongState`] if the link is already closed.
+    pub fn close(
+        &mut self,
+        now: Instant,
+        code: CloseCode,
+        retry_after: Duration,
+    ) -> Result<(), UsageError> {
         match &mut self.state {
-            State::Open(open) if message.len() <= MAX_MESSAGE_LEN => {
+            State::Closed => return Err(UsageError::WrongState("the link is already closed")),
+            State::Open(open) => {
+                let seconds = u32::try_from(retry_after.as_secs()).unwrap_or(u32::MAX);
                 open.records
                     .sealer
-                    .seal_message(now, &mut self.out, message);
-                open.keepalive.handle_sent(now);
-                true
+                    .seal(now, &mut self.out, Plaintext::Close(code, seconds));
             }
-            _ => false,
+            _ => {}
         }
+        self.end(CloseReason::Local(code));
+        Ok(())
+    }
+
+    /// Encrypts and sends `message`.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`UsageError::WrongState`] if the link is not open, and
+    /// [`UsageError::InvalidArgument`] if the message exceeds [`MAX_MESSAGE_LEN`]. The peer can
+    /// close the link at any time, even while its last messages wait to be polled.
+    pub fn send(&mut self, now: Instant, message: &[u8]) -> Result<(), UsageError> {
+        let State::Open(open) = &mut self.state else {
+            return Err(NOT_OPEN);
+        };
+        if message.len() > MAX_MESSAGE_LEN {
+            return Err(UsageError::InvalidArgument(
+                "the message exceeds `MAX_MESSAGE_LEN`",
+            ));
+        }
+        open.records
+            .sealer
+            .seal_message(now, &mut self.out, message);
+        open.keepalive.handle_sent(now);
+        Ok(())
     }
 
     /// Encrypts an arbitrary record plaintext, including its type byte, to simulate a malicious
@@ -419,14 +461,20 @@ impl Link {
 
     /// Sends a PING to test whether an open link is alive (rule L-48).
     ///
-    /// The link closes unless a record arrives within 10 s. Does
-    /// nothing if a probe is already in progress.
-    pub fn probe(&mut self, now: Instant) {
-        if let State::Open(open) = &mut self.state
-            && open.keepalive.start_probe(now)
-        {
+    /// The link closes unless a record arrives within 10 s. If a probe is already in progress, its
+    /// deadline stands and nothing is sent.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`UsageError::WrongState`] if the link is not open.
+    pub fn probe(&mut self, now: Instant) -> Result<(), UsageError> {
+        let State::Open(open) = &mut self.state else {
+            return Err(NOT_OPEN);
+        };
+        if open.keepalive.start_probe(now) {
             open.send_ping(now, &mut self.cold.random, &mut self.out);
         }
+        Ok(())
     }
 
     /// Returns `true` if the link is open, and the peer has echoed every PING.
@@ -438,15 +486,21 @@ impl Link {
     ///
     /// Suspend them while the host is not reading the stream, or while outgoing messages are
     /// queued.
-    pub fn set_paused(&mut self, now: Instant, paused: bool) {
-        if let State::Open(open) = &mut self.state {
-            open.keepalive.set_paused(now, paused);
-        }
+    ///
+    /// # Errors
+    ///
+    /// Returns [`UsageError::WrongState`] if the link is not open.
+    pub fn set_paused(&mut self, now: Instant, paused: bool) -> Result<(), UsageError> {
+        let State::Open(open) = &mut self.state else {
+            return Err(NOT_OPEN);
+        };
+        open.keepalive.set_paused(now, paused);
+        Ok(())
     }
 
     /// Handles expired timers, which may write a PING. Returns the reason if the link has just
     /// timed out.
-    pub fn handle_timeout(&mut self, now: Instant) -> Option<CloseReason> {
+    pub(crate) fn handle_timeout(&mut self, now: Instant) -> Option<CloseReason> {
         if self.wake_at().is_none_or(|due| now < due) {
             return None;
         }
@@ -462,7 +516,7 @@ impl Link {
             _ => PeerError::HandshakeTimeout,
         };
         debug!(peer = ?self.peer_id(), %error, "link timed out");
-        self.state = State::Closed;
+        self.end(error.into());
         Some(error.into())
     }
 
@@ -470,19 +524,19 @@ impl Link {
     ///
     /// The link reuses the allocation once the returned value is dropped.
     #[must_use = "the bytes must be written to the stream"]
-    pub fn take_output(&mut self) -> Bytes {
+    pub(crate) fn take_output(&mut self) -> Bytes {
         self.out.split().freeze()
     }
 
     /// Returns the number of bytes that [`Link::take_output`] would return.
     #[must_use]
-    pub fn output_len(&self) -> usize {
+    pub(crate) fn output_len(&self) -> usize {
         self.out.len()
     }
 
     /// Returns when [`Link::handle_timeout`] must be called next, or `None` if no timer is running.
     #[must_use]
-    pub fn wake_at(&self) -> Option<Instant> {
+    pub(crate) fn wake_at(&self) -> Option<Instant> {
         match &self.state {
             State::Closed => None,
             State::Open(open) => open.keepalive.wake_at(),
@@ -491,29 +545,15 @@ impl Link {
         }
     }
 
-    /// Returns the authenticated peer, or `None` if the handshake has not authenticated it yet or
-    /// the link is closed.
+    /// Returns the authenticated peer, with the challenge and its reply.
     ///
-    /// A server has it from [`LinkStep::PeerAuthenticated`], and a client from [`LinkStep::Open`].
+    /// A server has it from [`LinkAction::PeerAuthenticated`], and a client from
+    /// [`LinkAction::Open`]. A link that has opened keeps it after it has closed.
     #[must_use]
     pub fn peer(&self) -> Option<&AuthenticatedPeer> {
         match &self.state {
             State::PeerAuthenticated(pending) => Some(&pending.authenticated),
-            State::Open(open) => Some(&open.authenticated),
-            _ => None,
-        }
-    }
-
-    /// Checks the client's handshake challenge string for replay: adds it to the cache
-    /// `challenges`, and returns `false` if it was already there.
-    ///
-    /// Call this after [`LinkStep::PeerAuthenticated`], with the cache for that peer and a secret
-    /// hash `key` (rule L-24). Returns `true` in all other states.
-    #[must_use]
-    pub fn check_challenge(&self, key: &[u8; 32], challenges: &mut ChallengeCache) -> bool {
-        match &self.state {
-            State::PeerAuthenticated(pending) => challenges.insert(key, &pending.reversed),
-            _ => true,
+            _ => self.cold.peer.as_ref(),
         }
     }
 
@@ -523,7 +563,7 @@ impl Link {
     /// Returns `None` unless the last step was [`LinkStep::ConnectReceived`] and is still
     /// unanswered.
     #[must_use]
-    pub fn claimed_kind(&self) -> Option<LinkKind> {
+    pub(crate) fn claimed_kind(&self) -> Option<LinkKind> {
         match &self.state {
             State::ConnectReceived(hello) => Some(hello.kind),
             _ => None,
@@ -551,7 +591,7 @@ impl Link {
     /// Returns `true` if this bot accepted the connection and has not yet received the client's
     /// complete first handshake message (CONNECT).
     #[must_use]
-    pub const fn is_waiting_for_connect(&self) -> bool {
+    pub(crate) const fn is_waiting_for_connect(&self) -> bool {
         matches!(self.state, State::WaitConnect(_))
     }
 
@@ -567,11 +607,20 @@ impl Link {
             .any(|params| params.capabilities.contains(Capabilities::MOBILE));
         let idle_timeout = self.config.idle_timeout;
         let keepalive = Keepalive::new(idle_timeout, authenticated.side, is_mobile, now);
-        self.state = State::Open(OpenState {
-            authenticated: Box::new(authenticated),
-            records,
-            keepalive,
-        });
+        self.state = State::Open(OpenState { records, keepalive });
+        self.cold.peer = Some(authenticated);
+        self.cold.unpolled.has_opened = true;
+    }
+
+    fn end(&mut self, reason: CloseReason) {
+        self.state = State::Closed;
+        self.cold.unpolled.close_reason = Some(reason);
+    }
+
+    /// Puts back a state that a call has moved out but cannot use, and fails that call.
+    fn restore(&mut self, state: State, mistake: &'static str) -> Result<(), UsageError> {
+        self.state = state;
+        Err(UsageError::WrongState(mistake))
     }
 }
 

@@ -175,7 +175,7 @@ fn handshake(index: u8, case: HandshakeCase) -> Value {
             server.step(T0, &mut &connect[..]),
             LinkStep::ConnectReceived
         );
-        server.send_connect_ack().expect("valid ephemeral key");
+        server.send_connect_ack().expect("a client waits");
         server.take_output()
     });
     assert_eq!(responses[0], responses[1]);
@@ -191,8 +191,10 @@ fn handshake(index: u8, case: HandshakeCase) -> Value {
         );
     }
     let [admitting, refusing] = &mut servers;
-    admitting.admit(T0);
-    refusing.refuse(T0, CloseCode::UnknownMember, Duration::from_secs(60));
+    admitting.admit(T0).expect("a client waits");
+    refusing
+        .refuse(T0, CloseCode::UnknownMember, Duration::from_secs(60))
+        .expect("a client waits");
     let (ok, ko) = (admitting.take_output(), refusing.take_output());
     assert_eq!(client.step(T0, &mut &ok[..]), LinkStep::Open);
     let peer = client.peer().expect("open");
@@ -424,7 +426,7 @@ fn server_on_first_record(plaintext: &[u8]) -> LinkStep {
     let mut server = Link::accept(default_config(2), T0, [4; 32], ChannelBinding::None);
     let one = client.take_output();
     assert_eq!(server.step(T0, &mut &one[..]), LinkStep::ConnectReceived);
-    server.send_connect_ack().expect("valid ephemeral key");
+    server.send_connect_ack().expect("a client waits");
     let two = server.take_output();
     assert_eq!(client.step(T0, &mut &two[..]), LinkStep::NeedMore);
     let three = client.take_output();

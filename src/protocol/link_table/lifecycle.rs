@@ -68,7 +68,7 @@ impl LinkTable {
             return;
         };
         if let Some(link) = self.get_mut(old).and_then(LinkEntry::link_mut) {
-            link.probe(now);
+            _ = link.probe(now);
         }
     }
 

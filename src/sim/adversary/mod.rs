@@ -292,7 +292,7 @@ impl Adversary {
     pub fn send_raw(&mut self, now: Instant, link: LinkId, bytes: &[u8]) -> bool {
         let local_now = self.local_time(now);
         let state = self.links.get_mut(&link).and_then(Option::as_mut);
-        let sent = state.is_some_and(|state| state.link.send(local_now, bytes));
+        let sent = state.is_some_and(|state| state.link.send(local_now, bytes).is_ok());
         self.flush(link);
         sent
     }
@@ -420,12 +420,12 @@ impl Adversary {
             match state.link.step(local_now, &mut bytes) {
                 LinkStep::NeedMore => break,
                 LinkStep::ConnectReceived => {
-                    if state.link.send_connect_ack().is_err() {
+                    if state.link.send_connect_ack().is_err() || state.link.is_closed() {
                         return self.close_link(now, id, CloseReason::Disconnected);
                     }
                 }
                 LinkStep::PeerAuthenticated => {
-                    state.link.admit(local_now);
+                    _ = state.link.admit(local_now);
                     self.handle_link_up(now, id);
                 }
                 LinkStep::Open => {
@@ -474,7 +474,7 @@ impl Adversary {
         }
     }
 
-    pub(super) fn poll(&mut self) -> Output {
+    pub(super) fn poll(&mut self) -> Output<Action> {
         if let Some(action) = self.actions.pop_front() {
             return Output::Do(action);
         }
@@ -714,7 +714,7 @@ impl Adversary {
         let ids: Vec<LinkId> = self.links.keys().copied().collect();
         for id in ids {
             if let Some(Some(state)) = self.links.get_mut(&id) {
-                state
+                let _ = state
                     .link
                     .close(local_now, CloseCode::GoingAway, Duration::ZERO);
             }

@@ -243,7 +243,7 @@ impl Observations {
         Ok(())
     }
 
-    fn check_output(&mut self, slot: usize, output: &Output) -> AuditResult {
+    fn check_output(&mut self, slot: usize, output: &Output<Action>) -> AuditResult {
         let overdue_at = self.elapsed + GRACE_PERIOD;
         let account = self.accounts.entry(slot).or_default();
         let storage = self.storage.entry(slot).or_default();
@@ -433,7 +433,7 @@ impl Monitor for Auditor {
         }
     }
 
-    fn on_output(&self, output: &Output) {
+    fn on_output(&self, output: &Output<Action>) {
         self.check(|seen| seen.check_output(self.slot, output));
     }
 

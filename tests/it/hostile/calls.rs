@@ -40,7 +40,7 @@ fn encode(message: &CommandMessage) -> BytesMut {
 
 /// Sends `message` from `peer`, and returns how many commands are running then.
 fn send(node: &mut Host, peer: &mut ScriptedPeer, message: &[u8]) -> Option<u64> {
-    assert!(peer.link.send(T0, message));
+    assert_eq!(peer.link.send(T0, message), Ok(()));
     exchange(node, peer, T0);
     let Ok(api::Response::GetMetrics(metrics)) = node.call(T0, api::GetMetrics {}) else {
         panic!("the node is running")
@@ -62,7 +62,7 @@ fn message_without_envelope_counts_as_the_neighbours_own() {
 fn malformed_command_message_closes_the_link() {
     let (mut node, call) = node_and_call();
     let mut peer = connect(&mut node, 3);
-    assert!(peer.link.send(T0, &encode(&call)[..20]));
+    assert_eq!(peer.link.send(T0, &encode(&call)[..20]), Ok(()));
     let reasons = exchange(&mut node, &mut peer, T0).0.reasons();
     assert_eq!(reasons, [PeerError::BadMessage.into()]);
 }

@@ -7,16 +7,22 @@ fn dial_that_reaches_wrong_member_is_closed_and_retried() {
     let mut node = node();
     let link = dial(&mut node, 2);
     node.input(T0, Input::Dialled(link, ChannelBinding::None));
-    let mut impostor = Link::accept(handshake_config(3), T0, [5; 32], ChannelBinding::None);
+    let mut impostor = TestLink::from(Link::accept(
+        handshake_config(3),
+        T0,
+        [5; 32],
+        ChannelBinding::None,
+    ));
     let sent = node
         .drain(T0)
         .sent
         .remove(&link)
         .expect("the node sends CONNECT");
-    assert_eq!(impostor.step(T0, &mut &sent[..]), LinkStep::ConnectReceived);
-    impostor
-        .send_connect_ack()
-        .expect("the ephemeral key is valid");
+    assert_eq!(
+        impostor.receive(T0, &sent),
+        [LinkAction::ConnectReceived(LinkKind::Member)]
+    );
+    impostor.send_connect_ack().expect("a client waits");
     let bytes = impostor.take_output();
     node.receive(T0, link, &bytes);
     let drained = node.drain(T0);
@@ -45,21 +51,22 @@ fn client_aborts_handshake_silently_if_server_is_non_member_or_itself() {
         let mut node = node();
         let link = dial(&mut node, 2);
         node.input(T0, Input::Dialled(link, ChannelBinding::None));
-        let mut other = Link::accept(
+        let mut other = TestLink::from(Link::accept(
             handshake_config(responder),
             T0,
             [5; 32],
             ChannelBinding::None,
-        );
+        ));
         let sent = node
             .drain(T0)
             .sent
             .remove(&link)
             .expect("the node sends CONNECT");
-        assert_eq!(other.step(T0, &mut &sent[..]), LinkStep::ConnectReceived);
-        other
-            .send_connect_ack()
-            .expect("the ephemeral key is valid");
+        assert_eq!(
+            other.receive(T0, &sent),
+            [LinkAction::ConnectReceived(LinkKind::Member)]
+        );
+        other.send_connect_ack().expect("a client waits");
         let bytes = other.take_output();
         node.receive(T0, link, &bytes);
         let drained = node.drain(T0);
@@ -86,7 +93,8 @@ fn authenticated_retry_after_is_honoured() {
     let mut scripted = answer_dial(&mut node, T0, 5);
     scripted
         .link
-        .refuse(T0, CloseCode::Full, Duration::from_secs(120));
+        .refuse(T0, CloseCode::Full, Duration::from_secs(120))
+        .expect("a client waits");
     let bytes = scripted.link.take_output();
     node.receive(T0, scripted.id, &bytes);
     assert_eq!(retry_at(&node.drain(T0)), at(120_000));

@@ -40,10 +40,15 @@ fn post_flood_pauses_reading_and_closes_link_if_host_keeps_reading() {
     let mut sequencer = author(2, 1);
     let mut flood = |node: &mut Host, scripted: &mut ScriptedPeer, now, count| {
         for _ in 0..count {
-            assert!(scripted.link.send(
-                now,
-                &encoded(&sequencer.sign(crate::POST_TIME, "", b"again"))
-            ));
+            assert!(
+                scripted
+                    .link
+                    .send(
+                        now,
+                        &encoded(&sequencer.sign(crate::POST_TIME, "", b"again"))
+                    )
+                    .is_ok()
+            );
         }
         exchange(node, scripted, now).0
     };
@@ -72,10 +77,15 @@ fn rate_limiting_one_author_does_not_affect_other_authors() {
     let (mut sender, mut calm) = (author(2, 1), author(3, 1));
     let mut send_posts = |node: &mut Host, now, sequencer: &mut PostSequencer, count: usize| {
         for _ in 0..count {
-            assert!(scripted.link.send(
-                now,
-                &encoded(&sequencer.sign(crate::POST_TIME, "", b"again"))
-            ));
+            assert!(
+                scripted
+                    .link
+                    .send(
+                        now,
+                        &encoded(&sequencer.sign(crate::POST_TIME, "", b"again"))
+                    )
+                    .is_ok()
+            );
         }
         exchange(node, &mut scripted, now).0.events.len()
     };
@@ -115,7 +125,7 @@ fn routed_messages_count_towards_per_author_rate_limit() {
             &CommunityId::from_name("test"),
             &*signer,
         );
-        assert!(scripted.link.send(T0, envelope.message()));
+        assert!(scripted.link.send(T0, envelope.message()).is_ok());
     }
     exchange(&mut node, &mut scripted, T0);
     assert_eq!(
@@ -146,14 +156,14 @@ fn replayed_or_forged_claims_are_not_accepted() {
     };
     let mut forwarded = 0;
     for count in (1..=150).chain([1, 150]) {
-        assert!(relay.link.send(T0, claims(count, 3).message()));
+        assert!(relay.link.send(T0, claims(count, 3).message()).is_ok());
         node.receive(T0, relay.id, &relay.link.take_output());
         let steps = exchange(&mut node, &mut other, T0).1;
-        let is_envelope = |step: &&LinkStep| matches!(step, LinkStep::Message(message) if Envelope::decode(message).is_ok());
+        let is_envelope = |step: &&LinkAction| matches!(step, LinkAction::Message(message) if Envelope::decode(message).is_ok());
         forwarded += steps.iter().filter(is_envelope).count();
     }
     assert_eq!((forwarded, node.stats().broadcast.rate_limited), (150, 0));
-    assert!(relay.link.send(T0, claims(151, 2).message()));
+    assert!(relay.link.send(T0, claims(151, 2).message()).is_ok());
     let reasons = exchange(&mut node, &mut relay, T0).0.reasons();
     assert_eq!(reasons, [PeerError::BadSignature.into()]);
 }
@@ -170,7 +180,7 @@ fn forged_signature_bans_peer_for_ten_then_twenty_minutes() {
         let mut post = encoded(&author(3, 1).sign(crate::POST_TIME, "", b"forged"));
         *post.last_mut().expect("the post ends with a signature") ^= 1;
         if is_linked {
-            assert!(scripted.link.send(now, &post));
+            assert!(scripted.link.send(now, &post).is_ok());
             assert_eq!(
                 exchange(&mut node, &mut scripted, now).0.reasons(),
                 [PeerError::BadSignature.into()]
@@ -209,7 +219,7 @@ fn posts_from_author_with_many_restarts_are_delivered_once() {
         })
         .collect();
     for post in posts.iter().chain(&posts) {
-        assert!(scripted.link.send(T0, post));
+        assert!(scripted.link.send(T0, post).is_ok());
     }
     let events = exchange(&mut node, &mut scripted, T0).0.events;
     assert_eq!(
@@ -229,10 +239,15 @@ fn link_does_not_time_out_while_reading_is_paused() {
     let mut node = node_with(|options| options.limits.link_message_rate = Rate::new(1, 10));
     let (mut scripted, mut sequencer) = (connect(&mut node, 2), author(2, 1));
     for _ in 0..50 {
-        assert!(scripted.link.send(
-            T0,
-            &encoded(&sequencer.sign(crate::POST_TIME, "", b"again"))
-        ));
+        assert!(
+            scripted
+                .link
+                .send(
+                    T0,
+                    &encoded(&sequencer.sign(crate::POST_TIME, "", b"again"))
+                )
+                .is_ok()
+        );
     }
     assert_eq!(
         exchange(&mut node, &mut scripted, T0).0.paused,
@@ -263,10 +278,15 @@ fn full_broadcast_lane_neither_closes_its_link_nor_pauses_another() {
     let mut sequencer = author(3, 1);
     let mut events = 0;
     for _ in 0..1_000 {
-        assert!(sender.link.send(
-            T0,
-            &encoded(&sequencer.sign(crate::POST_TIME, "", &[7; 10_000]))
-        ));
+        assert!(
+            sender
+                .link
+                .send(
+                    T0,
+                    &encoded(&sequencer.sign(crate::POST_TIME, "", &[7; 10_000]))
+                )
+                .is_ok()
+        );
         let bytes = sender.link.take_output();
         node.receive(T0, sender.id, &bytes);
         let drained = node.drain_stalled(T0, |link| link == stalled_peer.id);
@@ -289,10 +309,15 @@ fn slowly_reading_peer_stays_connected_while_it_makes_progress() {
     let mut sequencer = author(3, 1);
 
     for _ in 0..20 {
-        assert!(sender.link.send(
-            T0,
-            &encoded(&sequencer.sign(crate::POST_TIME, "", &[7; 10_000]))
-        ));
+        assert!(
+            sender
+                .link
+                .send(
+                    T0,
+                    &encoded(&sequencer.sign(crate::POST_TIME, "", &[7; 10_000]))
+                )
+                .is_ok()
+        );
         let bytes = sender.link.take_output();
         node.receive(T0, sender.id, &bytes);
     }

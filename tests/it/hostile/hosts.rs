@@ -86,7 +86,12 @@ fn unknown_capability_bits_are_sent_as_zero() {
     let mut node = node_with(|options| options.capabilities = Capabilities::from_bits(u32::MAX));
     let link = dial(&mut node, 2);
     node.input(T0, Input::Dialled(link, ChannelBinding::None));
-    let mut server = Link::accept(handshake_config(2), T0, [1; 32], ChannelBinding::None);
+    let mut server = TestLink::from(Link::accept(
+        handshake_config(2),
+        T0,
+        [1; 32],
+        ChannelBinding::None,
+    ));
     let mut steps = Vec::new();
     for _ in 0..2 {
         let bytes = node
@@ -94,22 +99,13 @@ fn unknown_capability_bits_are_sent_as_zero() {
             .sent
             .remove(&link)
             .expect("the client sends a handshake message");
-        let mut input = &bytes[..];
-        loop {
-            match server.step(T0, &mut input) {
-                LinkStep::NeedMore => break,
-                LinkStep::ConnectReceived => server
-                    .send_connect_ack()
-                    .expect("the ephemeral key is valid"),
-                step => {
-                    steps.push(step);
-                    break;
-                }
-            }
+        match server.receive(T0, &bytes)[..] {
+            [LinkAction::ConnectReceived(_)] => server.send_connect_ack().expect("a client waits"),
+            ref actions => steps.extend_from_slice(actions),
         }
         node.receive(T0, link, &server.take_output());
     }
-    assert_eq!(steps, [LinkStep::PeerAuthenticated]);
+    assert_eq!(steps, [LinkAction::PeerAuthenticated]);
     let params = &server.peer().expect("the peer has authenticated").params;
     assert_eq!(params.capabilities.bits(), 3);
 }
@@ -250,10 +246,15 @@ fn clock_going_backwards_is_clamped() {
         collect_outputs(&mut node);
         node.input(earlier, Input::Timeout);
         collect_outputs(&mut node);
-        assert!(member.link.send(
-            at(10_000),
-            &encoded(&author(2, 1).sign(crate::POST_TIME, "", b"hello"))
-        ));
+        assert!(
+            member
+                .link
+                .send(
+                    at(10_000),
+                    &encoded(&author(2, 1).sign(crate::POST_TIME, "", b"hello"))
+                )
+                .is_ok()
+        );
         node.receive(earlier, member.id, &member.link.take_output());
         collect_outputs(&mut node);
         node.request(earlier, publish_request(b"mine"));

@@ -21,10 +21,15 @@ fn flood_of_half_open_connections_is_capped_and_spares_established_links() {
         closed += drained.closed.len();
     }
     assert_eq!((closed, node.links().count()), (10_000 - 256, 257));
-    assert!(member.link.send(
-        at(1_000),
-        &encoded(&author(2, 1).sign(crate::POST_TIME, "", b"still here"))
-    ));
+    assert!(
+        member
+            .link
+            .send(
+                at(1_000),
+                &encoded(&author(2, 1).sign(crate::POST_TIME, "", b"still here"))
+            )
+            .is_ok()
+    );
     let (drained, _) = exchange(&mut node, &mut member, at(1_000));
     assert!(
         matches!(
@@ -153,7 +158,7 @@ fn node_with_fixed_member_list_refuses_non_members_and_join_requests() {
             code: CloseCode::UnknownMember,
             retry_after: Duration::ZERO,
         };
-        assert_eq!(steps, [LinkStep::Closed(expected)]);
+        assert_eq!(steps, [LinkAction::Closed(expected)]);
         assert!(matches!(
         &drained.events[..],
                     [Event::LinkDown { peer: Some(peer), .. }] if *peer == id(seed)
@@ -190,7 +195,7 @@ fn duplicate_link_is_refused_and_existing_link_is_checked_for_liveness() {
         (drained.reasons(), steps),
         (
             vec![CloseReason::Local(CloseCode::AlreadyConnected)],
-            vec![LinkStep::Closed(expected)]
+            vec![LinkAction::Closed(expected)]
         )
     );
     // The first link stays if it answers the probe, and is closed within ten seconds if it does
@@ -229,7 +234,7 @@ fn of_two_duplicate_links_the_one_dialled_by_higher_bot_id_is_closed() {
     assert!(id(2) < id(1), "the peer must have the lower id");
     let mut node = node();
     let mut ours = answer_dial(&mut node, T0, 5);
-    ours.link.admit(T0);
+    ours.link.admit(T0).expect("a client waits");
     exchange(&mut node, &mut ours, T0);
     let (_, drained, steps) = connect_at(&mut node, 2, 6, T0);
     assert!(
@@ -241,8 +246,8 @@ fn of_two_duplicate_links_the_one_dialled_by_higher_bot_id_is_closed() {
         retry_after: Duration::ZERO,
     };
     assert_eq!(
-        ours.link.step(T0, &mut &drained.sent[&ours.id][..]),
-        LinkStep::Closed(expected)
+        ours.link.receive(T0, &drained.sent[&ours.id]),
+        [LinkAction::Closed(expected)]
     );
 }
 
@@ -299,13 +304,17 @@ fn invalid_message_closes_only_its_own_link() {
     ] {
         let mut node = node();
         let (mut bad, mut good) = (connect(&mut node, 2), connect(&mut node, 3));
-        assert!(bad.link.send(T0, message));
+        assert!(bad.link.send(T0, message).is_ok());
         let (drained, _) = exchange(&mut node, &mut bad, T0);
         assert_eq!(drained.reasons(), [error.into()]);
-        assert!(good.link.send(
-            T0,
-            &encoded(&author(3, 1).sign(crate::POST_TIME, "", b"fine"))
-        ));
+        assert!(
+            good.link
+                .send(
+                    T0,
+                    &encoded(&author(3, 1).sign(crate::POST_TIME, "", b"fine"))
+                )
+                .is_ok()
+        );
         let (drained, _) = exchange(&mut node, &mut good, T0);
         assert!(matches!(
             &drained.events[..],
@@ -322,7 +331,7 @@ fn received_posts_authored_by_non_member_or_self_are_dropped_and_counted() {
         author(8, 1).sign(crate::POST_TIME, "", b"from a non-member"),
         author(1, 1).sign(crate::POST_TIME, "", b"in my name"),
     ] {
-        assert!(scripted.link.send(T0, &encoded(&post)));
+        assert!(scripted.link.send(T0, &encoded(&post)).is_ok());
     }
     let (drained, _) = exchange(&mut node, &mut scripted, T0);
     assert!(drained.events.is_empty() && drained.closed.is_empty());
@@ -344,13 +353,13 @@ fn simultaneous_mutual_dials_leave_one_link_per_peer() {
     let link_in = |node: &mut Host, link_seed| {
         let link_id = node.accept(T0);
         let expect = id(ours);
-        let link = Link::dial(
+        let link = TestLink::from(Link::dial(
             handshake_config(peer),
             T0,
             [link_seed; 32],
             ChannelBinding::None,
             expect,
-        );
+        ));
         let mut scripted = ScriptedPeer { link, id: link_id };
         exchange(node, &mut scripted, T0)
     };
@@ -368,7 +377,7 @@ fn simultaneous_mutual_dials_leave_one_link_per_peer() {
         code: CloseCode::AlreadyConnected,
         retry_after: Duration::ZERO,
     };
-    assert_eq!(link_in(&mut node, 2).1, [LinkStep::Closed(expected)]);
+    assert_eq!(link_in(&mut node, 2).1, [LinkAction::Closed(expected)]);
     assert_eq!(
         node.links()
             .filter(|link| link.open_since.is_some())

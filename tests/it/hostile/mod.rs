@@ -19,7 +19,7 @@ use interbot::internal::protocol::broadcast::{
     DeliveryCursors, Post, PostCounter, PostDelivery, PostSequencer,
 };
 use interbot::link::{
-    Capabilities, CloseCode, CloseReason, Link, LinkConfig, LinkKind, LinkStep, PeerError,
+    Capabilities, CloseCode, CloseReason, Link, LinkAction, LinkConfig, LinkKind, PeerError,
     PeerParams,
 };
 use interbot::{
@@ -27,6 +27,7 @@ use interbot::{
 };
 
 use crate::host::{Drained, Host, T0, fixed_members, id, identity};
+use crate::link::TestLink;
 
 /// Returns the instant `millis` milliseconds after the test's start time [`T0`].
 fn at(millis: u64) -> Instant {
@@ -74,7 +75,7 @@ fn dial(node: &mut Host, seed: u8) -> LinkId {
 /// A test peer with a real identity key, which performs the handshake and then sends whatever the
 /// test specifies.
 struct ScriptedPeer {
-    link: Link,
+    link: TestLink,
     id: LinkId,
 }
 
@@ -87,15 +88,15 @@ fn handshake_config(seed: u8) -> Arc<LinkConfig> {
     ))
 }
 
-fn dial_as(seed: u8, kind: LinkKind, link_seed: u8) -> Link {
+fn dial_as(seed: u8, kind: LinkKind, link_seed: u8) -> TestLink {
     let expect = id(1);
-    Link::dial(
+    TestLink::from(Link::dial(
         Arc::new(LinkConfig::clone(&handshake_config(seed)).with_kind(kind)),
         T0,
         [link_seed; 32],
         ChannelBinding::None,
         expect,
-    )
+    ))
 }
 
 /// Passes bytes between a scripted peer and the node until neither has any more to send.
@@ -103,7 +104,7 @@ fn exchange(
     node: &mut Host,
     scripted: &mut ScriptedPeer,
     now: Instant,
-) -> (Drained, Vec<LinkStep>) {
+) -> (Drained, Vec<LinkAction>) {
     let (mut all, mut steps) = (Drained::default(), Vec::new());
     loop {
         let bytes = scripted.link.take_output();
@@ -111,14 +112,8 @@ fn exchange(
         let mut drained = node.drain(now);
         let back = drained.sent.remove(&scripted.id).unwrap_or_default();
         all.append(drained);
-        let mut input = &back[..];
-        loop {
-            match scripted.link.step(now, &mut input) {
-                LinkStep::NeedMore => break,
-                step => steps.push(step),
-            }
-        }
-        if scripted.link.output_len() == 0 {
+        steps.extend(scripted.link.receive(now, &back));
+        if !scripted.link.has_output() {
             return (all, steps);
         }
     }
@@ -131,7 +126,7 @@ fn connect_at(
     seed: u8,
     link_seed: u8,
     now: Instant,
-) -> (ScriptedPeer, Drained, Vec<LinkStep>) {
+) -> (ScriptedPeer, Drained, Vec<LinkAction>) {
     let link_id = node.accept(now);
     let mut scripted = ScriptedPeer {
         link: dial_as(seed, LinkKind::Member, link_seed),
@@ -151,11 +146,11 @@ fn connect(node: &mut Host, seed: u8) -> ScriptedPeer {
 
 /// Returns `true` if the link events in `steps` show that the handshake completed and only ordinary
 /// messages followed.
-fn has_opened(steps: &[LinkStep]) -> bool {
-    steps.first() == Some(&LinkStep::Open)
+fn has_opened(steps: &[LinkAction]) -> bool {
+    steps.first() == Some(&LinkAction::Open)
         && steps[1..]
             .iter()
-            .all(|step| matches!(step, LinkStep::Message(_)))
+            .all(|step| matches!(step, LinkAction::Message(_)))
 }
 
 /// Returns a signer with which a test creates posts by the bot whose key is derived from `seed`,
@@ -189,23 +184,21 @@ fn encoded(post: &Post) -> Vec<u8> {
 fn answer_dial(node: &mut Host, now: Instant, link_seed: u8) -> ScriptedPeer {
     let link_id = dial(node, 2);
     node.input(now, Input::Dialled(link_id, ChannelBinding::None));
-    let mut link = Link::accept(
+    let mut link = TestLink::from(Link::accept(
         handshake_config(2),
         now,
         [link_seed; 32],
         ChannelBinding::None,
-    );
+    ));
     for _ in 0..2 {
         let sent = node
             .drain(now)
             .sent
             .remove(&link_id)
             .expect("the node sends a handshake message");
-        match link.step(now, &mut &sent[..]) {
-            LinkStep::ConnectReceived => {
-                link.send_connect_ack().expect("the ephemeral key is valid")
-            }
-            step => assert_eq!(step, LinkStep::PeerAuthenticated),
+        match link.receive(now, &sent)[..] {
+            [LinkAction::ConnectReceived(_)] => link.send_connect_ack().expect("a client waits"),
+            ref actions => assert_eq!(actions, [LinkAction::PeerAuthenticated]),
         }
         let bytes = link.take_output();
         node.receive(now, link_id, &bytes);

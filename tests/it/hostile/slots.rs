@@ -56,13 +56,13 @@ fn accept(
         .expect("the credentials fit");
     let binding = ChannelBinding::None;
     ScriptedPeer {
-        link: Link::dial(
+        link: TestLink::from(Link::dial(
             Arc::new(config.with_kind(kind)),
             T0,
             [seed; 32],
             binding,
             id(1),
-        ),
+        )),
         id: node.accept(T0),
     }
 }

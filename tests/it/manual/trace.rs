@@ -8,12 +8,13 @@ use std::fmt::Write as _;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use bytes::Bytes;
 use interbot::crypto::{Aead, CipherSuite, CryptoProvider, Ephemeral, RustCrypto, Signer};
 use interbot::internal::protocol::broadcast::{DeliveryCursors, PostCounter, PostSequencer};
-use interbot::link::{CloseCode, Link, LinkConfig, LinkStep};
+use interbot::link::{CloseCode, Link, LinkAction, LinkConfig, LinkInput, LinkKind};
 use interbot::{ChannelBinding, CommunityId, Identity, Instant};
 use zeroize::Zeroizing;
+
+use crate::link::TestLink;
 
 /// The keys and plaintexts that one endpoint of a link used, captured so that the manual's
 /// annotated wire trace can show what is not visible on the wire.
@@ -181,15 +182,6 @@ fn hex(bytes: &[u8]) -> String {
         .fold(String::new(), |text, byte| text + &format!("{byte:02x}"))
 }
 
-/// Feeds received `bytes` to the link state machine, and asserts that it consumes them all in a
-/// single step.
-fn step(link: &mut Link, now: Instant, bytes: &Bytes) -> LinkStep {
-    let mut input = &bytes[..];
-    let step = link.step(now, &mut input);
-    assert!(input.is_empty(), "the step left unconsumed input");
-    step
-}
-
 fn page() -> String {
     let community = CommunityId::from_name("example");
     let [ann, bob] = [1, 2].map(|seed| Identity::from_seed([seed; 32]));
@@ -200,20 +192,28 @@ fn page() -> String {
         Arc::new(config)
     };
     let (now, server_id) = (Instant::ZERO, bob.id());
-    let mut client = Link::dial(
+    let mut client = TestLink::from(Link::dial(
         config(&anns, &ann),
         now,
         [3; 32],
         ChannelBinding::None,
         server_id,
-    );
-    let mut server = Link::accept(config(&bobs, &bob), now, [4; 32], ChannelBinding::None);
+    ));
+    let mut server = TestLink::from(Link::accept(
+        config(&bobs, &bob),
+        now,
+        [4; 32],
+        ChannelBinding::None,
+    ));
 
     let connect = client.take_output();
-    assert_eq!(step(&mut server, now, &connect), LinkStep::ConnectReceived);
-    server.send_connect_ack().expect("valid ephemeral key");
+    assert_eq!(
+        server.receive(now, &connect),
+        [LinkAction::ConnectReceived(LinkKind::Member)]
+    );
+    server.send_connect_ack().expect("a client waits");
     let connect_ack = server.take_output();
-    assert_eq!(step(&mut client, now, &connect_ack), LinkStep::NeedMore);
+    assert_eq!(client.receive(now, &connect_ack), []);
 
     let secrets = [&anns, &bobs].map(|captured| {
         hex(&captured
@@ -283,8 +283,8 @@ fn page() -> String {
     );
 
     page.line("## 4. OK, from the server\n");
-    assert_eq!(step(&mut server, now, &third), LinkStep::PeerAuthenticated);
-    server.admit(now);
+    assert_eq!(server.receive(now, &third), [LinkAction::PeerAuthenticated]);
+    server.admit(now).expect("a client waits");
     let ok = server.take_output();
     let inside = [
         (1, "OK"),
@@ -293,7 +293,7 @@ fn page() -> String {
         (224, "padding"),
     ];
     page.sealed(&ok, &[], "k_app_s", &bobs, &inside);
-    assert_eq!(step(&mut client, now, &ok), LinkStep::Open);
+    assert_eq!(client.receive(now, &ok), [LinkAction::Open]);
     let transcript = client.peer().expect("open").transcript;
     assert_eq!(Some(transcript), server.peer().map(|peer| peer.transcript));
     page.line(&format!(
@@ -317,7 +317,7 @@ fn page() -> String {
         DeliveryCursors::default(),
     );
     let post = sequencer.sign(interbot::UnixMillis(1_800_000_060_000), "chat", b"hello");
-    assert!(client.send(now, post.message()));
+    assert!(client.send(now, post.message()).is_ok());
     let record = client.take_output();
     let inside = [
         (1, "MESSAGE"),
@@ -337,18 +337,18 @@ fn page() -> String {
     ];
     page.sealed(&record, &[], "k_app_c", &anns, &inside);
     assert_eq!(
-        step(&mut server, now, &record),
-        LinkStep::Message(post.message().clone())
+        server.receive(now, &record),
+        [LinkAction::Message(post.message().clone())]
     );
 
     page.line("## 6. Twenty seconds later: PING, from the server\n");
     let now = now + Duration::from_secs(20);
-    assert_eq!(server.handle_timeout(now), None);
+    assert_eq!(server.handle(now, LinkInput::Timeout), Ok(()));
     let ping = server.take_output();
     page.sealed(&ping, &[], "k_app_s", &bobs, &[(1, "PING"), (16, "nonce")]);
 
     page.line("## 7. ECHO, from the client\n");
-    assert_eq!(step(&mut client, now, &ping), LinkStep::NeedMore);
+    assert_eq!(client.receive(now, &ping), []);
     let echo = client.take_output();
     page.sealed(
         &echo,
@@ -357,10 +357,12 @@ fn page() -> String {
         &anns,
         &[(1, "ECHO"), (16, "nonce of the PING")],
     );
-    assert_eq!(step(&mut server, now, &echo), LinkStep::NeedMore);
+    assert_eq!(server.receive(now, &echo), []);
 
     page.line("## 8. CLOSE, from the client\n");
-    client.close(now, CloseCode::GoingAway, Duration::ZERO);
+    client
+        .close(now, CloseCode::GoingAway, Duration::ZERO)
+        .expect("the link is not closed");
     let close = client.take_output();
     page.sealed(
         &close,
@@ -373,10 +375,8 @@ fn page() -> String {
             (4, "retry-after: unspecified"),
         ],
     );
-    assert!(matches!(
-        step(&mut server, now, &close),
-        LinkStep::Closed(_)
-    ));
+    let actions = server.receive(now, &close);
+    assert!(matches!(actions[..], [LinkAction::Closed(_)]));
     page.line("Both ends close the stream.\n\n[protocol]: protocol.md");
     page.0
 }

@@ -40,7 +40,7 @@ impl Meter {
 }
 
 impl Monitor for Meter {
-    fn on_output(&self, output: &Output) {
+    fn on_output(&self, output: &Output<Action>) {
         let is_write = matches!(output, Output::Do(Action::Persist { .. }));
         self.update(|cost| cost.writes += usize::from(is_write));
     }

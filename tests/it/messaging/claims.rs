@@ -51,7 +51,7 @@ async fn winners(bots: &[Bot], group: &str, key: &str) -> usize {
 struct WriteCounter(AtomicUsize);
 
 impl Monitor for WriteCounter {
-    fn on_output(&self, output: &Output) {
+    fn on_output(&self, output: &Output<Action>) {
         if let Output::Do(Action::Persist { item, .. }) = output
             && !item.key.starts_with(b"heads/")
             && !item.key.starts_with(b"addresses/")

@@ -9,8 +9,8 @@ use bytes::Bytes;
 use interbot::address::source_prefix;
 use interbot::api::Error;
 use interbot::link::{CloseCode, CloseReason};
-use interbot::link::{Link, LinkConfig, LinkStep, PeerParams};
-use interbot::{BotId, ChannelBinding, LinkId};
+use interbot::link::{Link, LinkAction, LinkConfig, LinkInput, PeerParams};
+use interbot::{BotId, ChannelBinding, Instant, LinkId, Output};
 use interbot_host::random_seed;
 use interbot_host::transport::Connection;
 use tokio::sync::mpsc;
@@ -28,7 +28,9 @@ const MAX_QUEUED_WRITES: usize = 1_024;
 
 /// An encrypted link and the queue to its connection.
 pub(super) struct LinkStream {
-    pub(super) link: Link,
+    link: Link,
+    /// The deadline that the link has last reported.
+    pub(super) wake_at: Option<Instant>,
     /// `None` until the state machine has authorised an inbound link.
     id: Option<LinkId>,
     /// The source address of an inbound connection.
@@ -39,13 +41,19 @@ pub(super) struct LinkStream {
 }
 
 impl LinkStream {
-    /// Queues the link's output. Returns `false` if the queue is full.
+    /// Queues bytes for the connection. Returns `false` if the queue is full.
+    fn write(&self, bytes: Bytes) -> bool {
+        let result = self.outgoing.try_send(bytes);
+        !matches!(result, Err(mpsc::error::TrySendError::Full(_)))
+    }
+
+    /// Queues the link's output, which precedes its other actions. The next action is lost if there
+    /// is no output, so call this only after a `send`, or before the link is dropped.
     fn flush(&mut self) -> bool {
-        self.link.output_len() == 0
-            || !matches!(
-                self.outgoing.try_send(self.link.take_output()),
-                Err(mpsc::error::TrySendError::Full(_))
-            )
+        match self.link.poll() {
+            Output::Do(LinkAction::Send(bytes)) => self.write(bytes),
+            _ => true,
+        }
     }
 }
 
@@ -53,9 +61,10 @@ impl Host {
     pub(super) fn accept(&mut self, connection: Connection) {
         self.evict_unauthorized(connection.source());
         let (handshake, now) = (self.handshake.clone(), self.clock.now().instant);
-        self.add_stream(connection, None, |binding| {
+        let stream = self.add_stream(connection, None, |binding| {
             Link::accept(handshake, now, random_seed(), binding)
         });
+        while self.poll_link(stream) {}
     }
 
     /// Makes room for a connection from `source`, at the expense of the same source if possible.
@@ -106,7 +115,7 @@ impl Host {
             )
         });
         self.routes.insert(id, Route::Stream(stream));
-        self.flush(stream);
+        while self.poll_link(stream) {}
     }
 
     fn add_stream(
@@ -130,6 +139,7 @@ impl Host {
             self.last_stream,
             LinkStream {
                 link,
+                wake_at: None,
                 id,
                 source,
                 dialled,
@@ -139,33 +149,61 @@ impl Host {
         self.last_stream
     }
 
-    pub(super) fn receive(&mut self, stream_id: StreamId, mut input: &[u8]) -> Result<(), Error> {
+    pub(super) fn receive(&mut self, stream_id: StreamId, bytes: &[u8]) -> Result<(), Error> {
+        self.handle_link_input(stream_id, LinkInput::Bytes(bytes));
+        while self.poll_link(stream_id) {
+            self.execute_actions()?;
+        }
+        Ok(())
+    }
+
+    fn handle_link_input(&mut self, stream_id: StreamId, input: LinkInput<'_>) {
+        if let Some(stream) = self.streams.get_mut(&stream_id)
+            && stream.link.handle(self.clock.now().instant, input).is_err()
+        {
+            self.disconnect(stream_id, None);
+        }
+    }
+
+    /// Executes the next action of a link. Returns `false` if the link is idle or gone.
+    fn poll_link(&mut self, stream_id: StreamId) -> bool {
         let now = self.clock.now();
-        while let Some(stream) = self.streams.get_mut(&stream_id) {
-            match (stream.link.step(now.instant, &mut input), stream.id) {
-                (LinkStep::NeedMore, _) => break,
-                // On failure the link closes itself.
-                (LinkStep::ConnectReceived, _) => drop(stream.link.send_connect_ack()),
-                (LinkStep::PeerAuthenticated, _) => self.authorize(stream_id),
-                (LinkStep::Open, Some(id)) => {
-                    stream.dialled = None;
+        let Some(stream) = self.streams.get_mut(&stream_id) else {
+            return false;
+        };
+        let action = match stream.link.poll() {
+            Output::Do(action) => action,
+            Output::Idle { wake_at } => {
+                stream.wake_at = wake_at;
+                return false;
+            }
+        };
+        match (action, stream.id) {
+            (LinkAction::Send(bytes), _) => {
+                if !stream.write(bytes) {
+                    self.disconnect(stream_id, None);
+                }
+            }
+            (LinkAction::ConnectReceived(_), _) => _ = stream.link.send_connect_ack(),
+            (LinkAction::PeerAuthenticated, _) => self.authorize(stream_id),
+            (LinkAction::Open, Some(id)) => {
+                // The state machine has known an inbound link since it authorised it.
+                if stream.dialled.take().is_some() {
                     self.cluster
                         .handle_link_up(now, id, stream.link.round_trip());
                 }
-                (LinkStep::Message(bytes), Some(id)) => {
-                    if self.cluster.handle_message(now, id, &bytes).is_err() {
-                        self.disconnect(stream_id, None);
-                    }
-                }
-                (LinkStep::Closed(CloseReason::Peer { code, .. }), _) => {
-                    self.disconnect(stream_id, Some(code));
-                }
-                _ => self.disconnect(stream_id, None),
             }
-            self.execute_actions()?;
+            (LinkAction::Message(bytes), Some(id)) => {
+                if self.cluster.handle_message(now, id, &bytes).is_err() {
+                    self.disconnect(stream_id, None);
+                }
+            }
+            (LinkAction::Closed(CloseReason::Peer { code, .. }), _) => {
+                self.disconnect(stream_id, Some(code));
+            }
+            _ => self.disconnect(stream_id, None),
         }
-        self.flush(stream_id);
-        Ok(())
+        true
     }
 
     /// Asks the state machine whether to accept an inbound link whose peer has proved its key.
@@ -187,7 +225,7 @@ impl Host {
             self.peer_challenges.clear();
         }
         let challenges = self.peer_challenges.entry(incoming.key).or_default();
-        let verdict = if stream.link.check_challenge(&self.challenge_key, challenges) {
+        let verdict = if challenges.insert(&self.challenge_key, &proof.challenge) {
             self.cluster.handle_incoming(now, &incoming)
         } else {
             Err(CloseCode::UnknownMember)
@@ -195,11 +233,11 @@ impl Host {
         match verdict {
             Ok(id) => {
                 stream.id = Some(id);
-                stream.link.admit(now.instant);
+                _ = stream.link.admit(now.instant);
                 self.routes.insert(id, Route::Stream(stream_id));
             }
             Err(code) => {
-                stream.link.refuse(now.instant, code, Duration::ZERO);
+                _ = stream.link.refuse(now.instant, code, Duration::ZERO);
                 self.disconnect(stream_id, None);
             }
         }
@@ -208,7 +246,9 @@ impl Host {
     pub(super) fn send(&mut self, id: LinkId, bytes: &[u8]) {
         if let Some(&Route::Stream(stream_id)) = self.routes.get(&id)
             && let Some(stream) = self.streams.get_mut(&stream_id)
-            && !(stream.link.send(self.clock.now().instant, bytes) && stream.flush())
+            // A link that the peer has closed still has to report the close code.
+            && !stream.link.is_closed()
+            && !(stream.link.send(self.clock.now().instant, bytes).is_ok() && stream.flush())
         {
             self.disconnect(stream_id, None);
         }
@@ -225,7 +265,7 @@ impl Host {
             }
             Some(Route::Stream(stream_id)) => {
                 if let Some(mut stream) = self.streams.remove(&stream_id) {
-                    stream
+                    _ = stream
                         .link
                         .close(self.clock.now().instant, code, Duration::ZERO);
                     stream.flush();
@@ -255,25 +295,10 @@ impl Host {
     }
 
     pub(super) fn handle_link_timeouts(&mut self) {
-        let now = self.clock.now().instant;
-        let mut failed = std::vec::Vec::new();
-        for (stream_id, stream) in &mut self.streams {
-            if stream.link.handle_timeout(now).is_some() || !stream.flush() {
-                failed.push(*stream_id);
-            }
-        }
-        for stream_id in failed {
-            self.disconnect(stream_id, None);
-        }
-    }
-
-    fn flush(&mut self, stream_id: StreamId) {
-        if self
-            .streams
-            .get_mut(&stream_id)
-            .is_some_and(|stream| !stream.flush())
-        {
-            self.disconnect(stream_id, None);
+        let stream_ids: std::vec::Vec<StreamId> = self.streams.keys().copied().collect();
+        for stream_id in stream_ids {
+            self.handle_link_input(stream_id, LinkInput::Timeout);
+            while self.poll_link(stream_id) {}
         }
     }
 }

@@ -185,10 +185,7 @@ impl Host {
                 return Ok(event);
             }
             while self.tasks.try_join_next().is_some() {}
-            let links = self
-                .streams
-                .values()
-                .filter_map(|stream| stream.link.wake_at());
+            let links = self.streams.values().filter_map(|stream| stream.wake_at);
             let wait = links
                 .chain(self.cluster.wake_at())
                 .min()

@@ -4,8 +4,8 @@ use std::io;
 use std::sync::Arc;
 
 use interbot::crypto::RustCrypto;
-use interbot::link::{Link, LinkConfig, LinkStep};
-use interbot::{BotId, CommunityId, Identity, Instant};
+use interbot::link::{Link, LinkAction, LinkConfig, LinkInput};
+use interbot::{BotId, CommunityId, Identity, Instant, Output};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 
@@ -56,15 +56,19 @@ async fn authenticate(connection: Connection, community: CommunityId, bot: BotId
     let crypto = Arc::new(RustCrypto);
     let config = LinkConfig::new(crypto, &identity, community);
     let mut link = Link::dial(Arc::new(config), Instant::ZERO, random_seed(), binding, bot);
-    stream.write_all(&link.take_output()).await.ok()?;
+    let Output::Do(LinkAction::Send(connect)) = link.poll() else {
+        return None;
+    };
+    stream.write_all(&connect).await.ok()?;
     stream.flush().await.ok()?;
     let mut buffer = vec![0; IO_CHUNK_LEN];
-    // The client queues its ACK only after it has verified the server's signature.
-    while link.output_len() == 0 {
+    loop {
         let len = stream.read(&mut buffer).await.ok().filter(|len| *len > 0)?;
-        if link.step(Instant::ZERO, &mut &buffer[..len]) != LinkStep::NeedMore {
-            return None;
+        link.handle(Instant::ZERO, LinkInput::Bytes(&buffer[..len]))
+            .ok()?;
+        // The client sends its ACK only after it has verified the server's signature.
+        if let Output::Do(action) = link.poll() {
+            return matches!(action, LinkAction::Send(_)).then_some(());
         }
     }
-    Some(())
 }

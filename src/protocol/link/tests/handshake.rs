@@ -201,8 +201,8 @@ fn client_closes_link_on_wrong_response_to_handshake_challenge() {
     let State::PeerAuthenticated(authenticated) = &mut server.state else {
         panic!("{server:?}")
     };
-    authenticated.reversed = "not what was sent".into();
-    server.admit(T0);
+    authenticated.authenticated.reply = "not what was sent".into();
+    server.admit(T0).expect("a client waits");
     let verdict = server.take_output();
     assert_eq!(
         feed(&mut client, T0, &verdict),
@@ -229,7 +229,8 @@ fn server_detects_replayed_handshake_challenge() {
         let (mut client, mut server) = new_pair();
         let ack = third_flight(&mut client, &mut server);
         assert_eq!(server.step(T0, &mut &ack[..]), LinkStep::PeerAuthenticated);
-        assert_eq!(server.check_challenge(&[1; 32], &mut challenges), expected);
+        let challenge = &server.peer().expect("authenticated").challenge;
+        assert_eq!(challenges.insert(&[1; 32], challenge), expected);
     }
 }
 
@@ -310,7 +311,8 @@ fn client_does_not_repeat_handshake_challenge_even_with_same_random_seed() {
         let mut server = server_of(config(2));
         let ack = third_flight(&mut client, &mut server);
         assert_eq!(server.step(T0, &mut &ack[..]), LinkStep::PeerAuthenticated);
-        assert!(server.check_challenge(&[1; 32], &mut seen));
+        let challenge = &server.peer().expect("authenticated").challenge;
+        assert!(seen.insert(&[1; 32], challenge));
     }
 }
 

@@ -1,6 +1,7 @@
 //! Tests that connect two [`Link`]s, with honest, corrupted and malicious input.
 
 mod handshake;
+mod io;
 mod model;
 mod open_link;
 mod rejection;
@@ -50,12 +51,13 @@ fn feed(link: &mut Link, now: Instant, bytes: &[u8]) -> Vec<LinkStep> {
         match step {
             LinkStep::NeedMore => return steps,
             LinkStep::ConnectReceived => {
-                if let Err(error) = link.send_connect_ack() {
-                    steps.push(LinkStep::Closed(error.into()));
+                link.send_connect_ack().expect("a client waits");
+                if let Some(reason) = link.close_reason() {
+                    steps.push(LinkStep::Closed(reason));
                     return steps;
                 }
             }
-            LinkStep::PeerAuthenticated => link.admit(now),
+            LinkStep::PeerAuthenticated => link.admit(now).expect("a client waits"),
             _ => {}
         }
         steps.push(step);
@@ -116,7 +118,7 @@ fn before_flight(flight_index: usize) -> (Link, Link, Bytes) {
         };
         feed(to, T0, &flight);
         if number == 3 {
-            assert!(from.is_open() && to.is_open() && to.send(T0, b"a message"));
+            assert!(from.is_open() && to.is_open() && to.send(T0, b"a message").is_ok());
         }
         flight = to.take_output();
     }

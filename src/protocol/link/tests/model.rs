@@ -159,7 +159,7 @@ impl LinkModel {
             old.extend(split(&bytes));
             drive(&mut ann, &bytes, true);
         }
-        assert!(ann.is_open() && ann.send(T0, b"old news"));
+        assert!(ann.is_open() && ann.send(T0, b"old news").is_ok());
         old.extend(split(&ann.take_output()));
         model.fault = fault;
         let altered = model.outcome(LinkActor::Ann, &[]).sent[0];
@@ -230,18 +230,20 @@ impl LinkModel {
                 match link.step(T0, &mut input) {
                     LinkStep::NeedMore => break,
                     LinkStep::ConnectReceived => {
-                        if let Err(error) = link.send_connect_ack() {
-                            closed = Some(error.into());
+                        link.send_connect_ack().expect("a client waits");
+                        if let Some(reason) = link.close_reason() {
+                            closed = Some(reason);
                             break;
                         }
                     }
                     LinkStep::PeerAuthenticated
                         if link.peer().is_some_and(|peer| admits(peer.peer)) =>
                     {
-                        link.admit(T0)
+                        link.admit(T0).expect("a client waits")
                     }
                     LinkStep::PeerAuthenticated => {
-                        link.refuse(T0, CloseCode::UnknownMember, Duration::ZERO);
+                        link.refuse(T0, CloseCode::UnknownMember, Duration::ZERO)
+                            .expect("a client waits");
                         closed = Some(CloseReason::Local(CloseCode::UnknownMember));
                         break;
                     }
@@ -252,8 +254,14 @@ impl LinkModel {
             }
             if link.is_open() && !greeted {
                 greeted = true;
-                assert!(link.send(T0, format!("{actor:?} message 1").as_bytes()));
-                assert!(link.send(T0, format!("{actor:?} message 2").as_bytes()));
+                assert!(
+                    link.send(T0, format!("{actor:?} message 1").as_bytes())
+                        .is_ok()
+                );
+                assert!(
+                    link.send(T0, format!("{actor:?} message 2").as_bytes())
+                        .is_ok()
+                );
             }
             sent.extend(split(&link.take_output()));
         }
@@ -303,8 +311,8 @@ fn drive(link: &mut Link, bytes: &[u8], admit: bool) {
     loop {
         match link.step(T0, &mut input) {
             LinkStep::NeedMore => return,
-            LinkStep::ConnectReceived => link.send_connect_ack().expect("valid ephemeral key"),
-            LinkStep::PeerAuthenticated if admit => link.admit(T0),
+            LinkStep::ConnectReceived => link.send_connect_ack().expect("a client waits"),
+            LinkStep::PeerAuthenticated if admit => link.admit(T0).expect("a client waits"),
             _ => {}
         }
     }

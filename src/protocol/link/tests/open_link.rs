@@ -8,8 +8,16 @@ use super::*;
 fn messages_up_to_max_length_arrive_in_order() {
     let (mut client, mut server) = open_pair();
     let long = alloc::vec![7; MAX_MESSAGE_LEN];
-    assert!(client.send(T0, b"one") && client.send(T0, &long) && server.send(T0, b"two"));
-    assert!(!client.send(T0, &alloc::vec![7; MAX_MESSAGE_LEN + 1]));
+    assert!(
+        client.send(T0, b"one").is_ok()
+            && client.send(T0, &long).is_ok()
+            && server.send(T0, b"two").is_ok()
+    );
+    assert!(
+        client
+            .send(T0, &alloc::vec![7; MAX_MESSAGE_LEN + 1])
+            .is_err()
+    );
     let (to_client, to_server) = exchange(&mut client, &mut server, T0);
     assert_eq!(
         to_server,
@@ -30,7 +38,7 @@ fn link_closes_when_its_own_frames_are_reflected_back() {
         [LinkStep::Closed(PeerError::BadFrame.into())]
     );
     let (mut client, mut server) = open_pair();
-    assert!(client.send(T0, b"x") && server.send(T0, b"y"));
+    assert!(client.send(T0, b"x").is_ok() && server.send(T0, b"y").is_ok());
     for link in [&mut client, &mut server] {
         let own = link.take_output();
         assert_eq!(
@@ -63,7 +71,7 @@ fn server_sends_keepalive_pings_when_traffic_flows_only_from_client() {
     let (mut client, mut server) = open_pair();
     for second in 1..=60 {
         let now = Instant::from_millis(second * 1000);
-        assert!(client.send(now, b"on and on"));
+        assert!(client.send(now, b"on and on").is_ok());
         assert_eq!(
             (server.handle_timeout(now), client.handle_timeout(now)),
             (None, None)
@@ -173,7 +181,7 @@ fn unanswered_liveness_probe_closes_link_at_client_or_server() {
         } else {
             &mut server
         };
-        link.probe(T0);
+        link.probe(T0).expect("the link is open");
         link.handle_timeout(Instant::from_millis(5_000));
         assert_eq!(
             link.handle_timeout(Instant::from_millis(10_000)),
@@ -181,9 +189,9 @@ fn unanswered_liveness_probe_closes_link_at_client_or_server() {
         );
         let (mut client, mut server) = open_pair();
         if flight_index == 0 {
-            client.probe(T0)
+            client.probe(T0).expect("the link is open")
         } else {
-            server.probe(T0)
+            server.probe(T0).expect("the link is open")
         };
         exchange(&mut client, &mut server, T0);
         let link = if flight_index == 0 {
@@ -207,7 +215,7 @@ fn link_closes_at_32_outstanding_pings() {
             (ping == 33).then_some(PeerError::IdleTimeout.into()),
             "timer {ping}"
         );
-        assert!(client.send(now, b"no echo"));
+        assert!(client.send(now, b"no echo").is_ok());
         let bytes = client.take_output();
         feed(&mut server, now, &bytes);
     }
@@ -222,9 +230,10 @@ fn second_liveness_probe_does_not_extend_deadline_of_first() {
         } else {
             &mut server
         };
-        link.probe(T0);
+        link.probe(T0).expect("the link is open");
         let _ = link.take_output();
-        link.probe(Instant::from_millis(4_000));
+        link.probe(Instant::from_millis(4_000))
+            .expect("the link is open");
         assert_eq!(link.output_len(), 0);
         assert_eq!(link.handle_timeout(Instant::from_millis(5_000)), None);
         assert_eq!(
@@ -238,8 +247,12 @@ fn second_liveness_probe_does_not_extend_deadline_of_first() {
 fn link_with_reading_paused_keeps_pinging_without_timing_out() {
     let (mut client, mut server) = open_pair();
     assert_eq!(server.handle_timeout(Instant::from_millis(20_000)), None);
-    server.set_paused(Instant::from_millis(21_000), true);
-    client.set_paused(Instant::from_millis(21_000), true);
+    server
+        .set_paused(Instant::from_millis(21_000), true)
+        .expect("the link is open");
+    client
+        .set_paused(Instant::from_millis(21_000), true)
+        .expect("the link is open");
     assert_eq!(
         (server.wake_at(), client.wake_at()),
         (Some(Instant::from_millis(40_000)), None)
@@ -255,15 +268,19 @@ fn link_with_reading_paused_keeps_pinging_without_timing_out() {
     // The server sent a PING every 20 s until 32 were outstanding.
     assert_eq!(server.take_output().len(), 31 * (5 + 17 + 16));
     assert_eq!(server.wake_at(), None);
-    server.set_paused(Instant::from_millis(930_000), false);
+    server
+        .set_paused(Instant::from_millis(930_000), false)
+        .expect("the link is open");
     assert_eq!(server.wake_at(), Some(Instant::from_millis(935_000)));
 }
 
 #[test]
 fn closing_link_sends_reason_code_and_discards_further_input() {
     let (mut client, mut server) = open_pair();
-    server.close(T0, CloseCode::Replaced, Duration::from_secs(5));
-    assert!(!server.send(T0, b"late"));
+    server
+        .close(T0, CloseCode::Replaced, Duration::from_secs(5))
+        .expect("the link is not closed");
+    assert!(server.send(T0, b"late").is_err());
     let bytes = server.take_output();
     let reason = CloseReason::Peer {
         code: CloseCode::Replaced,
@@ -278,7 +295,7 @@ fn closing_link_sends_reason_code_and_discards_further_input() {
 fn receiver_keeps_decrypting_after_sender_rotates_key() {
     let (mut client, mut server) = open_pair();
     let later = T0 + KEY_LIFETIME;
-    assert!(client.send(later, b"after an hour") && client.send(later, b"and on"));
+    assert!(client.send(later, b"after an hour").is_ok() && client.send(later, b"and on").is_ok());
     let (_, to_server) = exchange(&mut client, &mut server, later);
     assert_eq!(
         to_server,
@@ -336,7 +353,7 @@ fn replayed_or_reordered_record_closes_link() {
     for order in [[0, 0], [1, 0]] {
         let (mut client, mut server) = open_pair();
         let records = [b"one", b"two"].map(|text| {
-            assert!(client.send(T0, text));
+            assert!(client.send(T0, text).is_ok());
             client.take_output()
         });
         let steps: Vec<LinkStep> = order

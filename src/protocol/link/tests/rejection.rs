@@ -259,7 +259,9 @@ fn encrypted_handshake_refusal_reaches_client_and_has_same_size_as_acceptance() 
     let (mut client, mut server) = new_pair();
     let ack = third_flight(&mut client, &mut server);
     assert_eq!(server.step(T0, &mut &ack[..]), LinkStep::PeerAuthenticated);
-    server.refuse(T0, CloseCode::UnknownMember, Duration::from_secs(7200));
+    server
+        .refuse(T0, CloseCode::UnknownMember, Duration::from_secs(7200))
+        .expect("a client waits");
     let verdict = server.take_output();
     assert_eq!(verdict.len(), 280);
     let reason = CloseReason::Peer {

@@ -1,0 +1,116 @@
+//! The inputs and actions of a [`Link`].
+
+use alloc::collections::VecDeque;
+
+use bytes::Bytes;
+
+use super::{CloseReason, Link, LinkKind, LinkStep, PeerError, State};
+use crate::convention::{MAX_UNPOLLED, Output, UsageError};
+use crate::time::Instant;
+
+/// Something that has happened to a link. The host passes it to [`Link::handle`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum LinkInput<'a> {
+    /// These bytes were read from the stream. They must be in order, and may be split anywhere.
+    Bytes(&'a [u8]),
+    /// The deadline from [`Output::Idle`] has passed. An early or repeated timeout has no effect.
+    Timeout,
+}
+
+/// What the host of a link must do. The enum is exhaustive because it must handle every case.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum LinkAction {
+    /// Write these bytes to the stream. They precede all other pending actions.
+    Send(Bytes),
+    /// At the server: a client that knows the community id asks for this kind of link. It is not
+    /// authenticated yet. Call [`Link::send_connect_ack`] or [`Link::refuse`].
+    ConnectReceived(LinkKind),
+    /// At the server: the client has proved its identity, and has sent its challenge.
+    ///
+    /// Inspect [`Link::peer`], check the challenge against a
+    /// [`ChallengeCache`](super::ChallengeCache), and call [`Link::admit`] or [`Link::refuse`].
+    PeerAuthenticated,
+    /// At both ends: the handshake is complete, and the link carries messages.
+    Open,
+    /// A message was received and decrypted.
+    Message(Bytes),
+    /// The link has closed. Close the stream. This is the last action, whichever end has closed.
+    Closed(CloseReason),
+}
+
+/// The pending actions other than `Send`. They need no queue, because their order is fixed.
+#[derive(Default)]
+pub(super) struct Unpolled {
+    /// `true` if the host has been asked for the decision for which the link waits.
+    pub(super) is_decision_requested: bool,
+    pub(super) has_opened: bool,
+    messages: VecDeque<Bytes>,
+    pub(super) close_reason: Option<CloseReason>,
+}
+
+impl Link {
+    /// Processes received bytes or a timeout at once. [Poll](Self::poll) the link afterwards.
+    ///
+    /// A protocol violation by the peer closes the link. A closed link ignores its inputs.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`UsageError::Busy`] for [`LinkInput::Bytes`], without consuming anything, if 65,536
+    /// received messages have not been polled.
+    pub fn handle(&mut self, now: Instant, input: LinkInput<'_>) -> Result<(), UsageError> {
+        match input {
+            LinkInput::Bytes(_) if self.cold.unpolled.messages.len() >= MAX_UNPOLLED => {
+                return Err(UsageError::Busy);
+            }
+            LinkInput::Bytes(bytes) => self.read(now, bytes),
+            LinkInput::Timeout => _ = self.handle_timeout(now),
+        }
+        Ok(())
+    }
+
+    /// Returns the next action, or [`Output::Idle`] with the next deadline if there is none.
+    pub fn poll(&mut self) -> Output<LinkAction> {
+        match self.next_action() {
+            Some(action) => Output::Do(action),
+            None => Output::Idle {
+                wake_at: self.wake_at(),
+            },
+        }
+    }
+
+    /// Returns why the link has closed, unless that has been polled.
+    pub(crate) fn close_reason(&self) -> Option<CloseReason> {
+        self.cold.unpolled.close_reason
+    }
+
+    fn read(&mut self, now: Instant, mut bytes: &[u8]) {
+        while !bytes.is_empty() {
+            match self.step(now, &mut bytes) {
+                LinkStep::Message(message) => self.cold.unpolled.messages.push_back(message),
+                // An honest client sends nothing more until it has the server's response.
+                LinkStep::ConnectReceived | LinkStep::PeerAuthenticated if !bytes.is_empty() => {
+                    self.end(PeerError::BadFrame.into());
+                }
+                _ => {}
+            }
+        }
+    }
+
+    fn next_action(&mut self) -> Option<LinkAction> {
+        if !self.out.is_empty() {
+            return Some(LinkAction::Send(self.take_output()));
+        }
+        let unpolled = &mut self.cold.unpolled;
+        let decision = match &self.state {
+            State::ConnectReceived(connect) => LinkAction::ConnectReceived(connect.kind),
+            State::PeerAuthenticated(_) => LinkAction::PeerAuthenticated,
+            _ if core::mem::take(&mut unpolled.has_opened) => return Some(LinkAction::Open),
+            _ => {
+                let message = unpolled.messages.pop_front().map(LinkAction::Message);
+                return message.or_else(|| unpolled.close_reason.take().map(LinkAction::Closed));
+            }
+        };
+        (!core::mem::replace(&mut unpolled.is_decision_requested, true)).then_some(decision)
+    }
+}

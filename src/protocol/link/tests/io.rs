@@ -1,0 +1,127 @@
+//! Tests of the public interface: the order of actions, and calls in the wrong state.
+
+use super::*;
+use crate::convention::{MAX_UNPOLLED, Output};
+
+/// Polls `link` until it is idle. Returns the bytes that it sends first, and its other actions.
+fn drain(link: &mut Link) -> (Bytes, Vec<LinkAction>) {
+    let (mut sent, mut actions) = (Bytes::new(), Vec::new());
+    while let Output::Do(action) = link.poll() {
+        match action {
+            LinkAction::Send(bytes) if sent.is_empty() && actions.is_empty() => sent = bytes,
+            action => actions.push(action),
+        }
+    }
+    (sent, actions)
+}
+
+fn receive(link: &mut Link, bytes: &[u8]) -> (Bytes, Vec<LinkAction>) {
+    assert_eq!(link.handle(T0, LinkInput::Bytes(bytes)), Ok(()));
+    drain(link)
+}
+
+#[test]
+fn whole_life_of_link_in_one_read_is_reported_in_order() {
+    let (mut client, mut server) = new_pair();
+    let (_, actions) = receive(&mut server, &drain(&mut client).0);
+    assert_eq!(actions, [LinkAction::ConnectReceived(LinkKind::Member)]);
+    assert_eq!(server.send_connect_ack(), Ok(()));
+    let (ack, actions) = receive(&mut client, &drain(&mut server).0);
+    assert_eq!(actions, []);
+    assert_eq!(
+        receive(&mut server, &ack).1,
+        [LinkAction::PeerAuthenticated]
+    );
+
+    let (code, retry_after) = (CloseCode::GoingAway, Duration::ZERO);
+    assert_eq!(server.admit(T0), Ok(()));
+    assert_eq!(server.send(T0, b"bye"), Ok(()));
+    assert_eq!(server.close(T0, code, retry_after), Ok(()));
+    let (bytes, actions) = drain(&mut server);
+    let closed = LinkAction::Closed(CloseReason::Local(code));
+    assert_eq!(actions, [LinkAction::Open, closed]);
+    let closed = LinkAction::Closed(CloseReason::Peer { code, retry_after });
+    let expected = [LinkAction::Open, LinkAction::Message("bye".into()), closed];
+    assert_eq!(receive(&mut client, &bytes).1, expected);
+
+    let [a, b] = [&client, &server].map(|link| link.peer().expect("the link has opened"));
+    assert_eq!((&a.challenge, &a.reply), (&b.challenge, &b.reply));
+    assert!(a.reply.chars().eq(a.challenge.chars().rev()) && a.reply.len() == 32);
+    assert_eq!(receive(&mut client, &bytes), (Bytes::new(), Vec::new()));
+    assert_eq!(client.poll(), Output::Idle { wake_at: None });
+}
+
+#[test]
+fn call_in_wrong_state_fails_and_changes_nothing() {
+    type Call = fn(&mut Link) -> Result<(), UsageError>;
+    // Each call, with the stages in which a server accepts it: 0 is new, 1 has CONNECT, 2 has
+    // authenticated its client, 3 is open and 4 is closed.
+    let calls: [(Call, &[usize]); 7] = [
+        (Link::send_connect_ack, &[1]),
+        (|link| link.admit(T0), &[2]),
+        (
+            |link| link.refuse(T0, CloseCode::Full, Duration::ZERO),
+            &[1, 2],
+        ),
+        (|link| link.send(T0, b"x"), &[3]),
+        (|link| link.probe(T0), &[3]),
+        (|link| link.set_paused(T0, true), &[3]),
+        (
+            |link| link.close(T0, CloseCode::Full, Duration::ZERO),
+            &[0, 1, 2, 3],
+        ),
+    ];
+    let server_at = |stage| {
+        let (_, mut server, flight) = before_flight([0, 0, 2, 4, 4][stage]);
+        match stage {
+            1 | 2 => _ = receive(&mut server, &flight),
+            4 => _ = receive(&mut server, b"not a frame"),
+            _ => _ = drain(&mut server),
+        }
+        server
+    };
+    for (index, (call, stages)) in calls.into_iter().enumerate() {
+        for stage in 0..5 {
+            let mut server = server_at(stage);
+            let before = (server.poll(), alloc::format!("{server:?}"));
+            let result = call(&mut server);
+            if stages.contains(&stage) {
+                assert_eq!(result, Ok(()), "call {index} in stage {stage}");
+            } else {
+                assert!(matches!(result, Err(UsageError::WrongState(_))));
+                assert_eq!((server.poll(), alloc::format!("{server:?}")), before);
+            }
+        }
+    }
+    let refused = server_at(1).refuse(T0, CloseCode::UnknownMember, Duration::ZERO);
+    assert!(matches!(refused, Err(UsageError::InvalidArgument(_))));
+}
+
+#[test]
+fn bytes_that_arrive_before_decision_close_link() {
+    for flight_index in [0, 2] {
+        let (_, mut server, flight) = before_flight(flight_index);
+        let (_, actions) = receive(&mut server, &[&flight[..], &[0]].concat());
+        assert_eq!(actions, [LinkAction::Closed(PeerError::BadFrame.into())]);
+    }
+}
+
+#[test]
+fn link_that_is_never_polled_refuses_bytes_until_it_is() {
+    let (mut client, mut server) = open_pair();
+    drain(&mut server);
+    let [first, last] = [MAX_UNPOLLED, 1].map(|count| {
+        (0..count).for_each(|_| assert_eq!(client.send(T0, b""), Ok(())));
+        client.take_output()
+    });
+    assert_eq!(server.handle(T0, LinkInput::Bytes(&first)), Ok(()));
+    assert_eq!(
+        server.handle(T0, LinkInput::Bytes(&last)),
+        Err(UsageError::Busy)
+    );
+    assert_eq!(drain(&mut server).1.len(), MAX_UNPOLLED);
+    assert_eq!(
+        receive(&mut server, &last).1,
+        [LinkAction::Message(Bytes::new())]
+    );
+}
