@@ -53,10 +53,6 @@ pub mod protocol {
         pub mod store {
             pub use crate::protocol::data::store::{EntryStore, MergeOutcome, StoreAction};
         }
-
-        pub mod sync {
-            pub use crate::protocol::data::sync::respond;
-        }
     }
 
     pub mod heads {

@@ -284,7 +284,8 @@ pub mod merkle {
     //! their difference. The [`SyncInitiator`] drives it: it downloads the entries that it lacks or
     //! holds in an older version, and uploads those that the other side needs. The responder is the
     //! stateless function [`respond`]. Both are sans-IO, and access their data through the
-    //! [`SyncStore`] trait.
+    //! [`SyncStore`] trait. The [manual](crate::manual::mechanisms#merkle-tree-sync) has an
+    //! example.
     //!
     //! # Algorithm
     //!
@@ -321,97 +322,16 @@ pub mod merkle {
     //! Either tree may change during a session. An interrupted session loses nothing: the next one
     //! transfers what is still missing.
     //!
-    //! # Errors
-    //!
-    //! [`respond`] and [`SyncInitiator::handle_response`] return
-    //! [`DecodeError`](crate::DecodeError) for a message that no honest peer sends. The caller
-    //! should then disconnect the peer.
-    //!
     //! # Limits
     //!
     //! An initiator has at most 64 requests outstanding and buffers at most 8,192 unverified
     //! entries. It ends the session after 131,072 requests, after more than 512 consecutive
     //! responses without progress, or after it has compared the whole tree 8 more times, so a
     //! Byzantine responder cannot keep it running.
-    //!
-    //! # Examples
-    //!
-    //! The application chooses how to hash keys and entries. This example uses the `blake3` crate.
-    //!
-    //! This store sends each 72-byte [`TreeEntry`] as its own payload. A real store sends the
-    //! application's data, and computes the tree entry from it on receipt.
-    //!
-    //! ```
-    //! use interbot::bytes::Bytes;
-    //! use interbot::merkle::{
-    //!     EntryHash, EntryVersion, ReceivedEntry, SyncInitiator, SyncOutcome, SyncStore, Tree,
-    //!     TreeEntry, TreeKey, respond,
-    //! };
-    //!
-    //! struct Store(Tree);
-    //!
-    //! impl SyncStore for Store {
-    //!     fn tree(&mut self) -> &mut Tree {
-    //!         &mut self.0
-    //!     }
-    //!
-    //!     fn encode_entry(&self, entry: &TreeEntry) -> Option<Bytes> {
-    //!         Some(Bytes::copy_from_slice(&entry.to_bytes()))
-    //!     }
-    //!
-    //!     fn decode_entry(&self, bytes: &[u8]) -> Option<ReceivedEntry> {
-    //!         let payload = bytes.first_chunk()?;
-    //!         Some(ReceivedEntry {
-    //!             entry: TreeEntry::from_bytes(payload),
-    //!             payload: Bytes::copy_from_slice(payload),
-    //!         })
-    //!     }
-    //! }
-    //!
-    //! let entry = |n: u32| TreeEntry {
-    //!     key: TreeKey(blake3::hash(&n.to_be_bytes()).into()),
-    //!     version: EntryVersion(1),
-    //!     hash: EntryHash(blake3::hash(format!("value {n}").as_bytes()).into()),
-    //! };
-    //!
-    //! // Each side has ten entries that the other lacks.
-    //! let seed = [7; 32];
-    //! let mut local = Store(Tree::build(seed, (0..1_000).map(entry).collect()));
-    //! let mut remote = Store(Tree::build(seed, (10..1_010).map(entry).collect()));
-    //!
-    //! let mut initiator = SyncInitiator::default();
-    //! let mut requests = Vec::new();
-    //! initiator.start(&mut local, 0, &mut requests);
-    //!
-    //! let outcome = 'session: loop {
-    //!     // The remote side serves the requests and merges the uploaded entries.
-    //!     let mut responses = Vec::new();
-    //!     for request in requests.drain(..) {
-    //!         for uploaded in respond(&mut remote, &request, &mut responses)? {
-    //!             remote.0.insert(uploaded.entry);
-    //!         }
-    //!     }
-    //!     // The local side merges the verified entries after each response.
-    //!     for response in responses {
-    //!         let progress = initiator.handle_response(&mut local, &response, &mut requests)?;
-    //!         for received in progress.received {
-    //!             local.0.insert(received.entry);
-    //!         }
-    //!         if let Some(outcome) = progress.outcome {
-    //!             break 'session outcome;
-    //!         }
-    //!     }
-    //! };
-    //!
-    //! assert_eq!(outcome, SyncOutcome::Converged);
-    //! assert_eq!(local.0.len(), 1_010);
-    //! assert_eq!(local.0.root(), remote.0.root());
-    //! # Ok::<(), Box<dyn std::error::Error>>(())
-    //! ```
 
     pub use crate::protocol::data::sync::{
-        MAX_SYNC_MESSAGE_LEN, ReceivedEntry, SyncInitiator, SyncOutcome, SyncProgress, SyncStore,
-        respond,
+        MAX_SYNC_MESSAGE_LEN, ReceivedEntry, SyncAction, SyncInitiator, SyncOutcome, SyncReply,
+        SyncStore, respond,
     };
     pub use crate::protocol::data::tree::{Insertion, Root, Tree, TreeEntry};
     pub use crate::protocol::data::{EntryHash, EntryVersion, TreeKey};

@@ -19,11 +19,11 @@ use interbot::internal::protocol::data::replica::{DataMessageError, SyncState};
 use interbot::internal::protocol::data::store::EntryStore;
 use interbot::internal::protocol::data::{
     DataAction, DataMessage, DataPolicy, Namespace, Replica, SignedEntry, TreeKeyHasher, Value,
-    sync,
 };
 use interbot::internal::wire::CborWriter;
 use interbot::merkle::EntryVersion;
 use interbot::merkle::TreeEntry;
+use interbot::merkle::{SyncReply, respond};
 use interbot::{BotId, Instant, LinkId, Now, UnixMillis};
 use interbot_fuzz::crypto::HashCrypto;
 use interbot_fuzz::keys::{HIGH_MEMBER, LOW_MEMBER, NODE, NON_MEMBER, community, id, identity};
@@ -469,7 +469,11 @@ impl Harness {
                 }
                 let (request, mut out) = (self.requests.remove(0), Vec::new());
                 if honest {
-                    let _ = sync::respond(&mut self.adversary_store, &request, &mut out);
+                    if let Ok(SyncReply::Send(response)) =
+                        respond(&mut self.adversary_store, &request)
+                    {
+                        out.push(response);
+                    }
                 } else {
                     out.push(response_to(&request, &body).into());
                 }

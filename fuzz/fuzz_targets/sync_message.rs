@@ -5,7 +5,8 @@
 //! entry, and that neither side modifies the store.
 #![no_main]
 
-use interbot::merkle::{MAX_SYNC_MESSAGE_LEN, SyncInitiator, respond};
+use interbot::Output;
+use interbot::merkle::{MAX_SYNC_MESSAGE_LEN, SyncAction, SyncInitiator, SyncReply, respond};
 use interbot_fuzz::sync::{Store, common, response_to};
 use libfuzzer_sys::fuzz_target;
 
@@ -18,31 +19,29 @@ fuzz_target!(|data: &[u8]| {
     let mut store = Store::new((0..u64::from(kind >> 4) * 20).map(common));
     let initial = store.entries();
     if kind & 1 == 0 {
-        let mut out = Vec::new();
-        let uploaded = respond(&mut store, bytes, &mut out);
-        assert!(uploaded.is_ok() || out.is_empty());
-        assert!(
-            out.iter()
-                .all(|response| response.len() <= MAX_SYNC_MESSAGE_LEN)
-        );
+        if let Ok(SyncReply::Send(response)) = respond(&mut store, bytes) {
+            assert!(response.len() <= MAX_SYNC_MESSAGE_LEN);
+        }
     } else {
-        let (mut session, mut requests, mut bytes) = (SyncInitiator::default(), Vec::new(), bytes);
-        session.start(&mut store, 0, &mut requests);
-        while let (Some(request), Some((length, rest))) =
-            (requests.pop(), bytes.split_first_chunk())
-        {
+        let (mut session, mut requests, mut bytes) =
+            (SyncInitiator::new(&mut store, 0), Vec::new(), bytes);
+        loop {
+            while let Output::Do(action) = session.poll() {
+                match action {
+                    SyncAction::Send(request) => requests.push(request),
+                    SyncAction::Merge(_) => panic!("unverified entries were returned"),
+                    SyncAction::Finished(_) => {}
+                }
+            }
+            assert!(requests.iter().map(|request| request.len()).sum::<usize>() < 4 << 20);
+            let (Some(request), Some((length, rest))) = (requests.pop(), bytes.split_first_chunk())
+            else {
+                break;
+            };
             let (body, rest) = rest.split_at(rest.len().min(u16::from_le_bytes(*length).into()));
             bytes = rest;
-            let Ok(progress) =
-                session.handle_response(&mut store, &response_to(&request, body), &mut requests)
-            else {
-                continue;
-            };
-            assert!(
-                progress.received.is_empty(),
-                "unverified entries were returned"
-            );
-            assert!(requests.iter().map(|request| request.len()).sum::<usize>() < 4 << 20);
+            let result = session.handle(&mut store, &response_to(&request, body));
+            result.expect("the session was polled");
         }
     }
     assert_eq!(store.entries(), initial, "session modified the store");

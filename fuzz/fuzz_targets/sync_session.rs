@@ -5,10 +5,12 @@
 //! after one undisturbed session in each direction.
 #![no_main]
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
 use arbitrary::Arbitrary;
-use interbot::merkle::{SyncInitiator, SyncOutcome, respond};
+use bytes::Bytes;
+use interbot::Output;
+use interbot::merkle::{SyncAction, SyncInitiator, SyncOutcome, SyncReply, respond};
 use interbot_fuzz::sync::{EntrySpec, Store, common};
 use libfuzzer_sys::fuzz_target;
 
@@ -41,11 +43,22 @@ fn run_session(
     estimate: u32,
     events: Vec<Event>,
 ) -> SyncOutcome {
-    let (mut session, mut requests, mut events) =
-        (SyncInitiator::default(), Vec::new(), events.into_iter());
-    session.start(initiator, estimate, &mut requests);
+    let (mut session, mut events) = (SyncInitiator::new(initiator, estimate), events.into_iter());
+    let (mut requests, mut responses) = (Vec::new(), VecDeque::<Bytes>::new());
     for _ in 0..10_000 {
-        let mut responses = Vec::new();
+        loop {
+            match session.poll() {
+                Output::Do(SyncAction::Send(request)) => requests.push(request),
+                Output::Do(SyncAction::Merge(entries)) => initiator.merge(entries),
+                Output::Do(SyncAction::Finished(outcome)) => {
+                    return outcome.expect("responses are well-formed");
+                }
+                Output::Idle { .. } => match responses.pop_front() {
+                    Some(response) => session.handle(initiator, &response).expect("it is idle"),
+                    None => break,
+                },
+            }
+        }
         for request in core::mem::take(&mut requests) {
             match events.next() {
                 Some(Event::Disconnect) => return SyncOutcome::Aborted,
@@ -59,17 +72,9 @@ fn run_session(
                 }) => initiator.write(entry.entry()),
                 Some(Event::Idle) | None => {}
             }
-            let uploaded =
-                respond(responder, &request, &mut responses).expect("request is well-formed");
-            responder.merge(uploaded);
-        }
-        for response in responses {
-            let progress = session
-                .handle_response(initiator, &response, &mut requests)
-                .expect("response is well-formed");
-            initiator.merge(progress.received);
-            if let Some(outcome) = progress.outcome {
-                return outcome;
+            match respond(responder, &request).expect("request is well-formed") {
+                SyncReply::Send(response) => responses.push_back(response),
+                SyncReply::Merge(uploaded) => responder.merge(uploaded),
             }
         }
     }

@@ -19,7 +19,7 @@ use super::{DataEvent, DataMessageError, MergeReport, Replica, SyncState};
 use crate::identity::BotId;
 use crate::ids::LinkId;
 use crate::macros::{debug, trace};
-use crate::protocol::data::sync::{self, RequestKind, SyncOutcome};
+use crate::protocol::data::sync::{self, RequestKind, SyncOutcome, SyncReply};
 use crate::protocol::data::{EntryVersion, Quota};
 use crate::time::{Instant, Now};
 
@@ -501,12 +501,12 @@ impl Replica {
                 && let Some(peer) = self.peers.get_mut(&link)
                 && let Some(upload) = peer.next_upload(now)
             {
-                let result = match sync::respond(&mut self.store, &upload, &mut Vec::new()) {
-                    Ok(received) => {
+                let result = match sync::respond(&mut self.store, &upload) {
+                    Ok(SyncReply::Merge(received)) => {
                         peer.charge_upload(now, received.len());
                         self.receive_synced(link, &received, EntryOrigin::Upload)
                     }
-                    Err(_) => {
+                    Ok(SyncReply::Send(_)) | Err(_) => {
                         debug!(?link, "rejecting upload with a malformed entry");
                         Err(DataMessageError::Malformed)
                     }
@@ -525,14 +525,11 @@ impl Replica {
     pub(super) fn respond_to_next_request(&mut self, now: Instant, link: LinkId) {
         let awaits_blobs = self.fetchers.has_waiting(link, EntryOrigin::Upload);
         let has_room = self.queues.has_room_for_response(link);
-        let mut responses = Vec::new();
         if let Some(peer) = self.peers.get_mut(&link)
             && let Some(request) = peer.next_request(now, awaits_blobs, has_room)
-            && sync::respond(&mut self.store, &request, &mut responses).is_ok()
+            && let Ok(SyncReply::Send(response)) = sync::respond(&mut self.store, &request)
         {
-            for response in responses {
-                self.queues.send_sync_response(link, response);
-            }
+            self.queues.send_sync_response(link, response);
         }
     }
 }

@@ -16,7 +16,7 @@ use super::events::DataEvent;
 use crate::identity::BotId;
 use crate::ids::LinkId;
 use crate::macros::debug;
-use crate::protocol::data::sync::{SyncInitiator, SyncOutcome, SyncProgress};
+use crate::protocol::data::sync::{Initiator, SyncOutcome, SyncProgress};
 use crate::protocol::data::{EntryStore, SignedEntry};
 use crate::time::Instant;
 
@@ -50,7 +50,7 @@ const PROGRESS_EVENT_INTERVAL: u64 = 1_000;
 pub(super) struct SyncSession {
     peer: BotId,
     link: LinkId,
-    initiator: SyncInitiator,
+    initiator: Initiator,
     /// Responses that have not been handled yet, because earlier entries wait for their blobs or
     /// for storage.
     responses: VecDeque<Bytes>,
@@ -86,7 +86,7 @@ impl SyncSession {
         } else {
             remote.abs_diff(local)
         };
-        let (mut initiator, mut requests) = (SyncInitiator::default(), Vec::new());
+        let (mut initiator, mut requests) = (Initiator::default(), Vec::new());
         initiator.start(
             store,
             u32::try_from(diff_estimate).unwrap_or(u32::MAX),

@@ -20,20 +20,20 @@ use crate::wire::DecodeError;
 /// The result of handling one response in a sync session.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[must_use = "received entries and the outcome are reported only once"]
-pub struct SyncProgress {
+pub(crate) struct SyncProgress {
     /// The received entries that the local Merkle tree lacks or has in an older version. They have
     /// been verified against the sync responder's subtree hashes.
     ///
     /// The caller must merge them into its tree before the next call to
-    /// [`SyncInitiator::handle_response`].
-    pub received: Vec<ReceivedEntry>,
+    /// [`Initiator::handle_response`].
+    pub(crate) received: Vec<ReceivedEntry>,
     /// Total number of entries received in this session, including those in `received`.
-    pub done: u64,
+    pub(crate) done: u64,
     /// Estimate of the total number of entries that the session will deliver. It can rise and fall.
-    pub expected: u64,
+    pub(crate) expected: u64,
     /// How the sync session ended, if this response ended it. The outcome is reported once, and no
     /// further requests are produced.
-    pub outcome: Option<SyncOutcome>,
+    pub(crate) outcome: Option<SyncOutcome>,
 }
 
 /// How a sync session ended. Entries received before the end are valid in every case.
@@ -65,16 +65,12 @@ const MAX_ROUNDS: u8 = 8;
 /// instead of sending an IBLT sketch.
 pub(super) const MAX_LIST_LEN: u32 = 80;
 
-/// The initiator of one sync session, as a sans-IO state machine.
+/// The algorithm of the initiator of one sync session.
 ///
-/// Create it with `default()`, call [`start`](Self::start) once, and pass each response to
-/// [`handle_response`](Self::handle_response) until that reports a [`SyncOutcome`]. Use a new
-/// initiator for each session. The [`merkle`](crate::merkle) module has an example.
-///
-/// The initiator has no timers. The caller must abandon the session if the responder stops
-/// responding, which it can do at any time by dropping the initiator.
+/// Call [`start`](Self::start) once, and pass each response to
+/// [`handle_response`](Self::handle_response) until that reports a [`SyncOutcome`].
 #[derive(Debug, Default)]
-pub struct SyncInitiator {
+pub(crate) struct Initiator {
     outstanding: BTreeMap<RequestTag, OutstandingRequest>,
     /// Number of entries that the outstanding requests are expected to deliver.
     entries_in_flight: u64,
@@ -140,14 +136,19 @@ impl SubtreeTask {
     }
 }
 
-impl SyncInitiator {
+impl Initiator {
     /// Starts the sync session, and appends its first requests to `out`. The caller must send them
     /// to the responder in order.
     ///
     /// `diff_estimate` is the expected number of differing entries, or 0 if the trees are probably
     /// equal or nothing is known. A good estimate, such as the difference of the entry counts,
     /// saves one round trip. A bad one costs bandwidth but does not affect correctness.
-    pub fn start(&mut self, store: &mut impl SyncStore, diff_estimate: u32, out: &mut Vec<Bytes>) {
+    pub(crate) fn start(
+        &mut self,
+        store: &mut impl SyncStore,
+        diff_estimate: u32,
+        out: &mut Vec<Bytes>,
+    ) {
         self.request_root(store, diff_estimate, out);
         if SketchShape::for_differences(diff_estimate).is_none() {
             let local_count = store.tree().len() as u32;
@@ -171,7 +172,7 @@ impl SyncInitiator {
     /// Returns [`DecodeError`] if the response is malformed or inconsistent with its request (D-9),
     /// which an honest responder never causes. The request stays outstanding and nothing is
     /// appended to `out`.
-    pub fn handle_response(
+    pub(crate) fn handle_response(
         &mut self,
         store: &mut impl SyncStore,
         response: &[u8],

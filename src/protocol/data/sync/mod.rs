@@ -1,22 +1,25 @@
 //! Sync sessions: set reconciliation between two Merkle [`Tree`]s.
 //!
-//! The [`SyncInitiator`] estimates the size of the set difference (Eppstein et al., "What's the
+//! The [`Initiator`] estimates the size of the set difference (Eppstein et al., "What's the
 //! Difference? Efficient Set Reconciliation without Prior Context", 2011), finds the differing keys
 //! with invertible Bloom lookup tables, and verifies every result against the responder's subtree
 //! hashes. The responder is the stateless function [`respond`].
 //!
-//! The public [`merkle`](crate::merkle) module describes the algorithm and has an example. Rules
+//! The public [`merkle`](crate::merkle) module describes the algorithm. Rules
 //! D-1 to D-15 of the [specification](crate::manual::data) define the protocol.
 
 mod encoding;
 mod initiator;
+mod io;
 mod responder;
 mod verify;
 
 use bytes::Bytes;
 
-pub use initiator::{SyncInitiator, SyncOutcome, SyncProgress};
-pub use responder::respond;
+pub use initiator::SyncOutcome;
+pub(crate) use initiator::{Initiator, SyncProgress};
+pub use io::{SyncAction, SyncInitiator};
+pub use responder::{SyncReply, respond};
 
 use super::tree::{EstimatorCells, Prefix, Tree, TreeEntry};
 use crate::wire::DecodeError;

@@ -17,11 +17,18 @@ const MAX_UNCACHED_SKETCH_ENTRIES: u32 = 8_192;
 /// differing entries, so the sync responder omits its set-difference estimator (D-5).
 const SMALL_COUNT_GAP: core::ops::RangeInclusive<u32> = 1..=16;
 
+/// What the responder's host must do about one request.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[must_use = "the host must send the response or merge the entries"]
+pub enum SyncReply {
+    /// Send this response, of at most [`MAX_SYNC_MESSAGE_LEN`] bytes, to the initiator.
+    Send(Bytes),
+    /// Validate and merge these uploaded entries, before handling the next request. There is no
+    /// response.
+    Merge(Vec<ReceivedEntry>),
+}
+
 /// Handles one request of a sync session as the responder.
-///
-/// For a comparison request, appends exactly one response of at most [`MAX_SYNC_MESSAGE_LEN`] bytes
-/// to `out` and returns no entries. For an upload, appends nothing and returns the uploaded
-/// entries. The caller must validate and merge those before it handles the next request.
 ///
 /// The responder keeps no state and never changes the tree's entries, so one store can serve any
 /// number of initiators.
@@ -29,14 +36,12 @@ const SMALL_COUNT_GAP: core::ops::RangeInclusive<u32> = 1..=16;
 /// # Errors
 ///
 /// Returns [`DecodeError`] if the request is malformed or [`SyncStore::decode_entry`] rejects an
-/// uploaded payload. Nothing is appended to `out`.
-pub fn respond(
-    store: &mut impl SyncStore,
-    request: &[u8],
-    out: &mut Vec<Bytes>,
-) -> Result<Vec<ReceivedEntry>, DecodeError> {
+/// uploaded payload. No honest initiator causes that, so disconnect the peer.
+pub fn respond(store: &mut impl SyncStore, request: &[u8]) -> Result<SyncReply, DecodeError> {
     let (prefix, remote_count, cells) = match SyncRequest::decode(request)? {
-        SyncRequest::Upload(entries) => return decode_entries(store, &entries),
+        SyncRequest::Upload(entries) => {
+            return decode_entries(store, &entries).map(SyncReply::Merge);
+        }
         SyncRequest::Compare {
             prefix,
             count,
@@ -59,8 +64,7 @@ pub fn respond(
             estimator: diff_estimator(store.tree().estimator_cells()),
         }
     };
-    out.push(response.encode(RequestTag::of(request)));
-    Ok(Vec::new())
+    Ok(SyncReply::Send(response.encode(RequestTag::of(request))))
 }
 
 /// Builds the sync response for a Merkle subtree. It lists the differences decoded from the

@@ -8,7 +8,7 @@ use bytes::Bytes;
 
 use super::encoding::{self, SyncResponse};
 use super::initiator::{
-    MAX_LIST_LEN, OutstandingRequest, SubtreeTask, SyncInitiator, SyncOutcome, staged_change,
+    Initiator, MAX_LIST_LEN, OutstandingRequest, SubtreeTask, SyncOutcome, staged_change,
 };
 use super::{DiffEstimator, ReceivedEntry, SyncStore};
 use crate::protocol::data::TreeKey;
@@ -33,7 +33,7 @@ struct SubtreeDelta {
     entries: Vec<ReceivedEntry>,
 }
 
-impl SyncInitiator {
+impl Initiator {
     /// Processes the response to an outstanding sync request, and returns the received entries that
     /// could be verified against a Merkle hash.
     pub(super) fn process_response(

@@ -187,13 +187,15 @@ fn sync_request(bot: &mut Replica) -> Bytes {
 /// Returns the response that test member 1, whose replica has one entry, gives to the sync request
 /// `request`.
 fn sync_response(request: &Bytes) -> Bytes {
-    let (mut responder, mut out) = (bot(1), Vec::new());
+    let mut responder = bot(1);
     assert_eq!(
         responder.store.merge(now().wall, &inline_entry()),
         MergeOutcome::New
     );
-    sync::respond(&mut responder.store, request, &mut out).unwrap();
-    out.remove(0)
+    match sync::respond(&mut responder.store, request) {
+        Ok(sync::SyncReply::Send(response)) => response,
+        other => panic!("{other:?}"),
+    }
 }
 
 /// A test case: a description, a message from test member 1, and a function that prepares the

@@ -16,7 +16,7 @@ fn run_against(
     let mut initiator = TestStore::new((0..3_000).map(|number| entry(number, 1)));
     let mut responder =
         TestStore::new((300..3_300).map(|number| entry(number, 1 + u64::from(number % 10 == 0))));
-    let (mut session, mut outbound, mut requests) = (SyncInitiator::default(), Vec::new(), 0);
+    let (mut session, mut outbound, mut requests) = (Initiator::default(), Vec::new(), 0);
     session.start(&mut initiator, 0, &mut outbound);
     loop {
         let mut inbound = Vec::new();
@@ -25,7 +25,7 @@ fn run_against(
             let request =
                 SyncRequest::decode(&bytes).expect("message from an honest peer is valid");
             let mut honest = Vec::new();
-            let uploaded = respond(&mut responder, &bytes, &mut honest)
+            let uploaded = serve(&mut responder, &bytes, &mut honest)
                 .expect("message from an honest peer is valid");
             responder.merge(uploaded);
             for honest in honest {
@@ -259,11 +259,11 @@ proptest! {
         let mut responder = TestStore::new((0..size).map(|number| entry(number, 1)));
         let mut out = Vec::new();
         prop_assert_eq!(
-            respond(&mut responder, &request.encode(), &mut out),
+            serve(&mut responder, &request.encode(), &mut out),
             Ok(Vec::new())
         );
         prop_assert!(out.len() == 1 && out[0].len() <= MAX_SYNC_MESSAGE_LEN);
-        let _ = respond(&mut responder, &bytes, &mut out);
+        let _ = serve(&mut responder, &bytes, &mut out);
     }
 
     #[test]
@@ -273,7 +273,7 @@ proptest! {
     ) {
         let mut initiator = TestStore::new((0..size).map(|number| entry(number, 1)));
         let (mut session, mut outbound, mut responses) = (
-            SyncInitiator::default(),
+            Initiator::default(),
             Vec::new(),
             responses.into_iter().cycle(),
         );

@@ -2,6 +2,7 @@
 
 mod byzantine;
 mod cost;
+mod io;
 mod sessions;
 mod vectors;
 
@@ -81,6 +82,19 @@ impl SyncStore for TestStore {
     }
 }
 
+/// Handles a request as the responder. Appends its response to `out`, or returns its upload.
+fn serve(
+    store: &mut impl SyncStore,
+    request: &[u8],
+    out: &mut Vec<Bytes>,
+) -> Result<Vec<ReceivedEntry>, DecodeError> {
+    match respond(store, request)? {
+        SyncReply::Send(response) => out.push(response),
+        SyncReply::Merge(uploaded) => return Ok(uploaded),
+    }
+    Ok(Vec::new())
+}
+
 /// The network traffic that one sync session caused in a test.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Cost {
@@ -97,7 +111,7 @@ fn run_session(
     responder: &mut TestStore,
     diff_estimate: u32,
 ) -> (SyncOutcome, Cost) {
-    let mut session = SyncInitiator::default();
+    let mut session = Initiator::default();
     let mut outbound = Vec::new();
     session.start(initiator, diff_estimate, &mut outbound);
     finish_session(&mut session, initiator, responder, outbound)
@@ -106,7 +120,7 @@ fn run_session(
 /// Runs an already started test sync session until it ends, first delivering the requests in
 /// `outbound`.
 fn finish_session(
-    session: &mut SyncInitiator,
+    session: &mut Initiator,
     initiator: &mut TestStore,
     responder: &mut TestStore,
     mut outbound: Vec<Bytes>,
@@ -125,7 +139,7 @@ fn finish_session(
                     }
             );
             cost.request_bytes += request.len();
-            let uploaded = respond(responder, &request, &mut inbound).expect("request is valid");
+            let uploaded = serve(responder, &request, &mut inbound).expect("request is valid");
             responder.merge(uploaded);
         }
         for response in inbound {

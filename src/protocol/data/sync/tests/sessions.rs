@@ -116,7 +116,7 @@ fn next_sync_session_completes_an_interrupted_one() {
     loop {
         let (mut initiator, mut responder) = (initiator.clone(), responder.clone());
         let (mut session, mut outbound, mut remaining, mut finished) =
-            (SyncInitiator::default(), Vec::new(), messages, false);
+            (Initiator::default(), Vec::new(), messages, false);
         session.start(&mut initiator, 0, &mut outbound);
         'cut: while !outbound.is_empty() {
             let mut inbound = Vec::new();
@@ -125,7 +125,7 @@ fn next_sync_session_completes_an_interrupted_one() {
                     break 'cut;
                 }
                 remaining -= 1;
-                let uploaded = respond(&mut responder, &request, &mut inbound)
+                let uploaded = serve(&mut responder, &request, &mut inbound)
                     .expect("message from an honest peer is valid");
                 responder.merge(uploaded);
             }
@@ -168,12 +168,12 @@ fn interrupted_bulk_sync_resumes_instead_of_restarting() {
 fn sync_session_catches_up_despite_concurrent_writes() {
     let mut initiator = TestStore::new((0..3_000).map(|number| entry(number, 1)));
     let mut responder = TestStore::new((500..3_500).map(|number| entry(number, 1)));
-    let (mut session, mut outbound, mut next) = (SyncInitiator::default(), Vec::new(), 10_000);
+    let (mut session, mut outbound, mut next) = (Initiator::default(), Vec::new(), 10_000);
     session.start(&mut initiator, 0, &mut outbound);
     let outcome = 'end: loop {
         let mut inbound = Vec::new();
         for request in core::mem::take(&mut outbound) {
-            let uploaded = respond(&mut responder, &request, &mut inbound)
+            let uploaded = serve(&mut responder, &request, &mut inbound)
                 .expect("message from an honest peer is valid");
             responder.merge(uploaded);
             // The responder gains new entries while the initiator updates existing ones.
@@ -248,7 +248,7 @@ proptest! {
             .chain(responder.entries())
             .collect();
         let (mut session, mut outbound, mut events) =
-            (SyncInitiator::default(), Vec::new(), events.into_iter());
+            (Initiator::default(), Vec::new(), events.into_iter());
         session.start(&mut initiator, diff_estimate, &mut outbound);
         'over: loop {
             let mut inbound = Vec::new();
@@ -266,7 +266,7 @@ proptest! {
                     }
                     _ => {}
                 }
-                let uploaded = respond(&mut responder, &request, &mut inbound)
+                let uploaded = serve(&mut responder, &request, &mut inbound)
                     .expect("message from an honest peer is valid");
                 responder.merge(uploaded);
             }

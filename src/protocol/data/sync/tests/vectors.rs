@@ -38,7 +38,7 @@ fn responder_store() -> TestStore {
 fn exchange(name: &str, responder: &mut TestStore, request: &SyncRequest) -> Value {
     let (bytes, mut responses) = (request.encode(), Vec::new());
     assert_eq!(SyncRequest::decode(&bytes).as_ref(), Ok(request));
-    assert_eq!(respond(responder, &bytes, &mut responses), Ok(Vec::new()));
+    assert_eq!(serve(responder, &bytes, &mut responses), Ok(Vec::new()));
     json!({ "name": name, "request": hex(&bytes), "response": hex(&responses[0]) })
 }
 
@@ -136,7 +136,7 @@ fn upload_vector() -> Value {
     let (entries, mut uploads) = ([numbered(8), numbered(7)], Vec::new());
     super::super::encoding::upload(&responder_store(), &entries, &mut uploads);
     let uploaded =
-        respond(&mut responder_store(), &uploads[0], &mut Vec::new()).expect("input is valid");
+        serve(&mut responder_store(), &uploads[0], &mut Vec::new()).expect("input is valid");
     assert_eq!(
         (uploaded.len(), uploaded[0].entry, uploaded[1].entry),
         (2, entries[0], entries[1])
@@ -164,7 +164,7 @@ fn invalid_requests() -> Vec<Value> {
     .map(|(name, bytes)| {
         let mut out = Vec::new();
         assert!(
-            respond(&mut responder_store(), &bytes, &mut out).is_err() && out.is_empty(),
+            serve(&mut responder_store(), &bytes, &mut out).is_err() && out.is_empty(),
             "{name}"
         );
         json!({ "name": name, "request": hex(&bytes) })
@@ -190,7 +190,7 @@ fn invalid_responses() -> Vec<Value> {
     let mut two = [numbered(1), numbered(2)];
     two.sort_by(|a, b| b.cmp(a));
     let (mut initiator, mut outbound) = (TestStore::new([]), Vec::new());
-    let mut session = SyncInitiator::default();
+    let mut session = Initiator::default();
     session.start(&mut initiator, 0, &mut outbound);
     let invalid = [
         ("empty", vec![]),

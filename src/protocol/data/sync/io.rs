@@ -1,0 +1,103 @@
+//! The public interface of the [`Initiator`], which queues its results as actions.
+
+use alloc::collections::VecDeque;
+use alloc::vec::Vec;
+
+use bytes::Bytes;
+
+use super::{Initiator, ReceivedEntry, SyncOutcome, SyncStore};
+use crate::convention::{Output, UsageError};
+use crate::wire::DecodeError;
+
+/// What the host of a sync session must do. The enum is exhaustive because it must handle every
+/// case.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum SyncAction {
+    /// Send this request to the responder, after all earlier ones.
+    Send(Bytes),
+    /// Merge these entries into the store, before passing the next response.
+    ///
+    /// The local tree lacks them or has an older version. They were verified against the
+    /// responder's subtree hashes.
+    Merge(Vec<ReceivedEntry>),
+    /// The session has ended. This is the last action.
+    ///
+    /// An error means that a response was malformed or inconsistent with its request (D-9). No
+    /// honest responder causes that, so disconnect the peer.
+    Finished(Result<SyncOutcome, DecodeError>),
+}
+
+/// The initiator of one sync session, as a sans-IO [state machine](crate::machine).
+///
+/// It has no timers. The host must abandon the session if the responder stops responding, which it
+/// can do at any time by dropping the initiator. The
+/// [manual](crate::manual::mechanisms#merkle-tree-sync) has an example.
+#[derive(Debug)]
+pub struct SyncInitiator {
+    /// `None` once the session has ended.
+    initiator: Option<Initiator>,
+    actions: VecDeque<SyncAction>,
+}
+
+impl SyncInitiator {
+    /// Starts a session. Its first requests are queued, so [poll](Self::poll) it.
+    ///
+    /// `diff_estimate` is the expected number of differing entries, or 0 if the trees are probably
+    /// equal or nothing is known. A good estimate, such as the difference of the entry counts,
+    /// saves one round trip. A bad one costs bandwidth but does not affect correctness.
+    #[must_use]
+    pub fn new(store: &mut impl SyncStore, diff_estimate: u32) -> Self {
+        let (mut initiator, mut requests) = (Initiator::default(), Vec::new());
+        initiator.start(store, diff_estimate, &mut requests);
+        Self {
+            initiator: Some(initiator),
+            actions: requests.into_iter().map(SyncAction::Send).collect(),
+        }
+    }
+
+    /// Processes a response at once. [Poll](Self::poll) the initiator afterwards.
+    ///
+    /// A response that matches no outstanding request is ignored, and so is any after the end.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`UsageError::Busy`] if a [`SyncAction::Merge`] has not been polled, because the
+    /// response is verified against a tree that includes those entries.
+    pub fn handle(
+        &mut self,
+        store: &mut impl SyncStore,
+        response: &[u8],
+    ) -> Result<(), UsageError> {
+        let Some(initiator) = &mut self.initiator else {
+            return Ok(());
+        };
+        if matches!(self.actions.front(), Some(SyncAction::Merge(_))) {
+            return Err(UsageError::Busy);
+        }
+        let mut requests = Vec::new();
+        let end = match initiator.handle_response(store, response, &mut requests) {
+            Ok(progress) => {
+                // It precedes the requests, so that a host can pass a response as soon as it has one.
+                if !progress.received.is_empty() {
+                    self.actions
+                        .push_front(SyncAction::Merge(progress.received));
+                }
+                progress.outcome.map(Ok)
+            }
+            Err(error) => Some(Err(error)),
+        };
+        self.actions
+            .extend(requests.into_iter().map(SyncAction::Send));
+        if let Some(result) = end {
+            self.initiator = None;
+            self.actions.push_back(SyncAction::Finished(result));
+        }
+        Ok(())
+    }
+
+    /// Returns the next action, or [`Output::Idle`] without a deadline if there is none.
+    pub fn poll(&mut self) -> Output<SyncAction> {
+        let action = self.actions.pop_front();
+        action.map_or(Output::Idle { wake_at: None }, Output::Do)
+    }
+}
