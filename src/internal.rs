@@ -56,10 +56,7 @@ pub mod protocol {
     }
 
     pub mod heads {
-        pub use crate::protocol::heads::{
-            Epoch, Freshness, HEAD_LEN, HeadAction, HeadId, HeadMessage, HeadVersion, Heads,
-            RawHead, RelayedHead,
-        };
+        pub use crate::protocol::heads::{HeadMessage, RawHead, RelayedHead};
     }
 
     pub mod link {

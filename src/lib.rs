@@ -231,6 +231,17 @@ pub mod data {
     pub use crate::protocol::data::{MAX_KEY_LEN, MAX_VALUE_LEN, Quota};
 }
 
+/// HEAD gossip, by which every member learns the newest signed status report of every other.
+///
+/// A [`Node`] runs it itself. [`HeadGossip`](heads::HeadGossip) is the same state machine alone.
+/// Rules H-n of the [specification](manual::network) define the protocol.
+pub mod heads {
+    pub use crate::machine::heads::HeadGossip;
+    pub use crate::protocol::heads::{
+        BotInfo, CommandInfo, Epoch, Freshness, Head, HeadEntry, HeadEvent, HeadVersion,
+    };
+}
+
 /// An authenticated, encrypted session between two bots over one byte stream.
 ///
 /// A [`Link`](link::Link) performs a SIGMA-I handshake with a reversed-string challenge, and then

@@ -15,11 +15,14 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use interbot::crypto::{Aead, CipherSuite, CryptoProvider, Ephemeral, RustCrypto, Signer};
+use interbot::heads::{HeadGossip, HeadVersion};
 use interbot::internal::protocol::broadcast::{
     Envelope, MessageId, Plumtree, PlumtreeAction, PlumtreeMessage,
 };
-use interbot::internal::protocol::heads::{Epoch, HeadAction, HeadMessage, HeadVersion, Heads};
-use interbot::{BotId, CommunityId, Identity, Instant, LinkId, Now, UnixMillis};
+use interbot::internal::protocol::heads::HeadMessage;
+use interbot::link::LinkKind;
+use interbot::machine::{GossipAction, GossipInput};
+use interbot::{BotId, CommunityId, Identity, Instant, LinkId, Now, Output, UnixMillis};
 use libfuzzer_sys::fuzz_target;
 use stats_alloc::{INSTRUMENTED_SYSTEM, Region, StatsAlloc};
 
@@ -68,7 +71,8 @@ fn community() -> CommunityId {
 /// The fuzz harness: the HEAD gossip and Plumtree state machines.
 struct Harness {
     now: Now,
-    heads: Heads,
+    members: &'static [BotId],
+    heads: HeadGossip,
     plumtree: Plumtree,
     /// The index of the member at the other end of each open link.
     links: BTreeMap<LinkId, usize>,
@@ -87,23 +91,22 @@ impl Harness {
     /// HEAD version has decreased and that all timer deadlines are in the future.
     fn drain(&mut self) {
         let mut out = BytesMut::new();
-        while let Some(action) = self.heads.poll() {
-            match action {
-                HeadAction::HasMessages(id) => {
-                    while let Some(message) = self.heads.next_message(id) {
-                        message.encode(&mut out);
-                        assert_eq!(
-                            HeadMessage::decode(&out.clone().freeze()),
-                            Ok(message),
-                            "sent message does not round-trip"
-                        );
-                        self.sent_bytes += out.split().len();
-                    }
+        let heads_deadline = loop {
+            match self.heads.poll() {
+                Output::Do(GossipAction::Send { message, .. }) => {
+                    let decoded = HeadMessage::decode(&message).expect("sent message is valid");
+                    decoded.encode(&mut out);
+                    assert_eq!(out.split(), message, "sent message does not round-trip");
+                    self.sent_bytes += message.len();
                 }
-                HeadAction::Persist { write, .. } => self.heads.handle_persisted(self.now, write),
-                HeadAction::Notify(_) | HeadAction::PostsReported { .. } => {}
+                Output::Do(GossipAction::CloseLink { link, .. }) => self.close_link(link),
+                Output::Do(GossipAction::Persist { id, .. }) => {
+                    self.input(GossipInput::Persisted(id))
+                }
+                Output::Do(GossipAction::Notify(_)) => {}
+                Output::Idle { wake_at } => break wake_at,
             }
-        }
+        };
         while let Some(action) = self.plumtree.poll() {
             match action {
                 PlumtreeAction::Forward { bytes, .. } => self.sent_bytes += bytes.len(),
@@ -118,7 +121,7 @@ impl Harness {
                 }
             }
         }
-        for entry in self.heads.iter() {
+        for entry in self.members.iter().filter_map(|id| self.heads.head(id)) {
             let previous = self
                 .newest
                 .insert(entry.head.author(), entry.head.version());
@@ -127,7 +130,7 @@ impl Harness {
                 "HEAD version decreased"
             );
         }
-        let deadlines = [self.heads.wake_at(), self.plumtree.wake_at()]
+        let deadlines = [heads_deadline, self.plumtree.wake_at()]
             .into_iter()
             .flatten();
         assert!(
@@ -136,11 +139,17 @@ impl Harness {
         );
     }
 
+    fn input(&mut self, input: GossipInput) {
+        self.heads
+            .handle(self.now, input)
+            .expect("the input is allowed");
+    }
+
     /// Reports an open link as closed to the HEAD gossip and Plumtree state machines. Does nothing
     /// if the link is not open.
     fn close_link(&mut self, id: LinkId) {
         if self.links.remove(&id).is_some() {
-            self.heads.handle_link_down(self.now, id);
+            self.input(GossipInput::LinkDown(id));
             self.plumtree.handle_link_down(self.now.instant, id);
         }
     }
@@ -162,7 +171,7 @@ impl Harness {
         let mut out = BytesMut::new();
         if let Ok(message) = HeadMessage::decode(bytes) {
             message.encode(&mut out);
-            let _ = self.heads.handle_message(self.now, id, message);
+            self.input(GossipInput::Message(id, bytes.clone()));
         } else if let Ok(message) = PlumtreeMessage::decode(bytes) {
             message.encode(&mut out);
             self.plumtree.handle_message(self.now.instant, id, message);
@@ -190,18 +199,21 @@ fuzz_target!(|input: &[u8]| {
         wall: UnixMillis(START_WALL_MS),
     };
     let region = Region::new(ALLOCATOR);
-    let mut heads = Heads::new(
+    let mut heads = HeadGossip::open(
         Arc::new(ParityCrypto),
         &identity,
         community(),
         [1; 32],
         now,
-        None,
+        [],
     );
-    heads.set_members(now, Epoch::default(), ids.as_slice().into());
+    heads
+        .set_members(now, ids.iter().copied())
+        .expect("the list is short");
     let (links, newest, seen_ids) = (BTreeMap::new(), BTreeMap::new(), BTreeSet::new());
     let mut harness = Harness {
         now,
+        members: ids,
         heads,
         plumtree: Plumtree::default(),
         links,
@@ -228,7 +240,7 @@ fuzz_target!(|input: &[u8]| {
                 let ms = (number as u64).pow(2);
                 harness.now.instant = harness.now.instant + Duration::from_millis(ms);
                 harness.now.wall.0 += ms;
-                harness.heads.handle_timeout(harness.now);
+                harness.input(GossipInput::Timeout);
                 harness.plumtree.handle_timeout(harness.now.instant);
                 received_bytes = 1 << 40;
             }
@@ -244,7 +256,8 @@ fuzz_target!(|input: &[u8]| {
                     continue;
                 }
                 harness.links.insert(id, number % ids.len());
-                harness.heads.handle_link_up(harness.now, id, peer);
+                let (link, kind) = (id, LinkKind::Member);
+                harness.input(GossipInput::LinkUp { link, peer, kind });
                 harness
                     .plumtree
                     .handle_link_up(harness.now.instant, id, Duration::from_millis(50));

@@ -13,6 +13,7 @@
 //! | --- | --- | --- |
 //! | [`Node`](crate::Node) | [`Input`](crate::Input) | [`Action`](crate::Action) |
 //! | [`Link`](crate::link::Link) | [`LinkInput`](crate::link::LinkInput) | [`LinkAction`](crate::link::LinkAction) |
+//! | [`HeadGossip`](crate::heads::HeadGossip) | [`GossipInput`] | [`GossipAction`] |
 //! | [`SyncInitiator`](crate::merkle::SyncInitiator), which has no timers | a response | [`SyncAction`](crate::merkle::SyncAction) |
 //!
 //! # Errors
@@ -24,5 +25,78 @@
 //!
 //! The [manual](crate::manual::mechanisms) has an example of each mechanism.
 
+mod driver;
+pub(crate) mod heads;
+
+use bytes::Bytes;
+
 #[cfg(doc)]
 use crate::convention::Output;
+use crate::identity::BotId;
+use crate::ids::LinkId;
+use crate::node::PersistId;
+use crate::protocol::link::{CloseReason, LinkKind};
+use crate::storage::StorageItem;
+
+/// An input of a state machine that exchanges messages with several peers.
+///
+/// The host provides the links. Each must authenticate its peer, and deliver messages whole,
+/// reliably and in order, as a [`Link`](crate::link::Link) does. The host must also limit the rate
+/// of a peer's messages, and close a link whose peer does not read.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum GossipInput {
+    /// A link has opened. The state machine closes it if it may not have such a link with the peer.
+    LinkUp {
+        /// An id of the host's choice, which no other open link of this bot has.
+        link: LinkId,
+        /// The authenticated peer.
+        peer: BotId,
+        /// The kind of the link, which must be the same at both ends.
+        kind: LinkKind,
+    },
+    /// A link was lost, or the peer has closed it. Its unpolled actions are discarded.
+    LinkDown(LinkId),
+    /// This message was received on a link.
+    Message(LinkId, Bytes),
+    /// The [`GossipAction::Persist`] with this id and all earlier ones are durable.
+    Persisted(PersistId),
+    /// The deadline from [`Output::Idle`] has passed. An early or repeated timeout has no effect.
+    Timeout,
+    /// The host is about to drop the state machine, which queues its last messages and writes.
+    ShutDown,
+}
+
+/// What the host of a state machine with several peers must do. `E` is the type of its events.
+///
+/// The enum is exhaustive because the host must handle every case.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum GossipAction<E> {
+    /// Send a message on a link, after all earlier ones.
+    Send {
+        /// The link on which to send.
+        link: LinkId,
+        /// The message, of at most [`MAX_MESSAGE_LEN`](crate::link::MAX_MESSAGE_LEN) bytes.
+        message: Bytes,
+    },
+    /// Close a link, after sending its earlier messages. No further action refers to it.
+    CloseLink {
+        /// The link to close.
+        link: LinkId,
+        /// [`CloseReason::PeerError`] if the peer has violated the protocol, and otherwise
+        /// [`CloseReason::Local`].
+        reason: CloseReason,
+    },
+    /// Write a storage item, and pass [`GossipInput::Persisted`] once it is durable.
+    ///
+    /// The item replaces any with the same key, and an empty value deletes the key. Writes must
+    /// become durable in order. The messages that depend on a write wait for it.
+    Persist {
+        /// The id of the write.
+        id: PersistId,
+        /// The key and value to store.
+        item: StorageItem,
+    },
+    /// Pass this event to the application.
+    Notify(E),
+}

@@ -128,7 +128,7 @@ fn no_module_imports_from_higher_layer() {
         "internal" => 6,
         "sim" => 5,
         "client" => 4,
-        "node" => 3,
+        "node" | "machine" => 3,
         "api" => 2,
         "protocol" => 1,
         _ => u8::from(protocol.join(module).is_dir()),

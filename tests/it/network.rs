@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use interbot::api::{self, ErrorKind, Json, RequestId};
+use interbot::heads::{Freshness, HeadVersion};
 use interbot::internal::node::Event;
 use interbot::internal::protocol::broadcast::{Post, PostDelivery};
-use interbot::internal::protocol::heads::{Freshness, HeadVersion};
 use interbot::link::{Capabilities, CloseCode, CloseReason, PeerError, Side};
 use interbot::sim::{Attack, BotRef, Latency, Network, PathConfig};
 use interbot::{BotId, Instant, Options, Start};

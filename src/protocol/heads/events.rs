@@ -45,7 +45,7 @@ pub enum HeadEvent {
         member: BotId,
     },
     /// A member's new [`BotInfo`](super::BotInfo) has arrived. Read it with
-    /// [`Heads::info`](super::Heads::info).
+    /// [`HeadGossip::info`](crate::heads::HeadGossip::info).
     InfoAvailable {
         /// The member that published the bot info.
         member: BotId,

@@ -34,8 +34,7 @@ impl BotInfoHash {
 
     /// Computes the hash of the encoded bot info `info`.
     #[must_use]
-    #[doc(hidden)]
-    pub fn of(info: &[u8]) -> Self {
+    pub(crate) fn of(info: &[u8]) -> Self {
         let hash = sha256(&[b"interbot info 1\0", info]);
         Self(core::array::from_fn(|index| hash[index]))
     }
@@ -76,7 +75,7 @@ struct_codec!(CommandInfo { name, help });
 /// The reason why a [`BotInfo`] cannot be encoded. Shorten its strings or remove list entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
-pub enum BotInfoError {
+pub(crate) enum BotInfoError {
     /// A string in a bot's published metadata exceeds 255 bytes. Holds the string's length in
     /// bytes.
     #[error("bot info string of {0} bytes exceeds the limit of 255 bytes")]
@@ -93,7 +92,7 @@ pub enum BotInfoError {
 impl BotInfo {
     /// Creates the metadata of a bot that runs `software` and listens on `endpoints`.
     ///
-    /// The limits are checked when the value is passed to a node.
+    /// The limits are checked when the value is published.
     #[must_use]
     pub fn new(software: impl Into<String>, endpoints: impl IntoIterator<Item = String>) -> Self {
         Self {
@@ -108,8 +107,7 @@ impl BotInfo {
     /// # Errors
     ///
     /// Returns [`BotInfoError`] if a string, a list or the whole encoding exceeds its limit.
-    #[doc(hidden)]
-    pub fn to_bytes(&self) -> Result<Bytes, BotInfoError> {
+    pub(crate) fn to_bytes(&self) -> Result<Bytes, BotInfoError> {
         self.check_lengths()?;
         let out = self.encoded();
         if out.len() <= MAX_INFO_LEN {
@@ -125,8 +123,7 @@ impl BotInfo {
     ///
     /// Returns [`DecodeError`] if `bytes` is truncated, has an oversized list or string, or
     /// contains invalid UTF-8.
-    #[doc(hidden)]
-    pub fn from_bytes(bytes: &[u8]) -> Result<Self, DecodeError> {
+    pub(crate) fn from_bytes(bytes: &[u8]) -> Result<Self, DecodeError> {
         let (info, _) = Self::decode_prefix(bytes)?;
         info.check_lengths().map_err(|_| DecodeError)?;
         Ok(info)

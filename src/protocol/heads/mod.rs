@@ -38,18 +38,21 @@ use core::time::Duration;
 use bytes::{Bytes, BytesMut};
 
 use clock::ClockCheck;
-pub(crate) use events::{ForgedHead, HeadEntry, HeadEvent, ReceiveStats};
-pub use events::{Freshness, HeadAction};
-pub(crate) use info::{BotInfo, BotInfoError, BotInfoHash, CommandInfo};
+pub(crate) use events::{ForgedHead, HeadAction, ReceiveStats};
+pub use events::{Freshness, HeadEntry, HeadEvent};
+pub use info::{BotInfo, CommandInfo};
+pub(crate) use info::{BotInfoError, BotInfoHash};
 use info_cache::InfoCache;
 pub(crate) use message::MAX_REQUESTED;
-pub use message::{HeadId, HeadMessage, RelayedHead};
+pub use message::{HeadMessage, RelayedHead};
 use peers::HeadPeer;
 use publish::LocalHead;
 use relay::RelayTimers;
-pub use state::{Epoch, HEAD_LEN, HeadVersion, RawHead};
-pub(crate) use state::{Head, HeadState};
+pub(crate) use state::HeadState;
+pub use state::{Epoch, Head, HeadVersion, RawHead};
 use table::{HeadTable, MemberIndex, TableEntry};
+#[cfg(test)]
+use {message::HeadId, state::HEAD_LEN};
 
 use crate::crypto::{CryptoProvider, Random, Signer};
 use crate::identity::{BotId, CommunityId, Identity};

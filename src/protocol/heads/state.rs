@@ -11,7 +11,7 @@ use crate::time::UnixMillis;
 use crate::wire::{Codec, struct_codec};
 
 /// Length of an encoded HEAD in bytes, including its signature.
-pub const HEAD_LEN: usize = 149;
+pub(crate) const HEAD_LEN: usize = 149;
 /// Length in bytes of an encoded HEAD without its signature.
 const BODY_LEN: usize = HEAD_LEN - 64;
 /// Domain separation string of HEAD signatures.
@@ -160,7 +160,7 @@ impl Head {
 
     /// Returns the status that the HEAD reports.
     #[must_use]
-    pub fn state(&self) -> HeadState {
+    pub(crate) fn state(&self) -> HeadState {
         let body = self.decode_body();
         HeadState {
             epoch: body.epoch,
@@ -176,7 +176,7 @@ impl Head {
         UnixMillis(u64::from(self.decode_body().time_secs) * 1000)
     }
 
-    /// Returns the wire encoding of the HEAD.
+    /// Returns the wire encoding of the HEAD, including its signature.
     #[must_use]
     pub const fn as_bytes(&self) -> &[u8; HEAD_LEN] {
         &self.bytes

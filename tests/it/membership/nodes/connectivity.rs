@@ -168,7 +168,7 @@ fn replayed_head_does_not_replace_the_stored_addresses_after_a_restart() {
     let mut community = community();
     advertise(&mut community, 2, &["outdated"]);
     let info = community.node(2).heads().info(&id(2));
-    let info = info.expect("the bot has info").to_bytes().expect("it fits");
+    let info = info.expect("the bot has info").encoded().into();
     let replay = [relayed_head(&community, 2, 0), HeadMessage::Info(info)];
     advertise(&mut community, 2, &["2"]);
 

@@ -1,0 +1,192 @@
+//! Runs one of a node's state machines without the node.
+//!
+//! In a node, the router executes a state machine's actions, and each link pulls messages when it
+//! has room. The [`Driver`] queues both for the host instead.
+
+use alloc::collections::{BTreeMap, VecDeque};
+
+use bytes::{Bytes, BytesMut};
+
+use super::{GossipAction, GossipInput};
+use crate::convention::{MAX_UNPOLLED, Output, UsageError};
+use crate::identity::BotId;
+use crate::ids::LinkId;
+use crate::node::PersistId;
+use crate::protocol::StateMachine;
+use crate::protocol::link::{CloseCode, CloseReason, LinkKind, PeerError};
+use crate::storage::StorageItem;
+use crate::time::{Instant, Now, UnixMillis, WallClock};
+
+/// The parts of driving a state machine that [`StateMachine`] leaves to the router.
+pub(super) trait Standalone: StateMachine + Sized {
+    type Event;
+
+    /// Returns `false`, and does nothing, if the bot may not have such a link.
+    fn open_link(&mut self, now: Now, id: LinkId, link: PeerLink) -> bool;
+
+    fn receive(
+        &mut self,
+        now: Now,
+        id: LinkId,
+        link: PeerLink,
+        bytes: &Bytes,
+    ) -> Result<(), PeerError>;
+
+    /// Notes that the host has lost a link with `peer`.
+    fn lose_peer(&mut self, _peer: BotId) {}
+
+    /// Notes that the wall clock was expected to show another time than it does `now`.
+    fn set_clock(&mut self, _now: Now, _expected: UnixMillis) {}
+
+    fn stop(&mut self, now: Now);
+
+    /// Executes the state machine's next action. Returns `None` if it has none.
+    fn step(driver: &mut Driver<Self>) -> Option<()>;
+}
+
+/// An open link.
+#[derive(Clone, Copy)]
+pub(super) struct PeerLink {
+    pub(super) peer: BotId,
+    pub(super) kind: LinkKind,
+    /// `true` for a member link of which one end has since been removed (M-48).
+    pub(super) is_revoked: bool,
+}
+
+pub(super) struct Driver<M: Standalone> {
+    pub(super) machine: M,
+    pub(super) local_id: BotId,
+    /// The time of the latest input.
+    pub(super) now: Now,
+    pub(super) links: BTreeMap<LinkId, PeerLink>,
+    last_write: u64,
+    actions: VecDeque<GossipAction<M::Event>>,
+}
+
+impl<M: Standalone> Driver<M> {
+    pub(super) fn new(machine: M, local_id: BotId, now: Now) -> Self {
+        let mut driver = Self {
+            machine,
+            local_id,
+            now,
+            links: BTreeMap::new(),
+            last_write: 0,
+            actions: VecDeque::new(),
+        };
+        driver.run(now, |_| {});
+        driver
+    }
+
+    pub(super) fn handle(&mut self, now: Now, input: GossipInput) -> Result<(), UsageError> {
+        match &input {
+            GossipInput::LinkUp { link, .. } if self.links.contains_key(link) => {
+                Err(UsageError::WrongState("a link with this id is open"))
+            }
+            GossipInput::LinkUp { peer, .. } if *peer == self.local_id => {
+                Err(UsageError::InvalidArgument("the peer is this bot itself"))
+            }
+            GossipInput::Persisted(id) if id.0 > self.last_write => {
+                Err(UsageError::InvalidArgument("no write has this id"))
+            }
+            GossipInput::Message(..) if self.actions.len() >= MAX_UNPOLLED => Err(UsageError::Busy),
+            _ => {
+                self.run(now, |driver| driver.apply(input));
+                Ok(())
+            }
+        }
+    }
+
+    pub(super) fn poll(&mut self) -> Output<GossipAction<M::Event>> {
+        match self.actions.pop_front() {
+            Some(action) => Output::Do(action),
+            None => Output::Idle {
+                wake_at: self.machine.wake_at(self.now),
+            },
+        }
+    }
+
+    /// Advances the clocks, makes `call`, and queues all actions that result.
+    pub(super) fn run<R>(&mut self, now: Now, call: impl FnOnce(&mut Self) -> R) -> R {
+        // As in a node, a deadline that has saturated at the maximum never fires.
+        let instant = (self.now.instant.max(now.instant)).min(Instant::from_nanos(u64::MAX - 1));
+        let previous = WallClock {
+            sampled_at: self.now.instant,
+            sample: self.now.wall,
+        };
+        self.now = Now { instant, ..now };
+        if previous.at(instant) != now.wall {
+            self.machine.set_clock(self.now, previous.at(instant));
+        }
+        let result = call(self);
+        while M::step(self).is_some() {}
+        result
+    }
+
+    /// Queues all messages that wait for `link`.
+    pub(super) fn fill(&mut self, link: LinkId) {
+        let mut buffer = BytesMut::new();
+        while self.machine.next_message(self.now, link, &mut buffer) {
+            let message = buffer.split().freeze();
+            self.actions.push_back(GossipAction::Send { link, message });
+        }
+    }
+
+    pub(super) fn persist(&mut self, write: u64, key: Bytes, value: Bytes) {
+        self.last_write = write;
+        self.actions.push_back(GossipAction::Persist {
+            id: PersistId(write),
+            item: StorageItem { key, value },
+        });
+    }
+
+    pub(super) fn notify(&mut self, event: M::Event) {
+        self.actions.push_back(GossipAction::Notify(event));
+    }
+
+    pub(super) fn close(&mut self, link: LinkId, reason: CloseReason) {
+        if self.links.remove(&link).is_some() {
+            self.machine.handle_link_down(self.now, link);
+            self.actions
+                .push_back(GossipAction::CloseLink { link, reason });
+        }
+    }
+
+    fn apply(&mut self, input: GossipInput) {
+        let now = self.now;
+        match input {
+            GossipInput::LinkUp { link, peer, kind } => {
+                let state = PeerLink {
+                    peer,
+                    kind,
+                    is_revoked: false,
+                };
+                self.links.insert(link, state);
+                if !self.machine.open_link(now, link, state) {
+                    self.close(link, CloseReason::Local(CloseCode::UnknownMember));
+                }
+            }
+            GossipInput::LinkDown(id) => {
+                self.actions.retain(|action| match action {
+                    GossipAction::Send { link, .. } | GossipAction::CloseLink { link, .. } => {
+                        *link != id
+                    }
+                    _ => true,
+                });
+                if let Some(link) = self.links.remove(&id) {
+                    self.machine.lose_peer(link.peer);
+                    self.machine.handle_link_down(now, id);
+                }
+            }
+            GossipInput::Message(id, bytes) => {
+                if let Some(&link) = self.links.get(&id)
+                    && let Err(error) = self.machine.receive(now, id, link, &bytes)
+                {
+                    self.close(id, error.into());
+                }
+            }
+            GossipInput::Persisted(id) => self.machine.handle_persisted(now, id.0),
+            GossipInput::Timeout => self.machine.handle_timeout(now),
+            GossipInput::ShutDown => self.machine.stop(now),
+        }
+    }
+}

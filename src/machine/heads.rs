@@ -1,0 +1,190 @@
+//! HEAD gossip without a node.
+
+use alloc::collections::BTreeSet;
+use alloc::sync::Arc;
+
+use bytes::Bytes;
+
+use super::driver::{Driver, PeerLink, Standalone};
+use super::{GossipAction, GossipInput};
+use crate::convention::{Output, UsageError};
+use crate::crypto::CryptoProvider;
+use crate::identity::{BotId, CommunityId, Identity};
+use crate::ids::LinkId;
+use crate::macros::redacted_debug;
+use crate::protocol::heads::{
+    BotInfo, Epoch, HeadAction, HeadEntry, HeadEvent, HeadMessage, Heads,
+};
+use crate::protocol::link::{CloseCode, CloseReason, LinkKind, PeerError};
+use crate::protocol::membership::MAX_MEMBERS;
+use crate::storage::{StorageItem, StoredState};
+use crate::time::{Now, UnixMillis};
+
+/// One bot's part in HEAD gossip, as a sans-IO [state machine](crate::machine).
+///
+/// It signs a HEAD when its state changes, and every five minutes otherwise. Every member learns
+/// the newest HEAD of every other, as long as member links connect them, directly or not. The
+/// [manual](crate::manual::mechanisms#head-gossip) has an example.
+pub struct HeadGossip(Driver<Heads>);
+
+redacted_debug!(HeadGossip: id());
+
+impl HeadGossip {
+    /// Starts a bot, which has no members until [`set_members`](Self::set_members).
+    ///
+    /// `seed` must be 32 fresh random bytes at every start. `items` are the storage items that
+    /// earlier runs have persisted. If they are lost or damaged, the bot recovers from its peers'
+    /// HEADs. It publishes no HEAD until its first write is durable, so [poll](Self::poll) it.
+    #[must_use]
+    pub fn open(
+        crypto: Arc<dyn CryptoProvider>,
+        identity: &Identity,
+        community: CommunityId,
+        seed: [u8; 32],
+        now: Now,
+        items: impl IntoIterator<Item = StorageItem>,
+    ) -> Self {
+        let mut items: StoredState = items.into_iter().collect();
+        let stored = items.get(Heads::STORAGE_KEY);
+        let mut heads = Heads::new(crypto, identity, community, seed, now, stored);
+        heads.restore_latest_runs(items.take(Heads::MEMBER_PREFIX.as_bytes()));
+        Self(Driver::new(heads, identity.id(), now))
+    }
+
+    /// Processes an input at once. [Poll](Self::poll) the state machine afterwards.
+    ///
+    /// It closes a link that is restricted, or whose peer is no member.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`UsageError::Busy`] for a message if 65,536 actions have not been polled. Other
+    /// errors are for a link that is already open or leads to this bot, and for the confirmation of
+    /// a write that was never requested.
+    pub fn handle(&mut self, now: Now, input: GossipInput) -> Result<(), UsageError> {
+        self.0.handle(now, input)
+    }
+
+    /// Returns the next action, or [`Output::Idle`] with the next deadline if there is none.
+    pub fn poll(&mut self) -> Output<GossipAction<HeadEvent>> {
+        self.0.poll()
+    }
+
+    /// Replaces the member list, to which this bot is added, and closes the links with others.
+    ///
+    /// Only the HEADs of members are stored and relayed. A member with another list causes
+    /// [`HeadEvent::MembershipMismatch`].
+    ///
+    /// # Errors
+    ///
+    /// Returns [`UsageError::InvalidArgument`] for more than 10,000 members.
+    pub fn set_members(
+        &mut self,
+        now: Now,
+        members: impl IntoIterator<Item = BotId>,
+    ) -> Result<(), UsageError> {
+        let members: BTreeSet<BotId> = members.into_iter().chain([self.id()]).collect();
+        if members.len() > MAX_MEMBERS {
+            return Err(UsageError::InvalidArgument("there are too many members"));
+        }
+        self.0.run(now, |driver| {
+            for (id, link) in driver.links.clone() {
+                if !members.contains(&link.peer) {
+                    driver.close(id, CloseReason::Local(CloseCode::UnknownMember));
+                }
+            }
+            let epoch = Epoch::of_list(&members);
+            driver
+                .machine
+                .set_members(driver.now, epoch, members.into_iter().collect());
+        });
+        Ok(())
+    }
+
+    /// Replaces the metadata that this bot publishes. A new HEAD announces its hash, and the other
+    /// members then fetch it.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`UsageError::InvalidArgument`] if `info` exceeds a limit of [`BotInfo`].
+    pub fn set_info(&mut self, now: Now, info: &BotInfo) -> Result<(), UsageError> {
+        let too_large = UsageError::InvalidArgument("the bot info exceeds a size limit");
+        let info = info.to_bytes().map_err(|_| too_large)?;
+        self.0.run(now, |driver| {
+            driver.machine.set_info_bytes(driver.now, info)
+        });
+        Ok(())
+    }
+
+    /// Returns this bot's id.
+    #[must_use]
+    pub const fn id(&self) -> BotId {
+        self.0.local_id
+    }
+
+    /// Returns the newest HEAD of `member`, which may be this bot, or `None` if there is none yet.
+    /// Its age is as of the latest input.
+    #[must_use]
+    pub fn head(&self, member: &BotId) -> Option<HeadEntry> {
+        self.0.machine.get(member)
+    }
+
+    /// Returns the metadata to which the newest HEAD of `member` refers, or `None` if it publishes
+    /// none or it has not arrived.
+    #[must_use]
+    pub fn info(&self, member: &BotId) -> Option<BotInfo> {
+        self.0.machine.info(member)
+    }
+
+    /// Returns `true` if `member` is linked with this bot, or has a HEAD that is under ten minutes
+    /// old and is not known to have stopped or lost its link since.
+    #[must_use]
+    pub fn is_online(&self, member: &BotId) -> bool {
+        self.0.machine.is_online(member)
+    }
+}
+
+impl Standalone for Heads {
+    type Event = HeadEvent;
+
+    fn open_link(&mut self, now: Now, id: LinkId, link: PeerLink) -> bool {
+        let is_allowed = link.kind == LinkKind::Member && self.members().contains(&link.peer);
+        if is_allowed {
+            self.handle_link_up(now, id, link.peer);
+        }
+        is_allowed
+    }
+
+    fn receive(
+        &mut self,
+        now: Now,
+        id: LinkId,
+        _: PeerLink,
+        bytes: &Bytes,
+    ) -> Result<(), PeerError> {
+        let message = HeadMessage::decode(bytes).map_err(|_| PeerError::BadMessage)?;
+        let result = self.handle_message(now, id, message);
+        result.map(drop).map_err(|_| PeerError::BadSignature)
+    }
+
+    fn lose_peer(&mut self, peer: BotId) {
+        self.handle_link_lost(&peer);
+    }
+
+    fn set_clock(&mut self, now: Now, expected: UnixMillis) {
+        self.handle_clock_set(now, expected);
+    }
+
+    fn stop(&mut self, now: Now) {
+        self.shut_down(now);
+    }
+
+    fn step(driver: &mut Driver<Self>) -> Option<()> {
+        match driver.machine.poll()? {
+            HeadAction::HasMessages(link) => driver.fill(link),
+            HeadAction::Persist { write, key, value } => driver.persist(write, key, value),
+            HeadAction::Notify(event) => driver.notify(event),
+            HeadAction::PostsReported { .. } => {}
+        }
+        Some(())
+    }
+}
