@@ -261,23 +261,25 @@ pub mod link {
     };
 }
 
-/// The artefacts of join/leave voting that exist outside a node: a genesis, invitations, and proofs
-/// of decisions.
+/// Join/leave voting: its state machine, its ledger, invitations, and proofs of decisions.
 ///
 /// The member list is the result of a [`Ledger`](membership::Ledger) that starts with a [`Genesis`]
-/// and is extended by Tendermint consensus. A bot takes part through requests such as
+/// and is extended by Tendermint consensus. A node takes part through requests such as
 /// [`api::Invite`], [`api::Propose`] and [`api::Vote`]. A [`Proof`](membership::Proof) of a
-/// decision can be verified offline.
+/// decision can be verified offline. [`Voting`](membership::Voting) is the state machine of a node
+/// alone.
 ///
 /// The [owners' guide](manual::owners) explains the rules, and the
 /// [specification](manual::membership) defines the protocol.
 pub mod membership {
+    pub use crate::machine::voting::{Voting, VotingEvent};
     pub use crate::protocol::membership::{
-        BlockId, Change, Checkpoint, Choice, Decision, FaultModel, FormerMember, Genesis,
-        GenesisDraft, InvalidBlock, InvalidGenesis, InvalidProof, InvalidRules, InvalidTransaction,
-        Invitation, Ledger, MAX_NAME_LEN, MAX_REASON_LEN, Member, MemberRole, MemberStatus,
-        MembershipState, ParseCodeError, ParseProposalIdError, Proof, Proposal, ProposalHash,
-        ProposalId, ProposalOutcome, RecordedVote, Rules, Tally, Thresholds,
+        BlockId, Change, Checkpoint, Choice, Decision, Departure, FaultModel, FormerMember,
+        Genesis, GenesisDraft, InvalidBlock, InvalidGenesis, InvalidProof, InvalidRules,
+        InvalidTransaction, Invitation, Ledger, MAX_NAME_LEN, MAX_REASON_LEN, Member, MemberRole,
+        MemberStatus, MembershipState, ParseCodeError, ParseProposalIdError, Proof, Proposal,
+        ProposalHash, ProposalId, ProposalOutcome, RecordedVote, Rules, SubmissionId, Tally,
+        Thresholds,
     };
 }
 

@@ -13,7 +13,7 @@
 //! | --- | --- | --- |
 //! | [`Node`](crate::Node) | [`Input`](crate::Input) | [`Action`](crate::Action) |
 //! | [`Link`](crate::link::Link) | [`LinkInput`](crate::link::LinkInput) | [`LinkAction`](crate::link::LinkAction) |
-//! | [`HeadGossip`](crate::heads::HeadGossip) | [`GossipInput`] | [`GossipAction`] |
+//! | [`HeadGossip`](crate::heads::HeadGossip), [`Voting`](crate::membership::Voting) | [`GossipInput`] | [`GossipAction`] |
 //! | [`SyncInitiator`](crate::merkle::SyncInitiator), which has no timers | a response | [`SyncAction`](crate::merkle::SyncAction) |
 //!
 //! # Errors
@@ -27,6 +27,7 @@
 
 mod driver;
 pub(crate) mod heads;
+pub(crate) mod voting;
 
 use bytes::Bytes;
 

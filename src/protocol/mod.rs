@@ -2,7 +2,8 @@
 //! commands and claims.
 //!
 //! Each state machine is sans-IO and can be used and tested on its own. They never call each other;
-//! the router in `node/core/router.rs` connects them.
+//! the router in `node/core/router.rs` connects them. The methods below are the router's interface,
+//! on which the public one in [`machine`](crate::machine) is built.
 //!
 //! # Conventions
 //!

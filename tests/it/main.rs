@@ -16,6 +16,7 @@ mod host_check;
 mod hostile;
 mod hpke;
 mod link;
+mod machines;
 mod manual;
 mod membership;
 mod memory;

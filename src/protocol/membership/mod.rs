@@ -92,7 +92,7 @@ pub use state::{
 };
 pub(crate) use store::StoredCommunity;
 use store::{ActionQueue, StoredMembership};
-pub(crate) use submissions::SubmissionId;
+pub use submissions::SubmissionId;
 use sync::Fetch;
 pub use text::ParseCodeError;
 pub use transaction::{

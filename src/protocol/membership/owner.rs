@@ -352,6 +352,10 @@ impl Membership {
         }
     }
 
+    pub(crate) const fn local_id(&self) -> BotId {
+        self.key.id
+    }
+
     /// Returns the ledger, or `None` if this bot is an applicant that has not downloaded it yet.
     #[must_use]
     pub fn ledger(&self) -> Option<&Ledger> {

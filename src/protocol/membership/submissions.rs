@@ -78,7 +78,7 @@ impl Consent {
 
 /// Identifies a proposal, vote, withdrawal or departure that this bot has submitted.
 ///
-/// [`MembershipEvent::SubmissionCommitted`] or [`MembershipEvent::SubmissionFailed`] reports its
+/// [`VotingEvent::SubmissionEnded`](crate::membership::VotingEvent::SubmissionEnded) reports its
 /// result, even after a restart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SubmissionId(pub u64);

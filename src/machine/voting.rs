@@ -1,0 +1,342 @@
+//! Join/leave voting without a node.
+
+use alloc::boxed::Box;
+use alloc::string::String;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+
+use bytes::Bytes;
+
+use super::driver::{Driver, PeerLink, Standalone};
+use super::{GossipAction, GossipInput};
+use crate::api::Error;
+use crate::convention::{Output, UsageError};
+use crate::crypto::CryptoProvider;
+use crate::identity::{BotId, Identity};
+use crate::ids::LinkId;
+use crate::macros::redacted_debug;
+use crate::protocol::link::{CloseCode, CloseReason, LinkKind, PeerError};
+use crate::protocol::membership::{
+    Bootstrap, Change, Checkpoint, Choice, Decision, Departure, Genesis, InvalidTransaction,
+    Ledger, LinkAccess, MemberStatus, Membership, MembershipAction, MembershipError,
+    MembershipEvent, MembershipMessage, MembershipViolation, Proposal, ProposalId, SubmissionId,
+};
+use crate::storage::{StorageItem, StoredState};
+use crate::time::Now;
+use crate::wire::MessageKind;
+
+/// An event of [`Voting`]. A bot that catches up emits those of the missed blocks, in order.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum VotingEvent {
+    /// A proposal was opened. A voter answers it with [`Voting::vote`].
+    Proposed(Box<Proposal>),
+    /// A vote was committed.
+    Voted {
+        /// The proposal that was voted on.
+        proposal: ProposalId,
+        /// The member that voted.
+        voter: BotId,
+        /// The vote, which replaces any earlier one by that member.
+        choice: Choice,
+    },
+    /// A proposal was closed: it passed, was rejected or became void.
+    Decided(Box<Decision>),
+    /// A bot was admitted or removed, or a member's status has changed.
+    MemberChanged {
+        /// The bot concerned, which may be this one.
+        member: BotId,
+        /// The bot's new status, or `None` if it is no longer a member.
+        status: Option<MemberStatus>,
+    },
+    /// A block was appended to the ledger. This follows the events of its transactions.
+    Committed(Checkpoint),
+    /// A submission of this bot has ended. Those that it makes by itself, such as its vote on its
+    /// own proposal, are reported too.
+    SubmissionEnded {
+        /// The id that the command returned.
+        submission: SubmissionId,
+        /// `Ok` if it was committed, or else the reason why it became invalid first.
+        result: Result<(), InvalidTransaction>,
+    },
+    /// This voter has signed conflicting consensus messages. It is reported once.
+    Misbehaviour(BotId),
+    /// The bot has started without the damaged storage items that have these keys.
+    StorageCorrupted(Vec<String>),
+}
+
+/// One bot's part in join/leave voting, as a sans-IO [state machine](crate::machine).
+///
+/// The voters order proposals and votes with Tendermint, and every bot executes them on its
+/// [`Ledger`]. A command returns once it is submitted, and takes effect when it is committed, which
+/// needs a quorum of the voters. The [manual](crate::manual::mechanisms#joinleave-voting) has an
+/// example.
+///
+/// # Links
+///
+/// Two members use a [member link](LinkKind::Member). If either end's ledger does not list both,
+/// they use a [restricted](LinkKind::Restricted) one, which carries only blocks. That is how a bot
+/// learns that it was admitted or removed. The state machine closes such a link when it has served
+/// its purpose, and the host then opens a member link if [`link_kind`](Self::link_kind) allows it.
+/// A stranger gets no blocks, and the host decides how long its link may stay open.
+///
+/// # Limits
+///
+/// - Invitations and recovery need a [`Node`](crate::Node). Here a new member starts from the
+///   genesis, so it trusts that a quorum of former voters does not sign another history for it.
+/// - Without HEAD gossip, a bot knows only its neighbours to be online. Voting periods run only
+///   while it is linked with a quorum, so link all voters with each other.
+pub struct Voting(Driver<Membership>);
+
+redacted_debug!(Voting: id());
+
+impl Voting {
+    /// Starts a bot in the community of `genesis`. It need not be a member.
+    ///
+    /// `items` are the storage items that earlier runs have persisted. If they come from a backup,
+    /// add [`StorageItem::restore_marks`]. Actions are queued at once, so [poll](Self::poll) the bot.
+    ///
+    /// # Errors
+    ///
+    /// The kind is [`WrongCommunity`](crate::api::ErrorKind::WrongCommunity) if the items belong to
+    /// another community or key, and [`StorageCorrupted`](crate::api::ErrorKind::StorageCorrupted)
+    /// if the stored ledger is damaged.
+    pub fn open(
+        crypto: Arc<dyn CryptoProvider>,
+        identity: &Identity,
+        genesis: Genesis,
+        now: Now,
+        items: impl IntoIterator<Item = StorageItem>,
+    ) -> Result<Self, Error> {
+        let mut items: StoredState = items.into_iter().collect();
+        let items = items.take(Membership::STORAGE_PREFIX);
+        let bootstrap = Bootstrap::Genesis(Box::new(genesis));
+        let (membership, corrupted) = Membership::start(now, bootstrap, identity, &crypto, items)?;
+        let mut driver = Driver::new(membership, identity.id(), now);
+        if !corrupted.is_empty() {
+            driver.notify(VotingEvent::StorageCorrupted(corrupted));
+        }
+        Ok(Self(driver))
+    }
+
+    /// Processes an input at once. [Poll](Self::poll) the state machine afterwards.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`HeadGossip::handle`](crate::heads::HeadGossip::handle).
+    pub fn handle(&mut self, now: Now, input: GossipInput) -> Result<(), UsageError> {
+        self.0.handle(now, input)
+    }
+
+    /// Returns the next action, or [`Output::Idle`] with the next deadline if there is none.
+    pub fn poll(&mut self) -> Output<GossipAction<VotingEvent>> {
+        self.0.poll()
+    }
+
+    /// Submits a proposal, and a yes vote on it once it has been committed. `reason` has at most
+    /// [`MAX_REASON_LEN`](crate::membership::MAX_REASON_LEN) bytes.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if this bot is no voter, or the proposal is invalid or could have no effect.
+    pub fn propose(
+        &mut self,
+        now: Now,
+        change: Change,
+        reason: &str,
+    ) -> Result<SubmissionId, Error> {
+        self.submit(now, |machine, now| machine.propose(now, change, reason))
+    }
+
+    /// Submits a vote on an open proposal.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the proposal is not open, this bot may not vote on it, or the vote
+    /// repeats its previous one.
+    pub fn vote(
+        &mut self,
+        now: Now,
+        proposal: ProposalId,
+        choice: Choice,
+    ) -> Result<SubmissionId, Error> {
+        self.submit(now, |machine, now| machine.vote(now, proposal, choice))
+    }
+
+    /// Submits the withdrawal of one of this bot's proposals.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the proposal is not open or has another author.
+    pub fn withdraw(&mut self, now: Now, proposal: ProposalId) -> Result<SubmissionId, Error> {
+        self.submit(now, |machine, now| machine.withdraw(now, proposal))
+    }
+
+    /// Submits this bot's resignation as a voter, or its exit from the community.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if no voter would remain, or this bot has nothing to give up.
+    pub fn leave(&mut self, now: Now, departure: Departure) -> Result<SubmissionId, Error> {
+        self.submit(now, |machine, now| machine.leave(now, departure))
+    }
+
+    /// Lets a sole voter that was restored from a backup decide again, although it has not heard
+    /// from every other member. The community forks if one of them has a later block.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`UsageError::WrongState`] unless this bot waits for that reason.
+    pub fn resume(&mut self, now: Now) -> Result<(), UsageError> {
+        if !self.0.machine.is_paused() {
+            return Err(UsageError::WrongState("the bot is not paused"));
+        }
+        self.0.run(now, |driver| driver.machine.resume(driver.now));
+        Ok(())
+    }
+
+    /// Returns this bot's id.
+    #[must_use]
+    pub const fn id(&self) -> BotId {
+        self.0.local_id
+    }
+
+    /// Returns the blocks that this bot has committed, with the members and proposals that result.
+    #[must_use]
+    pub fn ledger(&self) -> &Ledger {
+        ledger(&self.0.machine)
+    }
+
+    /// Returns [`LinkKind::Member`] if this bot's ledger lists both it and `peer`, and otherwise
+    /// [`LinkKind::Restricted`]. A member link needs that answer from both ends.
+    #[must_use]
+    pub fn link_kind(&self, peer: &BotId) -> LinkKind {
+        if are_members(&self.0.machine, [self.id(), *peer]) {
+            LinkKind::Member
+        } else {
+            LinkKind::Restricted
+        }
+    }
+
+    fn submit(
+        &mut self,
+        now: Now,
+        call: impl FnOnce(&mut Membership, Now) -> Result<SubmissionId, MembershipError>,
+    ) -> Result<SubmissionId, Error> {
+        Ok(self
+            .0
+            .run(now, |driver| call(&mut driver.machine, driver.now))?)
+    }
+}
+
+fn ledger(membership: &Membership) -> &Ledger {
+    membership.ledger().expect("the bot has a genesis")
+}
+
+fn are_members(membership: &Membership, bots: [BotId; 2]) -> bool {
+    let state = ledger(membership).state();
+    bots.iter().all(|bot| state.member(bot).is_some())
+}
+
+impl Standalone for Membership {
+    type Event = VotingEvent;
+
+    fn open_link(&mut self, now: Now, id: LinkId, link: PeerLink) -> bool {
+        let access = match link.kind {
+            LinkKind::Member if !are_members(self, [self.local_id(), link.peer]) => return false,
+            LinkKind::Member => LinkAccess::Member,
+            LinkKind::Restricted => LinkAccess::Restricted,
+        };
+        self.handle_link_up(now, id, link.peer, access);
+        true
+    }
+
+    fn receive(
+        &mut self,
+        now: Now,
+        id: LinkId,
+        link: PeerLink,
+        bytes: &Bytes,
+    ) -> Result<(), PeerError> {
+        // M-48: the peer may not know of the removal yet.
+        if link.is_revoked && MessageKind::of(bytes) == Some(MessageKind::MembershipGossip) {
+            return Ok(());
+        }
+        let message = MembershipMessage::decode(bytes).map_err(|_| PeerError::BadMessage)?;
+        self.handle_message(now, id, message)
+            .map_err(|violation| match violation {
+                MembershipViolation::InvalidSignature => PeerError::BadSignature,
+                _ => PeerError::BadMessage,
+            })
+    }
+
+    fn stop(&mut self, now: Now) {
+        self.shut_down(now);
+    }
+
+    fn step(driver: &mut Driver<Self>) -> Option<()> {
+        let machine = &mut driver.machine;
+        match machine.poll()? {
+            MembershipAction::HasMessages(link) => driver.fill(link),
+            MembershipAction::Persist { write, key, value } => driver.persist(write, key, value),
+            // M-46: this takes effect before the next message.
+            MembershipAction::LedgerChanged => {
+                for (id, link) in &mut driver.links {
+                    let is_member_link = link.kind == LinkKind::Member && !link.is_revoked;
+                    if is_member_link && !are_members(machine, [driver.local_id, link.peer]) {
+                        link.is_revoked = true;
+                        machine.restrict_link(driver.now, *id);
+                    }
+                }
+            }
+            MembershipAction::Close(id) => {
+                let code = match driver.links.get(&id) {
+                    Some(link) if are_members(machine, [driver.local_id, link.peer]) => {
+                        CloseCode::Replaced
+                    }
+                    _ => CloseCode::UnknownMember,
+                };
+                driver.close(id, CloseReason::Local(code));
+            }
+            // These serve invitations and recovery.
+            MembershipAction::Connect { .. } | MembershipAction::Release => {}
+            MembershipAction::Notify(event) => {
+                if let Some(event) = public_event(event) {
+                    driver.notify(event);
+                }
+            }
+        }
+        Some(())
+    }
+}
+
+/// Returns `None` for an event about what only a node offers.
+fn public_event(event: MembershipEvent) -> Option<VotingEvent> {
+    Some(match event {
+        MembershipEvent::Proposed(proposal) => VotingEvent::Proposed(proposal),
+        MembershipEvent::Voted {
+            proposal,
+            voter,
+            choice,
+        } => VotingEvent::Voted {
+            proposal,
+            voter,
+            choice,
+        },
+        MembershipEvent::Decided(decision) => VotingEvent::Decided(decision),
+        MembershipEvent::MemberChanged { member, status, .. } => {
+            VotingEvent::MemberChanged { member, status }
+        }
+        MembershipEvent::Committed(tip) => VotingEvent::Committed(tip),
+        MembershipEvent::SubmissionCommitted { submission, .. } => VotingEvent::SubmissionEnded {
+            submission,
+            result: Ok(()),
+        },
+        MembershipEvent::SubmissionFailed { submission, error } => VotingEvent::SubmissionEnded {
+            submission,
+            result: Err(error),
+        },
+        MembershipEvent::Misbehaviour(evidence) => VotingEvent::Misbehaviour(evidence.voter()),
+        _ => return None,
+    })
+}

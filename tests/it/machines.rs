@@ -1,0 +1,213 @@
+//! HEAD gossip and voting without a node: a host's mistakes, and peers that are not welcome.
+//!
+//! `examples/mechanisms.rs` tests what they achieve among honest bots.
+
+use std::sync::Arc;
+
+use interbot::api::ErrorKind;
+use interbot::bytes::Bytes;
+use interbot::crypto::RustCrypto;
+use interbot::heads::{BotInfo, HeadEvent, HeadGossip};
+use interbot::link::{CloseCode, CloseReason, LinkKind, PeerError};
+use interbot::machine::{GossipAction, GossipInput};
+use interbot::membership::{Change, Genesis, MemberRole, Rules, Voting, VotingEvent};
+use interbot::{CommunityId, LinkId, Now, Output, PersistId, StorageItem, UsageError};
+
+use crate::host::{T0, WALL_T0, id, identity};
+
+const NOW: Now = Now {
+    instant: T0,
+    wall: WALL_T0,
+};
+const LINK: LinkId = LinkId(1);
+const UNKNOWN_MEMBER: CloseReason = CloseReason::Local(CloseCode::UnknownMember);
+
+fn drain<A>(mut poll: impl FnMut() -> Output<A>) -> Vec<A> {
+    let mut actions = Vec::new();
+    while let Output::Do(action) = poll() {
+        actions.push(action);
+    }
+    actions
+}
+
+fn link_up(peer: u8, kind: LinkKind) -> GossipInput {
+    let (link, peer) = (LINK, id(peer));
+    GossipInput::LinkUp { link, peer, kind }
+}
+
+fn close<E>(reason: CloseReason) -> GossipAction<E> {
+    GossipAction::CloseLink { link: LINK, reason }
+}
+
+fn messages<E>(actions: Vec<GossipAction<E>>) -> Vec<Bytes> {
+    let sent = actions.into_iter().filter_map(|action| match action {
+        GossipAction::Send { message, .. } => Some(message),
+        _ => None,
+    });
+    sent.collect()
+}
+
+/// Starts the bot `seed` among the members 1 and 2. Its first write is not durable yet.
+fn heads(seed: u8) -> HeadGossip {
+    let (crypto, community) = (Arc::new(RustCrypto), CommunityId::from_name("test"));
+    let mut bot = HeadGossip::open(crypto, &identity(seed), community, [seed; 32], NOW, []);
+    assert_eq!(bot.set_members(NOW, [id(1), id(2)]), Ok(()));
+    let actions = drain(|| bot.poll());
+    assert!(matches!(actions[..], [GossipAction::Persist { .. }]));
+    bot
+}
+
+#[track_caller]
+fn input(bot: &mut HeadGossip, input: GossipInput) -> Vec<GossipAction<HeadEvent>> {
+    assert_eq!(bot.handle(NOW, input), Ok(()));
+    drain(|| bot.poll())
+}
+
+/// Returns a HEAD message of bot 1 to bot 2.
+fn first_head() -> Bytes {
+    let mut ann = heads(1);
+    assert_eq!(input(&mut ann, link_up(2, LinkKind::Member)), []);
+    assert_eq!(input(&mut ann, GossipInput::Timeout), []);
+    messages(input(&mut ann, GossipInput::Persisted(PersistId(1)))).remove(0)
+}
+
+#[test]
+fn mistakes_of_host_fail_without_effect() {
+    let mut bot = heads(1);
+    let result = bot.handle(NOW, link_up(1, LinkKind::Member));
+    assert!(matches!(result, Err(UsageError::InvalidArgument(_))));
+    input(&mut bot, link_up(2, LinkKind::Member));
+    let result = bot.handle(NOW, link_up(2, LinkKind::Member));
+    assert!(matches!(result, Err(UsageError::WrongState(_))));
+    for result in [
+        bot.handle(NOW, GossipInput::Persisted(PersistId(2))),
+        bot.set_info(NOW, &BotInfo::new("x".repeat(256), [])),
+    ] {
+        assert!(matches!(result, Err(UsageError::InvalidArgument(_))));
+    }
+    assert_eq!((drain(|| bot.poll()), bot.head(&id(1))), (vec![], None));
+}
+
+#[test]
+fn bot_that_is_never_polled_refuses_messages_until_it_is() {
+    let (mut bot, stranger) = (heads(2), link_up(3, LinkKind::Member));
+    for _ in 0..65_536 {
+        assert_eq!(bot.handle(NOW, stranger.clone()), Ok(()));
+    }
+    assert_eq!(bot.handle(NOW, link_up(1, LinkKind::Member)), Ok(()));
+    let head = GossipInput::Message(LINK, first_head());
+    assert_eq!(bot.handle(NOW, head.clone()), Err(UsageError::Busy));
+    assert_eq!(bot.head(&id(1)), None);
+    drain(|| bot.poll());
+    input(&mut bot, head);
+    assert!(bot.head(&id(1)).is_some());
+}
+
+#[test]
+fn head_gossip_closes_links_that_are_not_between_members() {
+    let mut bot = heads(1);
+    for link in [
+        link_up(3, LinkKind::Member),
+        link_up(2, LinkKind::Restricted),
+    ] {
+        assert_eq!(input(&mut bot, link), [close(UNKNOWN_MEMBER)]);
+    }
+    input(&mut bot, link_up(2, LinkKind::Member));
+    assert_eq!(bot.set_members(NOW, []), Ok(()));
+    assert_eq!(drain(|| bot.poll()), [close(UNKNOWN_MEMBER)]);
+}
+
+#[test]
+fn malformed_or_forged_head_closes_link_once() {
+    let mut forged = first_head().to_vec();
+    *forged.last_mut().expect("it ends with a signature") ^= 1;
+    for (message, error) in [
+        (Bytes::new(), PeerError::BadMessage),
+        (forged.into(), PeerError::BadSignature),
+    ] {
+        let mut bot = heads(2);
+        input(&mut bot, link_up(1, LinkKind::Member));
+        let actions = input(&mut bot, GossipInput::Message(LINK, message));
+        assert_eq!(actions, [close(error.into())]);
+        assert_eq!(
+            input(&mut bot, GossipInput::Message(LINK, first_head())),
+            []
+        );
+        assert_eq!(bot.head(&id(1)), None);
+    }
+}
+
+#[test]
+fn lost_link_takes_its_messages_along_and_shows_peer_offline() {
+    let mut bot = heads(2);
+    input(&mut bot, link_up(1, LinkKind::Member));
+    input(&mut bot, GossipInput::Message(LINK, first_head()));
+    assert!(bot.is_online(&id(1)));
+    assert_eq!(
+        bot.handle(NOW, GossipInput::Persisted(PersistId(1))),
+        Ok(())
+    );
+    assert_eq!(
+        messages(input(&mut bot, GossipInput::LinkDown(LINK))).len(),
+        0
+    );
+    assert!(!bot.is_online(&id(1)));
+}
+
+/// Starts the bot `seed` in a community whose founders are 1 and 2.
+fn voter(seed: u8, items: Vec<StorageItem>) -> Result<Voting, ErrorKind> {
+    let founders = [(&identity(1), "ann"), (&identity(2), "bob")];
+    let genesis = Genesis::create(Rules::default(), [0; 16], "", &founders, &RustCrypto);
+    let genesis = genesis.expect("the genesis is valid");
+    Voting::open(Arc::new(RustCrypto), &identity(seed), genesis, NOW, items).map_err(|e| e.kind)
+}
+
+#[test]
+fn voting_tells_stranger_nothing_and_closes_link_on_garbage() {
+    let mut bot = voter(1, Vec::new()).expect("there are no items");
+    drain(|| bot.poll());
+    let mut input = |input| {
+        assert_eq!(bot.handle(NOW, input), Ok(()));
+        drain(|| bot.poll())
+    };
+    assert_eq!(input(link_up(3, LinkKind::Member)), [close(UNKNOWN_MEMBER)]);
+    assert_eq!(input(link_up(3, LinkKind::Restricted)), []);
+    let actions = input(GossipInput::Message(LINK, first_head()));
+    assert_eq!(actions, [close(PeerError::BadMessage.into())]);
+    assert!(!messages(input(link_up(2, LinkKind::Member))).is_empty());
+}
+
+#[test]
+fn bot_that_is_no_voter_cannot_propose() {
+    let mut bot = voter(3, Vec::new()).expect("there are no items");
+    let (key, role, name) = (id(3), MemberRole::Voter, "eve".into());
+    let error = bot.propose(NOW, Change::SetRole { key, role, name }, "");
+    assert_eq!(error.map_err(|e| e.kind), Err(ErrorKind::NotAMember));
+    assert!(matches!(bot.resume(NOW), Err(UsageError::WrongState(_))));
+}
+
+#[test]
+fn voting_reports_foreign_and_damaged_items() {
+    let mut bot = voter(1, Vec::new()).expect("there are no items");
+    assert_eq!(bot.handle(NOW, GossipInput::ShutDown), Ok(()));
+    let writes = drain(|| bot.poll()).into_iter();
+    let items: Vec<StorageItem> = writes
+        .filter_map(|action| match action {
+            GossipAction::Persist { item, .. } => Some(item),
+            _ => None,
+        })
+        .collect();
+    let damaged = |key: &'static str| {
+        let (key, value) = (key.into(), "damaged".into());
+        [&items[..], &[StorageItem { key, value }]].concat()
+    };
+    assert_eq!(
+        voter(2, items.clone()).err(),
+        Some(ErrorKind::WrongCommunity)
+    );
+    let error = voter(1, damaged("membership/genesis")).err();
+    assert_eq!(error, Some(ErrorKind::StorageCorrupted));
+    let mut bot = voter(1, damaged("membership/local")).expect("the item is optional");
+    let event = VotingEvent::StorageCorrupted(vec!["membership/local".into()]);
+    assert!(drain(|| bot.poll()).contains(&GossipAction::Notify(event)));
+}
