@@ -19,7 +19,8 @@
 //! | test or fuzz it | `sim::Sim` (feature `sim`), which runs the same code in virtual time |
 //! | run it on another runtime, or without `std` | [`Node`] and the [host guide](manual::host) |
 //! | see everything that a bot can do | the requests of the [`api`] module |
-//! | use one part without a node | the [`link`], the [`merkle`] tree, or a [`membership::Proof`] |
+//! | use, test or fuzz one mechanism without a node | [its state machine](#the-six-mechanisms) |
+//! | verify a decision offline | [`membership::Proof`] |
 //! | understand the protocol | the [overview](manual::overview) and the rest of the [`manual`] |
 //!
 //! There is one API. An application makes [requests](api::Request), the node answers each exactly
@@ -31,6 +32,20 @@
 //!                                   ▼                          │
 //!                                               Node
 //! ```
+//!
+//! # The six mechanisms
+//!
+//! Each runs alone as it does in a node, and all follow one [convention](machine). In the
+//! repository, the property tests are in `examples/mechanisms.rs` and the fuzz targets in `fuzz/`.
+//!
+//! | mechanism | type | example | property test | fuzz target |
+//! | --- | --- | --- | --- | --- |
+//! | handshake | [`link::Link`] | [open a link](manual::mechanisms#handshake) | `handshake_opens_only_unmodified_and_with_the_dialled_key` | `handshake_client`, `handshake_server` |
+//! | reversed-string challenge | [`link::Link`] | [see the reply](manual::mechanisms#reversed-string-challenge) | `challenge_returns_reversed_and_repeats_only_with_its_seed` | `handshake_client`, `handshake_server` |
+//! | keepalive | [`link::Link`] | [cut a cable](manual::mechanisms#keepalive) | `keepalive_closes_soon_after_a_cut_and_never_before` | `records` |
+//! | HEAD gossip | [`heads::HeadGossip`] | [three bots converge](manual::mechanisms#head-gossip) | `heads_converge_on_any_connected_graph` | `overlay` |
+//! | Merkle-tree sync | [`merkle::SyncInitiator`] | [reconcile two trees](manual::mechanisms#merkle-tree-sync) | `sync_leaves_both_trees_with_the_newest_version_of_every_key` | `sync_session`, `sync_message` |
+//! | join/leave voting | [`membership::Voting`] | [admit and remove](manual::mechanisms#joinleave-voting) | `voters_agree_and_admit_exactly_with_two_thirds` | `membership` |
 //!
 //! # Writing a bot
 //!
