@@ -73,16 +73,13 @@ pub mod protocol {
 
     pub mod membership {
         pub use crate::protocol::membership::{
-            Attestation, Block, BlockBody, BlockId, Bootstrap, Certificate, Change, Checkpoint,
-            CheckpointPreview, Choice, CommittedBlock, Departure, Evidence, FaultModel, Genesis,
-            GenesisDraft, GossipItem, GossipLane, Health, InvalidBlock, InvalidTransaction,
-            Invitation, InvitationOptions, ItemId, JoinRequest, JoinState, JoinStatus, Ledger,
-            LinkAccess, MAX_IDS_PER_MESSAGE, MAX_MEMBERS, MAX_PAYLOAD_LEN, MAX_VOTERS, Member,
-            MemberRole, MemberStatus, Membership, MembershipAction, MembershipError,
-            MembershipEvent, MembershipMessage, MembershipState, MembershipViolation, NextStep,
-            OFFER_WINDOW, Operation, Proof, Proposal, ProposalId, ProposalOutcome,
-            QuorumSignatures, Recovery, Rules, Signature, SignedJoinRequest, SignedOperation,
-            SlotPriority, StatusCause, Thresholds, Token, Transaction, ValidatorIndex,
+            Attestation, Block, BlockBody, Bootstrap, Certificate, CheckpointPreview,
+            CommittedBlock, Evidence, GossipItem, GossipLane, Health, InvitationOptions, ItemId,
+            JoinRequest, JoinState, JoinStatus, LinkAccess, MAX_IDS_PER_MESSAGE, MAX_MEMBERS,
+            MAX_PAYLOAD_LEN, MAX_VOTERS, Membership, MembershipAction, MembershipError,
+            MembershipEvent, MembershipMessage, MembershipViolation, NextStep, OFFER_WINDOW,
+            Operation, QuorumSignatures, Recovery, Signature, SignedJoinRequest, SignedOperation,
+            SlotPriority, StatusCause, Token, Transaction, ValidatorIndex,
         };
 
         pub mod consensus {

@@ -24,6 +24,7 @@ use interbot::internal::protocol::membership::consensus::{
 };
 use interbot::internal::protocol::membership::*;
 use interbot::internal::wire::Codec;
+use interbot::membership::*;
 use interbot::{BotId, Identity, Instant, LinkId, Now, UnixMillis};
 use interbot_fuzz::crypto::HashCrypto;
 use libfuzzer_sys::fuzz_target;

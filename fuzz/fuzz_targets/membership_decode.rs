@@ -12,6 +12,7 @@ use interbot::internal::protocol::membership::*;
 use interbot::internal::storage;
 use interbot::internal::wire::Codec;
 use interbot::internal::wire::FixedReader;
+use interbot::membership::*;
 use interbot::{CommunityId, Instant, Now, UnixMillis};
 use interbot_fuzz::crypto::{AcceptAllCrypto, HashCrypto};
 use interbot_fuzz::keys::{KEY_COUNT, NODE, community, id, identity};

@@ -6,10 +6,10 @@ use std::collections::BTreeSet;
 use interbot::UnixMillis;
 use interbot::internal::protocol::membership::consensus::{ConsensusMessage, VoteKind};
 use interbot::internal::protocol::membership::{
-    Bootstrap, CheckpointPreview, Departure, GossipItem, InvitationOptions, MembershipEvent,
+    Bootstrap, CheckpointPreview, GossipItem, InvitationOptions, MembershipEvent,
     MembershipMessage, SlotPriority, Token,
 };
-use interbot::membership::{BlockId, Change, Checkpoint, Choice, MemberRole};
+use interbot::membership::{BlockId, Change, Checkpoint, Choice, Departure, MemberRole};
 
 use super::harness::{Community, MINUTE, SECOND, Simulation, admission};
 

@@ -11,6 +11,7 @@ use interbot::internal::protocol::membership::consensus::VoteKind;
 use interbot::internal::protocol::membership::*;
 use interbot::internal::storage::RestoreError;
 use interbot::internal::wire::Codec;
+use interbot::membership::*;
 use interbot_testkit::vectors::{committed, unhex};
 
 use super::fixture::{Chain, START, Storage, Subject, apply_write, key, remove, set_role};

@@ -14,6 +14,7 @@ use interbot::internal::protocol::membership::*;
 use interbot::internal::storage;
 use interbot::internal::storage::RestoreError;
 use interbot::internal::wire::Codec;
+use interbot::membership::*;
 use interbot::{BotId, Identity, Instant, LinkId, Now, UnixMillis};
 
 /// The wall-clock time at which a [`Subject`] starts.

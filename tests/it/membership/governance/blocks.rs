@@ -1,14 +1,14 @@
 //! Blocks, certificates and recovery blocks (M-21 to M-23).
 
-use interbot::internal::protocol::membership::Choice::Yes;
-use interbot::internal::protocol::membership::MemberStatus::{Learner, Validator};
 use interbot::internal::protocol::membership::consensus::{Statement, VoteKind};
 use interbot::internal::protocol::membership::{
-    Block, BlockBody, Certificate, CommittedBlock, Departure, Operation, governance,
+    Block, BlockBody, Certificate, CommittedBlock, Operation, governance,
 };
 use interbot::internal::wire::Codec;
+use interbot::membership::Choice::Yes;
+use interbot::membership::MemberStatus::{Learner, Validator};
 use interbot::membership::{
-    BlockId, Checkpoint, InvalidBlock, InvalidTransaction, MemberRole, ProposalOutcome,
+    BlockId, Checkpoint, Departure, InvalidBlock, InvalidTransaction, MemberRole, ProposalOutcome,
 };
 use interbot::sim::InsecureCrypto;
 

@@ -5,12 +5,12 @@ use std::sync::LazyLock;
 use interbot::crypto::Signer;
 use interbot::internal::protocol::membership::consensus::Statement;
 use interbot::internal::protocol::membership::{
-    Attestation, Block, BlockBody, Certificate, CommittedBlock, Departure, MembershipEvent,
-    Operation, QuorumSignatures, Recovery, SignedOperation, Transaction, governance,
+    Attestation, Block, BlockBody, Certificate, CommittedBlock, MembershipEvent, Operation,
+    QuorumSignatures, Recovery, SignedOperation, Transaction, governance,
 };
 use interbot::membership::{
-    BlockId, Change, Choice, Genesis, GenesisDraft, InvalidBlock, InvalidTransaction, Ledger,
-    Member, MemberRole, MemberStatus, MembershipState, ProposalId, ProposalOutcome, Rules,
+    BlockId, Change, Choice, Departure, Genesis, GenesisDraft, InvalidBlock, InvalidTransaction,
+    Ledger, Member, MemberRole, MemberStatus, MembershipState, ProposalId, ProposalOutcome, Rules,
 };
 use interbot::sim::InsecureCrypto;
 use interbot::{BotId, Identity, UnixMillis};

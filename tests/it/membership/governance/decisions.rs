@@ -1,14 +1,12 @@
 //! The tally, and the effect of a decision (M-7 and M-18 to M-20).
 
-use interbot::internal::protocol::membership::Choice::{No, Yes};
-use interbot::internal::protocol::membership::MemberStatus::{Candidate, Learner, Validator};
-use interbot::internal::protocol::membership::ProposalOutcome::{
-    Inapplicable, Passed, Rejected, Superseded,
-};
 use interbot::internal::protocol::membership::{
-    Departure, MAX_MEMBERS, Operation, SignedOperation, Transaction,
+    MAX_MEMBERS, Operation, SignedOperation, Transaction,
 };
-use interbot::membership::{Change, MemberRole, ProposalId, Rules};
+use interbot::membership::Choice::{No, Yes};
+use interbot::membership::MemberStatus::{Candidate, Learner, Validator};
+use interbot::membership::ProposalOutcome::{Inapplicable, Passed, Rejected, Superseded};
+use interbot::membership::{Change, Departure, MemberRole, ProposalId, Rules};
 use interbot::{Identity, UnixMillis};
 
 use super::chain::{CUTOFF, Chain, admit, key, remove, rules_with, set_role, signer};

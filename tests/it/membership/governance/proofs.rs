@@ -1,8 +1,8 @@
 //! Proofs of decisions (M-56).
 
-use interbot::internal::protocol::membership::Choice::Yes;
 use interbot::internal::protocol::membership::{BlockBody, CommittedBlock};
 use interbot::internal::wire::Codec;
+use interbot::membership::Choice::Yes;
 use interbot::membership::{
     BlockId, Checkpoint, Decision, InvalidBlock, InvalidGenesis, InvalidProof, InvalidTransaction,
     Proof, ProposalOutcome,

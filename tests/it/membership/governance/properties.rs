@@ -3,12 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use interbot::BotId;
-use interbot::internal::protocol::membership::{
-    Departure, MembershipEvent, Operation, Transaction,
-};
+use interbot::internal::protocol::membership::{MembershipEvent, Operation, Transaction};
 use interbot::membership::{
-    Change, Choice, FaultModel, MemberRole, MemberStatus, MembershipState, Proof, Proposal,
-    ProposalId, ProposalOutcome, Rules,
+    Change, Choice, Departure, FaultModel, MemberRole, MemberStatus, MembershipState, Proof,
+    Proposal, ProposalId, ProposalOutcome, Rules,
 };
 use interbot::sim::InsecureCrypto;
 use proptest::prelude::*;

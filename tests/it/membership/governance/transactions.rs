@@ -1,13 +1,15 @@
 //! The validity and effect of each kind of transaction (M-8 to M-16).
 
 use interbot::UnixMillis;
-use interbot::internal::protocol::membership::Choice::{No, Yes};
-use interbot::internal::protocol::membership::InvalidTransaction::*;
-use interbot::internal::protocol::membership::MemberStatus::{Candidate, Learner, Validator};
 use interbot::internal::protocol::membership::{
-    Attestation, Departure, MembershipEvent, Operation, SignedOperation, StatusCause, Transaction,
+    Attestation, MembershipEvent, Operation, SignedOperation, StatusCause, Transaction,
 };
-use interbot::membership::{Change, InvalidBlock, MemberRole, ProposalId, ProposalOutcome};
+use interbot::membership::Choice::{No, Yes};
+use interbot::membership::InvalidTransaction::*;
+use interbot::membership::MemberStatus::{Candidate, Learner, Validator};
+use interbot::membership::{
+    Change, Departure, InvalidBlock, MemberRole, ProposalId, ProposalOutcome,
+};
 
 use super::chain::{CUTOFF, Chain, admit, key, remove, set_role, signer, weak_key};
 

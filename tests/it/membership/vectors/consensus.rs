@@ -5,6 +5,7 @@ use std::time::Duration;
 use interbot::internal::protocol::membership::consensus::VoteKind::{self, Precommit, Prevote};
 use interbot::internal::protocol::membership::*;
 use interbot::internal::wire::Codec;
+use interbot::membership::*;
 use interbot_testkit::vectors::{changed, check, hex, with};
 use serde_json::{Value, json};
 

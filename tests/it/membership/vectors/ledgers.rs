@@ -4,11 +4,12 @@ use std::ops::{Deref, DerefMut};
 use std::time::Duration;
 
 use interbot::crypto::RustCrypto;
-use interbot::internal::protocol::membership::Choice::{No, Yes};
-use interbot::internal::protocol::membership::MemberRole::{Learner, Reader, Voter};
 use interbot::internal::protocol::membership::consensus::{Statement, VoteKind};
 use interbot::internal::protocol::membership::*;
 use interbot::internal::wire::Codec;
+use interbot::membership::Choice::{No, Yes};
+use interbot::membership::MemberRole::{Learner, Reader, Voter};
+use interbot::membership::*;
 use interbot::{BotId, UnixMillis};
 use interbot_testkit::vectors::{changed, check, hex, with};
 use serde_json::{Value, json};

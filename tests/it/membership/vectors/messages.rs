@@ -6,6 +6,7 @@ use ciborium::Value as Cbor;
 use interbot::UnixMillis;
 use interbot::internal::protocol::membership::*;
 use interbot::internal::wire::Codec;
+use interbot::membership::*;
 use interbot_testkit::vectors::{check, hex, unhex, with};
 use serde_json::{Value, json};
 

@@ -4,6 +4,7 @@ use interbot::CommunityId;
 use interbot::crypto::RustCrypto;
 use interbot::internal::protocol::membership::*;
 use interbot::internal::wire::Codec;
+use interbot::membership::*;
 use interbot_testkit::vectors::{changed, check, hex, with};
 use serde_json::json;
 
