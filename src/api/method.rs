@@ -29,28 +29,37 @@ request_types! {
     }
 }
 
-/// The bound on the parameters and results of methods. With the feature `schemars`, it implies
-/// `Serialize`, `DeserializeOwned` and `JsonSchema`.
-#[cfg(feature = "schemars")]
-pub trait Schema: serde::Serialize + serde::de::DeserializeOwned + schemars::JsonSchema {}
-#[cfg(feature = "schemars")]
-impl<T: serde::Serialize + serde::de::DeserializeOwned + schemars::JsonSchema> Schema for T {}
+/// Features add supertraits to these traits. That breaks nobody, because no other crate can
+/// implement or name them.
+#[allow(unnameable_types, reason = "the traits are sealed")]
+mod sealed {
+    #[cfg(feature = "schemars")]
+    pub trait Schema:
+        serde::Serialize + serde::de::DeserializeOwned + schemars::JsonSchema
+    {
+    }
+    #[cfg(feature = "schemars")]
+    impl<T: serde::Serialize + serde::de::DeserializeOwned + schemars::JsonSchema> Schema for T {}
 
-/// The bound on the parameters and results of methods. With the feature `schemars`, it implies
-/// `Serialize`, `DeserializeOwned` and `JsonSchema`.
-#[cfg(not(feature = "schemars"))]
-pub trait Schema {}
-#[cfg(not(feature = "schemars"))]
-impl<T> Schema for T {}
+    #[cfg(not(feature = "schemars"))]
+    pub trait Schema {}
+    #[cfg(not(feature = "schemars"))]
+    impl<T> Schema for T {}
+
+    pub trait Sealed: Schema {}
+}
 
 /// The parameters of one kind of [`Request`], together with the type of its result.
-pub trait Method: Into<Request> + Schema + 'static {
+///
+/// The trait is sealed. With the feature `schemars`, the parameters and the result implement
+/// `Serialize`, `DeserializeOwned` and `JsonSchema`.
+pub trait Method: Into<Request> + sealed::Sealed + 'static {
     /// The name of the method in `snake_case`, as in JSON-RPC.
     const NAME: &'static str;
     /// `true` if the method opens a subscription.
     const IS_SUBSCRIPTION: bool;
     /// The result of a successful request.
-    type Output: Schema + Send + 'static;
+    type Output: sealed::Schema + Send + 'static;
 
     /// Returns the result in `response`, or `None` if it is the response to another method.
     fn output(response: Response) -> Option<Self::Output>;
@@ -123,6 +132,8 @@ macro_rules! methods {
         }
 
         $(
+            impl sealed::Sealed for $method {}
+
             impl Method for $method {
                 const NAME: &'static str = $name;
                 const IS_SUBSCRIPTION: bool = methods!(@is $($subscription)?);

@@ -72,7 +72,7 @@ pub use event::*;
 pub use json::Json;
 pub use membership::*;
 pub use messaging::*;
-pub use method::{Cancel, Method, MethodVisitor, Request, RequestId, Response, Schema};
+pub use method::{Cancel, Method, MethodVisitor, Request, RequestId, Response};
 pub use status::*;
 
 pub use crate::protocol::data::MergeKind;
