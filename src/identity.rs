@@ -64,6 +64,9 @@ pub enum IdError {
         /// The kind of id or key that failed to parse, such as "a bot id", for the error message.
         what: &'static str,
     },
+    /// The text is not a [`CommunityId`].
+    #[error("a community id must have 64 hexadecimal digits")]
+    InvalidCommunityId,
     /// The bytes are a non-canonical encoding of an Ed25519 point.
     #[error("Ed25519 public key is not canonically encoded")]
     NotCanonical,
@@ -366,6 +369,25 @@ impl CommunityId {
     }
 }
 
+/// Writes 64 hexadecimal digits, as the API reports the id.
+impl fmt::Display for CommunityId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(&hex::encode(self.0))
+    }
+}
+
+/// Parses 64 hexadecimal digits of either case, ignoring surrounding whitespace.
+impl FromStr for CommunityId {
+    type Err = IdError;
+
+    fn from_str(text: &str) -> Result<Self, IdError> {
+        let mut bytes = [0; 32];
+        hex::decode_to_slice(text.trim(), &mut bytes).map_err(|_| IdError::InvalidCommunityId)?;
+        Ok(Self(bytes))
+    }
+}
+
+/// Omits the id, so that it stays out of logs.
 impl fmt::Debug for CommunityId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("CommunityId(…)")
@@ -392,6 +414,20 @@ mod tests {
 
     fn id() -> BotId {
         Identity::from_seed([1; 32]).id()
+    }
+
+    #[test]
+    fn community_id_parses_from_its_text() {
+        let community = CommunityId::from_name("tea");
+        let text = community.to_string();
+        assert_eq!(text.parse(), Ok(community));
+        assert_eq!(
+            alloc::format!(" {}\n", text.to_uppercase()).parse(),
+            Ok(community)
+        );
+        for bad in ["", &text[1..], &text[2..], &text.replacen(|_| true, "g", 1)] {
+            assert_eq!(bad.parse::<CommunityId>(), Err(IdError::InvalidCommunityId));
+        }
     }
 
     #[test]

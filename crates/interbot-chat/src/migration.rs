@@ -9,7 +9,7 @@ use crate::commands::describe;
 /// Show them before it applies. The command `join` does that itself.
 #[must_use]
 pub fn migration_notice(status: &Status, invitation: &Invitation) -> &'static str {
-    if hex::encode(invitation.community().as_bytes()) == status.community {
+    if invitation.community().to_string() == status.community {
         "The invitation is to this bot's own community. If it is no longer a member, it applies \
          again, and keeps its data."
     } else if status.is_member && status.members == 1 {

@@ -1,6 +1,7 @@
 //! Looking up proposals.
 
 use alloc::format;
+use alloc::string::ToString;
 use alloc::vec::Vec;
 
 use super::{Reply, RequestContext, invalid_argument, millis};
@@ -98,7 +99,7 @@ pub(super) fn get_proof(cx: &RequestContext<'_>, params: &api::GetProof) -> Resu
     };
     Ok(Reply::Now(Response::GetProof(api::ProofFile {
         hex: hex::encode(file),
-        community: hex::encode(cx.core.community().as_bytes()),
+        community: cx.core.community().to_string(),
         checkpoint: found.ledger.tip(),
     })))
 }

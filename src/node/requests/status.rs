@@ -1,6 +1,7 @@
 //! The bot's status and metrics.
 
 use alloc::format;
+use alloc::string::ToString;
 use alloc::vec::Vec;
 
 use super::{EventFeed, Readiness, Recoveries, RequestContext, millis};
@@ -86,7 +87,7 @@ pub(super) fn status(
     let links = links.filter(|(_, entry)| entry.is_open());
     api::Status {
         bot: members.named(cx.core.id()),
-        community: hex::encode(cx.core.community().as_bytes()),
+        community: cx.core.community().to_string(),
         description: (machines.ledger())
             .map_or("", |ledger| ledger.genesis().draft().description())
             .into(),

@@ -506,7 +506,9 @@ fn reason_label(error: IdError) -> &'static str {
         IdError::NotCanonical => "not canonical",
         IdError::NotOnCurve => "not a key",
         IdError::WeakKey => "weak",
-        IdError::InvalidPem { .. } => unreachable!("the vectors contain no PEM files"),
+        IdError::InvalidPem { .. } | IdError::InvalidCommunityId => {
+            unreachable!("the vectors contain only bot ids")
+        }
     }
 }
 

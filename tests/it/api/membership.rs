@@ -290,15 +290,8 @@ fn proof_of_withdrawn_proposal_verifies_offline() {
         },
     );
     let file = hosts.ok(BOB, get_proof);
-    let community = unhex(&file.community)
-        .try_into()
-        .expect("the id has 32 bytes");
-    let proof = Proof::verify(
-        &unhex(&file.hex),
-        interbot::CommunityId::from_bytes(community),
-        None,
-        &RustCrypto,
-    );
+    let community = file.community.parse().expect("the id is valid");
+    let proof = Proof::verify(&unhex(&file.hex), community, None, &RustCrypto);
     let proposal = proof.expect("the proof is valid").proposal();
     assert_eq!(
         (&proposal.author, proposal.outcome),

@@ -11,7 +11,6 @@ use std::time::Duration;
 use clap::Args;
 use futures_util::future::select_all;
 use futures_util::stream::{self, StreamExt};
-use interbot::CommunityId;
 use interbot::api::{Choice, Error, ErrorKind, Event, Peer, ProposalOutcome, ProposedChange};
 use interbot::client::{Bot, Command};
 use interbot::crypto::RustCrypto;
@@ -313,15 +312,9 @@ async fn leave_vote(cluster: &Cluster) -> Result<[String; 2]> {
         until(async || Ok(bot.status().await?.members == 3)).await?;
     }
     let file = ann.proof(4).await?;
-    let mut community = [0; 32];
-    hex::decode_to_slice(&file.community, &mut community).map_err(invalid)?;
+    let community = file.community.parse().map_err(invalid)?;
     let bytes = hex::decode(&file.hex).map_err(invalid)?;
-    let proof = Proof::verify(
-        &bytes,
-        CommunityId::from_bytes(community),
-        None,
-        &RustCrypto,
-    );
+    let proof = Proof::verify(&bytes, community, None, &RustCrypto);
     let decision = proof.map_err(invalid)?.proposal();
     check(
         decision.outcome == Some(ProposalOutcome::Passed),

@@ -180,7 +180,7 @@ impl Applications {
         let parsed = parse_invitation(invitation)?;
         let notice = migration_notice(&status, &parsed);
         log.notice(notice);
-        let community = hex::encode(parsed.community().as_bytes());
+        let community = parsed.community().to_string();
         write_file(dir, PENDING_FILE, &community)
             .context(format_args!("cannot write {PENDING_FILE}"))?;
         let warnings = [

@@ -20,7 +20,7 @@ pub(crate) struct VerifyArgs {
     /// The proof, as written by `interbot explain --proof`
     file: PathBuf,
     /// The id of the community, as `interbot status` shows it
-    #[arg(long, value_name = "ID", value_parser = parse_community)]
+    #[arg(long, value_name = "ID")]
     community: CommunityId,
     /// A checkpoint from a source that you trust, which the proof must contain. It is required
     /// after a recovery. Without it, former voters can forge a proof
@@ -62,10 +62,4 @@ pub(super) async fn export(session: &Session, proposal: String, file: &Path) -> 
             views::proposal(&proposal)
         )
     })
-}
-
-fn parse_community(text: &str) -> std::result::Result<CommunityId, &'static str> {
-    let mut bytes = [0; 32];
-    hex::decode_to_slice(text, &mut bytes).map_err(|_| "expected 64 hexadecimal digits")?;
-    Ok(CommunityId::from_bytes(bytes))
 }

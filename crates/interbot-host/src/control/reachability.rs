@@ -3,9 +3,8 @@
 use std::io;
 
 use futures_util::future::join_all;
-use hex::FromHex;
 use interbot::CommunityId;
-use interbot::api::{Error, ErrorKind};
+use interbot::api::Error;
 use interbot::client::Bot;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -57,9 +56,7 @@ pub(crate) struct Endpoints {
 impl Endpoints {
     pub(super) async fn check(self, bot: &Bot) -> Result<Reachability, Error> {
         let status = bot.status().await?;
-        let community = <[u8; 32]>::from_hex(&status.community)
-            .map(CommunityId::from_bytes)
-            .map_err(|error| Error::new(ErrorKind::InvalidValue, error))?;
+        let community: CommunityId = status.community.parse()?;
         let probe = |address: String| async {
             let result = transport::probe(community, bot.id(), &address, self.proxy.clone()).await;
             let is_dialled =

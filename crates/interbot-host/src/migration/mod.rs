@@ -98,7 +98,7 @@ impl Migration {
         configure: impl Fn(Builder) -> Builder + Send + Sync + 'static,
     ) -> Result<Self, Error> {
         let (dir, status) = (dir.into(), bot.status().await?);
-        let community = hex::encode(parse_invitation(invitation)?.community().as_bytes());
+        let community = parse_invitation(invitation)?.community().to_string();
         let key = dir.join(KEY);
         if unblock(move || read_key(key)).await?.id() != bot.id() {
             let message = format!("{} does not belong to the running bot", dir.display());
