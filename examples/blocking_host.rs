@@ -69,12 +69,7 @@ impl Bot {
         let start = std::time::Instant::now();
         let mut node = Node::open(options, identity, random_seed(), now(start), [])
             .expect("the options are valid");
-        node.request(
-            now(start),
-            api::Subscribe {
-                topic: "chat".into(),
-            },
-        );
+        node.request(now(start), api::Subscribe::new("chat"));
         node.request(now(start), api::Ready::default());
         let (io_events, queue) = sync_channel(16);
         let bot = Self {
@@ -190,13 +185,8 @@ impl Bot {
         if let Response::Ready(()) = response {
             for text in POSTS {
                 let body = Json::encode(text).expect("a string is valid JSON");
-                self.node.request(
-                    now(self.start),
-                    api::Publish {
-                        topic: "chat".into(),
-                        body,
-                    },
-                );
+                self.node
+                    .request(now(self.start), api::Publish::new("chat", body));
             }
         }
     }

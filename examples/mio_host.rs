@@ -92,6 +92,7 @@ pub(crate) fn run(
                     let DialAddress {
                         address,
                         is_untrusted,
+                        ..
                     } = choose(&addresses);
                     let filter = AddressFilter::for_dial(*is_untrusted, &[local], &advertised);
                     match dial(&registry, address, filter) {

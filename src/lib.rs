@@ -104,9 +104,9 @@
 //! let mut nodes = [open(&ann, [3; 32])?, open(&bob, [4; 32])?];
 //!
 //! // The post waits until Ann's link is open.
-//! nodes[1].request(now, api::Subscribe { topic: "news".into() });
-//! nodes[0].request(now, api::Connect { member: bob.id().to_string(), address: "bob:7700".into() });
-//! nodes[0].request(now, api::Publish { topic: "news".into(), body: Json::parse("42")? });
+//! nodes[1].request(now, api::Subscribe::new("news"));
+//! nodes[0].request(now, api::Connect::new(bob.id().to_string(), "bob:7700"));
+//! nodes[0].request(now, api::Publish::new("news", Json::parse("42")?));
 //!
 //! let (mut links, mut received) = (Vec::new(), Vec::new());
 //! for tick in 1..=30 {

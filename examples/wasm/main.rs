@@ -127,12 +127,7 @@ fn main() -> Fallible<()> {
     let (rules, description) = (Rules::default(), "example".into());
     let ann = host.start("ann", Start::Create { rules, description })?;
     host.request(ann, api::Ready::default())?;
-    let put = api::Put {
-        namespace: namespace.clone(),
-        key: key.clone(),
-        value: value.clone(),
-        ..Default::default()
-    };
+    let put = api::Put::new(namespace.clone(), key.clone(), value.clone());
     host.request(ann, put)?;
 
     let invitation = Box::new(
@@ -148,14 +143,7 @@ fn main() -> Fallible<()> {
         },
     )?;
     host.request(bob, api::Ready::default())?;
-    let entry = host.request(
-        bob,
-        api::Get {
-            namespace,
-            key,
-            ..Default::default()
-        },
-    )?;
+    let entry = host.request(bob, api::Get::new(namespace, key))?;
     assert_eq!(
         entry.map(|entry| (entry.author.name, entry.value)),
         Some(("ann".into(), value))

@@ -203,7 +203,7 @@ fn open(seed: u8, now: Instant, disk: &BTreeMap<Bytes, StorageItem>) -> (Node, A
     let node = Node::open(options, identity(NODE), [seed; 32], clocks(now), items);
     let mut node = node.expect("node restores its own stored state");
     // Delivery is at most once only for posts with a subscription.
-    node.request(clocks(now), api::Subscribe { topic: "*".into() });
+    node.request(clocks(now), api::Subscribe::new("*"));
     (node, events)
 }
 
@@ -409,9 +409,8 @@ impl Harness {
             Op::Accept { role, bound } => self.accept(*role, *bound),
             Op::Dial { key } => {
                 let peer = id(usize::from(*key) % KEY_COUNT);
-                let (member, address) = (peer.to_string(), "address".into());
-                self.node
-                    .request(clocks(now), api::Connect { member, address });
+                let connect = api::Connect::new(peer.to_string(), "address");
+                self.node.request(clocks(now), connect);
                 if peer != id(NODE) && members().contains(&peer) {
                     self.dial_targets.insert(peer);
                 }
@@ -420,7 +419,7 @@ impl Harness {
                 let peer = id(usize::from(*key) % KEY_COUNT);
                 self.dial_targets.remove(&peer);
                 let member = peer.to_string();
-                self.node.request(clocks(now), api::Disconnect { member });
+                self.node.request(clocks(now), api::Disconnect::new(member));
             }
             Op::Dialled {
                 index,
@@ -820,7 +819,7 @@ impl Harness {
         let (topic, body) = (String::new(), Json::from_raw(body));
         let request = self
             .node
-            .request(clocks(self.now), api::Publish { topic, body });
+            .request(clocks(self.now), api::Publish::new(topic, body));
         self.publishing.insert(request);
     }
 

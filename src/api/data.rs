@@ -174,7 +174,6 @@ request_types! {
     }
 
     /// What was deleted from the history.
-    #[non_exhaustive]
     pub struct PurgeReport {
         /// The number of entries.
         pub entries: u64,

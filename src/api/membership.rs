@@ -177,9 +177,9 @@ request_types! {
 
     /// A change that a member can propose. Members are given by id, name, or a prefix of an id.
     #[cfg_attr(feature = "serde", serde(tag = "type"))]
-    #[non_exhaustive]
     pub enum ProposedChange {
         /// Admits a bot by its public key, or approves a join request.
+        #[non_exhaustive]
         Admit {
             /// The bot's id.
             bot: BotId,
@@ -192,6 +192,7 @@ request_types! {
             name: String,
         },
         /// Promotes or demotes a member.
+        #[non_exhaustive]
         SetRole {
             /// The member.
             member: String,
@@ -203,6 +204,7 @@ request_types! {
             cutoff_at: Option<UnixMillis>,
         },
         /// Gives a member another name. This changes nothing else, and ends no other proposal.
+        #[non_exhaustive]
         Rename {
             /// The member.
             member: String,
@@ -210,6 +212,7 @@ request_types! {
             name: String,
         },
         /// Removes a member, or changes the cutoff of a former member.
+        #[non_exhaustive]
         Remove {
             /// The member.
             member: String,
@@ -221,6 +224,7 @@ request_types! {
             cutoff_at: Option<UnixMillis>,
         },
         /// Replaces the community's rules.
+        #[non_exhaustive]
         Amend {
             /// The complete new rules.
             rules: Rules,

@@ -6,7 +6,16 @@
 //! read when its value has arrived, a call when it has a result or has timed out. Most applications
 //! do not use these types directly, but through `client::Bot`.
 //!
-//! Each request has a struct of its own, such as [`Put`], which implements [`Method`].
+//! Each request has a struct of its own, such as [`Put`], which implements [`Method`]. Its `new`
+//! takes the required fields, and each option has a setter. Later versions may add options.
+//!
+//! ```
+//! use interbot::api::{self, Json};
+//!
+//! let put = api::Put::new("facts", "tea", Json::parse("\"hot\"")?).with_ttl_ms(60_000);
+//! assert_eq!(put.ttl_ms, Some(60_000));
+//! # Ok::<(), api::Error>(())
+//! ```
 //!
 //! # Subscriptions
 //!
@@ -38,18 +47,20 @@ macro_rules! api_types {
 }
 
 /// Like `api_types!`, for requests and their parts. An unknown field is an error, so that a
-/// misspelt option is not silently ignored.
+/// misspelt option is not silently ignored. Each has its constructor in `constructors.rs`.
 macro_rules! request_types {
     ($($item:item)*) => {
         api_types! {$(
             #[cfg_attr(feature = "serde", serde(deny_unknown_fields))]
             #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
+            #[non_exhaustive]
             $item
         )*}
     };
 }
 
 mod collections;
+mod constructors;
 mod data;
 mod error;
 mod event;

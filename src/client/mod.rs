@@ -154,7 +154,7 @@ impl Bot {
     ///
     /// ```
     /// # async fn run(bot: interbot::client::Bot) -> Result<(), interbot::api::Error> {
-    /// for namespace in bot.request(interbot::api::ListNamespaces {}).await? {
+    /// for namespace in bot.request(interbot::api::ListNamespaces::new()).await? {
     ///     println!("{}", namespace.namespace);
     /// }
     /// # Ok(()) }

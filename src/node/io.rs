@@ -234,6 +234,7 @@ pub enum Action {
 /// One of the addresses in an [`Action::Dial`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[non_exhaustive]
 pub struct DialAddress {
     /// The address: 1 to 255 printable ASCII characters, whose syntax only the host knows.
     pub address: String,

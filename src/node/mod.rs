@@ -188,7 +188,7 @@ impl Node {
     /// # options.start = interbot::Start::Create { rules: Default::default(), description: "".into() };
     /// # let mut node = Node::open(options, &Identity::from_seed([1; 32]), [2; 32], now, [])?;
     ///
-    /// let increment = api::Increment { namespace: "karma".into(), key: "rust".into(), amount: 2 };
+    /// let increment = api::Increment::new("karma", "rust", 2);
     /// let request = node.request(now, increment);
     ///
     /// let mut total = None;

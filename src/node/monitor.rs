@@ -43,7 +43,7 @@ use crate::time::Now;
 /// options.monitors.push(counter.clone());
 /// let now = Now { instant: Instant::ZERO, wall: UnixMillis(1 << 40) };
 /// let mut node = Node::open(options, &Identity::from_seed([1; 32]), [2; 32], now, [])?;
-/// node.request(now, api::GetStatus {});
+/// node.request(now, api::GetStatus::new());
 /// assert_eq!(counter.0.load(Ordering::Relaxed), 1);
 /// # Ok::<(), api::Error>(())
 /// ```

@@ -90,7 +90,7 @@
 //!
 //! // The post cannot reach bot 1 while it is partitioned from the other.
 //! net.partition(&[&[bots[1]]]);
-//! net.call(bots[0], api::Publish { topic: "news".into(), body: Json::encode("hello")? })?;
+//! net.call(bots[0], api::Publish::new("news", Json::encode("hello")?))?;
 //! net.run_for(Duration::from_secs(1));
 //! assert!(net.delivered_posts(bots[1]).is_empty());
 //!

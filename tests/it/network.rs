@@ -830,8 +830,7 @@ fn age_of_status_report_advances_without_traffic() {
     net.run_for(10 * SECOND);
     net.crash(bots[1]);
     let age = |net: &mut Network| {
-        let member = "bot1".into();
-        let member = net.call(bots[0], api::GetMember { member });
+        let member = net.call(bots[0], api::GetMember::new("bot1"));
         let age = member.expect("it is a member").head_age_ms;
         Duration::from_millis(age.expect("a HEAD was received"))
     };
@@ -866,12 +865,9 @@ fn manual_and_automatic_dials_to_same_peer_result_in_one_link() {
 }
 
 fn ping(member: &str) -> api::Call {
-    api::Call {
-        command: "ping".into(),
-        arguments: Json::from_raw("42"),
-        member: Some(member.into()),
-        timeout_ms: None,
-    }
+    api::Call::new("ping")
+        .with_arguments(Json::from_raw("42"))
+        .with_member(Some(member.into()))
 }
 
 /// A bot that offers the command `ping`, which returns its arguments.
@@ -883,10 +879,7 @@ struct PingHandler {
 
 impl PingHandler {
     fn register(net: &mut Network, bot: BotRef) -> Self {
-        let command = api::RegisterCommand {
-            name: "ping".into(),
-            ..Default::default()
-        };
+        let command = api::RegisterCommand::new("ping");
         net.call(bot, command).expect("the command is valid");
         Self { bot, handled: 0 }
     }
@@ -898,11 +891,7 @@ impl PingHandler {
         {
             self.handled += 1;
             if let api::Event::Invocation(invocation) = delivered.event {
-                let response = api::Respond {
-                    invocation: invocation.id,
-                    result: invocation.arguments,
-                    error: None,
-                };
+                let response = api::Respond::new(invocation.id).with_result(invocation.arguments);
                 net.request(self.bot, response);
             }
         }
@@ -973,10 +962,7 @@ fn broadcast_command_calls_are_rate_limited_at_first_hop() {
     }
     net.run_for(20 * SECOND);
     for _ in 0..120 {
-        let call = api::CallAll {
-            command: "ping".into(),
-            ..Default::default()
-        };
+        let call = api::CallAll::new("ping");
         net.request(bots[1], call);
     }
     net.run_for(SECOND);
@@ -1002,13 +988,7 @@ fn sustained_calls(seconds: u32, configure: fn(&mut Options)) -> (usize, usize) 
         if tick < seconds * 100 {
             // A call that was refused as busy fails with that cause at its timeout.
             let timeout_ms = Some(900);
-            calls.push(net.request(
-                caller,
-                api::Call {
-                    timeout_ms,
-                    ..ping("bot1")
-                },
-            ));
+            calls.push(net.request(caller, ping("bot1").with_timeout_ms(timeout_ms)));
         }
         net.run_for(SECOND / 100);
         handler.respond_after(&mut net, 6 * SECOND / 10);

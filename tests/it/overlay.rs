@@ -26,17 +26,12 @@ fn community(seed: u64, count: usize, attack: Option<Attack>) -> (Network, Vec<B
 }
 
 fn write(net: &mut Network, bot: BotRef, key: impl ToString) {
-    let put = api::Put {
-        namespace: "facts".into(),
-        key: key.to_string(),
-        value: Json::from_raw("1"),
-        ..Default::default()
-    };
+    let put = api::Put::new("facts", key.to_string(), Json::from_raw("1"));
     net.call(bot, put).expect("the bot can write");
 }
 
 fn data(net: &mut Network, bot: BotRef) -> api::SyncStatus {
-    let status = net.call(bot, api::GetStatus {});
+    let status = net.call(bot, api::GetStatus::new());
     status.expect("the bot is running").data
 }
 
@@ -266,11 +261,7 @@ fn learner_delays_nothing<const N: usize>(attack: Attack, duration: Duration) {
         let bots = numbered::<N>(&sim, true).await;
         let (member, role) = (bots[0].id().to_string(), MemberRole::Learner);
         sim.crash(&bots[0]);
-        let demotion = ProposedChange::SetRole {
-            member: member.clone(),
-            role,
-            cutoff_at: None,
-        };
+        let demotion = ProposedChange::set_role(member.clone(), role, None);
         pass(&sim, 1, demotion).await;
         sim.corrupt(&bots[0], attack);
         sim.with_network(|net| {
@@ -288,7 +279,7 @@ fn learner_delays_nothing<const N: usize>(attack: Attack, duration: Duration) {
             assert!(delay < SECOND / 5, "{attack:?}: a write took {delay:?}");
         }
         let cutoff_at = None;
-        let delay = pass(&sim, 2, ProposedChange::Remove { member, cutoff_at }).await;
+        let delay = pass(&sim, 2, ProposedChange::remove(member, cutoff_at)).await;
         assert!(delay < 5 * SECOND, "{attack:?}: the vote took {delay:?}");
         for bot in &bots[1..] {
             assert_eq!(
@@ -332,7 +323,7 @@ fn member_that_hides_heads_and_posts_keeps_none_from_the_others() {
             let expected = count + usize::from(index > count);
             assert_eq!(net.delivered_posts(bot).len(), expected);
         }
-        let status = net.call(author, api::GetStatus {});
+        let status = net.call(author, api::GetStatus::new());
         assert_eq!(status.expect("the bot is running").online_members, 13);
     }
 }
@@ -350,10 +341,10 @@ fn founders_without_addresses_commit_their_first_block_at_once() {
         });
         let mut rules = api::Rules::default();
         rules.max_entries += 1;
-        let (change, reason) = (ProposedChange::Amend { rules }, String::new());
-        net.request(bots[0], api::Propose { change, reason });
+        let (change, reason) = (ProposedChange::amend(rules), String::new());
+        net.request(bots[0], api::Propose::new(change).with_reason(reason));
         net.run_for(SECOND);
-        let status = net.call(bots[0], api::GetStatus {});
+        let status = net.call(bots[0], api::GetStatus::new());
         let height = status.expect("the bot is running").height;
         assert!(height > Some(0), "{count} founders");
     }

@@ -67,8 +67,7 @@ fn delivered_and_skipped(net: &Network, bot: BotRef) -> (usize, u64) {
 fn topic_is_delivered_with_post_unless_too_long() {
     let (mut net, [reader, author]) = star(1);
     let mut publish = |topic: &str| {
-        let (topic, body) = (topic.into(), Json::from_raw("hi"));
-        let result = net.call(author, api::Publish { topic, body });
+        let result = net.call(author, api::Publish::new(topic, Json::from_raw("hi")));
         result.map_err(|error| error.kind)
     };
     let longest = "é".repeat(MAX_TOPIC_LEN / 2);
@@ -163,7 +162,7 @@ fn only_a_subscription_to_its_topic_makes_a_post_cost_a_write() {
         });
         let bot = bot.expect("the options are valid");
         if let Some(topic) = topic.map(String::from) {
-            net.keep_subscribed(bot, api::Subscribe { topic });
+            net.keep_subscribed(bot, api::Subscribe::new(topic));
         }
         (bot, writes)
     });
@@ -178,8 +177,7 @@ fn only_a_subscription_to_its_topic_makes_a_post_cost_a_write() {
     };
     take_writes();
     for _ in 0..100 {
-        let (topic, body) = ("news".into(), Json::from_raw("1"));
-        net.request(author, api::Publish { topic, body });
+        net.request(author, api::Publish::new("news", Json::from_raw("1")));
         net.run_for(SECOND / 10);
     }
     assert_eq!(take_writes(), [0, 0, 0, 100]);

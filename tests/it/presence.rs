@@ -28,8 +28,13 @@ fn line(count: usize) -> (Network, Vec<BotRef>) {
 /// Returns the presence of `member` at `bot`, and how many seconds ago it was last seen.
 fn view(net: &mut Network, bot: BotRef, member: BotRef) -> (Presence, Option<u64>) {
     let member = net.id(member).to_string();
-    let member = net.call(bot, api::GetMember { member }).expect("a member");
-    let now = net.call(bot, api::GetTime {}).expect("the bot runs").wall;
+    let member = net
+        .call(bot, api::GetMember::new(member))
+        .expect("a member");
+    let now = net
+        .call(bot, api::GetTime::new())
+        .expect("the bot runs")
+        .wall;
     let age = member.last_seen.map(|at| (now.0 - at.0) / 1_000);
     (member.presence, age)
 }
@@ -37,7 +42,7 @@ fn view(net: &mut Network, bot: BotRef, member: BotRef) -> (Presence, Option<u64
 /// Returns the messages of the warnings about a second process that `bot` has given, and whether
 /// its status shows one.
 fn duplicate_reports(net: &mut Network, bot: BotRef) -> (Vec<String>, bool) {
-    let status = net.call(bot, api::GetStatus {}).expect("the bot runs");
+    let status = net.call(bot, api::GetStatus::new()).expect("the bot runs");
     let warnings = net
         .delivered(bot)
         .iter()
@@ -199,7 +204,7 @@ fn idle_megabytes_per_day(are_voters: bool) -> f64 {
     let links: usize = bots.iter().map(|bot| net.peers(*bot).len()).sum();
     println!("{megabytes:.1} MB with {} links per bot", links / 30);
     for bot in bots {
-        let status = net.call(bot, api::GetStatus {}).expect("the bot runs");
+        let status = net.call(bot, api::GetStatus::new()).expect("the bot runs");
         assert_eq!(status.online_members, 30);
     }
     megabytes

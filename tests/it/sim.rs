@@ -109,19 +109,12 @@ fn torn_disk_write_is_detected_and_resets_post_sequence_numbers() {
 }
 
 fn put(net: &mut Network, bot: BotRef, key: &str) {
-    let put = api::Put {
-        namespace: "facts".into(),
-        key: key.into(),
-        ..api::Put::default()
-    };
+    let put = api::Put::new("facts", key, Default::default());
     net.request(bot, put);
 }
 
 fn entries(net: &mut Network, bot: BotRef) -> usize {
-    let scan = api::Scan {
-        namespace: "facts".into(),
-        ..api::Scan::default()
-    };
+    let scan = api::Scan::new("facts");
     net.call(bot, scan).expect("the scan is valid").items.len()
 }
 

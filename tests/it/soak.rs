@@ -148,7 +148,7 @@ async fn owner(bot: Bot, unwanted: Unwanted) -> Result<(), Error> {
         {
             // With a cutoff, the entries of the member would be in doubt.
             let (member, cutoff_at) = (member.to_string(), Some(UnixMillis(u64::MAX)));
-            bot.propose(ProposedChange::Remove { member, cutoff_at }, "")
+            bot.propose(ProposedChange::remove(member, cutoff_at), "")
                 .detach();
         }
     }
@@ -202,30 +202,13 @@ impl Soak {
             };
             let (namespace, key) = (String::from("soak"), key.to_string());
             // The model learns from this read which value the write supersedes.
-            let get = api::Get {
-                namespace: namespace.clone(),
-                kind,
-                key: key.clone(),
-                author: None,
-            };
+            let get = api::Get::new(namespace.clone(), key.clone()).with_kind(kind);
             let _ = handle.request(get).await;
             let request: api::Request = match bytes {
-                None => api::Delete {
-                    namespace,
-                    kind,
-                    key,
-                }
-                .into(),
+                None => api::Delete::new(namespace, key).with_kind(kind).into(),
                 Some(bytes) => {
                     let value = api::Json::from_raw(format!("\"{unique:<bytes$}\""));
-                    api::Put {
-                        namespace,
-                        kind,
-                        key,
-                        value,
-                        ..api::Put::default()
-                    }
-                    .into()
+                    api::Put::new(namespace, key, value).with_kind(kind).into()
                 }
             };
             if handle.send_request(request).await.is_ok() {
@@ -422,21 +405,19 @@ impl Soak {
         }
 
         println!("the owners recover from a lost quorum");
-        let prepare = api::PrepareRecovery {
-            voters: honest.iter().map(|member| member.id.to_string()).collect(),
-            height: None,
-        };
+        let prepare =
+            api::PrepareRecovery::new(honest.iter().map(|member| member.id.to_string()).collect());
         let checkpoint = leader.request(prepare).await?.checkpoint;
         leader
-            .request(api::ConfirmCheckpoint { checkpoint })
+            .request(api::ConfirmCheckpoint::new(checkpoint))
             .await?;
         let source = format!("{}@{}", leader.id(), leader.status().await?.addresses[0]);
         for bot in self.present() {
             if bot.status().await?.is_member {
                 let source = Some(source.clone());
-                let fetch = api::FetchCheckpoint { checkpoint, source };
+                let fetch = api::FetchCheckpoint::new(checkpoint).with_source(source);
                 if bot.request(fetch).await?.is_some() {
-                    bot.request(api::ConfirmCheckpoint { checkpoint }).await?;
+                    bot.request(api::ConfirmCheckpoint::new(checkpoint)).await?;
                 }
             }
         }
@@ -468,7 +449,7 @@ impl Soak {
         let mut rules = self.pick(0).rules().await.expect("it is a member");
         rules.max_entries += 1;
         for proposer in self.present() {
-            match proposer.propose(ProposedChange::Amend { rules }, "").await {
+            match proposer.propose(ProposedChange::amend(rules), "").await {
                 Ok(_) => break,
                 // M-12: void proposals can hold all slots of a voter.
                 Err(error) => assert_eq!(error.kind, api::ErrorKind::Busy, "{error}"),

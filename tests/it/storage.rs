@@ -59,10 +59,7 @@ fn earlier_values_are_read_from_storage_after_a_restart() {
 fn voided_flood_is_not_kept_in_memory_and_can_be_purged() {
     Sim::run(1, async |sim| {
         let ann = sim.create("ann").await;
-        let invite = api::Invite {
-            role: api::InvitedRole::Learner,
-            lifetime_ms: None,
-        };
+        let invite = api::Invite::new().with_role(api::InvitedRole::Learner);
         let invitation = ann.request(invite).await.unwrap();
         let mallory = sim.join("mallory", invitation).await;
         mallory.ready().await.unwrap();
@@ -72,10 +69,7 @@ fn voided_flood_is_not_kept_in_memory_and_can_be_purged() {
         sim.sleep(10 * SECOND).await;
         assert!(stored_bytes(&sim)[0] > 2_000_000);
 
-        let removal = ProposedChange::Remove {
-            member: "mallory".into(),
-            cutoff_at: Some(UnixMillis(0)),
-        };
+        let removal = ProposedChange::remove("mallory", Some(UnixMillis(0)));
         ann.propose(removal, "flood").await.unwrap();
         sim.sleep(10 * SECOND).await;
         let ann = sim.restart(&ann).await;
@@ -85,7 +79,7 @@ fn voided_flood_is_not_kept_in_memory_and_can_be_purged() {
             "{loaded}, {on_demand}"
         );
 
-        let purge = |member: String| ann.request(api::PurgeHistory { member });
+        let purge = |member: String| ann.request(api::PurgeHistory::new(member));
         let unknown = purge("nobody".into()).await.unwrap_err();
         assert_eq!(unknown.kind, api::ErrorKind::NotFound);
         for expected in [2_000, 0] {
@@ -103,7 +97,7 @@ fn voided_flood_is_not_kept_in_memory_and_can_be_purged() {
 async fn received_bytes(bots: &[Bot]) -> u64 {
     let mut bytes = 0;
     for bot in bots {
-        let peers = bot.request(api::ListPeers {}).await.unwrap();
+        let peers = bot.request(api::ListPeers::new()).await.unwrap();
         bytes += peers.iter().map(|peer| peer.received_bytes).sum::<u64>();
     }
     bytes
@@ -184,7 +178,7 @@ fn traffic_of_writes_does_not_grow_with_the_number_of_links() {
             }
         });
         sim.sleep(30 * SECOND).await;
-        assert!(bots[1].request(api::ListPeers {}).await.unwrap().len() >= 7);
+        assert!(bots[1].request(api::ListPeers::new()).await.unwrap().len() >= 7);
         // An author's first entries are flooded, until the duplicates have muted the other links.
         write(&bots[0], 0..1, "first").await;
         sim.sleep(SECOND).await;

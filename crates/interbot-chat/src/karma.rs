@@ -77,11 +77,7 @@ impl Karma {
         }
         let mut entries = Vec::new();
         for (key, total) in totals {
-            entries.push(BatchEntry {
-                key,
-                value: Json::encode(&total)?,
-                ..BatchEntry::default()
-            });
+            entries.push(BatchEntry::new(key, Json::encode(&total)?));
         }
         report
             .write(&self.bot, NAMESPACE, &entries, ImportOptions::default())

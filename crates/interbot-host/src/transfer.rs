@@ -65,11 +65,10 @@ pub async fn scan_counters(
     namespace: &str,
     prefix: &str,
 ) -> Result<Vec<CounterEntry>, Error> {
-    let request = |cursor| api::ScanCounters {
-        namespace: namespace.into(),
-        prefix: prefix.into(),
-        cursor,
-        ..Default::default()
+    let request = |cursor| {
+        api::ScanCounters::new(namespace)
+            .with_prefix(prefix)
+            .with_cursor(cursor)
     };
     all_pages(bot, request).await
 }
@@ -85,12 +84,11 @@ pub async fn scan_entries(
     kind: MergeKind,
     prefix: &str,
 ) -> Result<Vec<Entry>, Error> {
-    let request = |cursor| api::Scan {
-        namespace: namespace.into(),
-        kind,
-        prefix: prefix.into(),
-        cursor,
-        ..Default::default()
+    let request = |cursor| {
+        api::Scan::new(namespace)
+            .with_kind(kind)
+            .with_prefix(prefix)
+            .with_cursor(cursor)
     };
     all_pages(bot, request).await
 }
@@ -141,12 +139,11 @@ pub async fn export_past(
     prefix: &str,
     at: UnixMillis,
 ) -> Result<Vec<Entry>, Error> {
-    let request = |cursor| api::ScanPast {
-        namespace: namespace.into(),
-        kind,
-        at,
-        prefix: prefix.into(),
-        cursor,
+    let request = |cursor| {
+        api::ScanPast::new(namespace, at)
+            .with_kind(kind)
+            .with_prefix(prefix)
+            .with_cursor(cursor)
     };
     let mut items = all_pages(bot, request).await?;
     items.sort_by_key(|past| (past.entry.written_at, past.sequence));
@@ -163,11 +160,10 @@ async fn positions(
     namespace: &str,
     scope: &str,
 ) -> Result<HashMap<String, usize>, Error> {
-    let request = |cursor| api::ScanRecords {
-        namespace: namespace.into(),
-        scope: scope.into(),
-        cursor,
-        ..Default::default()
+    let request = |cursor| {
+        api::ScanRecords::new(namespace)
+            .with_scope(scope)
+            .with_cursor(cursor)
     };
     match all_pages(bot, request).await {
         // The start of a map's key can be too long for a scope.
@@ -185,24 +181,20 @@ pub(crate) async fn writable(
 ) -> Result<(Vec<BatchEntry>, u64), Error> {
     if kind == MergeKind::Counter {
         let counters = scan_counters(bot, namespace, "").await?;
-        let totals = counters.into_iter().map(|counter| BatchEntry {
-            key: counter.key,
-            value: Json::from_raw(counter.total.to_string()),
-            ..BatchEntry::default()
-        });
+        let totals = counters
+            .into_iter()
+            .map(|counter| BatchEntry::new(counter.key, Json::from_raw(counter.total.to_string())));
         return Ok((totals.collect(), 0));
     }
-    let own = bot.request(api::GetStatus {}).await?.bot.id;
+    let own = bot.request(api::GetStatus::new()).await?.bot.id;
     let entries = export(bot, namespace, kind, "").await?;
     let (writable, others): (Vec<_>, Vec<_>) = entries
         .into_iter()
         .partition(|entry| kind != MergeKind::PerAuthor || entry.author.id == own);
-    let values = writable.into_iter().map(|entry| BatchEntry {
-        key: entry.key,
-        value: entry.value,
-        expires_at: entry.expires_at,
-        written_at: Some(entry.written_at),
-        sequence: None,
+    let values = writable.into_iter().map(|entry| {
+        BatchEntry::new(entry.key, entry.value)
+            .with_expires_at(entry.expires_at)
+            .with_written_at(entry.written_at)
     });
     Ok((values.collect(), others.len() as u64))
 }
@@ -249,10 +241,7 @@ pub async fn import(
     on_report(report);
 
     // A batch that overwrites can have no dates, so the new keys are written first.
-    let adding = api::PutBatch {
-        mode: WriteMode::SkipExistingAndDeleted,
-        ..batch.clone()
-    };
+    let adding = batch.clone().with_mode(WriteMode::SkipExistingAndDeleted);
     let dated = entries.partition_point(|entry| entry.written_at.is_some());
     let mut taken = HashSet::new();
     write(bot, &adding, &entries[..dated], |mut report| {
@@ -272,10 +261,8 @@ async fn write(
     mut on_report: impl FnMut(api::BatchReport),
 ) -> Result<(), Error> {
     for part in entries.chunks(BATCH_LEN) {
-        let request = api::PutBatch {
-            entries: part.to_vec(),
-            ..batch.clone()
-        };
+        let mut request = batch.clone();
+        request.entries = part.to_vec();
         on_report(bot.request(request).await?);
     }
     Ok(())

@@ -101,11 +101,7 @@ fn history_expires_only_by_a_clock_that_is_confirmed() {
             put(&ann, "tea", "hot").await;
             put(&ann, "tea", "cold").await;
             let versions = async || {
-                let history = api::History {
-                    namespace: "facts".into(),
-                    key: "tea".into(),
-                    ..Default::default()
-                };
+                let history = api::History::new("facts", "tea");
                 sim.bot("ann").request(history).await.unwrap().len()
             };
             let ann = restart(&sim, &ann, ahead(400 * DAY)).await;

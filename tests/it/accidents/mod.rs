@@ -51,11 +51,7 @@ async fn get(bot: &Bot, key: &str) -> Option<String> {
 }
 
 async fn entry(bot: &Bot, key: &str) -> api::Entry {
-    let get = api::Get {
-        namespace: "facts".into(),
-        key: key.into(),
-        ..Default::default()
-    };
+    let get = api::Get::new("facts", key);
     bot.request(get).await.unwrap().unwrap()
 }
 

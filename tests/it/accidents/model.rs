@@ -91,7 +91,7 @@ impl Community {
         let now = sim
             .create(NAMES[0])
             .await
-            .request(api::GetTime {})
+            .request(api::GetTime::new())
             .await
             .unwrap();
         let elapsed = sim.now().since(Instant::ZERO) + SECOND;
@@ -157,11 +157,7 @@ impl Community {
     async fn decide(&mut self) {
         let mut rules = api::Rules::default();
         rules.max_entries += self.next();
-        drop(
-            self.bot(0)
-                .propose(ProposedChange::Amend { rules }, "")
-                .await,
-        );
+        drop(self.bot(0).propose(ProposedChange::amend(rules), "").await);
         self.sim.sleep(10 * SECOND).await;
         for bot in self.others(0) {
             for proposal in bot.proposals().await.unwrap_or_default() {

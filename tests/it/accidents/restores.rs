@@ -14,10 +14,7 @@ async fn names(bot: &Bot) -> Vec<String> {
 }
 
 fn removal(member: &str) -> ProposedChange {
-    ProposedChange::Remove {
-        member: member.into(),
-        cutoff_at: None,
-    }
+    ProposedChange::remove(member, None)
 }
 
 /// Returns the only voter, a learner that is down, and a backup of the voter.
@@ -117,12 +114,9 @@ fn recovery_ends_the_pause() {
     Sim::run(1, async |sim| {
         let (ann, _, backup) = voter_with_an_absent_learner(&sim).await;
         let ann = sim.restore(&ann, &backup).await;
-        let prepare = api::PrepareRecovery {
-            voters: vec!["ann".into()],
-            height: None,
-        };
+        let prepare = api::PrepareRecovery::new(vec!["ann".into()]);
         let checkpoint = ann.request(prepare).await.unwrap().checkpoint;
-        ann.request(api::ConfirmCheckpoint { checkpoint })
+        ann.request(api::ConfirmCheckpoint::new(checkpoint))
             .await
             .unwrap();
         assert_eq!(paused(&ann).await, None);

@@ -20,7 +20,7 @@ fn start(hosts: &mut Hosts, bot: usize, members: usize, addresses: &[&str], of_a
 }
 
 fn open_links(hosts: &mut Hosts, bot: usize) -> Vec<api::Peer> {
-    let mut peers = hosts.ok(bot, api::ListPeers {});
+    let mut peers = hosts.ok(bot, api::ListPeers::new());
     peers.retain(|peer| peer.state == LinkState::Open);
     peers
 }
@@ -35,7 +35,7 @@ fn dials_without(hosts: &Hosts, bot: usize, scheme: &str) -> usize {
 
 fn set_addresses(hosts: &mut Hosts, bot: usize, addresses: &[&str]) {
     let addresses = addresses.iter().map(ToString::to_string).collect();
-    hosts.ok(bot, api::SetAddresses { addresses });
+    hosts.ok(bot, api::SetAddresses::new(addresses));
 }
 
 #[test]
@@ -78,9 +78,12 @@ fn too_many_or_malformed_own_addresses_are_refused() {
         ),
         (vec!["a b".into()], ErrorKind::InvalidArgument),
     ] {
-        assert_eq!(hosts.error(ANN, api::SetAddresses { addresses }).kind, kind);
+        assert_eq!(
+            hosts.error(ANN, api::SetAddresses::new(addresses)).kind,
+            kind
+        );
     }
-    assert_eq!(hosts.ok(ANN, api::GetStatus {}).addresses, ["ann"]);
+    assert_eq!(hosts.ok(ANN, api::GetStatus::new()).addresses, ["ann"]);
 }
 
 #[test]
@@ -97,7 +100,7 @@ fn dial_has_the_owners_addresses_as_trusted_and_the_signed_ones_as_untrusted() {
         hosts.run(10 * SECOND);
         let expected = [("ann".into(), false), ("far".into(), true)];
         assert_eq!(hosts.dials(BOB)[earlier..][..2], expected);
-        hosts.ok(BOB, api::Stop {});
+        hosts.ok(BOB, api::Stop::new());
         start(&mut hosts, BOB, 2, &[], &[]);
     }
 }
@@ -155,7 +158,7 @@ fn members_with_different_transports_stay_connected_without_retries_or_events() 
         hosts.open(bot, options).expect("the options are valid");
         hosts.net.set_transports(at(bot), schemes);
     }
-    let events = hosts.subscribe(CAT, api::Events {});
+    let events = hosts.subscribe(CAT, api::Events::new());
     hosts.run(60 * SECOND);
     hosts.crash(ANN);
     hosts.run(600 * SECOND);
@@ -198,16 +201,14 @@ fn connect_to_an_unsupported_address_fails_with_the_cause() {
     let mut hosts = Hosts::default();
     hosts.start(ANN, fixed(2));
     hosts.net.set_transports(at(ANN), &["tcp"]);
-    let (member, address) = ("bob".into(), "gopher://bob".into());
-    let error = hosts.error(ANN, api::Connect { member, address });
+    let error = hosts.error(ANN, api::Connect::new("bob", "gopher://bob"));
     assert_eq!(error.message, "cannot connect to bob: no transport");
 }
 
 #[test]
 fn pinned_member_that_has_moved_is_dialled_at_its_signed_address() {
     let mut hosts = Hosts::fixed(3);
-    let (member, address) = ("bob".into(), "bob".into());
-    hosts.ok(CAT, api::Connect { member, address });
+    hosts.ok(CAT, api::Connect::new("bob", "bob"));
     hosts.crash(BOB);
     hosts.net.set_route("bob", AddressRoute::Refused);
     // By now Cat's backoff lasts minutes.
@@ -236,8 +237,7 @@ fn link_is_back_within_23_s_of_an_address_change_at_either_end() {
             hosts.start(mover, Start::Resume);
         }
         if is_pinned {
-            let (member, address) = ("ann".into(), "ann".into());
-            hosts.ok(BOB, api::Connect { member, address });
+            hosts.ok(BOB, api::Connect::new("ann", "ann"));
         }
         hosts.run((100 + idle_s) * SECOND);
         hosts.net.drop_packets(at(mover));
@@ -267,8 +267,7 @@ fn peer_shows_the_path_that_the_host_has_last_reported() {
             members: vec![named(ANN)],
         },
     );
-    let (member, address) = ("ann".into(), "ann".into());
-    hosts.ok(BOB, api::Connect { member, address });
+    hosts.ok(BOB, api::Connect::new("ann", "ann"));
     let mut path = LinkPath::new("iroh");
     (path.is_relayed, path.round_trip) = (true, Some(Duration::from_millis(42)));
     let link = hosts

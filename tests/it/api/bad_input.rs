@@ -12,182 +12,73 @@ use super::posts::publish;
 fn invalid_requests() -> Vec<(Request, ErrorKind)> {
     use ErrorKind::{InvalidArgument, NotFound, TooLarge};
     let huge = || Json::from_raw(vec![b'1'; 70_000]);
-    let scan = || api::Scan {
-        namespace: "facts".into(),
-        ..Default::default()
-    };
-    let connect = |member: &str, address: &str| api::Connect {
-        member: member.into(),
-        address: address.into(),
-    };
+    let scan = || api::Scan::new("facts");
+    let connect = |member: &str, address: &str| api::Connect::new(member, address);
     let entries = vec![api::BatchEntry::default(); 1_001];
     vec![
         (api::Get::default().into(), InvalidArgument),
         (get("").into(), InvalidArgument),
         (
-            api::Get {
-                kind: MergeKind::Counter,
-                ..get("a")
-            }
-            .into(),
+            get("a").with_kind(MergeKind::Counter).into(),
             InvalidArgument,
         ),
         (
-            api::Put {
-                namespace: "_gc".into(),
-                ..put("a", Json::NULL)
-            }
-            .into(),
+            api::Put::new("_gc", "a", Json::NULL).into(),
             InvalidArgument,
         ),
         (put("a\n", Json::NULL).into(), InvalidArgument),
         (put("a", huge()).into(), TooLarge),
+        (put("a", Json::NULL).with_ttl_ms(0).into(), InvalidArgument),
         (
-            api::Put {
-                ttl_ms: Some(0),
-                ..put("a", Json::NULL)
-            }
-            .into(),
+            put("a", Json::NULL)
+                .with_ttl_ms(9)
+                .with_expires_at(UnixMillis(u64::MAX))
+                .into(),
+            InvalidArgument,
+        ),
+        (api::PutBatch::new("facts", entries).into(), TooLarge),
+        (scan().with_limit(0).into(), InvalidArgument),
+        (scan().with_prefix("\0").into(), InvalidArgument),
+        (
+            scan()
+                .with_kind(MergeKind::PerAuthor)
+                .with_cursor(Some("a\té".into()))
+                .into(),
             InvalidArgument,
         ),
         (
-            api::Put {
-                ttl_ms: Some(9),
-                expires_at: Some(UnixMillis(u64::MAX)),
-                ..put("a", Json::NULL)
-            }
-            .into(),
-            InvalidArgument,
-        ),
-        (
-            api::PutBatch {
-                namespace: "facts".into(),
-                entries,
-                ..Default::default()
-            }
-            .into(),
-            TooLarge,
-        ),
-        (
-            api::Scan {
-                limit: Some(0),
-                ..scan()
-            }
-            .into(),
-            InvalidArgument,
-        ),
-        (
-            api::Scan {
-                prefix: "\0".into(),
-                ..scan()
-            }
-            .into(),
-            InvalidArgument,
-        ),
-        (
-            api::Scan {
-                kind: MergeKind::PerAuthor,
-                cursor: Some("a\té".into()),
-                ..scan()
-            }
-            .into(),
-            InvalidArgument,
-        ),
-        (
-            api::WatchEndorsed {
-                namespace: "facts".into(),
-                ..Default::default()
-            }
-            .into(),
+            api::WatchEndorsed::new("facts", Default::default()).into(),
             InvalidArgument,
         ),
         (publish("", huge()).into(), TooLarge),
         (publish(&"t".repeat(65), Json::NULL).into(), InvalidArgument),
-        (
-            api::Subscribe {
-                topic: "t".repeat(65),
-            }
-            .into(),
-            InvalidArgument,
-        ),
+        (api::Subscribe::new("t".repeat(65)).into(), InvalidArgument),
         (api::RegisterCommand::default().into(), InvalidArgument),
+        (api::Respond::new(u64::MAX).into(), NotFound),
+        (call(Some("ann")).with_arguments(huge()).into(), TooLarge),
         (
-            api::Respond {
-                invocation: u64::MAX,
-                ..Default::default()
-            }
-            .into(),
-            NotFound,
-        ),
-        (
-            api::Call {
-                arguments: huge(),
-                ..call(Some("ann"))
-            }
-            .into(),
-            TooLarge,
-        ),
-        (
-            api::Call {
-                timeout_ms: Some(u64::MAX),
-                ..call(Some("ann"))
-            }
-            .into(),
+            call(Some("ann")).with_timeout_ms(u64::MAX).into(),
             InvalidArgument,
         ),
-        (
-            api::Call {
-                timeout_ms: Some(0),
-                ..call(None)
-            }
-            .into(),
-            InvalidArgument,
-        ),
-        (
-            api::GetMember {
-                member: "é".repeat(40),
-            }
-            .into(),
-            InvalidArgument,
-        ),
+        (call(None).with_timeout_ms(0).into(), InvalidArgument),
+        (api::GetMember::new("é".repeat(40)).into(), InvalidArgument),
         (connect("ann", "ann").into(), InvalidArgument),
         (connect("bob", "").into(), InvalidArgument),
         (
-            api::SetAddresses {
-                addresses: vec!["a".into(); 33],
-            }
-            .into(),
+            api::SetAddresses::new(vec!["a".into(); 33]).into(),
             TooLarge,
         ),
         (
-            api::Invite {
-                lifetime_ms: Some(0),
-                ..Default::default()
-            }
-            .into(),
+            api::Invite::new().with_lifetime_ms(0).into(),
             InvalidArgument,
         ),
-        (
-            api::GetProposal {
-                proposal: "1:é".into(),
-            }
-            .into(),
-            InvalidArgument,
-        ),
-        (
-            api::GetProof {
-                proposal: u64::MAX.to_string(),
-            }
-            .into(),
-            NotFound,
-        ),
+        (api::GetProposal::new("1:é").into(), InvalidArgument),
+        (api::GetProof::new(u64::MAX.to_string()).into(), NotFound),
         (api::PrepareRecovery::default().into(), InvalidArgument),
         (
-            api::PrepareRecovery {
-                voters: vec!["ann".into()],
-                height: Some(u64::MAX),
-            }
-            .into(),
+            api::PrepareRecovery::new(vec!["ann".into()])
+                .with_height(u64::MAX)
+                .into(),
             NotFound,
         ),
     ]
@@ -196,75 +87,30 @@ fn invalid_requests() -> Vec<(Request, ErrorKind)> {
 /// Returns valid requests, many of which stay pending or have extreme arguments.
 fn valid_requests() -> Vec<Request> {
     vec![
-        api::Sleep {
-            duration_ms: u64::MAX,
-        }
-        .into(),
-        api::Ready {
-            timeout_ms: Some(u64::MAX),
-        }
-        .into(),
-        api::Events {}.into(),
-        api::Put {
-            ttl_ms: Some(u64::MAX),
-            ..put("a", blob('a'))
-        }
-        .into(),
+        api::Sleep::new(u64::MAX).into(),
+        api::Ready::new().with_timeout_ms(u64::MAX).into(),
+        api::Events::new().into(),
+        put("a", blob('a')).with_ttl_ms(u64::MAX).into(),
         get("a").into(),
-        api::Scan {
-            namespace: "facts".into(),
-            cursor: Some("\u{10ffff}".repeat(99)),
-            ..Default::default()
-        }
-        .into(),
-        api::Watch {
-            namespace: "facts".into(),
-            ..Default::default()
-        }
-        .into(),
-        api::Increment {
-            namespace: "karma".into(),
-            key: "a".into(),
-            amount: i64::MIN,
-        }
-        .into(),
+        api::Scan::new("facts")
+            .with_cursor("\u{10ffff}".repeat(99))
+            .into(),
+        api::Watch::new("facts").into(),
+        api::Increment::new("karma", "a", i64::MIN).into(),
         publish("", Json::from_raw("")).into(),
         api::Subscribe::default().into(),
-        api::RegisterCommand {
-            name: "echo".into(),
-            ..Default::default()
-        }
-        .into(),
+        api::RegisterCommand::new("echo").into(),
         call(None).into(),
         call(Some("bob")).into(),
-        api::CallAll {
-            command: "echo".into(),
-            ..Default::default()
-        }
-        .into(),
-        api::Respond {
-            invocation: 1,
-            ..Default::default()
-        }
-        .into(),
-        api::Invite {
-            lifetime_ms: Some(u64::MAX),
-            ..Default::default()
-        }
-        .into(),
-        api::Connect {
-            member: "bob".into(),
-            address: "bob".into(),
-        }
-        .into(),
-        api::Disconnect {
-            member: "bob".into(),
-        }
-        .into(),
-        api::GetMetrics {}.into(),
-        api::Resign {}.into(),
-        api::Leave {}.into(),
-        api::Stop {}.into(),
+        api::CallAll::new("echo").into(),
+        api::Respond::new(1).into(),
+        api::Invite::new().with_lifetime_ms(u64::MAX).into(),
+        api::Connect::new("bob", "bob").into(),
+        api::Disconnect::new("bob").into(),
+        api::GetMetrics::new().into(),
+        api::Resign::new().into(),
+        api::Leave::new().into(),
+        api::Stop::new().into(),
     ]
 }
 
@@ -276,7 +122,7 @@ fn invalid_request_fails_with_its_kind() {
         let error = hosts.error(ANN, request);
         assert_eq!(error.kind, kind, "{name}: {error}");
     }
-    let metrics = hosts.ok(ANN, api::GetMetrics {});
+    let metrics = hosts.ok(ANN, api::GetMetrics::new());
     let gauges = ["pending_requests", "subscriptions", "entries"]
         .map(|name| metrics.get(&format!("interbot_{name}")));
     assert_eq!(gauges, [Some(1), Some(0), Some(0)]);
@@ -321,9 +167,7 @@ fn extreme_wall_clock_causes_no_panic() {
 
 #[test]
 fn flood_of_requests_or_subscriptions_is_limited() {
-    let sleep = api::Sleep {
-        duration_ms: 1_000_000,
-    };
+    let sleep = api::Sleep::new(1_000_000);
     for (request, limit) in [
         (Request::from(sleep), 65_536),
         (api::Subscribe::default().into(), 16_384),
@@ -334,10 +178,10 @@ fn flood_of_requests_or_subscriptions_is_limited() {
             hosts.send(ANN, request.clone());
         }
         assert_eq!(hosts.error(ANN, request.clone()).kind, ErrorKind::Busy);
-        hosts.ok(ANN, api::Cancel { request: first });
+        hosts.ok(ANN, api::Cancel::new(first));
         let accepted = hosts.send(ANN, request);
         assert!(!matches!(hosts.response(ANN, accepted), Some(Err(_))));
-        hosts.ok(ANN, api::Stop {});
+        hosts.ok(ANN, api::Stop::new());
         assert_eq!(hosts.unanswered(ANN), 0);
     }
 }
@@ -350,11 +194,7 @@ enum Step {
 }
 
 fn step() -> impl Strategy<Value = Step> {
-    let cancel = (0..20_u64).prop_map(|id| {
-        Request::from(api::Cancel {
-            request: RequestId(id),
-        })
-    });
+    let cancel = (0..20_u64).prop_map(|id| Request::from(api::Cancel::new(RequestId(id))));
     let request = prop_oneof![6 => proptest::sample::select(valid_requests()), 1 => cancel];
     prop_oneof![
         8 => (0..2_usize, request).prop_map(|(bot, request)| Step::Request(bot, Box::new(request))),
@@ -383,7 +223,7 @@ proptest! {
         }
         for bot in [ANN, BOB] {
             hosts.net.set_disk_stalled(at(bot), false);
-            hosts.send(bot, api::Stop {});
+            hosts.send(bot, api::Stop::new());
             hosts.run(6 * SECOND);
             prop_assert_eq!((hosts.unanswered(bot), hosts.has_stopped(bot)), (0, true));
         }

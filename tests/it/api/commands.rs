@@ -7,21 +7,16 @@ use super::harness::*;
 pub(super) fn register(hosts: &mut Hosts, bot: usize, allow: Allow) -> RequestId {
     hosts.subscribe(
         bot,
-        api::RegisterCommand {
-            name: "echo".into(),
-            help: "repeats".into(),
-            allow,
-        },
+        api::RegisterCommand::new("echo")
+            .with_help("repeats")
+            .with_allow(allow),
     )
 }
 
 pub(super) fn call(member: Option<&str>) -> api::Call {
-    api::Call {
-        command: "echo".into(),
-        arguments: json("hi"),
-        member: member.map(Into::into),
-        timeout_ms: None,
-    }
+    api::Call::new("echo")
+        .with_arguments(json("hi"))
+        .with_member(member.map(Into::into))
 }
 
 /// Waits for the only invocation of a command.
@@ -35,11 +30,7 @@ pub(super) fn invocation(hosts: &mut Hosts, bot: usize, command: RequestId) -> a
 }
 
 pub(super) fn echo(invocation: api::Invocation) -> api::Respond {
-    api::Respond {
-        invocation: invocation.id,
-        result: invocation.arguments,
-        error: None,
-    }
+    api::Respond::new(invocation.id).with_result(invocation.arguments)
 }
 
 #[test]
@@ -92,13 +83,7 @@ fn handler_that_fails_hangs_or_disappears_fails_the_call() {
             (request, echo(invocation(hosts, callee, command)))
         };
         let (request, respond) = start(&mut hosts);
-        hosts.ok(
-            callee,
-            api::Respond {
-                error: Some("out of tea".into()),
-                ..respond
-            },
-        );
+        hosts.ok(callee, respond.with_error(Some("out of tea".into())));
         let error = hosts.wait(ANN, request).expect_err("the handler failed");
         assert_eq!(error.kind, ErrorKind::CommandFailed);
         assert!(error.message.ends_with("out of tea"));
@@ -106,7 +91,7 @@ fn handler_that_fails_hangs_or_disappears_fails_the_call() {
         let (request, respond) = start(&mut hosts);
         let result = json(&"x".repeat(20_000));
         assert_eq!(
-            hosts.error(callee, api::Respond { result, ..respond }).kind,
+            hosts.error(callee, respond.with_result(result)).kind,
             ErrorKind::TooLarge
         );
         assert_eq!(hosts.failure(ANN, request), Some(ErrorKind::CommandFailed));
@@ -116,13 +101,13 @@ fn handler_that_fails_hangs_or_disappears_fails_the_call() {
         hosts.run(SECOND);
         assert_eq!(
             hosts
-                .ok(callee, api::GetMetrics {})
+                .ok(callee, api::GetMetrics::new())
                 .get("interbot_running_commands"),
             Some(0)
         );
 
         let (request, _) = start(&mut hosts);
-        hosts.ok(callee, api::Cancel { request: command });
+        hosts.ok(callee, api::Cancel::new(command));
         assert_eq!(hosts.failure(ANN, request), Some(ErrorKind::CommandFailed));
     }
 }
@@ -141,12 +126,7 @@ fn new_registration_replaces_allow_list_and_subscription() {
     hosts.send(BOB, call(Some("ann")));
     assert_eq!(invocation(&mut hosts, ANN, new).caller, named(BOB));
 
-    hosts.ok(
-        ANN,
-        api::UnregisterCommand {
-            name: "echo".into(),
-        },
-    );
+    hosts.ok(ANN, api::UnregisterCommand::new("echo"));
     assert_eq!(hosts.events(ANN, new), [Event::Ended]);
     assert_eq!(
         hosts.error(BOB, call(Some("ann"))).kind,
@@ -164,10 +144,7 @@ fn allowed_name_stops_matching_once_it_is_ambiguous() {
     };
     hosts.ok(
         ANN,
-        api::SetMembers {
-            members: vec![named(ANN), named(BOB), impostor],
-            ..Default::default()
-        },
+        api::SetMembers::new(vec![named(ANN), named(BOB), impostor]),
     );
     for caller in [BOB, CAT] {
         assert_eq!(
@@ -183,7 +160,7 @@ fn voter_that_resigns_loses_access() {
     let command = register(&mut hosts, ANN, Allow::Voters);
     hosts.send(BOB, call(Some("ann")));
     invocation(&mut hosts, ANN, command);
-    hosts.ok(BOB, api::Resign {});
+    hosts.ok(BOB, api::Resign::new());
     assert_eq!(
         hosts.error(BOB, call(Some("ann"))).kind,
         ErrorKind::PermissionDenied
@@ -194,11 +171,9 @@ fn voter_that_resigns_loses_access() {
 fn call_all_reports_each_member_that_has_the_command() {
     let mut hosts = Hosts::fixed(3);
     let command = register(&mut hosts, BOB, Allow::Members);
-    let call_all = api::CallAll {
-        command: "echo".into(),
-        arguments: json("hi"),
-        timeout_ms: Some(10_000),
-    };
+    let call_all = api::CallAll::new("echo")
+        .with_arguments(json("hi"))
+        .with_timeout_ms(10_000);
     let results = |hosts: &mut Hosts, request| {
         hosts.run(11 * SECOND);
         let mut events = hosts.events(ANN, request);

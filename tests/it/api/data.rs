@@ -6,28 +6,15 @@ use interbot::{Start, StorageItem};
 use super::harness::*;
 
 fn batch(entries: impl IntoIterator<Item = (String, Json)>) -> api::PutBatch {
-    let entries = entries.into_iter().map(|(key, value)| api::BatchEntry {
-        key,
-        value,
-        expires_at: None,
-        written_at: None,
-        sequence: None,
-    });
-    api::PutBatch {
-        namespace: "facts".into(),
-        entries: entries.collect(),
-        ..Default::default()
-    }
+    let entries = entries
+        .into_iter()
+        .map(|(key, value)| api::BatchEntry::new(key, value));
+    api::PutBatch::new("facts", entries.collect())
 }
 
 /// Returns the pages of a scan of the namespace `facts`.
 fn scan(hosts: &mut Hosts, kind: MergeKind, limit: Option<u32>) -> Vec<Vec<api::Entry>> {
-    let mut request = api::Scan {
-        namespace: "facts".into(),
-        kind,
-        limit,
-        ..Default::default()
-    };
+    let mut request = api::Scan::new("facts").with_kind(kind).with_limit(limit);
     let mut pages = Vec::new();
     loop {
         let page = hosts.ok(ANN, request.clone());
@@ -49,22 +36,8 @@ fn write_is_answered_only_when_durable() {
     hosts.ok(ANN, put("milk", json("cold")));
     hosts.net.set_disk_stalled(at(ANN), true);
     hosts.send(ANN, put("tea", json("hot")));
-    hosts.send(
-        ANN,
-        api::Delete {
-            namespace: "facts".into(),
-            key: "milk".into(),
-            ..Default::default()
-        },
-    );
-    hosts.send(
-        ANN,
-        api::Increment {
-            namespace: "karma".into(),
-            key: "tea".into(),
-            amount: 1,
-        },
-    );
+    hosts.send(ANN, api::Delete::new("facts", "milk"));
+    hosts.send(ANN, api::Increment::new("karma", "tea", 1));
     hosts.send(ANN, batch([("coffee".into(), blob('c'))]));
     hosts.send(ANN, api::Invite::default());
     hosts.run(30 * SECOND);
@@ -86,20 +59,14 @@ fn write_behind_crowded_output_queue_is_answered_only_when_durable() {
     let request = hosts.send(ANN, batch((0..100).map(|key| (key.to_string(), json("x")))));
     assert_eq!(hosts.failure(ANN, request), None);
     hosts.start(ANN, Start::Resume);
-    assert_eq!(hosts.ok(ANN, api::GetStatus {}).data.entries, 100);
+    assert_eq!(hosts.ok(ANN, api::GetStatus::new()).data.entries, 100);
 }
 
 #[test]
 fn entry_has_author_time_and_expiry_on_every_member() {
     let mut hosts = Hosts::fixed(2);
-    let wall = hosts.ok(ANN, api::GetTime {}).wall;
-    hosts.ok(
-        ANN,
-        api::Put {
-            ttl_ms: Some(5_000),
-            ..put("tea", blob('t'))
-        },
-    );
+    let wall = hosts.ok(ANN, api::GetTime::new()).wall;
+    hosts.ok(ANN, put("tea", blob('t')).with_ttl_ms(5_000));
     hosts.run(SECOND);
     let entry = hosts.ok(BOB, get("tea")).expect("the value has arrived");
     assert_eq!((entry.value, entry.author), (blob('t'), named(ANN)));
@@ -136,13 +103,7 @@ fn scan_pages_end_at_item_or_byte_limit() {
 fn per_author_scan_continues_within_a_key() {
     let mut hosts = Hosts::fixed(2);
     for (bot, key) in [(ANN, "a"), (BOB, "a"), (ANN, "b")] {
-        hosts.ok(
-            bot,
-            api::Put {
-                kind: MergeKind::PerAuthor,
-                ..put(key, json(key))
-            },
-        );
+        hosts.ok(bot, put(key, json(key)).with_kind(MergeKind::PerAuthor));
     }
     hosts.run(SECOND);
     let pages = scan(&mut hosts, MergeKind::PerAuthor, Some(1));
@@ -160,11 +121,7 @@ fn per_author_scan_continues_within_a_key() {
 #[test]
 fn history_lists_writes_and_deletions_with_their_blobs() {
     let mut hosts = Hosts::founder();
-    let delete = api::Delete {
-        namespace: "facts".into(),
-        key: "tea".into(),
-        ..Default::default()
-    };
+    let delete = api::Delete::new("facts", "tea");
     hosts.ok(ANN, put("tea", blob('a')));
     assert_eq!(
         [hosts.ok(ANN, delete.clone()), hosts.ok(ANN, delete)],
@@ -172,14 +129,7 @@ fn history_lists_writes_and_deletions_with_their_blobs() {
     );
     hosts.ok(ANN, put("tea", json("small")));
     hosts.ok(ANN, put("tea", blob('b')));
-    let history = hosts.ok(
-        ANN,
-        api::History {
-            namespace: "facts".into(),
-            key: "tea".into(),
-            ..Default::default()
-        },
-    );
+    let history = hosts.ok(ANN, api::History::new("facts", "tea"));
     let values: Vec<_> = history
         .into_iter()
         .map(|revision| Some(revision.entry?.value))
@@ -205,26 +155,10 @@ fn batch_report_is_the_same_for_a_dry_run() {
             ANN,
             batch(["live", "deleted"].map(|key| (key.into(), json("old")))),
         );
-        hosts.ok(
-            ANN,
-            api::Delete {
-                namespace: "facts".into(),
-                key: "deleted".into(),
-                ..Default::default()
-            },
-        );
+        hosts.ok(ANN, api::Delete::new("facts", "deleted"));
         let entries = ["live", "deleted", "", "new", "new"].map(|key| (key.into(), json("new")));
-        let request = api::PutBatch {
-            mode,
-            ..batch(entries)
-        };
-        let planned = hosts.ok(
-            ANN,
-            api::PutBatch {
-                dry_run: true,
-                ..request.clone()
-            },
-        );
+        let request = batch(entries).with_mode(mode);
+        let planned = hosts.ok(ANN, request.clone().with_dry_run(true));
         assert_eq!(hosts.value(ANN, "new"), None);
 
         let report = hosts.ok(ANN, request);
@@ -242,33 +176,11 @@ fn batch_report_is_the_same_for_a_dry_run() {
 fn concurrent_increments_add_up() {
     let mut hosts = Hosts::fixed(2);
     for bot in [ANN, BOB].repeat(50) {
-        hosts.send(
-            bot,
-            api::Increment {
-                namespace: "karma".into(),
-                key: "rust".into(),
-                amount: 1,
-            },
-        );
+        hosts.send(bot, api::Increment::new("karma", "rust", 1));
     }
     hosts.run(SECOND);
-    assert_eq!(
-        hosts.ok(
-            ANN,
-            api::GetCounter {
-                namespace: "karma".into(),
-                key: "rust".into()
-            }
-        ),
-        100
-    );
-    let page = hosts.ok(
-        BOB,
-        api::ScanCounters {
-            namespace: "karma".into(),
-            ..Default::default()
-        },
-    );
+    assert_eq!(hosts.ok(ANN, api::GetCounter::new("karma", "rust")), 100);
+    let page = hosts.ok(BOB, api::ScanCounters::new("karma"));
     assert_eq!(
         (page.items[0].total, page.items.len(), page.next),
         (100, 1, None)
@@ -278,33 +190,13 @@ fn concurrent_increments_add_up() {
 #[test]
 fn namespaces_with_values_are_listed_by_kind_and_name() {
     let mut hosts = Hosts::founder();
-    hosts.ok(
-        ANN,
-        api::Increment {
-            namespace: "karma".into(),
-            key: "a".into(),
-            amount: 1,
-        },
-    );
+    hosts.ok(ANN, api::Increment::new("karma", "a", 1));
     for namespace in ["z", "facts", "facts-2", "empty"] {
-        hosts.ok(
-            ANN,
-            api::Put {
-                namespace: namespace.into(),
-                ..put("a", json("a"))
-            },
-        );
+        hosts.ok(ANN, api::Put::new(namespace, "a", json("a")));
     }
-    hosts.ok(
-        ANN,
-        api::Delete {
-            namespace: "empty".into(),
-            key: "a".into(),
-            ..Default::default()
-        },
-    );
+    hosts.ok(ANN, api::Delete::new("empty", "a"));
     let names: Vec<_> = hosts
-        .ok(ANN, api::ListNamespaces {})
+        .ok(ANN, api::ListNamespaces::new())
         .into_iter()
         .map(|info| info.namespace)
         .collect();
@@ -318,7 +210,7 @@ fn corrupted_blob_is_reported_and_fetched_again() {
     // Bob stores the value after 30 s.
     hosts.run(31 * SECOND);
     corrupt_blobs(&mut hosts, BOB);
-    let events = hosts.subscribe(BOB, api::Events {});
+    let events = hosts.subscribe(BOB, api::Events::new());
     assert_eq!(hosts.value(BOB, "tea"), Some(blob('t')));
     let is_warning = |event: &Event| matches!(event, Event::Warning(warning) if warning.kind == WarningKind::StorageCorrupted);
     assert!(hosts.events(BOB, events).iter().any(is_warning));

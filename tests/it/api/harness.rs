@@ -77,20 +77,11 @@ pub(super) fn blob(letter: char) -> Json {
 }
 
 pub(super) fn put(key: &str, value: Json) -> api::Put {
-    api::Put {
-        namespace: "facts".into(),
-        key: key.into(),
-        value,
-        ..Default::default()
-    }
+    api::Put::new("facts", key, value)
 }
 
 pub(super) fn get(key: &str) -> api::Get {
-    api::Get {
-        namespace: "facts".into(),
-        key: key.into(),
-        ..Default::default()
-    }
+    api::Get::new("facts", key)
 }
 
 pub(super) struct Hosts {

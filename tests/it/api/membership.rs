@@ -11,10 +11,7 @@ use interbot::membership::Proof;
 use super::harness::*;
 
 fn vote(proposal: &(impl ToString + ?Sized)) -> api::Vote {
-    api::Vote {
-        proposal: proposal.to_string(),
-        choice: Choice::Yes,
-    }
+    api::Vote::new(proposal.to_string(), Choice::Yes)
 }
 
 fn amendment() -> api::Propose {
@@ -22,19 +19,11 @@ fn amendment() -> api::Propose {
     rules
         .set("voting-period", "36h")
         .expect("the rule is valid");
-    api::Propose {
-        change: ProposedChange::Amend { rules },
-        reason: "faster".into(),
-    }
+    api::Propose::new(ProposedChange::amend(rules)).with_reason("faster")
 }
 
 fn find(hosts: &mut Hosts, member: &str) -> Result<interbot::BotId, ErrorKind> {
-    let member = hosts.call(
-        ANN,
-        api::GetMember {
-            member: member.into(),
-        },
-    );
+    let member = hosts.call(ANN, api::GetMember::new(member));
     member.map(|member| member.id).map_err(|error| error.kind)
 }
 
@@ -47,7 +36,7 @@ fn unhex(text: &str) -> Vec<u8> {
 #[test]
 fn third_bot_is_invited_by_second_and_voted_in() {
     let mut hosts = Hosts::pair();
-    let events = hosts.subscribe(ANN, api::Events {});
+    let events = hosts.subscribe(ANN, api::Events::new());
     let invitation = hosts.ok(BOB, super::invite_voter());
     hosts.start(CAT, join(&invitation));
     let ready = hosts.send(CAT, api::Ready::default());
@@ -99,74 +88,42 @@ fn third_bot_is_invited_by_second_and_voted_in() {
 #[test]
 fn join_request_of_learner_supplies_name_and_reason() {
     let mut hosts = Hosts::pair();
-    hosts.ok(BOB, api::Resign {});
-    let invitation = hosts.ok(
-        BOB,
-        api::Invite {
-            role: InvitedRole::Learner,
-            lifetime_ms: None,
-        },
-    );
+    hosts.ok(BOB, api::Resign::new());
+    let invitation = hosts.ok(BOB, api::Invite::new().with_role(InvitedRole::Learner));
     hosts.start(CAT, join(&invitation));
     hosts.run(5 * SECOND);
-    let request = hosts.ok(ANN, api::ListJoinRequests {}).remove(0);
+    let request = hosts.ok(ANN, api::ListJoinRequests::new()).remove(0);
     assert_eq!(
         (request.applicant, request.sponsor),
         (named(CAT), named(BOB))
     );
 
-    let change = ProposedChange::Admit {
-        bot: id(CAT),
-        role: Some(MemberRole::Learner),
-        name: String::new(),
-    };
-    let propose = api::Propose {
-        change,
-        reason: String::new(),
-    };
+    let change = ProposedChange::admit(id(CAT), Some(MemberRole::Learner), "");
+    let propose = api::Propose::new(change);
     assert_eq!(
         hosts.error(BOB, propose.clone()).kind,
         ErrorKind::PermissionDenied
     );
     hosts.ok(ANN, propose);
     hosts.ok(CAT, api::Ready::default());
-    assert_eq!(hosts.ok(CAT, api::GetStatus {}).bot, named(CAT));
-    assert_eq!(
-        hosts
-            .ok(
-                ANN,
-                api::GetProposal {
-                    proposal: "2".into()
-                }
-            )
-            .reason,
-        "hello"
-    );
+    assert_eq!(hosts.ok(CAT, api::GetStatus::new()).bot, named(CAT));
+    assert_eq!(hosts.ok(ANN, api::GetProposal::new("2")).reason, "hello");
 }
 
 #[test]
 fn member_is_renamed_by_vote_and_keeps_its_role() {
     let mut hosts = Hosts::founder();
-    let invite = api::Invite {
-        role: InvitedRole::Learner,
-        ..Default::default()
-    };
+    let invite = api::Invite::new().with_role(InvitedRole::Learner);
     let invitation = hosts.ok(ANN, invite);
     hosts.start(BOB, join(&invitation));
     hosts.ok(BOB, api::Ready::default());
-    let rename = |member: &str, name: &str| api::Propose {
-        change: ProposedChange::Rename {
-            member: member.into(),
-            name: name.into(),
-        },
-        reason: String::new(),
-    };
+    let rename = |member: &str, name: &str| api::Propose::new(ProposedChange::rename(member, name));
     for (bot, old, new) in [(BOB, "bob", "rob"), (ANN, "ann", "anna")] {
-        let role = hosts.ok(bot, api::GetStatus {}).status;
+        let role = hosts.ok(bot, api::GetStatus::new()).status;
         let message = hosts.ok(ANN, rename(old, new)).message;
         assert!(message.contains("proposes to rename"), "{message}");
         hosts.run(10 * SECOND);
-        let status = hosts.ok(bot, api::GetStatus {});
+        let status = hosts.ok(bot, api::GetStatus::new());
         assert_eq!((&status.bot.name[..], status.status), (new, role));
     }
     let refused = ["", "rob"].map(|name| hosts.error(ANN, rename("rob", name)).kind);
@@ -180,10 +137,7 @@ fn member_is_renamed_by_vote_and_keeps_its_role() {
 fn only_reachable_bot_rejoins_with_an_invitation_of_one_that_only_dials() {
     let mut hosts = Hosts::founder();
     hosts.ok(ANN, put("tea", json("hot")));
-    let invite = |role| api::Invite {
-        role,
-        ..Default::default()
-    };
+    let invite = |role| api::Invite::new().with_role(role);
     let invitation = hosts.ok(ANN, invite(InvitedRole::Learner));
     let mut dialling = options(BOB, join(&invitation));
     dialling.addresses.clear();
@@ -217,13 +171,13 @@ fn receipt_without_quorum_is_pending_and_its_result_follows_a_restart() {
     );
     assert!(
         hosts
-            .ok(ANN, api::GetHealth {})
+            .ok(ANN, api::GetHealth::new())
             .summary
             .ends_with("Unreachable: bob.")
     );
 
     hosts.start(ANN, Start::Resume);
-    let events = hosts.subscribe(ANN, api::Events {});
+    let events = hosts.subscribe(ANN, api::Events::new());
     hosts.start(BOB, Start::Resume);
     hosts.run(30 * SECOND);
     let mut events = hosts.events(ANN, events);
@@ -251,12 +205,7 @@ fn vote_needs_the_number_or_id_of_a_known_proposal() {
     let mut hosts = Hosts::pair();
     assert_eq!(hosts.error(BOB, vote("2")).kind, ErrorKind::NotFound);
     hosts.ok(ANN, amendment());
-    let mut proposal = hosts.ok(
-        ANN,
-        api::GetProposal {
-            proposal: "2".into(),
-        },
-    );
+    let mut proposal = hosts.ok(ANN, api::GetProposal::new("2"));
     assert_eq!(proposal.summary, "amend the rules: voting-period 7d -> 36h");
     proposal.id.hash.0[0] ^= 1;
     assert_eq!(
@@ -267,7 +216,7 @@ fn vote_needs_the_number_or_id_of_a_known_proposal() {
     hosts.ok(BOB, vote(&proposal.id));
     hosts.run(SECOND);
     assert_eq!(
-        hosts.ok(ANN, api::GetRules {}).voting_period,
+        hosts.ok(ANN, api::GetRules::new()).voting_period,
         36 * 3_600 * SECOND
     );
 }
@@ -276,19 +225,12 @@ fn vote_needs_the_number_or_id_of_a_known_proposal() {
 fn proof_of_withdrawn_proposal_verifies_offline() {
     let mut hosts = Hosts::pair();
     hosts.ok(ANN, amendment());
-    let get_proof = api::GetProof {
-        proposal: "2".into(),
-    };
+    let get_proof = api::GetProof::new("2");
     assert_eq!(
         hosts.error(ANN, get_proof.clone()).kind,
         ErrorKind::InvalidState
     );
-    hosts.ok(
-        ANN,
-        api::Withdraw {
-            proposal: "2".into(),
-        },
-    );
+    hosts.ok(ANN, api::Withdraw::new("2"));
     let file = hosts.ok(BOB, get_proof);
     let community = file.community.parse().expect("the id is valid");
     let proof = Proof::verify(&unhex(&file.hex), community, None, &RustCrypto);
@@ -298,12 +240,7 @@ fn proof_of_withdrawn_proposal_verifies_offline() {
         (&named(ANN), Some(ProposalOutcome::Withdrawn))
     );
     assert_eq!(
-        hosts.ok(
-            BOB,
-            api::ListProposals {
-                include_closed: true
-            }
-        )[1],
+        hosts.ok(BOB, api::ListProposals::new().with_include_closed(true))[1],
         proposal
     );
 }
@@ -311,9 +248,9 @@ fn proof_of_withdrawn_proposal_verifies_offline() {
 #[test]
 fn member_that_left_keeps_its_name_and_cannot_write() {
     let mut hosts = Hosts::pair();
-    let events = hosts.subscribe(ANN, api::Events {});
+    let events = hosts.subscribe(ANN, api::Events::new());
     hosts.ok(BOB, put("tea", json("hot")));
-    hosts.ok(BOB, api::Leave {});
+    hosts.ok(BOB, api::Leave::new());
     assert_eq!(
         hosts.ok(ANN, get("tea")).map(|entry| entry.author),
         Some(named(BOB))
@@ -336,32 +273,25 @@ fn member_that_left_keeps_its_name_and_cannot_write() {
 #[test]
 fn recovery_is_prepared_fetched_and_confirmed() {
     let mut hosts = Hosts::pair();
-    let preview = hosts.ok(
-        ANN,
-        api::PrepareRecovery {
-            voters: vec!["ann".into()],
-            height: None,
-        },
-    );
+    let preview = hosts.ok(ANN, api::PrepareRecovery::new(vec!["ann".into()]));
     assert_eq!(
         (&preview.voters[..], &preview.demoted[..]),
         (&[named(ANN)][..], &[named(BOB)][..])
     );
     let checkpoint = preview.checkpoint;
-    let fetch = api::FetchCheckpoint {
-        checkpoint,
-        source: Some("ann@ann".into()),
-    };
+    let fetch = api::FetchCheckpoint::new(checkpoint).with_source(Some("ann@ann".into()));
     assert_eq!(hosts.error(BOB, fetch.clone()).kind, ErrorKind::Unavailable);
     assert_eq!(
-        hosts.error(BOB, api::ConfirmCheckpoint { checkpoint }).kind,
+        hosts
+            .error(BOB, api::ConfirmCheckpoint::new(checkpoint))
+            .kind,
         ErrorKind::InvalidState
     );
 
-    hosts.ok(ANN, api::ConfirmCheckpoint { checkpoint });
+    hosts.ok(ANN, api::ConfirmCheckpoint::new(checkpoint));
     assert_eq!(hosts.ok(BOB, fetch.clone()), Some(preview));
-    hosts.ok(BOB, api::ConfirmCheckpoint { checkpoint });
-    assert_eq!(hosts.ok(BOB, api::GetHealth {}).checkpoint, checkpoint);
+    hosts.ok(BOB, api::ConfirmCheckpoint::new(checkpoint));
+    assert_eq!(hosts.ok(BOB, api::GetHealth::new()).checkpoint, checkpoint);
     assert_eq!(hosts.ok(BOB, fetch), None);
 }
 
@@ -377,13 +307,7 @@ fn name_cannot_imitate_an_id() {
         rename(BOB, &id(CAT).short()),
         rename(CAT, "bot1"),
     ];
-    hosts.ok(
-        ANN,
-        api::SetMembers {
-            members,
-            ..Default::default()
-        },
-    );
+    hosts.ok(ANN, api::SetMembers::new(members));
     assert_eq!(find(&mut hosts, &id(CAT).short()), Ok(id(CAT)));
     assert_eq!(find(&mut hosts, &id(BOB).to_string()), Ok(id(BOB)));
     assert_eq!(find(&mut hosts, "bot1"), Err(ErrorKind::Ambiguous));
@@ -393,16 +317,10 @@ fn name_cannot_imitate_an_id() {
 #[test]
 fn fixed_member_list_is_stored_and_does_not_vote() {
     let mut hosts = Hosts::fixed(3);
-    hosts.ok(
-        ANN,
-        api::SetMembers {
-            members: vec![named(BOB)],
-            ..Default::default()
-        },
-    );
+    hosts.ok(ANN, api::SetMembers::new(vec![named(BOB)]));
     hosts.start(ANN, Start::Resume);
     let mut names: Vec<_> = hosts
-        .ok(ANN, api::ListMembers {})
+        .ok(ANN, api::ListMembers::new())
         .into_iter()
         .map(|member| member.name)
         .collect();
@@ -419,7 +337,7 @@ fn fixed_member_list_is_stored_and_does_not_vote() {
 fn presence_follows_crash_and_restart() {
     let mut hosts = Hosts::pair();
     hosts.run(5 * SECOND);
-    let events = hosts.subscribe(ANN, api::Events {});
+    let events = hosts.subscribe(ANN, api::Events::new());
     hosts.crash(BOB);
     hosts.run(40 * SECOND);
     hosts.start(BOB, Start::Resume);

@@ -12,8 +12,5 @@ mod stop;
 mod watch;
 
 fn invite_voter() -> interbot::api::Invite {
-    interbot::api::Invite {
-        role: interbot::api::InvitedRole::Voter,
-        lifetime_ms: None,
-    }
+    interbot::api::Invite::new().with_role(interbot::api::InvitedRole::Voter)
 }

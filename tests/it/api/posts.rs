@@ -6,10 +6,7 @@ use interbot::api::{self, ErrorKind, Event, Json};
 use super::harness::*;
 
 pub(super) fn publish(topic: &str, body: Json) -> api::Publish {
-    api::Publish {
-        topic: topic.into(),
-        body,
-    }
+    api::Publish::new(topic, body)
 }
 
 /// Returns the bodies of the posts among `events`.
@@ -24,14 +21,8 @@ pub(super) fn bodies(events: Vec<Event>) -> Vec<Json> {
 #[test]
 fn subscription_matches_topic_or_prefix() {
     let mut hosts = Hosts::fixed(2);
-    let subscriptions = ["news", "news.*", "*"].map(|topic| {
-        hosts.subscribe(
-            BOB,
-            api::Subscribe {
-                topic: topic.into(),
-            },
-        )
-    });
+    let subscriptions =
+        ["news", "news.*", "*"].map(|topic| hosts.subscribe(BOB, api::Subscribe::new(topic)));
     let topics = ["news", "news.rust", "other"];
     for topic in topics {
         hosts.ok(ANN, publish(topic, json(topic)));
@@ -53,12 +44,7 @@ fn posts_wait_under_backpressure_in_order_and_can_be_cancelled() {
         .collect();
     hosts.run(SECOND);
     assert_eq!(hosts.unanswered(ANN), 120 - 85);
-    hosts.ok(
-        ANN,
-        api::Cancel {
-            request: requests[100],
-        },
-    );
+    hosts.ok(ANN, api::Cancel::new(requests[100]));
 
     for (index, request) in requests.into_iter().enumerate() {
         assert_eq!(
@@ -93,12 +79,7 @@ fn missed_posts_are_reported_as_gap() {
     hosts.ok(ANN, publish("old", json("missed")));
     hosts.run(180 * SECOND);
     hosts.start(BOB, Start::Resume);
-    let subscription = hosts.subscribe(
-        BOB,
-        api::Subscribe {
-            topic: "new".into(),
-        },
-    );
+    let subscription = hosts.subscribe(BOB, api::Subscribe::new("new"));
     hosts.ok(BOB, api::Ready::default());
     hosts.ok(ANN, publish("new", json("hello")));
     hosts.run(10 * SECOND);
@@ -114,15 +95,14 @@ fn missed_posts_are_reported_as_gap() {
 }
 
 fn subscribe(hosts: &mut Hosts, topic: &str) -> api::RequestId {
-    let topic = topic.into();
-    hosts.subscribe(BOB, api::Subscribe { topic })
+    hosts.subscribe(BOB, api::Subscribe::new(topic))
 }
 
 /// Returns Ann and Bob, one second after Bob has started again. He has missed `posts` on `news`.
 fn after_downtime(is_crash: bool, posts: &[Json]) -> Hosts {
     let mut hosts = Hosts::fixed(2);
     if !is_crash {
-        hosts.ok(BOB, api::Stop {});
+        hosts.ok(BOB, api::Stop::new());
     }
     hosts.crash(BOB);
     for body in posts {
@@ -170,7 +150,7 @@ fn early_posts_are_delivered_at_most_once() {
     hosts.net.set_disk_stalled(at(BOB), false);
     assert_eq!(bodies(hosts.events(BOB, first)), posts);
 
-    hosts.ok(BOB, api::Cancel { request: first });
+    hosts.ok(BOB, api::Cancel::new(first));
     let second = subscribe(&mut hosts, "news");
     assert_eq!(hosts.events(BOB, second), []);
 

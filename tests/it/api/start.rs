@@ -26,11 +26,11 @@ fn resume_without_stored_state_fails() {
 fn create_with_stored_community_resumes_it() {
     let mut hosts = Hosts::founder();
     hosts.ok(ANN, put("tea", json("hot")));
-    let community = hosts.ok(ANN, api::GetStatus {}).community;
+    let community = hosts.ok(ANN, api::GetStatus::new()).community;
     for start in [create(), Start::Resume] {
         hosts.start(ANN, start);
         hosts.ok(ANN, api::Ready::default());
-        assert_eq!(hosts.ok(ANN, api::GetStatus {}).community, community);
+        assert_eq!(hosts.ok(ANN, api::GetStatus::new()).community, community);
         assert_eq!(hosts.value(ANN, "tea"), Some(json("hot")));
     }
 }
@@ -78,17 +78,7 @@ fn application_without_ledger_is_replaced_by_invitation_to_another_community() {
     hosts.run(SECOND);
     hosts.start(BOB, join(&second));
     hosts.ok(BOB, api::Ready::default());
-    assert_eq!(
-        hosts
-            .ok(
-                BOB,
-                api::GetMember {
-                    member: "ann".into()
-                }
-            )
-            .id,
-        id(ANN)
-    );
+    assert_eq!(hosts.ok(BOB, api::GetMember::new("ann")).id, id(ANN));
 }
 
 #[test]
@@ -118,12 +108,12 @@ fn corrupted_settings_cost_a_voted_community_only_a_warning() {
     let mut hosts = Hosts::pair();
     hosts.corrupt(BOB, SETTINGS_KEY);
     hosts.start(BOB, Start::Resume);
-    let events = hosts.subscribe(BOB, api::Events {});
+    let events = hosts.subscribe(BOB, api::Events::new());
     let events = hosts.events(BOB, events);
     assert!(
         matches!(&events[0], Event::Warning(warning) if warning.kind == WarningKind::StorageCorrupted)
     );
-    assert!(hosts.ok(BOB, api::GetStatus {}).is_member);
+    assert!(hosts.ok(BOB, api::GetStatus::new()).is_member);
 }
 
 #[test]
@@ -149,17 +139,8 @@ fn resumed_bot_remembers_members_and_trusts_owner_supplied_address() {
         hosts.start(ANN, Start::Resume);
         hosts.ok(BOB, api::Ready::default());
         assert_eq!(hosts.dials(BOB)[0], ("ann".into(), false));
-        assert_eq!(hosts.ok(BOB, api::GetStatus {}).bot, named(BOB));
-        assert!(
-            hosts
-                .ok(
-                    BOB,
-                    api::GetMember {
-                        member: "ann".into()
-                    }
-                )
-                .is_linked
-        );
+        assert_eq!(hosts.ok(BOB, api::GetStatus::new()).bot, named(BOB));
+        assert!(hosts.ok(BOB, api::GetMember::new("ann")).is_linked);
     }
 }
 
@@ -192,14 +173,9 @@ fn unreachable_inviter_is_named_in_events_and_errors() {
     let invitation = hosts.ok(ANN, super::invite_voter());
     hosts.crash(ANN);
     hosts.start(BOB, join(&invitation));
-    let events = hosts.send(BOB, api::Events {});
+    let events = hosts.send(BOB, api::Events::new());
     let write = hosts.error(BOB, put("tea", json("hot")));
-    let ready = hosts.error(
-        BOB,
-        api::Ready {
-            timeout_ms: Some(1_000),
-        },
-    );
+    let ready = hosts.error(BOB, api::Ready::new().with_timeout_ms(1_000));
     assert_eq!(
         (write.kind, ready.kind),
         (ErrorKind::NotAMember, ErrorKind::Timeout)
@@ -226,13 +202,7 @@ fn unreachable_inviter_is_named_in_events_and_errors() {
 #[test]
 fn ready_fails_if_invitation_has_expired() {
     let mut hosts = Hosts::founder();
-    let invitation = hosts.ok(
-        ANN,
-        api::Invite {
-            lifetime_ms: Some(1),
-            ..Default::default()
-        },
-    );
+    let invitation = hosts.ok(ANN, api::Invite::new().with_lifetime_ms(1));
     hosts.run(SECOND);
     hosts.start(BOB, join(&invitation));
     assert_eq!(
@@ -257,9 +227,7 @@ fn restarted_member_is_ready_while_all_others_are_offline() {
     hosts.crash(ANN);
     hosts.crash(BOB);
     hosts.start(BOB, Start::Resume);
-    let within = |timeout_ms| api::Ready {
-        timeout_ms: Some(timeout_ms),
-    };
+    let within = |timeout_ms| api::Ready::new().with_timeout_ms(timeout_ms);
     assert_eq!(hosts.error(BOB, within(5_000)).kind, ErrorKind::Timeout);
     hosts.ok(BOB, within(10_000));
 }
@@ -268,10 +236,7 @@ fn restarted_member_is_ready_while_all_others_are_offline() {
 fn connect_reports_cause_of_failure_and_survives_restart() {
     let mut hosts = Hosts::default();
     hosts.start(ANN, fixed(2));
-    let connect = api::Connect {
-        member: "bob".into(),
-        address: "bob".into(),
-    };
+    let connect = api::Connect::new("bob", "bob");
     let error = hosts.error(ANN, connect.clone());
     assert_eq!(
         error.message,
@@ -282,7 +247,7 @@ fn connect_reports_cause_of_failure_and_survives_restart() {
     hosts.start(ANN, Start::Resume);
     hosts.ok(ANN, api::Ready::default());
     hosts.ok(ANN, connect);
-    let [outbound, inbound] = [ANN, BOB].map(|bot| hosts.ok(bot, api::ListPeers {}).remove(0));
+    let [outbound, inbound] = [ANN, BOB].map(|bot| hosts.ok(bot, api::ListPeers::new()).remove(0));
     assert_eq!(
         (outbound.address.as_deref(), inbound.address),
         (Some("bob"), None)
@@ -295,23 +260,11 @@ fn connect_reports_cause_of_failure_and_survives_restart() {
 fn new_addresses_reach_invitations_and_other_members() {
     let mut hosts = Hosts::pair();
     let addresses = vec!["ann.example.org:7700".to_string(), "a".repeat(100)];
-    hosts.ok(
-        ANN,
-        api::SetAddresses {
-            addresses: addresses.clone(),
-        },
-    );
+    hosts.ok(ANN, api::SetAddresses::new(addresses.clone()));
     assert_eq!(hosts.ok(ANN, super::invite_voter()).addresses, addresses);
     hosts.run(3 * SECOND);
     assert_eq!(
-        hosts
-            .ok(
-                BOB,
-                api::GetMember {
-                    member: "ann".into()
-                }
-            )
-            .addresses,
+        hosts.ok(BOB, api::GetMember::new("ann")).addresses,
         addresses
     );
 
@@ -330,7 +283,7 @@ fn wall_clock_follows_the_host() {
         instant: hosts.net.now(),
         wall: interbot::UnixMillis(interbot::sim::Network::START_TIME.0 + 3_600_000),
     };
-    assert_eq!(hosts.ok(ANN, api::GetTime {}), expected);
+    assert_eq!(hosts.ok(ANN, api::GetTime::new()), expected);
 }
 
 #[test]
@@ -344,7 +297,7 @@ fn warnings_wait_for_the_first_subscriber_within_a_limit() {
     for number in 0..100 {
         hosts.net.inject(at(ANN), Input::Warning(warning(number)));
     }
-    let events = hosts.subscribe(ANN, api::Events {});
+    let events = hosts.subscribe(ANN, api::Events::new());
     let expected: Vec<_> = (36..100).map(warning).map(Event::Warning).collect();
     assert_eq!(hosts.events(ANN, events), expected);
 }
@@ -360,11 +313,11 @@ fn observer_does_not_take_warnings_from_the_first_subscriber() {
     hosts
         .net
         .inject(at(ANN), Input::Warning(warnings[0].clone()));
-    let observer = hosts.subscribe(ANN, api::ObserveEvents {});
+    let observer = hosts.subscribe(ANN, api::ObserveEvents::new());
     hosts
         .net
         .inject(at(ANN), Input::Warning(warnings[1].clone()));
-    let [first, second] = [(); 2].map(|()| hosts.subscribe(ANN, api::Events {}));
+    let [first, second] = [(); 2].map(|()| hosts.subscribe(ANN, api::Events::new()));
     let expected = warnings.map(Event::Warning);
     assert_eq!(hosts.events(ANN, observer), expected);
     assert_eq!(hosts.events(ANN, first), expected);
@@ -380,7 +333,7 @@ fn bot_without_advertised_address_accepts_the_bots_that_dial_it() {
         hosts.open(bot, options).expect("the options are valid");
     }
     hosts.run(90 * SECOND);
-    assert_eq!(hosts.ok(ANN, api::GetStatus {}).links, 2);
+    assert_eq!(hosts.ok(ANN, api::GetStatus::new()).links, 2);
     assert_eq!([BOB, CAT].map(|bot| hosts.dials(bot).len()), [1, 1]);
 }
 
@@ -393,7 +346,7 @@ fn fixed_list_must_name_every_author_and_keeps_the_data_of_former_members() {
     hosts.crash(BOB);
     let refusal = hosts.error(ANN, api::SetMembers::default());
     assert!(refusal.message.contains(&id(BOB).to_string()), "{refusal}");
-    assert_eq!(hosts.ok(ANN, api::ListMembers {}).len(), 2);
+    assert_eq!(hosts.ok(ANN, api::ListMembers::new()).len(), 2);
     assert_eq!(
         open_error(&mut hosts, ANN, fixed(1)),
         ErrorKind::InvalidArgument
@@ -404,10 +357,7 @@ fn fixed_list_must_name_every_author_and_keeps_the_data_of_former_members() {
         (Some(interbot::UnixMillis(0)), None),
     ] {
         let mut options = options(ANN, fixed(1));
-        options.former_members = vec![api::FormerBot {
-            id: id(BOB),
-            cutoff_at,
-        }];
+        options.former_members = vec![api::FormerBot::new(id(BOB)).with_cutoff_at(cutoff_at)];
         hosts.open(ANN, options).expect("every author is listed");
         hosts.run(SECOND);
         hosts.start(ANN, Start::Resume);
@@ -428,6 +378,6 @@ fn fixed_quota_is_stored_and_must_not_evict_entries() {
     }
     hosts.run(SECOND);
     hosts.start(ANN, Start::Resume);
-    let quota = hosts.ok(ANN, api::GetStatus {}).quota;
+    let quota = hosts.ok(ANN, api::GetStatus::new()).quota;
     assert_eq!((quota.entries, quota.max_entries), (3, 2));
 }

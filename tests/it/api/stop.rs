@@ -11,14 +11,9 @@ use super::posts::{bodies, publish};
 fn stop_answers_every_request_and_ends_every_subscription() {
     let mut hosts = Hosts::fixed(2);
     let watch = hosts.subscribe(ANN, api::Subscribe::default());
-    let sleep = hosts.send(
-        ANN,
-        api::Sleep {
-            duration_ms: 60_000,
-        },
-    );
+    let sleep = hosts.send(ANN, api::Sleep::new(60_000));
     let write = hosts.send(ANN, put("tea", blob('t')));
-    let stops = [(); 2].map(|()| hosts.send(ANN, api::Stop {}));
+    let stops = [(); 2].map(|()| hosts.send(ANN, api::Stop::new()));
     let late = hosts.send(ANN, get("tea"));
     let failures =
         [write, stops[0], stops[1], sleep, late].map(|request| hosts.failure(ANN, request));
@@ -35,8 +30,11 @@ fn stop_answers_every_request_and_ends_every_subscription() {
     assert_eq!(hosts.events(ANN, watch), [Event::Ended]);
     assert!(hosts.has_stopped(ANN));
 
-    assert_eq!(hosts.error(ANN, api::GetStatus {}).kind, ErrorKind::Stopped);
-    hosts.ok(ANN, api::Stop {});
+    assert_eq!(
+        hosts.error(ANN, api::GetStatus::new()).kind,
+        ErrorKind::Stopped
+    );
+    hosts.ok(ANN, api::Stop::new());
     hosts.net.inject(at(ANN), Input::ShutDown);
     hosts.run(60 * SECOND);
     assert_eq!(hosts.value(BOB, "tea"), Some(blob('t')));
@@ -48,7 +46,7 @@ fn post_between_start_and_stop_is_delivered() {
     let subscription = hosts.subscribe(ANN, api::Subscribe::default());
     hosts.start(BOB, Start::Resume);
     hosts.send(BOB, publish("", json("bye")));
-    hosts.ok(BOB, api::Stop {});
+    hosts.ok(BOB, api::Stop::new());
     hosts.run(5 * SECOND);
     assert_eq!(bodies(hosts.events(ANN, subscription)), [json("bye")]);
 }
@@ -59,7 +57,10 @@ fn unsent_post_fails_the_stop_after_five_seconds() {
     hosts.crash(BOB);
     hosts.ok(ANN, publish("", json("hello")));
     let started = hosts.net.now();
-    assert_eq!(hosts.error(ANN, api::Stop {}).kind, ErrorKind::Unavailable);
+    assert_eq!(
+        hosts.error(ANN, api::Stop::new()).kind,
+        ErrorKind::Unavailable
+    );
     assert_eq!(hosts.net.now().since(started), 5 * SECOND);
     assert!(hosts.has_stopped(ANN));
 }
@@ -69,7 +70,7 @@ fn sole_member_stops_at_once_despite_its_posts() {
     let mut hosts = Hosts::founder();
     hosts.ok(ANN, publish("", json("hello")));
     let started = hosts.net.now();
-    hosts.ok(ANN, api::Stop {});
+    hosts.ok(ANN, api::Stop::new());
     assert_eq!(hosts.net.now(), started);
 }
 
@@ -79,7 +80,7 @@ fn running_command_finishes_and_new_calls_are_refused() {
     let command = register(&mut hosts, BOB, Allow::Members);
     let running = hosts.send(ANN, call(Some("bob")));
     let invocation = invocation(&mut hosts, BOB, command);
-    let stop = hosts.send(BOB, api::Stop {});
+    let stop = hosts.send(BOB, api::Stop::new());
     assert_eq!(
         hosts.error(ANN, call(Some("bob"))).kind,
         ErrorKind::Unavailable
@@ -99,7 +100,7 @@ fn stop_waits_for_slow_storage_beyond_the_drain_timeout() {
     let mut hosts = Hosts::fixed(2);
     hosts.net.set_disk_stalled(at(ANN), true);
     let write = hosts.send(ANN, put("tea", json("hot")));
-    let stop = hosts.send(ANN, api::Stop {});
+    let stop = hosts.send(ANN, api::Stop::new());
     hosts.run(20 * SECOND);
     assert_eq!((hosts.unanswered(ANN), hosts.has_stopped(ANN)), (2, false));
     hosts.net.set_disk_stalled(at(ANN), false);
@@ -123,8 +124,8 @@ fn immediate_shutdown_fails_held_requests() {
 fn stop_turns_uncommitted_submission_into_pending_receipt() {
     let mut hosts = Hosts::pair();
     hosts.net.set_disk_stalled(at(BOB), true);
-    let resign = hosts.send(ANN, api::Resign {});
-    hosts.ok(ANN, api::Stop {});
+    let resign = hosts.send(ANN, api::Resign::new());
+    hosts.ok(ANN, api::Stop::new());
     assert!(
         matches!(hosts.wait(ANN, resign), Ok(api::Response::Resign(receipt)) if receipt.pending.is_some())
     );

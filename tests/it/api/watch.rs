@@ -5,11 +5,7 @@ use interbot::api::{self, ChangeCause, Event, Json, MergeKind, NamedBot};
 use super::harness::*;
 
 fn watch(prefix: &str) -> api::Watch {
-    api::Watch {
-        namespace: "facts".into(),
-        prefix: prefix.into(),
-        ..Default::default()
-    }
+    api::Watch::new("facts").with_prefix(prefix)
 }
 
 fn changes(events: Vec<Event>) -> Vec<(Option<Json>, NamedBot, ChangeCause)> {
@@ -31,27 +27,11 @@ fn watch_reports_local_and_remote_writes_deletions_and_expiry() {
     hosts.ok(ANN, put("coffee", json("other prefix")));
     hosts.ok(
         ANN,
-        api::Put {
-            kind: MergeKind::PerAuthor,
-            ..put("tea", json("other kind"))
-        },
+        put("tea", json("other kind")).with_kind(MergeKind::PerAuthor),
     );
     hosts.ok(ANN, put("tea", json("hot")));
-    hosts.ok(
-        BOB,
-        api::Delete {
-            namespace: "facts".into(),
-            key: "tea".into(),
-            ..Default::default()
-        },
-    );
-    hosts.ok(
-        BOB,
-        api::Put {
-            ttl_ms: Some(2_000),
-            ..put("tea", blob('b'))
-        },
-    );
+    hosts.ok(BOB, api::Delete::new("facts", "tea"));
+    hosts.ok(BOB, put("tea", blob('b')).with_ttl_ms(2_000));
     hosts.run(3 * SECOND);
     assert_eq!(
         changes(hosts.events(ANN, subscription)),
@@ -109,7 +89,7 @@ fn cancelled_watch_ends_and_stays_silent() {
     let request = hosts.subscribe(ANN, watch(""));
     hosts.net.set_disk_stalled(at(ANN), true);
     hosts.send(ANN, put("tea", blob('x')));
-    hosts.ok(ANN, api::Cancel { request });
+    hosts.ok(ANN, api::Cancel::new(request));
     hosts.net.set_disk_stalled(at(ANN), false);
     hosts.ok(ANN, put("tea", json("hot")));
     assert_eq!(hosts.events(ANN, request), [Event::Ended]);
@@ -118,22 +98,9 @@ fn cancelled_watch_ends_and_stays_silent() {
 #[test]
 fn counter_watch_reports_totals() {
     let mut hosts = Hosts::fixed(2);
-    let subscription = hosts.subscribe(
-        ANN,
-        api::Watch {
-            kind: MergeKind::Counter,
-            ..watch("")
-        },
-    );
+    let subscription = hosts.subscribe(ANN, watch("").with_kind(MergeKind::Counter));
     for (bot, amount) in [(ANN, 3), (BOB, -1)] {
-        hosts.ok(
-            bot,
-            api::Increment {
-                namespace: "facts".into(),
-                key: "tea".into(),
-                amount,
-            },
-        );
+        hosts.ok(bot, api::Increment::new("facts", "tea", amount));
     }
     let totals = hosts
         .events(ANN, subscription)
@@ -151,39 +118,15 @@ fn counter_watch_reports_totals() {
 #[test]
 fn endorsement_appears_at_threshold_and_ends_when_a_voter_resigns() {
     let mut hosts = Hosts::pair();
-    let subscription = hosts.subscribe(
-        ANN,
-        api::WatchEndorsed {
-            namespace: "facts".into(),
-            threshold: 2,
-            prefix: String::new(),
-        },
-    );
-    let endorse = api::Put {
-        kind: MergeKind::PerAuthor,
-        ..put("spam", blob('s'))
-    };
+    let subscription = hosts.subscribe(ANN, api::WatchEndorsed::new("facts", 2));
+    let endorse = put("spam", blob('s')).with_kind(MergeKind::PerAuthor);
     hosts.ok(ANN, endorse.clone());
     assert_eq!(hosts.events(ANN, subscription), []);
 
     hosts.ok(BOB, endorse);
     hosts.run(SECOND);
-    let entry = hosts.ok(
-        ANN,
-        api::GetEndorsed {
-            namespace: "facts".into(),
-            key: "spam".into(),
-            threshold: 2,
-        },
-    );
-    let page = hosts.ok(
-        ANN,
-        api::ScanEndorsed {
-            namespace: "facts".into(),
-            threshold: 2,
-            ..Default::default()
-        },
-    );
+    let entry = hosts.ok(ANN, api::GetEndorsed::new("facts", "spam", 2));
+    let page = hosts.ok(ANN, api::ScanEndorsed::new("facts", 2));
     assert_eq!(page.items, entry.as_slice());
     assert_eq!(
         entry
@@ -192,7 +135,7 @@ fn endorsement_appears_at_threshold_and_ends_when_a_voter_resigns() {
         Some((&blob('s'), 2))
     );
 
-    hosts.ok(BOB, api::Resign {});
+    hosts.ok(BOB, api::Resign::new());
     let entries = hosts
         .events(ANN, subscription)
         .into_iter()

@@ -106,13 +106,10 @@ fn scopes_are_separate_logs() {
 
 /// Reads a page of at most two records, and advances `cursor`.
 async fn next_page(bot: &Bot, newest_first: bool, cursor: &mut Option<String>) -> Vec<u32> {
-    let request = api::ScanRecords {
-        namespace: "quotes".into(),
-        newest_first,
-        cursor: cursor.take(),
-        limit: Some(2),
-        ..api::ScanRecords::default()
-    };
+    let request = api::ScanRecords::new("quotes")
+        .with_newest_first(newest_first)
+        .with_cursor(cursor.take())
+        .with_limit(2);
     let page = bot.request(request).await.expect("scanned");
     *cursor = page.next;
     let decode = |record: &api::LogRecord| record.value.decode().expect("a number");
@@ -195,13 +192,10 @@ fn pages_of_a_log_continue_in_both_directions_after_a_removal() {
             }
             let first = records.next().await.expect("a record").expect("a text");
             assert_eq!(first.id, expected[0].0);
-            let mut request = api::ScanRecords {
-                namespace: "quotes".into(),
-                scope: scope.into(),
-                newest_first,
-                cursor: None,
-                limit: Some(3),
-            };
+            let mut request = api::ScanRecords::new("quotes")
+                .with_scope(scope)
+                .with_newest_first(newest_first)
+                .with_limit(3);
             for chunk in expected.chunks(3) {
                 let page = ann.request(request.clone()).await.expect("scanned");
                 let found = page
@@ -275,12 +269,7 @@ fn set_merges_concurrent_changes_and_the_later_one_of_an_element_wins() {
         bobs.add("kept").await.expect("added");
         assert_eq!(bobs.remove("removed").await, Ok(true));
         // Any value makes its key an element.
-        let other = api::Put {
-            namespace: "ignored".into(),
-            key: "bob's".into(),
-            value: Json::from_raw("not JSON"),
-            ..api::Put::default()
-        };
+        let other = api::Put::new("ignored", "bob's", Json::from_raw("not JSON"));
         bob.request(other).await.expect("written");
         sim.heal_and_settle().await;
 

@@ -234,18 +234,10 @@ fn per_author_get_all_returns_only_that_key() {
 
 /// Returns a batch that writes 2 under `keys` in the map `n`, dated to the time 0.
 fn backdated(keys: &[&str], mode: api::WriteMode) -> api::PutBatch {
-    let entries = keys.iter().map(|&key| api::BatchEntry {
-        key: key.into(),
-        value: api::Json::from_raw("2"),
-        written_at: Some(UnixMillis(0)),
-        ..Default::default()
+    let entries = keys.iter().map(|&key| {
+        api::BatchEntry::new(key, api::Json::from_raw("2")).with_written_at(UnixMillis(0))
     });
-    api::PutBatch {
-        namespace: "n".into(),
-        entries: entries.collect(),
-        mode,
-        ..Default::default()
-    }
+    api::PutBatch::new("n", entries.collect()).with_mode(mode)
 }
 
 #[test]
@@ -290,8 +282,7 @@ fn cutoff_undoes_a_backdated_write_that_replaces_an_entry() {
         assert_eq!(mallory.request(batch).await.expect("written").written, 2);
         sim.settle().await;
 
-        let member = "mallory".into();
-        let removal = api::ProposedChange::Remove { member, cutoff_at };
+        let removal = api::ProposedChange::remove("mallory", cutoff_at);
         ann.propose(removal, "").await.expect("proposed");
         sim.sleep(seconds(60)).await;
         for key in keys {
@@ -305,7 +296,11 @@ fn cutoff_undoes_a_backdated_write_that_replaces_an_entry() {
 fn comparison_names_a_returning_member_until_its_data_has_arrived() {
     Sim::run(8, async |sim| {
         let [ann, bob, cleo] = sim.community(["ann", "bob", "cleo"]).await;
-        let unconfirmed = async || ann.request(api::CompareData {}).await.expect("compared");
+        let unconfirmed = async || {
+            ann.request(api::CompareData::new())
+                .await
+                .expect("compared")
+        };
         sim.partition([&ann, &bob], [&cleo]);
         for key in 0..300 {
             cleo.counter("n")

@@ -98,7 +98,7 @@ fn failed_subscription_yields_its_error_and_ends() {
         );
         assert_eq!(changes.next().await, None);
         assert_eq!(
-            kind(ann.request(api::Events {}).await),
+            kind(ann.request(api::Events::new()).await),
             ErrorKind::InvalidArgument
         );
     });

@@ -25,10 +25,7 @@ async fn community<const N: usize>(
     sim.set_rules(rules);
     let ann = sim.create("ann").await;
     for name in learners {
-        let invite = api::Invite {
-            role: InvitedRole::Learner,
-            ..Default::default()
-        };
+        let invite = api::Invite::new().with_role(InvitedRole::Learner);
         let learner = sim.join(name, ann.request(invite).await.unwrap()).await;
         learner.ready().await.unwrap();
     }
@@ -46,25 +43,19 @@ fn rules(max_entries: u64) -> Rules {
 async fn decide(voter: &Bot, change: ProposedChange) {
     voter.propose(change, "").await.unwrap();
     while !voter.proposals().await.unwrap().is_empty() {
-        voter
-            .request(api::Sleep { duration_ms: 100 })
-            .await
-            .unwrap();
+        voter.request(api::Sleep::new(100)).await.unwrap();
     }
 }
 
 async fn amend(voter: &Bot, rules: Rules) {
     if voter.rules().await != Ok(rules) {
-        decide(voter, ProposedChange::Amend { rules }).await;
+        decide(voter, ProposedChange::amend(rules)).await;
     }
 }
 
 /// Removes `vandal`, and voids all its entries.
 async fn expel(voter: &Bot, vandal: &Bot) {
-    let removal = ProposedChange::Remove {
-        member: vandal.id().to_string(),
-        cutoff_at: Some(UnixMillis(0)),
-    };
+    let removal = ProposedChange::remove(vandal.id().to_string(), Some(UnixMillis(0)));
     decide(voter, removal).await;
 }
 
@@ -93,10 +84,7 @@ async fn delete_facts(bot: &Bot, count: usize) {
 }
 
 async fn count_facts(bot: &Bot) -> usize {
-    let scan = api::Scan {
-        namespace: "facts".into(),
-        ..Default::default()
-    };
+    let scan = api::Scan::new("facts");
     bot.request(scan).await.unwrap().items.len()
 }
 

@@ -118,12 +118,9 @@ impl Schedule {
         self.sim.sleep(SECOND / 100).await;
         let (bot, quota) = (self.sim.bot(name), self.quota(name).await);
         let (namespace, kind) = ("model".to_string(), kind_of(&key));
-        let history = api::History {
-            namespace: namespace.clone(),
-            kind,
-            key: key.0.clone(),
-            author: key.1.map(|_| bot.id()),
-        };
+        let history = api::History::new(namespace.clone(), key.0.clone())
+            .with_kind(kind)
+            .with_author(key.1.map(|_| bot.id()));
         let revisions = bot.request(history).await.unwrap().into_iter();
         let seen = revisions.filter_map(|revision| Some(revision.entry?.value));
         let mut write = LastWrite {
@@ -135,26 +132,17 @@ impl Schedule {
             // Some values are blobs.
             let length = self.pick(&[20, 900, 1_300]);
             let value = Json::encode(&format!("{:-<length$}", self.random)).unwrap();
-            let now = bot.request(api::GetTime {}).await.unwrap().wall;
+            let now = bot.request(api::GetTime::new()).await.unwrap().wall;
             write.expires_at = ttl.map(|ttl| UnixMillis(now.0 + ttl.as_millis() as u64));
             write.value = Some(value.clone());
-            let put = api::Put {
-                namespace,
-                kind,
-                key: key.0.clone(),
-                value,
-                expires_at: write.expires_at,
-                ..Default::default()
-            };
+            let put = api::Put::new(namespace, key.0.clone(), value)
+                .with_kind(kind)
+                .with_expires_at(write.expires_at);
             Self::succeeded(&bot.request(put).await, &quota, OVERHEAD + length as u64)
         } else {
             let key = key.0.clone();
             let result = bot
-                .request(api::Delete {
-                    namespace,
-                    kind,
-                    key,
-                })
+                .request(api::Delete::new(namespace, key).with_kind(kind))
                 .await;
             Self::succeeded(&result, &quota, OVERHEAD) && result == Ok(true)
         };
@@ -302,14 +290,11 @@ impl Schedule {
         self.reunite(&HONEST).await;
         let (ann, mut violations) = (self.sim.bot("ann"), BTreeSet::new());
         for (key, write) in &self.record {
-            let get = api::Get {
-                namespace: "model".into(),
-                kind: kind_of(key),
-                key: key.0.clone(),
-                author: key.1.map(|owner| self.sim.bot(owner).id()),
-            };
+            let get = api::Get::new("model", key.0.clone())
+                .with_kind(kind_of(key))
+                .with_author(key.1.map(|owner| self.sim.bot(owner).id()));
             let found = ann.request(get).await.unwrap().map(|entry| entry.value);
-            let now = ann.request(api::GetTime {}).await.unwrap().wall;
+            let now = ann.request(api::GetTime::new()).await.unwrap().wall;
             if write.value.is_some() && write.expires_at.is_none_or(|expiry| expiry > now) {
                 if found != write.value {
                     violations.insert(format!("{key:?} was destroyed"));

@@ -11,11 +11,8 @@ use crate::host::WALL_T0;
 /// Returns a node whose command only the member 3 may call, and a CALL of that member.
 fn node_and_call() -> (Host, CommandMessage) {
     let mut node = node();
-    let register = api::RegisterCommand {
-        name: "say".into(),
-        help: String::new(),
-        allow: api::Allow::Only(vec![id(3).to_string()]),
-    };
+    let register =
+        api::RegisterCommand::new("say").with_allow(api::Allow::Only(vec![id(3).to_string()]));
     node.request(T0, register);
     let now = interbot::Now {
         instant: T0,
@@ -42,7 +39,7 @@ fn encode(message: &CommandMessage) -> BytesMut {
 fn send(node: &mut Host, peer: &mut ScriptedPeer, message: &[u8]) -> Option<u64> {
     assert_eq!(peer.link.send(T0, message), Ok(()));
     exchange(node, peer, T0);
-    let Ok(api::Response::GetMetrics(metrics)) = node.call(T0, api::GetMetrics {}) else {
+    let Ok(api::Response::GetMetrics(metrics)) = node.call(T0, api::GetMetrics::new()) else {
         panic!("the node is running")
     };
     metrics.get("interbot_running_commands")

@@ -11,18 +11,11 @@ fn restart_from_log_of_writes_uses_last_item_of_each_key() {
     let mut node = Host::open(fixed_members(&[1, 2, 3]), 1, 9, []).expect("the options are valid");
     let mut log = node.drain(T0).written;
     let members = vec![id(1).into(), id(2).into()];
-    let former_members = Vec::new();
-    node.request(
-        T0,
-        api::SetMembers {
-            members,
-            former_members,
-        },
-    );
+    node.request(T0, api::SetMembers::new(members));
     log.extend(node.drain(T0).written);
 
     let mut node = Host::open(Options::default(), 1, 10, log).expect("the log is intact");
-    let Ok(api::Response::ListMembers(members)) = node.call(T0, api::ListMembers {}) else {
+    let Ok(api::Response::ListMembers(members)) = node.call(T0, api::ListMembers::new()) else {
         panic!("the members are listed");
     };
     assert_eq!(members.len(), 2);
@@ -268,7 +261,7 @@ fn clock_going_backwards_is_clamped() {
         outputs
     };
     let still = run(at(10_000));
-    let idle = |output: &&Output| matches!(output, Output::Idle { .. });
+    let idle = |output: &&Output<Action>| matches!(output, Output::Idle { .. });
     assert_eq!(still.iter().filter(idle).count(), 7);
     let closings = still
         .iter()
@@ -300,19 +293,9 @@ fn garbage_collecting_many_store_entries_fills_at_most_half_of_output_queue() {
     let mut node = Host::start(options, 1, 9);
     for key in 0..3_000 {
         let (namespace, kind, key) = ("own", api::MergeKind::PerAuthor, key.to_string());
-        let put = api::Put {
-            namespace: namespace.into(),
-            kind,
-            key: key.clone(),
-            ..Default::default()
-        };
+        let put = api::Put::new(namespace, key.clone(), Default::default()).with_kind(kind);
         node.call(T0, put).expect("no limit is reached");
-        let namespace = namespace.into();
-        let delete = api::Delete {
-            namespace,
-            kind,
-            key,
-        };
+        let delete = api::Delete::new(namespace, key).with_kind(kind);
         node.call(T0, delete).expect("the key exists");
     }
     let entries = |node: &Host| node.data().len();
@@ -343,23 +326,10 @@ fn garbage_collecting_many_store_entries_fills_at_most_half_of_output_queue() {
 /// Returns the warnings of the first two minutes, each with its second.
 fn warnings_of_host_that_loses(is_lost: fn(&Action) -> bool) -> Vec<(u64, api::Warning)> {
     let mut node = Host::start(fixed_members(&[1]), 1, 9);
-    node.request(T0, api::Events {});
-    let (namespace, key) = (String::from("facts"), String::from("tea"));
+    node.request(T0, api::Events::new());
     let value = Json::parse(&format!("\"{}\"", "a".repeat(2_000))).expect("it is a string");
-    node.request(
-        T0,
-        api::Put {
-            namespace: namespace.clone(),
-            key: key.clone(),
-            value,
-            ..Default::default()
-        },
-    );
-    let mut read = Some(api::Get {
-        namespace,
-        key,
-        ..Default::default()
-    });
+    node.request(T0, api::Put::new("facts", "tea", value));
+    let mut read = Some(api::Get::new("facts", "tea"));
     let (mut now, mut stored, mut warnings) = (T0, std::collections::BTreeMap::new(), Vec::new());
     while now < at(120_000) {
         match node.poll() {

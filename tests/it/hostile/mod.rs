@@ -45,22 +45,16 @@ fn node() -> Host {
 }
 
 fn connect_request(seed: u8) -> api::Connect {
-    api::Connect {
-        member: id(seed).to_string(),
-        address: "somewhere".into(),
-    }
+    api::Connect::new(id(seed).to_string(), "somewhere")
 }
 
 fn disconnect_request(seed: u8) -> api::Disconnect {
     let member = id(seed).to_string();
-    api::Disconnect { member }
+    api::Disconnect::new(member)
 }
 
 fn publish_request(body: &[u8]) -> api::Publish {
-    api::Publish {
-        topic: String::new(),
-        body: Json::from_raw(body.to_vec()),
-    }
+    api::Publish::new("", Json::from_raw(body.to_vec()))
 }
 
 /// Asks the node for a link with the key `seed`, and returns the link whose dial is pending.

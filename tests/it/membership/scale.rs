@@ -9,7 +9,7 @@ const SECOND: Duration = Duration::from_secs(1);
 
 fn propose(net: &mut Network, author: BotRef, change: ProposedChange) -> api::Receipt {
     let reason = String::new();
-    let receipt = net.call(author, api::Propose { change, reason });
+    let receipt = net.call(author, api::Propose::new(change).with_reason(reason));
     receipt.expect("the proposal is valid")
 }
 
@@ -31,19 +31,12 @@ fn community(members: usize, voters: usize) -> (Network, Vec<BotRef>) {
         propose(
             &mut net,
             founder,
-            ProposedChange::Admit {
-                bot,
-                role: Some(role),
-                name,
-            },
+            ProposedChange::admit(bot, Some(role), name),
         );
         net.run_for(SECOND);
     }
     for _ in 1..members {
-        let invite = api::Invite {
-            role: InvitedRole::Rejoin,
-            lifetime_ms: None,
-        };
+        let invite = api::Invite::new().with_role(InvitedRole::Rejoin);
         let invitation = net.call(founder, invite).expect("the founder can invite");
         bots.push(net.open_joining(invitation, |_| {}));
         net.run_for(SECOND / 4);
@@ -69,18 +62,12 @@ fn remove_a_member(members: usize, voters: usize) {
     for bot in bots.drain(..crashed) {
         net.crash(bot);
     }
-    let change = ProposedChange::Remove {
-        member: subject.to_string(),
-        cutoff_at: None,
-    };
+    let change = ProposedChange::remove(subject.to_string(), None);
     propose(&mut net, bots[0], change);
     net.run_for(120 * SECOND);
     for &voter in &bots[1..voters - crashed] {
-        let vote = api::Vote {
-            // The admissions have taken the numbers before it.
-            proposal: members.to_string(),
-            choice: Choice::Yes,
-        };
+        // The admissions have taken the numbers before it.
+        let vote = api::Vote::new(members.to_string(), Choice::Yes);
         net.request(voter, vote);
     }
     net.run_for(120 * SECOND);

@@ -358,17 +358,12 @@ fn claim_that_needs_renewal_is_lost_one_lease_after_the_last() {
     Sim::run(1, async |sim| {
         let ann = sim.create("ann").await;
         let renew = async |key: &str| {
-            let (group, key) = ("#rust".into(), key.into());
-            let renewal = ann.request(api::RenewClaim { group, key });
+            let renewal = ann.request(api::RenewClaim::new("#rust", key));
             renewal.await.expect("the bot runs")
         };
         let earlier = win(&ann, "1").await;
-        let (won, mut events) = ann.subscribe(api::Claim {
-            group: "#rust".into(),
-            key: "1".into(),
-            lease_ms: 5_000,
-            needs_renewal: true,
-        });
+        let (won, mut events) =
+            ann.subscribe(api::Claim::new("#rust", "1", 5_000).with_needs_renewal(true));
         assert!(!renew("1").await, "the claim is waiting");
         sim.sleep(MINUTE).await;
         drop(earlier);

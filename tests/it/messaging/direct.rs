@@ -284,10 +284,7 @@ fn messages_do_not_make_vandalism_permanent() {
             sim.sleep(SECOND / 10).await;
         }
         sim.sleep(MINUTE).await;
-        let change = api::ProposedChange::Remove {
-            member: eve.id().to_string(),
-            cutoff_at: Some(UnixMillis(0)),
-        };
+        let change = api::ProposedChange::remove(eve.id().to_string(), Some(UnixMillis(0)));
         ann.propose(change, "").await.expect("ann is a voter");
         sim.sleep(5 * SECOND).await;
         let number = ann.proposals().await.expect("ann is running")[0].number;
@@ -354,10 +351,7 @@ fn copied_ciphertext_and_malformed_entries_are_not_delivered() {
     let (ann, bob, cat) = (bots[0], bots[1], bots[2]);
     net.dial(ann, bob);
     net.dial(cat, bob);
-    let message = api::SendMessage {
-        to: "bot1".into(),
-        ..Default::default()
-    };
+    let message = api::SendMessage::new("bot1", Default::default());
     let id = net.call(ann, message).expect("the message is valid");
     net.run_for(5 * SECOND);
 
@@ -385,7 +379,7 @@ fn copied_ciphertext_and_malformed_entries_are_not_delivered() {
     let store = net.node(bob).data();
     assert_eq!(store.len(), 1 + 8);
 
-    net.call(bob, api::Inbox {}).expect("the inbox opens");
+    net.call(bob, api::Inbox::new()).expect("the inbox opens");
     net.run_for(5 * SECOND);
     let senders = net
         .delivered(bob)
@@ -424,11 +418,7 @@ fn invalid_message_requests_are_rejected() {
         );
         let expired = ann.send("bob", "hi").ttl(std::time::Duration::ZERO).await;
         assert_eq!(kind(expired), Err(ErrorKind::InvalidArgument));
-        let unknown = ann
-            .request(api::Acknowledge {
-                message: "1".into(),
-            })
-            .await;
+        let unknown = ann.request(api::Acknowledge::new("1")).await;
         assert_eq!(
             unknown.map_err(|error| error.kind),
             Err(ErrorKind::InvalidArgument)

@@ -215,11 +215,7 @@ fn holder_that_is_demoted_leaves_or_stops_gets_the_reason() {
             let invitation = ann.invite_as(InvitedRole::Learner).await;
             let bob = sim.join("bob", invitation.expect("ann can invite")).await;
             bob.ready().await.expect("bob is admitted");
-            let demotion = ProposedChange::SetRole {
-                member: "bob".into(),
-                role: MemberRole::Reader,
-                cutoff_at: None,
-            };
+            let demotion = ProposedChange::set_role("bob", MemberRole::Reader, None);
             let change = async {
                 sim.sleep(LEASE).await;
                 runs.start(&sim, &["ann"]).await;

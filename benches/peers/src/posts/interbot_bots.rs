@@ -149,12 +149,7 @@ impl System for Interbot {
     async fn post(&self, body: Vec<u8>) {
         // Like a NATS client, do not wait for the post to leave.
         let body = api::Json::encode(&text(body)).expect("a string is valid JSON");
-        self.author
-            .request(api::Publish {
-                topic: TOPIC.into(),
-                body,
-            })
-            .detach();
+        self.author.request(api::Publish::new(TOPIC, body)).detach();
     }
 
     async fn put(&self, key: &str, value: Vec<u8>) {

@@ -65,12 +65,7 @@ impl CommunityCommand {
                 ));
             }
             Self::Invite(role) => {
-                let invitation = bot
-                    .request(api::Invite {
-                        role,
-                        ..api::Invite::default()
-                    })
-                    .await?;
+                let invitation = bot.request(api::Invite::new().with_role(role)).await?;
                 let parts = match text::wrap(&invitation.to_string(), usize::MAX).len() {
                     1 => String::new(),
                     lines => {
@@ -184,7 +179,7 @@ async fn proposals(bot: &Bot) -> Result<String, Error> {
         .map(|proposal| describe::proposal(proposal, status))
         .collect();
     lines.extend(
-        bot.request(api::ListJoinRequests {})
+        bot.request(api::ListJoinRequests::new())
             .await?
             .iter()
             .map(describe::join_request),
@@ -217,19 +212,16 @@ async fn propose(bot: &Bot, words: &str) -> Result<String, Error> {
         rest = text::split_word(rest).1;
     }
     let change = match verb {
-        "admit" => ProposedChange::Admit {
-            bot: subject
+        "admit" => ProposedChange::admit(
+            subject
                 .parse::<BotId>()
                 .map_err(|error| invalid(error).with_hint("give the bot's full id"))?,
             role,
             name,
-        },
+        ),
         "promote" => ProposedChange::promote(&bot.member(subject).await?, role)?,
         "demote" => ProposedChange::demote(&bot.member(subject).await?, role, cutoff_at)?,
-        _ => ProposedChange::Remove {
-            member: subject.into(),
-            cutoff_at,
-        },
+        _ => ProposedChange::remove(subject, cutoff_at),
     };
     Ok(bot.propose(change, rest).await?.message)
 }

@@ -66,17 +66,14 @@ impl ImportReport {
         options: ImportOptions,
     ) -> Result<(), Error> {
         for batch in entries.chunks(BATCH_LEN) {
-            let request = api::PutBatch {
-                namespace: namespace.into(),
-                kind: crate::import::kind(namespace).unwrap_or_default(),
-                entries: batch.to_vec(),
-                mode: if options.overwrite {
+            let request = api::PutBatch::new(namespace, batch.to_vec())
+                .with_kind(crate::import::kind(namespace).unwrap_or_default())
+                .with_mode(if options.overwrite {
                     WriteMode::Overwrite
                 } else {
                     WriteMode::SkipExistingAndDeleted
-                },
-                dry_run: options.dry_run,
-            };
+                })
+                .with_dry_run(options.dry_run);
             let result = bot.request(request).await?;
             self.written += result.written;
             self.skipped += result.skipped.len() as u64;
@@ -120,13 +117,10 @@ impl Facts {
                         .rejected
                         .push(Rejection::new(&name, "an earlier factoid has the same key"));
                 }
-                Ok((key, fact)) => entries.push(api::BatchEntry {
-                    key: self.scope.stored(&key),
-                    value: Json::encode(&fact)?,
-                    expires_at: None,
-                    written_at: fact.changed_at.filter(|_| !options.overwrite),
-                    sequence: None,
-                }),
+                Ok((key, fact)) => entries.push(
+                    api::BatchEntry::new(self.scope.stored(&key), Json::encode(&fact)?)
+                        .with_written_at(fact.changed_at.filter(|_| !options.overwrite)),
+                ),
             }
         }
         report

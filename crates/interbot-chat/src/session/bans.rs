@@ -35,11 +35,7 @@ const MAX_ITEMISED: usize = 3;
 impl Chat {
     /// Keeps the session's bans up to date. `signals` reports new settings and exemptions.
     pub(super) async fn watch_bans(self, signals: Receiver<()>) -> Result<(), Error> {
-        let watch = api::Watch {
-            namespace: bans::NAMESPACE.into(),
-            kind: MergeKind::PerAuthor,
-            ..api::Watch::default()
-        };
+        let watch = api::Watch::new(bans::NAMESPACE).with_kind(MergeKind::PerAuthor);
         let (opened, writes) = self.bot().subscribe(watch);
         let mut events = stream::select(
             stream::select(writes, self.bot().events()).map(Result::ok),

@@ -296,10 +296,10 @@ impl Task {
     /// Returns the members that hold or have completed any of `stages`.
     async fn winners(&self, stages: &[Stage]) -> Result<Vec<NamedBot>, Error> {
         let request = |&stage: &Stage| {
-            self.bot().request(api::GetClaimWinner {
-                group: self.group.clone(),
-                key: self.key(stage),
-            })
+            self.bot().request(api::GetClaimWinner::new(
+                self.group.clone(),
+                self.key(stage),
+            ))
         };
         let requests: Vec<_> = stages.iter().map(request).collect();
         Ok(try_join_all(requests)
@@ -347,11 +347,9 @@ impl Claim {
     /// Tells the other bots that the stage is done.
     pub(super) fn complete(self) {
         if self.guard.is_some() {
-            let request = api::CompleteClaim {
-                group: self.task.group.clone(),
-                key: self.task.key(self.stage),
-                retention_ms: Some(self.task.retention.as_secs() * 1_000),
-            };
+            let request =
+                api::CompleteClaim::new(self.task.group.clone(), self.task.key(self.stage))
+                    .with_retention_ms(self.task.retention.as_secs() * 1_000);
             // Unlike `ClaimGuard::done`, this needs no task that could be dropped with the session.
             self.task.bot().request(request).detach();
         }

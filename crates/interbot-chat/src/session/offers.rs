@@ -132,12 +132,11 @@ impl Chat {
             }
             reported = refusals;
             if !names.is_empty() {
-                let (registered, events) = self.bot().subscribe(api::RegisterCommand {
-                    name: endpoint(&config.network),
-                    help: names.join(" "),
-                    // A call has no more authority than a stranger's private message.
-                    allow: Allow::Readers,
-                });
+                // A call has no more authority than a stranger's private message.
+                let request = api::RegisterCommand::new(endpoint(&config.network))
+                    .with_help(names.join(" "))
+                    .with_allow(Allow::Readers);
+                let (registered, events) = self.bot().subscribe(request);
                 if let Err(error) = registered.await {
                     self.notify_owners(&format!("This bot offers no commands: {error}."));
                 } else {
@@ -163,11 +162,11 @@ impl Chat {
         };
         // This fails if the caller has stopped waiting.
         self.bot()
-            .request(api::Respond {
-                invocation: invocation.id,
-                result,
-                error,
-            })
+            .request(
+                api::Respond::new(invocation.id)
+                    .with_result(result)
+                    .with_error(error),
+            )
             .detach();
         Ok(())
     }

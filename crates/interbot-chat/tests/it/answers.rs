@@ -389,7 +389,11 @@ fn bots_do_not_answer_each_other() {
         assert_eq!(echo(&sim, &bots, "mugbot_", "hello").await, [""; 0]);
         assert_eq!(echo(&sim, &bots, "mugbot", "hello").await, ["hello"]);
 
-        bots[1].bot.request(interbot::api::Leave {}).await.unwrap();
+        bots[1]
+            .bot
+            .request(interbot::api::Leave::new())
+            .await
+            .unwrap();
         sim.sleep(seconds(10)).await;
         assert_eq!(echo(&sim, &bots[..1], "mugbot_", "hello").await, ["hello"]);
     });

@@ -231,10 +231,7 @@ fn endorsements_count_only_while_their_authors_are_voters() {
         let [voter] = community(&sim, ["teabot"]).await;
         let mut learners = Vec::new();
         for name in ["one", "two"] {
-            let invite = api::Invite {
-                role: InvitedRole::Learner,
-                ..api::Invite::default()
-            };
+            let invite = api::Invite::new().with_role(InvitedRole::Learner);
             let bot = sim
                 .join(name, voter.bot.request(invite).await.unwrap())
                 .await;

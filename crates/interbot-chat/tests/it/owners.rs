@@ -153,10 +153,7 @@ fn flood_of_join_requests_is_summarised() {
     Sim::run(1, async |sim| {
         let [owner] = community(&sim, ["teabot"]).await;
         for sponsor in ["one", "two"] {
-            let invite = api::Invite {
-                role: InvitedRole::Learner,
-                ..api::Invite::default()
-            };
+            let invite = api::Invite::new().with_role(InvitedRole::Learner);
             let learner = sim
                 .join(sponsor, owner.bot.request(invite).await.unwrap())
                 .await;
@@ -172,7 +169,7 @@ fn flood_of_join_requests_is_summarised() {
         }
         let requests = owner
             .bot
-            .request(api::ListJoinRequests {})
+            .request(api::ListJoinRequests::new())
             .await
             .unwrap()
             .len();

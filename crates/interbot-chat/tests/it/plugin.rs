@@ -77,10 +77,7 @@ impl IrcBot {
 
     /// Admits another bot. This one must be the only voter.
     pub(crate) async fn admit(&self, nick: &str, role: InvitedRole) -> Rc<Self> {
-        let invitation = self.bot.request(api::Invite {
-            role,
-            ..api::Invite::default()
-        });
+        let invitation = self.bot.request(api::Invite::new().with_role(role));
         let bot = self.sim.join(nick, invitation.await.unwrap()).await;
         bot.ready().await.unwrap();
         let bot = Self::open(&self.sim, &bot, nick);

@@ -112,24 +112,18 @@ impl Change {
             cutoff_at.transpose().map_err(invalid)
         };
         Ok(match self {
-            Self::Admit { bot, role, name } => ProposedChange::Admit { bot, role, name },
+            Self::Admit { bot, role, name } => ProposedChange::admit(bot, role, name),
             Self::SetRole {
                 member,
                 role,
                 cutoff,
-            } => ProposedChange::SetRole {
-                member,
-                role,
-                cutoff_at: parse(cutoff)?,
-            },
-            Self::Rename { member, name } => ProposedChange::Rename { member, name },
-            Self::Remove { member, cutoff } => ProposedChange::Remove {
-                member,
-                cutoff_at: parse(cutoff)?,
-            },
-            Self::Amend { rules } => ProposedChange::Amend {
-                rules: apply_rules(client.request(api::GetRules {}).await?, &rules)?,
-            },
+            } => ProposedChange::set_role(member, role, parse(cutoff)?),
+            Self::Rename { member, name } => ProposedChange::rename(member, name),
+            Self::Remove { member, cutoff } => ProposedChange::remove(member, parse(cutoff)?),
+            Self::Amend { rules } => ProposedChange::amend(apply_rules(
+                client.request(api::GetRules::new()).await?,
+                &rules,
+            )?),
         })
     }
 }
@@ -186,12 +180,12 @@ impl Action {
                 cursor,
             } => {
                 let page = client
-                    .request(api::ScanCounters {
-                        namespace,
-                        prefix,
-                        cursor,
-                        limit,
-                    })
+                    .request(
+                        api::ScanCounters::new(namespace)
+                            .with_prefix(prefix)
+                            .with_cursor(cursor)
+                            .with_limit(limit),
+                    )
                     .await?;
                 Outcome::Page {
                     table: views::counters(&page.items),
@@ -205,13 +199,11 @@ impl Action {
                 prefix,
                 cursor,
             } => {
-                let request = api::Scan {
-                    namespace,
-                    kind,
-                    prefix,
-                    cursor,
-                    limit,
-                };
+                let request = api::Scan::new(namespace)
+                    .with_kind(kind)
+                    .with_prefix(prefix)
+                    .with_cursor(cursor)
+                    .with_limit(limit);
                 let page = client.request(request).await?;
                 let table = views::entries(&page.items);
                 let keys = page.items.into_iter().map(|entry| entry.key).collect();
@@ -227,12 +219,7 @@ impl Action {
                 key,
             } => {
                 let revisions = client
-                    .request(api::History {
-                        namespace,
-                        kind,
-                        key,
-                        author: None,
-                    })
+                    .request(api::History::new(namespace, key).with_kind(kind))
                     .await?;
                 Outcome::History {
                     table: views::history(&revisions),
@@ -240,10 +227,7 @@ impl Action {
             }
             Self::Vote { proposal, choice } => receipt(
                 client
-                    .request(api::Vote {
-                        proposal: proposal.to_string(),
-                        choice,
-                    })
+                    .request(api::Vote::new(proposal.to_string(), choice))
                     .await?,
             ),
             Self::Propose {
@@ -252,31 +236,28 @@ impl Action {
                 seen,
             } => {
                 let change = change.resolve(client).await?;
-                let check = api::CheckProposal {
-                    change: change.clone(),
-                };
+                let check = api::CheckProposal::new(change.clone());
                 let warnings = client.request(check).await?;
                 let warnings: Vec<_> = warnings.iter().map(|text| escape(text)).collect();
                 if warnings.iter().any(|warning| !seen.contains(warning)) {
                     return Ok(Outcome::Warnings { warnings });
                 }
-                receipt(client.request(api::Propose { change, reason }).await?)
+                receipt(
+                    client
+                        .request(api::Propose::new(change).with_reason(reason))
+                        .await?,
+                )
             }
             Self::Withdraw { proposal } => {
                 let proposal = proposal.to_string();
-                receipt(client.request(api::Withdraw { proposal }).await?)
+                receipt(client.request(api::Withdraw::new(proposal)).await?)
             }
             Self::Get {
                 namespace,
                 kind,
                 key,
             } => {
-                let request = api::Get {
-                    namespace,
-                    kind,
-                    key,
-                    author: None,
-                };
+                let request = api::Get::new(namespace, key).with_kind(kind);
                 editable(client.request(request).await?)
             }
             Self::Put {
@@ -292,14 +273,9 @@ impl Action {
                     false => Json::encode(&text)?,
                 };
                 let message = format!("Saved {key}.");
-                let request = api::Put {
-                    namespace,
-                    kind,
-                    key,
-                    value,
-                    expires_at,
-                    ..Default::default()
-                };
+                let request = api::Put::new(namespace, key, value)
+                    .with_kind(kind)
+                    .with_expires_at(expires_at);
                 client.request(request).await?;
                 confirmation(&message)
             }
@@ -308,11 +284,7 @@ impl Action {
                 kind,
                 key,
             } => {
-                let request = api::Delete {
-                    namespace,
-                    kind,
-                    key: key.clone(),
-                };
+                let request = api::Delete::new(namespace, key.clone()).with_kind(kind);
                 confirmation(&match client.request(request).await? {
                     true => format!("Deleted {key}."),
                     false => format!("There was no value of {key} that this bot can delete."),
@@ -323,25 +295,18 @@ impl Action {
                 key,
                 amount,
             } => {
-                let request = api::Increment {
-                    namespace,
-                    key: key.clone(),
-                    amount,
-                };
+                let request = api::Increment::new(namespace, key.clone(), amount);
                 let total = client.request(request).await?;
                 confirmation(&format!("{key} is now {total}."))
             }
             Self::Revoke { invitation } => {
-                client.request(api::RevokeInvitation { invitation }).await?;
+                client
+                    .request(api::RevokeInvitation::new(invitation))
+                    .await?;
                 confirmation("The invitation is revoked.")
             }
             Self::Invite { role } => {
-                let created = client
-                    .request(api::Invite {
-                        role,
-                        lifetime_ms: None,
-                    })
-                    .await?;
+                let created = client.request(api::Invite::new().with_role(role)).await?;
                 let mut message = format!(
                     "Send this privately. One bot can join with it, through {}, until {}.",
                     created.addresses.join(", "),

@@ -96,10 +96,10 @@ impl Snapshot {
         reachability: Option<&Reachability>,
     ) -> Result<Self> {
         let facts = Facts::gather(client).await?;
-        let namespaces = client.request(api::ListNamespaces {}).await?;
+        let namespaces = client.request(api::ListNamespaces::new()).await?;
         // These fail on a bot without a ledger.
-        let rules = client.request(api::GetRules {}).await.ok();
-        let requests = client.request(api::ListJoinRequests {}).await;
+        let rules = client.request(api::GetRules::new()).await.ok();
+        let requests = client.request(api::ListJoinRequests::new()).await;
         let requests = requests.unwrap_or_default();
         let checks = doctor::diagnose(data_dir, &facts, reachability);
 

@@ -301,10 +301,7 @@ async fn keepalive(cluster: &mut Cluster) -> Result<[String; 2]> {
 
 async fn leave_vote(cluster: &Cluster) -> Result<[String; 2]> {
     let ann = cluster.bot("ann")?;
-    let change = ProposedChange::Remove {
-        member: "dave".into(),
-        cutoff_at: None,
-    };
+    let change = ProposedChange::remove("dave", None);
     ann.propose(change, "it does not respond").await?;
     approve(cluster.bot("bob")?).await?;
     approve(cluster.bot("cleo")?).await?;

@@ -42,18 +42,16 @@ pub(crate) struct Facts {
 
 impl Facts {
     pub(crate) async fn gather(client: &Client) -> Result<Self> {
-        let mut members = client.request(api::ListMembers {}).await?;
+        let mut members = client.request(api::ListMembers::new()).await?;
         members.sort_by(|one, other| one.name.cmp(&other.name));
-        let all = api::ListProposals {
-            include_closed: true,
-        };
-        let invitations = client.request(api::ListInvitations {}).await;
+        let all = api::ListProposals::new().with_include_closed(true);
+        let invitations = client.request(api::ListInvitations::new()).await;
         Ok(Self {
-            status: client.request(api::GetStatus {}).await?,
+            status: client.request(api::GetStatus::new()).await?,
             members,
-            peers: client.request(api::ListPeers {}).await?,
+            peers: client.request(api::ListPeers::new()).await?,
             // These three fail on a bot without a ledger.
-            health: client.request(api::GetHealth {}).await.ok(),
+            health: client.request(api::GetHealth::new()).await.ok(),
             proposals: client.request(all).await.unwrap_or_default(),
             invitations: invitations.unwrap_or_default(),
             events: client.call("recent_events", json!({})).await?,

@@ -110,7 +110,8 @@ impl MemberList {
             }
         };
         let id = id.parse().map_err(invalid)?;
-        self.former_members.push(FormerBot { id, cutoff_at });
+        self.former_members
+            .push(FormerBot::new(id).with_cutoff_at(cutoff_at));
         Ok(())
     }
 

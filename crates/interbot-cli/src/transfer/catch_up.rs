@@ -68,7 +68,7 @@ pub(super) async fn obstacle(
     session: &Session,
     requirement: Requirement,
 ) -> Result<Option<String>> {
-    let status = session.request(api::GetStatus {}).await?;
+    let status = session.request(api::GetStatus::new()).await?;
     let cause = match status.data.phase {
         _ if !status.is_member => "it is not a member".into(),
         // The only member counts as synchronised, but a restored one may only seem to be alone.
@@ -77,7 +77,7 @@ pub(super) async fn obstacle(
         }
         SyncPhase::Synchronised if requirement == Requirement::Synchronised => return Ok(None),
         SyncPhase::Synchronised => {
-            let unconfirmed = session.request(api::CompareData {}).await?;
+            let unconfirmed = session.request(api::CompareData::new()).await?;
             if unconfirmed.is_empty() {
                 return Ok(None);
             }

@@ -116,7 +116,7 @@ impl ExportArgs {
             let rows = entries.into_iter().map(|it| counter_row(it.key, it.value));
             return Ok(rows.collect());
         }
-        let own = session.request(api::GetStatus {}).await?.bot.id;
+        let own = session.request(api::GetStatus::new()).await?.bot.id;
         let rows = entries.into_iter().map(|entry| Row {
             key: entry.key,
             value: entry.value,

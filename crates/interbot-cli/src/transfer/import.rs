@@ -162,8 +162,8 @@ impl ImportArgs {
         rows: &mut Vec<Row>,
         report: &mut Report,
     ) -> Result<()> {
-        let local = session.request(api::GetStatus {}).await?.bot.id;
-        let members = session.request(api::ListMembers {}).await?;
+        let local = session.request(api::GetStatus::new()).await?.bot.id;
+        let members = session.request(api::ListMembers::new()).await?;
         let is_member = |id| members.iter().any(|member| member.id == id);
         let (total, mut others) = (rows.len(), BTreeSet::new());
         rows.retain(|row| {
@@ -226,26 +226,19 @@ impl ImportArgs {
             let message = format!("{len} bytes exceed the limit of {MAX_VALUE_LEN}");
             return Err(Error::new(ErrorKind::TooLarge, message));
         }
-        Ok(BatchEntry {
-            key,
-            value,
-            expires_at: row.expires_at,
-            written_at: row.written_at,
-            sequence: None,
-        })
+        Ok(BatchEntry::new(key, value)
+            .with_expires_at(row.expires_at)
+            .with_written_at(row.written_at))
     }
 
     fn batch(&self, kind: Kind, entries: Vec<BatchEntry>) -> api::PutBatch {
-        api::PutBatch {
-            namespace: self.namespace.clone(),
-            kind: kind.into(),
-            entries,
-            mode: match (self.overwrite, self.restore_deleted) {
+        api::PutBatch::new(self.namespace.clone(), entries)
+            .with_kind(kind.into())
+            .with_mode(match (self.overwrite, self.restore_deleted) {
                 (true, _) => WriteMode::Overwrite,
                 (false, true) => WriteMode::SkipExisting,
                 (false, false) => WriteMode::SkipExistingAndDeleted,
-            },
-            dry_run: self.dry_run,
-        }
+            })
+            .with_dry_run(self.dry_run)
     }
 }

@@ -75,51 +75,39 @@ impl LogArgs {
                 ttl,
             } => {
                 let (value, ttl_ms) = (value.read()?, ttl.map(millis));
-                let request = api::Append {
-                    namespace,
-                    scope,
-                    value,
-                    ttl_ms,
-                };
+                let request = api::Append::new(namespace, value)
+                    .with_scope(scope)
+                    .with_ttl_ms(ttl_ms);
                 session.show(request, String::clone).await
             }
             LogVerb::Get { namespace, id } => {
                 let missing = not_in(&namespace, &id);
-                let request = api::GetRecord {
-                    namespace,
-                    scope,
-                    id,
-                };
+                let request = api::GetRecord::new(namespace, id).with_scope(scope);
                 let record = session.request(request).await?.ok_or(missing)?;
                 print_value(session, &record, &record.value)
             }
             LogVerb::Remove { namespace, id } => {
                 let missing = not_in(&namespace, &id);
-                let request = api::RemoveRecord {
-                    namespace,
-                    scope,
-                    id,
-                };
+                let request = api::RemoveRecord::new(namespace, id).with_scope(scope);
                 confirm(session, session.request(request).await?, missing)
             }
             LogVerb::List { namespace } => {
-                let request = |cursor| api::ScanRecords {
-                    namespace: namespace.clone(),
-                    scope: scope.clone(),
-                    cursor,
-                    ..Default::default()
+                let request = |cursor| {
+                    api::ScanRecords::new(namespace.clone())
+                        .with_scope(scope.clone())
+                        .with_cursor(cursor)
                 };
                 let records = all_pages(&session.client, request).await?;
                 output.print(&records, || table(&records))
             }
             LogVerb::Random { namespace } => {
                 let empty = Error::new(ErrorKind::NotFound, format!("`{namespace}` is empty"));
-                let request = api::RandomRecord { namespace, scope };
+                let request = api::RandomRecord::new(namespace).with_scope(scope);
                 let record = session.request(request).await?.ok_or(empty)?;
                 output.print(&record, || table(std::slice::from_ref(&record)))
             }
             LogVerb::Len { namespace } => {
-                let request = api::CountRecords { namespace, scope };
+                let request = api::CountRecords::new(namespace).with_scope(scope);
                 session.show(request, u64::to_string).await
             }
         }
@@ -161,30 +149,17 @@ impl SetVerb {
         match self {
             Self::Add(ElementArgs { namespace, key }) => {
                 let value = Json::encode(&true)?;
-                let request = api::Put {
-                    namespace,
-                    key,
-                    value,
-                    ..Default::default()
-                };
+                let request = api::Put::new(namespace, key, value);
                 session.perform(request).await
             }
             Self::Remove(ElementArgs { namespace, key }) => {
                 let missing = not_in(&namespace, &key);
-                let request = api::Delete {
-                    namespace,
-                    kind,
-                    key,
-                };
+                let request = api::Delete::new(namespace, key).with_kind(kind);
                 confirm(session, session.request(request).await?, missing)
             }
             Self::Contains(ElementArgs { namespace, key }) => {
                 let missing = not_in(&namespace, &key);
-                let request = api::Get {
-                    namespace,
-                    key,
-                    ..Default::default()
-                };
+                let request = api::Get::new(namespace, key);
                 confirm(session, session.request(request).await?.is_some(), missing)
             }
             Self::List { namespace } => {
@@ -196,10 +171,7 @@ impl SetVerb {
                 })
             }
             Self::Len { namespace } => {
-                let request = api::Count {
-                    namespace,
-                    ..Default::default()
-                };
+                let request = api::Count::new(namespace);
                 session.show(request, u64::to_string).await
             }
         }

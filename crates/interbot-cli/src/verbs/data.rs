@@ -182,7 +182,7 @@ impl Kind {
 
     /// Returns the kinds of the namespaces with this name that have values, starting with a map.
     pub(crate) async fn existing(session: &Session, namespace: &str) -> Result<Vec<Self>> {
-        let all = session.request(api::ListNamespaces {}).await?;
+        let all = session.request(api::ListNamespaces::new()).await?;
         let matching = all.iter().filter(|info| info.namespace == namespace);
         Ok(matching.filter_map(|info| Self::of(info.kind)).collect())
     }
@@ -226,14 +226,11 @@ impl DataVerb {
             } => {
                 let (kind, value, ttl_ms) = (kind.into(), value.read()?, ttl.map(millis));
                 session
-                    .perform(api::Put {
-                        namespace,
-                        kind,
-                        key,
-                        value,
-                        ttl_ms,
-                        expires_at: None,
-                    })
+                    .perform(
+                        api::Put::new(namespace, key, value)
+                            .with_kind(kind)
+                            .with_ttl_ms(ttl_ms),
+                    )
                     .await
             }
             Self::Increment {
@@ -242,14 +239,7 @@ impl DataVerb {
                 amount,
             } => {
                 session
-                    .show(
-                        api::Increment {
-                            namespace,
-                            key,
-                            amount,
-                        },
-                        i64::to_string,
-                    )
+                    .show(api::Increment::new(namespace, key, amount), i64::to_string)
                     .await
             }
             Self::Delete(WriteArgs {
@@ -264,11 +254,7 @@ impl DataVerb {
                     missing = missing.with_hint("it has counters, so add `--kind counter`");
                 }
                 if !session
-                    .request(api::Delete {
-                        namespace,
-                        kind: kind.into(),
-                        key,
-                    })
+                    .request(api::Delete::new(namespace, key).with_kind(kind.into()))
                     .await?
                 {
                     return Err(missing);
@@ -279,7 +265,7 @@ impl DataVerb {
                 namespace: None, ..
             } => {
                 session
-                    .show(api::ListNamespaces {}, |list| {
+                    .show(api::ListNamespaces::new(), |list| {
                         views::namespaces(list).to_string()
                     })
                     .await
@@ -308,11 +294,9 @@ impl DataVerb {
                 kind,
             } => {
                 let kind = Kind::resolve(kind, session, &namespace).await?;
-                let request = api::Count {
-                    namespace,
-                    kind,
-                    prefix,
-                };
+                let request = api::Count::new(namespace)
+                    .with_kind(kind)
+                    .with_prefix(prefix);
                 session.show(request, u64::to_string).await
             }
             Self::Top {
@@ -321,12 +305,9 @@ impl DataVerb {
                 limit,
                 lowest,
             } => {
-                let request = api::TopCounters {
-                    namespace,
-                    prefix,
-                    limit,
-                    lowest,
-                };
+                let request = api::TopCounters::new(namespace, limit)
+                    .with_prefix(prefix)
+                    .with_lowest(lowest);
                 session
                     .show(request, |top| views::counters(top).to_string())
                     .await
@@ -338,12 +319,9 @@ impl DataVerb {
                 if kind == MergeKind::Counter {
                     return Err(invalid("counters have no history"));
                 }
-                let request = api::History {
-                    namespace: args.namespace,
-                    kind,
-                    key: args.key,
-                    author,
-                };
+                let request = api::History::new(args.namespace, args.key)
+                    .with_kind(kind)
+                    .with_author(author);
                 session
                     .show(request, |revisions| views::history(revisions).to_string())
                     .await
@@ -355,7 +333,7 @@ impl DataVerb {
                         report.entries, report.bytes
                     )
                 };
-                session.show(api::PurgeHistory { member }, describe).await
+                session.show(api::PurgeHistory::new(member), describe).await
             }
             Self::Watch {
                 namespace,
@@ -364,11 +342,9 @@ impl DataVerb {
                 count,
             } => {
                 let kind = Kind::resolve(kind, session, &namespace).await?;
-                let request = api::Watch {
-                    namespace,
-                    kind,
-                    prefix,
-                };
+                let request = api::Watch::new(namespace)
+                    .with_kind(kind)
+                    .with_prefix(prefix);
                 session.follow(request, count, async |_| Ok(())).await
             }
             Self::Import(args) => args.execute(session).await,
@@ -386,9 +362,7 @@ impl ReadArgs {
                 Ok(id) => id,
                 Err(_) => {
                     session
-                        .request(api::GetMember {
-                            member: member.clone(),
-                        })
+                        .request(api::GetMember::new(member.clone()))
                         .await?
                         .id
                 }
@@ -407,17 +381,16 @@ async fn get(session: &Session, args: ReadArgs) -> Result<()> {
     let ReadArgs { namespace, key, .. } = args;
     if kind == MergeKind::Counter {
         return session
-            .show(api::GetCounter { namespace, key }, i64::to_string)
+            .show(api::GetCounter::new(namespace, key), i64::to_string)
             .await;
     }
     let missing = no_value(&namespace, &key);
     let entry = session
-        .request(api::Get {
-            namespace,
-            kind,
-            key,
-            author,
-        })
+        .request(
+            api::Get::new(namespace, key)
+                .with_kind(kind)
+                .with_author(author),
+        )
         .await?
         .ok_or(missing)?;
     print_value(session, &entry, &entry.value)

@@ -242,14 +242,14 @@ impl MembershipVerb {
     pub(crate) async fn execute(self, session: &Session) -> Result<()> {
         match self {
             Self::Members { full_ids } => {
-                let status = session.request(api::GetStatus {}).await?;
+                let status = session.request(api::GetStatus::new()).await?;
                 let format_id = if full_ids {
                     BotId::to_string
                 } else {
                     id_prefix
                 };
                 session
-                    .show(api::ListMembers {}, |members| {
+                    .show(api::ListMembers::new(), |members| {
                         views::members(members, &status, format_id).to_string()
                     })
                     .await
@@ -257,29 +257,27 @@ impl MembershipVerb {
             Self::Invite { role, lifetime } => invite(session, role, lifetime).await,
             Self::Invitations => {
                 session
-                    .show(api::ListInvitations {}, |list| {
+                    .show(api::ListInvitations::new(), |list| {
                         views::invitations(list).to_string()
                     })
                     .await
             }
             Self::Revoke { invitation } => {
                 session
-                    .show(api::RevokeInvitation { invitation }, |()| {
+                    .show(api::RevokeInvitation::new(invitation), |()| {
                         "The invitation is revoked.".into()
                     })
                     .await
             }
             Self::Requests => {
                 session
-                    .show(api::ListJoinRequests {}, |list| {
+                    .show(api::ListJoinRequests::new(), |list| {
                         views::join_requests(list).to_string()
                     })
                     .await
             }
             Self::Proposals { all } => {
-                let request = api::ListProposals {
-                    include_closed: all,
-                };
+                let request = api::ListProposals::new().with_include_closed(all);
                 let list = session.request(request).await?;
                 session
                     .output
@@ -301,12 +299,10 @@ impl MembershipVerb {
             } => {
                 let change = change.resolve(session).await?;
                 if !yes {
-                    let check = api::CheckProposal {
-                        change: change.clone(),
-                    };
+                    let check = api::CheckProposal::new(change.clone());
                     confirm_despite(session, &session.request(check).await?, "Propose it?")?;
                 }
-                submit(session, api::Propose { change, reason }).await
+                submit(session, api::Propose::new(change).with_reason(reason)).await
             }
             Self::Vote {
                 proposal,
@@ -318,18 +314,16 @@ impl MembershipVerb {
                     YesNo::No => Choice::No,
                 };
                 // Any error is left to the vote, which waits for a proposal that is on its way.
-                let request = api::GetProposal {
-                    proposal: proposal.clone(),
-                };
+                let request = api::GetProposal::new(proposal.clone());
                 if !yes
                     && choice == Choice::Yes
                     && let Ok(found) = session.request(request).await
                 {
                     confirm_despite(session, &found.warnings, "Vote yes?")?;
                 }
-                submit(session, api::Vote { proposal, choice }).await
+                submit(session, api::Vote::new(proposal, choice)).await
             }
-            Self::Withdraw { proposal } => submit(session, api::Withdraw { proposal }).await,
+            Self::Withdraw { proposal } => submit(session, api::Withdraw::new(proposal)).await,
             Self::Explain {
                 proposal,
                 proof: Some(file),
@@ -339,7 +333,7 @@ impl MembershipVerb {
                 proof: None,
             } => {
                 session
-                    .show(api::GetProposal { proposal }, |proposal| {
+                    .show(api::GetProposal::new(proposal), |proposal| {
                         views::proposal(proposal).to_string()
                     })
                     .await
@@ -349,7 +343,7 @@ impl MembershipVerb {
                     Table::properties(rules.values().map(|(name, value)| (name, value.into())))
                 };
                 session
-                    .show(api::GetRules {}, |rules| table(rules).to_string())
+                    .show(api::GetRules::new(), |rules| table(rules).to_string())
                     .await
             }
             Self::Rename { name, member } => rename(session, member, name).await,
@@ -360,7 +354,7 @@ impl MembershipVerb {
                         "Only a vote of the others can restore this bot's vote. Resign?",
                     )?;
                 }
-                submit(session, api::Resign {}).await
+                submit(session, api::Resign::new()).await
             }
             Self::Leave(Confirmation { yes }) => {
                 warn_of_resignation(session).await?;
@@ -369,7 +363,7 @@ impl MembershipVerb {
                         .output
                         .confirm("To return, this bot needs an invitation and a vote. Leave?")?;
                 }
-                submit(session, api::Leave {}).await
+                submit(session, api::Leave::new()).await
             }
             Self::Migrate { invitation } => migrate(session, invitation).await,
             Self::Recovery(verb) => verb.execute(session).await,
@@ -380,13 +374,13 @@ impl MembershipVerb {
 impl Change {
     async fn resolve(self, session: &Session) -> Result<ProposedChange> {
         Ok(match self {
-            Self::Admit { bot, role, name } => ProposedChange::Admit {
-                bot: read_public_key(&bot)?,
-                role: role.map(Into::into),
-                name: name.unwrap_or_default(),
-            },
+            Self::Admit { bot, role, name } => ProposedChange::admit(
+                read_public_key(&bot)?,
+                role.map(Into::into),
+                name.unwrap_or_default(),
+            ),
             Self::Promote { member, role } => {
-                let member = session.request(api::GetMember { member }).await?;
+                let member = session.request(api::GetMember::new(member)).await?;
                 ProposedChange::promote(&member, role.map(Into::into))?
             }
             Self::Demote {
@@ -394,18 +388,13 @@ impl Change {
                 role,
                 cutoff,
             } => {
-                let member = session.request(api::GetMember { member }).await?;
+                let member = session.request(api::GetMember::new(member)).await?;
                 ProposedChange::demote(&member, role.map(Into::into), cutoff)?
             }
-            Self::Remove { member, cutoff } => ProposedChange::Remove {
-                member,
-                cutoff_at: cutoff,
-            },
+            Self::Remove { member, cutoff } => ProposedChange::remove(member, cutoff),
             Self::Amend { rules } => {
-                let current = session.request(api::GetRules {}).await?;
-                ProposedChange::Amend {
-                    rules: apply_rules(current, &rules)?,
-                }
+                let current = session.request(api::GetRules::new()).await?;
+                ProposedChange::amend(apply_rules(current, &rules)?)
             }
         })
     }
@@ -424,14 +413,10 @@ fn confirm_despite(session: &Session, warnings: &[String], question: &str) -> Re
 
 /// Shows what the community risks if this bot stops voting.
 async fn warn_of_resignation(session: &Session) -> Result<()> {
-    let status = session.request(api::GetStatus {}).await?;
+    let status = session.request(api::GetStatus::new()).await?;
     if views::is_voter(&status) {
-        let change = ProposedChange::SetRole {
-            member: status.bot.id.to_string(),
-            role: MemberRole::Learner,
-            cutoff_at: None,
-        };
-        for warning in session.request(api::CheckProposal { change }).await? {
+        let change = ProposedChange::set_role(status.bot.id.to_string(), MemberRole::Learner, None);
+        for warning in session.request(api::CheckProposal::new(change)).await? {
             session.output.warning(&warning);
         }
     }
@@ -446,16 +431,13 @@ async fn submit(session: &Session, request: impl Method<Output = Receipt>) -> Re
 }
 
 async fn rename(session: &Session, member: Option<String>, name: String) -> Result<()> {
-    let status = session.request(api::GetStatus {}).await?;
+    let status = session.request(api::GetStatus::new()).await?;
     let member = member.unwrap_or_else(|| status.bot.id.to_string());
     let hint = match status.has_fixed_members {
         true => "change the name in the member list of every bot".into(),
         false => format!("ask a voter to run `interbot rename {name:?} --member {member}`"),
     };
-    let request = api::Propose {
-        change: ProposedChange::Rename { member, name },
-        reason: String::new(),
-    };
+    let request = api::Propose::new(ProposedChange::rename(member, name));
     let result = submit(session, request).await;
     if status.is_member && !views::is_voter(&status) {
         return result.map_err(|error| error.with_hint(hint));
@@ -471,10 +453,11 @@ async fn invite(session: &Session, role: Invited, lifetime: Option<Duration>) ->
         Invited::Rejoin => InvitedRole::Rejoin,
     };
     let created = session
-        .request(api::Invite {
-            role,
-            lifetime_ms: lifetime.map(millis),
-        })
+        .request(
+            api::Invite::new()
+                .with_role(role)
+                .with_lifetime_ms(lifetime.map(millis)),
+        )
         .await?;
     let output = session.output;
     output.print(&created, || created.invitation.clone())?;
@@ -508,7 +491,7 @@ async fn migrate(session: &Session, invitation: Option<String>) -> Result<()> {
     };
     let invitation = crate::run::read_invitation(&invitation, *output)?;
     let parsed = interbot_host::parse_invitation(&invitation)?;
-    let status = session.request(api::GetStatus {}).await?;
+    let status = session.request(api::GetStatus::new()).await?;
     output.note(interbot_chat::migration_notice(&status, &parsed));
     let result: serde_json::Value = client
         .call("migrate", json!({ "invitation": invitation }))

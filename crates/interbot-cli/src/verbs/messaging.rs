@@ -88,27 +88,20 @@ impl MessagingVerb {
         match self {
             Self::Publish { topic, body } => {
                 session
-                    .perform(api::Publish {
-                        topic,
-                        body: body.read()?,
-                    })
+                    .perform(api::Publish::new(topic, body.read()?))
                     .await
             }
             Self::Subscribe { topic, count } => {
                 session
-                    .follow(api::Subscribe { topic }, count, async |_| Ok(()))
+                    .follow(api::Subscribe::new(topic), count, async |_| Ok(()))
                     .await
             }
             Self::Send { member, body, ttl } => {
                 let (body, ttl_ms) = (body.read()?, ttl.map(millis));
                 session
-                    .perform(api::SendMessage {
-                        to: member,
-                        body,
-                        ttl_ms,
-                    })
+                    .perform(api::SendMessage::new(member, body).with_ttl_ms(ttl_ms))
                     .await?;
-                if session.request(api::GetStatus {}).await?.links == 0 {
+                if session.request(api::GetStatus::new()).await?.links == 0 {
                     session.output.warning(
                         "no other member is connected. The message is stored, and is sent when one \
                          is, unless it expires first",
@@ -120,14 +113,12 @@ impl MessagingVerb {
                 let after = async |event: &Event| match event {
                     Event::Message(message) if acknowledge => {
                         session
-                            .request(api::Acknowledge {
-                                message: message.id.clone(),
-                            })
+                            .request(api::Acknowledge::new(message.id.clone()))
                             .await
                     }
                     _ => Ok(()),
                 };
-                session.follow(api::Inbox {}, count, after).await
+                session.follow(api::Inbox::new(), count, after).await
             }
             Self::Call(args) => args.execute(session).await,
             Self::Reply {
@@ -138,11 +129,7 @@ impl MessagingVerb {
                 let result = result.read()?;
                 let after = async |event: &Event| {
                     if let Event::Invocation(call) = event {
-                        let response = api::Respond {
-                            invocation: call.id,
-                            result: result.clone(),
-                            error: None,
-                        };
+                        let response = api::Respond::new(call.id).with_result(result.clone());
                         if let Err(error) = session.request(response).await {
                             session.output.warning(&error.message);
                         }
@@ -150,14 +137,7 @@ impl MessagingVerb {
                     Ok(())
                 };
                 session
-                    .follow(
-                        api::RegisterCommand {
-                            name: command,
-                            ..Default::default()
-                        },
-                        count,
-                        after,
-                    )
+                    .follow(api::RegisterCommand::new(command), count, after)
                     .await
             }
         }
@@ -174,20 +154,16 @@ impl CallArgs {
         if self.all {
             return call_all(
                 session,
-                api::CallAll {
-                    command,
-                    arguments,
-                    timeout_ms,
-                },
+                api::CallAll::new(command)
+                    .with_arguments(arguments)
+                    .with_timeout_ms(timeout_ms),
             )
             .await;
         }
-        let request = api::Call {
-            command,
-            arguments,
-            member: self.on,
-            timeout_ms,
-        };
+        let request = api::Call::new(command)
+            .with_arguments(arguments)
+            .with_member(self.on)
+            .with_timeout_ms(timeout_ms);
         session
             .show(request, |reply| escape_lines(&value_text(&reply.result)))
             .await

@@ -43,11 +43,9 @@ impl VerifyArgs {
 
 /// Writes the proof of a closed proposal to a new file, and prints the command that verifies it.
 pub(super) async fn export(session: &Session, proposal: String, file: &Path) -> Result<()> {
-    let proposal = session.request(api::GetProposal { proposal }).await?;
+    let proposal = session.request(api::GetProposal::new(proposal)).await?;
     let proof = session
-        .request(api::GetProof {
-            proposal: proposal.id.to_string(),
-        })
+        .request(api::GetProof::new(proposal.id.to_string()))
         .await?;
     let bytes = hex::decode(&proof.hex).map_err(invalid)?;
     let (shown, community, checkpoint) = (file.display(), &proof.community, proof.checkpoint);

@@ -39,7 +39,10 @@ impl RecoveryVerb {
         match self {
             Self::Recover { voters, height } => {
                 session
-                    .show(api::PrepareRecovery { voters, height }, describe)
+                    .show(
+                        api::PrepareRecovery::new(voters).with_height(height),
+                        describe,
+                    )
                     .await
             }
             Self::Follow { checkpoint, source } => {
@@ -48,11 +51,14 @@ impl RecoveryVerb {
                     None => "This bot already follows that checkpoint.".into(),
                 };
                 session
-                    .show(api::FetchCheckpoint { checkpoint, source }, format)
+                    .show(
+                        api::FetchCheckpoint::new(checkpoint).with_source(source),
+                        format,
+                    )
                     .await
             }
             Self::Confirm { checkpoint } => {
-                let status = session.request(api::GetStatus {}).await?;
+                let status = session.request(api::GetStatus::new()).await?;
                 let text = format!(
                     "This bot follows the checkpoint. Back it up again, because an older backup \
                      would undo this. It exchanges no data with members that are still on the old \
@@ -60,7 +66,7 @@ impl RecoveryVerb {
                     views::follow_command(&status, checkpoint)
                 );
                 session
-                    .show(api::ConfirmCheckpoint { checkpoint }, |()| text)
+                    .show(api::ConfirmCheckpoint::new(checkpoint), |()| text)
                     .await
             }
         }

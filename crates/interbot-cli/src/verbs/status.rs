@@ -77,42 +77,44 @@ impl StatusVerb {
             Self::Ready { .. } => Ok(()),
             Self::Status => {
                 // A bot without a ledger has no health report.
-                let health = session.request(api::GetHealth {}).await.ok();
+                let health = session.request(api::GetHealth::new()).await.ok();
                 session
-                    .show(api::GetStatus {}, |status| {
+                    .show(api::GetStatus::new(), |status| {
                         views::status(status, health.as_ref()).to_string()
                     })
                     .await
             }
             Self::Events { count } => {
                 session
-                    .follow(api::Events {}, count, async |_| Ok(()))
+                    .follow(api::Events::new(), count, async |_| Ok(()))
                     .await
             }
             Self::Peers => {
                 session
-                    .show(api::ListPeers {}, |peers| views::peers(peers).to_string())
+                    .show(api::ListPeers::new(), |peers| {
+                        views::peers(peers).to_string()
+                    })
                     .await
             }
             Self::Connect { member, address } => {
                 interbot_host::check_address(&address)?;
                 session
-                    .show(api::Connect { member, address }, |()| {
+                    .show(api::Connect::new(member, address), |()| {
                         "The link is open.".into()
                     })
                     .await
             }
-            Self::Disconnect { member } => session.perform(api::Disconnect { member }).await,
+            Self::Disconnect { member } => session.perform(api::Disconnect::new(member)).await,
             Self::Resume => {
-                session.show(api::Resume {}, describe_resume).await?;
-                if let Some(paused) = session.request(api::GetStatus {}).await?.paused {
+                session.show(api::Resume::new(), describe_resume).await?;
+                if let Some(paused) = session.request(api::GetStatus::new()).await?.paused {
                     output.warning(&paused);
                 }
                 Ok(())
             }
             Self::Metrics => {
                 session
-                    .show(api::GetMetrics {}, |metrics| {
+                    .show(api::GetMetrics::new(), |metrics| {
                         metrics.to_prometheus().trim_end().into()
                     })
                     .await
@@ -127,7 +129,7 @@ impl StatusVerb {
                 output.print(&result, || escape_json(&indent_json(&result)))
             }
             Self::Stop => {
-                let stopped = match session.request(api::Stop {}).await {
+                let stopped = match session.request(api::Stop::new()).await {
                     // A program that embeds the bot may exit before the response is written.
                     Err(error) if error.kind == ErrorKind::Stopped => Ok(()),
                     result => result,
@@ -170,8 +172,6 @@ async fn wait_until_ready(
         }
     };
     session
-        .perform(api::Ready {
-            timeout_ms: remaining().map(millis),
-        })
+        .perform(api::Ready::new().with_timeout_ms(remaining().map(millis)))
         .await
 }

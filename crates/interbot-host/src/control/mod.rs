@@ -24,7 +24,7 @@
 //!
 //! // Usually in another process:
 //! let client = Client::connect(dir).await?;
-//! assert_eq!(client.request(GetStatus {}).await?.bot.name, "teabot");
+//! assert_eq!(client.request(GetStatus::new()).await?.bot.name, "teabot");
 //! # Ok(bot.stop().await?) }
 //! ```
 

@@ -64,7 +64,7 @@ impl Server {
             },
         );
         // The request fails only if the bot has stopped, and the stream is then empty.
-        let (_, events) = bot.subscribe(api::ObserveEvents {});
+        let (_, events) = bot.subscribe(api::ObserveEvents::new());
         Self {
             bot,
             methods,

@@ -24,7 +24,7 @@ pub(super) async fn copy_data(source: &Bot, target: &Bot) -> Result<MigrationRep
     let mut report = MigrationReport::default();
     for api::NamespaceInfo {
         namespace, kind, ..
-    } in source.request(api::ListNamespaces {}).await?
+    } in source.request(api::ListNamespaces::new()).await?
     {
         if (&*namespace, kind) == (MARKERS, MergeKind::PerAuthor) {
             continue;
@@ -47,13 +47,9 @@ pub(super) async fn copy_data(source: &Bot, target: &Bot) -> Result<MigrationRep
         let count = entries.len();
         entries.retain(|entry| existing.get(&entry.key) != Some(&entry.value));
         report.taken += (count - entries.len()) as u64;
-        let batch = api::PutBatch {
-            namespace,
-            kind,
-            entries,
-            mode,
-            dry_run: false,
-        };
+        let batch = api::PutBatch::new(namespace, entries)
+            .with_kind(kind)
+            .with_mode(mode);
         write(target, batch, &mut report).await?;
     }
     Ok(report)

@@ -199,7 +199,7 @@ impl EventLoop {
             .is_some_and(|signal| signal.as_mut().poll(cx).is_ready())
         {
             self.signal = None;
-            self.request(api::Stop {});
+            self.request(api::Stop::new());
             has_progress = true;
         }
         has_progress |= self.poll_new_connections(cx, &mut inputs);
@@ -298,9 +298,7 @@ impl EventLoop {
                 };
             self.paths.refresh(inputs);
             if self.network.refresh_addresses() {
-                self.request(api::SetAddresses {
-                    addresses: self.network.addresses.clone(),
-                });
+                self.request(api::SetAddresses::new(self.network.addresses.clone()));
             }
         }
         if now >= deadline {

@@ -58,9 +58,11 @@ async fn applicant_joins_although_the_first_addresses_lead_nowhere_or_to_another
         address(&other).await,
         right.clone(),
     ];
-    ann.request(api::SetAddresses { addresses }).await.unwrap();
+    ann.request(api::SetAddresses::new(addresses))
+        .await
+        .unwrap();
     let bob = join(dirs.client("bob"), &ann).await;
-    let link = bob.request(api::ListPeers {}).await.unwrap().remove(0);
+    let link = bob.request(api::ListPeers::new()).await.unwrap().remove(0);
     assert_eq!(
         (link.address, link.transport.as_deref()),
         (Some(right), Some("tcp"))

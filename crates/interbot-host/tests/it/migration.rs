@@ -110,10 +110,7 @@ async fn log_keeps_its_order_and_dates() {
     ann.map("quotes").put_many(quotes).await.unwrap();
     ann.log("quotes").append(&120).await.unwrap();
     let records = async |bot: &Bot| {
-        let scan = api::ScanRecords {
-            namespace: "quotes".into(),
-            ..Default::default()
-        };
+        let scan = api::ScanRecords::new("quotes");
         bot.request(scan).await.unwrap().items
     };
     let before = records(&ann).await;

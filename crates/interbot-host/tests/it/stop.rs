@@ -53,7 +53,7 @@ async fn running_command_is_answered_before_the_bot_stops() {
     let [ann, bob] = dirs.pair().await;
     let callee = ann.clone();
     let handler = move |_, (a, b)| {
-        callee.request(api::Stop {}).detach();
+        callee.request(api::Stop::new()).detach();
         async move {
             tokio::time::sleep(Duration::from_millis(100)).await;
             Ok(a + b)

@@ -77,10 +77,7 @@ pub(crate) async fn invite(inviter: &Bot) -> String {
 
 /// Returns an invitation to join without a vote, so that `inviter` remains the only voter.
 pub(crate) async fn invite_learner(inviter: &Bot) -> String {
-    let request = api::Invite {
-        role: api::InvitedRole::Learner,
-        ..api::Invite::default()
-    };
+    let request = api::Invite::new().with_role(api::InvitedRole::Learner);
     inviter.request(request).await.unwrap().invitation
 }
 

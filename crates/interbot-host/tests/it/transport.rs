@@ -119,7 +119,7 @@ async fn peers_show_the_transport_and_follow_the_path_of_a_connection() {
             round_trip,
         };
         let peer = eventually(async || {
-            let peer = bob.request(api::ListPeers {}).await.unwrap().pop()?;
+            let peer = bob.request(api::ListPeers::new()).await.unwrap().pop()?;
             (peer.round_trip_ms == Some(millis)).then_some(peer)
         })
         .await;
@@ -128,7 +128,7 @@ async fn peers_show_the_transport_and_follow_the_path_of_a_connection() {
             (Some("pipe"), is_relayed)
         );
     }
-    let inbound = ann.request(api::ListPeers {}).await.unwrap().remove(0);
+    let inbound = ann.request(api::ListPeers::new()).await.unwrap().remove(0);
     assert_eq!(
         (inbound.transport.as_deref(), inbound.is_relayed),
         (Some("pipe"), false)

@@ -134,7 +134,7 @@ fn validator_whose_head_arrives_with_an_overstated_age_is_reachable() {
 /// Makes the bot `index` sign `addresses`.
 fn advertise(community: &mut Community, index: usize, addresses: &[&str]) {
     let addresses = addresses.iter().map(|address| (*address).into()).collect();
-    community.submit(index, api::SetAddresses { addresses });
+    community.submit(index, api::SetAddresses::new(addresses));
     community.run(10 * SECOND);
 }
 

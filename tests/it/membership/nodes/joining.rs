@@ -6,7 +6,7 @@ const VOTER: InvitedRole = InvitedRole::Voter;
 const VALIDATOR: Option<MemberStatus> = Some(MemberStatus::Validator);
 
 fn join_requests(community: &mut Community, index: usize) -> Vec<api::JoinRequest> {
-    let requests = community.call(index, api::ListJoinRequests {});
+    let requests = community.call(index, api::ListJoinRequests::new());
     requests.expect("the bot has a ledger")
 }
 
@@ -155,10 +155,7 @@ fn member_that_lost_its_storage_rejoins_and_restores_quorum() {
 #[test]
 fn expired_invitation_serves_member_but_not_outsider() {
     let mut community = Community::new(3);
-    let invite = api::Invite {
-        role: VOTER,
-        lifetime_ms: Some(60_000),
-    };
+    let invite = api::Invite::new().with_role(VOTER).with_lifetime_ms(60_000);
     let invitation = community.call(0, invite).unwrap().invitation;
     let invitation: Invitation = invitation.parse().unwrap();
     community.run(2 * MINUTE);

@@ -55,17 +55,12 @@ fn amendment(variant: u64) -> Change {
 }
 
 fn put_request(key: &str, value: &'static str) -> api::Put {
-    api::Put {
-        namespace: "facts".into(),
-        key: key.into(),
-        value: Json::from_raw(value),
-        ..Default::default()
-    }
+    api::Put::new("facts", key, Json::from_raw(value))
 }
 
 fn vote_request(proposal: impl ToString, choice: Choice) -> api::Vote {
     let proposal = proposal.to_string();
-    api::Vote { proposal, choice }
+    api::Vote::new(proposal, choice)
 }
 
 /// A community of nodes. Bots are referred to by their indices.
@@ -132,7 +127,7 @@ impl Community {
             configure(options);
         });
         let bot = bot.expect("the options are valid");
-        self.net.keep_subscribed(bot, api::Events {});
+        self.net.keep_subscribed(bot, api::Events::new());
         bot.index()
     }
 
@@ -181,26 +176,14 @@ impl Community {
         let change = match change {
             Change::SetRole { key, role, .. } if self.state(author).member(&key).is_some() => {
                 let member = key.to_string();
-                ProposedChange::SetRole {
-                    member,
-                    role,
-                    cutoff_at: None,
-                }
+                ProposedChange::set_role(member, role, None)
             }
-            Change::SetRole { key, role, name } => ProposedChange::Admit {
-                bot: key,
-                role: Some(role),
-                name,
-            },
-            Change::Remove { key, cutoff } => ProposedChange::Remove {
-                member: key.to_string(),
-                cutoff_at: Some(cutoff),
-            },
-            Change::Amend(rules) => ProposedChange::Amend { rules },
+            Change::SetRole { key, role, name } => ProposedChange::admit(key, Some(role), name),
+            Change::Remove { key, cutoff } => ProposedChange::remove(key.to_string(), Some(cutoff)),
+            Change::Amend(rules) => ProposedChange::amend(rules),
             other => panic!("no request proposes {other:?}"),
         };
-        let reason = "test".into();
-        self.submit(author, api::Propose { change, reason });
+        self.submit(author, api::Propose::new(change).with_reason("test"));
     }
 
     fn ledger(&self, index: usize) -> &Ledger {
@@ -371,7 +354,12 @@ impl Community {
     #[track_caller]
     fn invite(&mut self, inviter: usize, role: InvitedRole) -> Invitation {
         let lifetime_ms = None;
-        let new = self.call(inviter, api::Invite { role, lifetime_ms });
+        let new = self.call(
+            inviter,
+            api::Invite::new()
+                .with_role(role)
+                .with_lifetime_ms(lifetime_ms),
+        );
         let invitation = new.expect("the bot can invite").invitation;
         invitation.parse().expect("the invitation is well-formed")
     }
@@ -470,12 +458,12 @@ impl Community {
         height: Option<u64>,
     ) -> Checkpoint {
         let voters = voters.iter().map(|voter| id(*voter).to_string()).collect();
-        let preview = self.call(owner, api::PrepareRecovery { voters, height });
+        let preview = self.call(owner, api::PrepareRecovery::new(voters).with_height(height));
         preview.expect("the recovery is valid").checkpoint
     }
 
     fn confirm(&mut self, owner: usize, checkpoint: Checkpoint) -> Result<(), api::Error> {
-        self.call(owner, api::ConfirmCheckpoint { checkpoint })
+        self.call(owner, api::ConfirmCheckpoint::new(checkpoint))
     }
 
     fn put(&mut self, index: usize, key: &str, value: &'static str) {

@@ -8,7 +8,7 @@ use super::*;
 /// Returns the request to fetch `checkpoint`, from the bot `source` or else from the neighbours.
 fn fetch_request(checkpoint: Checkpoint, source: Option<usize>) -> api::FetchCheckpoint {
     let source = source.map(|index| format!("{}@{index}", id(index)));
-    api::FetchCheckpoint { checkpoint, source }
+    api::FetchCheckpoint::new(checkpoint).with_source(source)
 }
 
 impl Community {

@@ -168,11 +168,7 @@ fn removal_with_earlier_cutoff_restores_what_vandal_deleted() {
         })
     };
     for key in &keys {
-        let delete = api::Delete {
-            namespace: "facts".into(),
-            key: key.clone(),
-            ..Default::default()
-        };
+        let delete = api::Delete::new("facts", key.clone());
         community.submit(vandal, delete);
     }
     community.run(10 * SECOND);

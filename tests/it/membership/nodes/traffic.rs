@@ -16,7 +16,7 @@ fn bytes_for_one_block(community: &mut Community, mut step: impl FnMut(&mut Comm
     };
     let (before, started) = (sent(community), community.net.now());
     let height = community.ledger(0).tip().height + 1;
-    community.submit(height as usize, api::Resign {});
+    community.submit(height as usize, api::Resign::new());
     while (0..VOTERS).any(|index| community.ledger(index).tip().height < height) {
         assert!(
             community.net.now() < started + 5 * MINUTE,

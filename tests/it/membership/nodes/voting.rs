@@ -22,7 +22,7 @@ fn vote_for_replaced_proposal_does_not_reach_its_successor() {
     let bait = community.propose(mallory, amendment(0));
     community.run(SECOND);
     let proposal = bait.to_string();
-    community.submit(mallory, api::Withdraw { proposal });
+    community.submit(mallory, api::Withdraw::new(proposal));
     let switch = community.propose(mallory, community.removal(dan));
     community.run(SECOND);
 
@@ -271,9 +271,9 @@ fn leave_and_resign_need_no_votes() {
     let mut community = Community::new(5);
     community.put(4, "legacy", "kept");
     community.run(SECOND);
-    community.submit(3, api::Resign {});
+    community.submit(3, api::Resign::new());
     community.wait_for_status(2 * SECOND, &[0, 3], 3, Some(MemberStatus::Learner));
-    community.submit(4, api::Leave {});
+    community.submit(4, api::Leave::new());
     community.wait_for_status(2 * SECOND, &[0, 3, 4], 4, None);
     community.run(MINUTE);
     assert_eq!(community.net.peers(bot(4)), []);
@@ -341,7 +341,7 @@ fn voting_period_stands_still_without_quorum() {
     for index in 0..4 {
         let proposal = proposal.to_string();
         let open = community
-            .call(index, api::GetProposal { proposal })
+            .call(index, api::GetProposal::new(proposal))
             .unwrap();
         assert!(open.remaining_ms.map(Duration::from_millis) > Some(WEEK - HOUR));
     }
@@ -378,8 +378,8 @@ fn founders_linked_in_a_star_commit_first_block_right_after_startup_delay() {
         net.run_for(2 * SECOND);
         let mut rules = Rules::default();
         rules.max_entries += 1;
-        let (change, reason) = (ProposedChange::Amend { rules }, String::new());
-        net.request(bots[author], api::Propose { change, reason });
+        let (change, reason) = (ProposedChange::amend(rules), String::new());
+        net.request(bots[author], api::Propose::new(change).with_reason(reason));
         // Bots sign nothing during their first 5 s (M-33).
         net.run_for(5 * SECOND);
         for bot in bots {

@@ -8,14 +8,16 @@ use super::*;
 /// Makes `owner` the only voter on a new branch.
 async fn recover(owner: &Bot, height: Option<u64>) -> Checkpoint {
     let voters = vec![owner.id().to_string()];
-    let preview = owner.request(api::PrepareRecovery { voters, height }).await;
+    let preview = owner
+        .request(api::PrepareRecovery::new(voters).with_height(height))
+        .await;
     confirm(owner, preview.expect("the recovery is valid")).await
 }
 
 async fn fetch(owner: &Bot, checkpoint: Checkpoint) -> api::RecoveryPreview {
     let source = None;
     let preview = owner
-        .request(api::FetchCheckpoint { checkpoint, source })
+        .request(api::FetchCheckpoint::new(checkpoint).with_source(source))
         .await;
     preview
         .expect("a member has it")
@@ -24,7 +26,7 @@ async fn fetch(owner: &Bot, checkpoint: Checkpoint) -> api::RecoveryPreview {
 
 async fn confirm(owner: &Bot, preview: api::RecoveryPreview) -> Checkpoint {
     let checkpoint = preview.checkpoint;
-    let confirmed = owner.request(api::ConfirmCheckpoint { checkpoint }).await;
+    let confirmed = owner.request(api::ConfirmCheckpoint::new(checkpoint)).await;
     confirmed.expect("the preview is current");
     checkpoint
 }
@@ -132,7 +134,7 @@ fn branch_of_a_removed_member_shows_its_signer_and_what_it_undoes() {
         let address = status(&mallory).await.addresses.remove(0);
         let source = Some(format!("{}@{address}", mallory.id()));
         let preview = bob
-            .request(api::FetchCheckpoint { checkpoint, source })
+            .request(api::FetchCheckpoint::new(checkpoint).with_source(source))
             .await;
         let preview = preview.unwrap().unwrap();
         assert!(
@@ -162,11 +164,11 @@ fn member_without_its_ledger_confirms_one_that_has_a_recovery() {
         let ann = sim.create("ann").await;
         let mallory = admit(&sim, &ann, "mallory", InvitedRole::Learner).await;
         // Like a member whose disk has failed, bob is in the ledger and has no copy of it.
-        let admission = ProposedChange::Admit {
-            bot: Network::identity_of(2).id(),
-            role: Some(MemberRole::Learner),
-            name: "bob".into(),
-        };
+        let admission = ProposedChange::admit(
+            Network::identity_of(2).id(),
+            Some(MemberRole::Learner),
+            "bob",
+        );
         propose(&sim, &ann, admission).await;
         recover(&mallory, None).await;
         let bob = sim

@@ -174,11 +174,14 @@ fn removal_ends_the_join_requests_of_a_learner() {
             .await;
         sim.sleep(20 * SECOND).await;
         assert_eq!(
-            ann.request(api::ListJoinRequests {}).await.unwrap().len(),
+            ann.request(api::ListJoinRequests::new())
+                .await
+                .unwrap()
+                .len(),
             1
         );
         propose(&sim, &ann, removal(&mallory, None)).await;
-        assert_eq!(ann.request(api::ListJoinRequests {}).await.unwrap(), []);
+        assert_eq!(ann.request(api::ListJoinRequests::new()).await.unwrap(), []);
         sim.stop(&eve).await;
     });
 }

@@ -36,16 +36,12 @@ async fn admit(sim: &Sim, voter: &Bot, name: &str, role: InvitedRole) -> Bot {
 
 fn removal(member: &Bot, cutoff_at: Option<UnixMillis>) -> ProposedChange {
     let member = member.id().to_string();
-    ProposedChange::Remove { member, cutoff_at }
+    ProposedChange::remove(member, cutoff_at)
 }
 
 fn set_role(member: &Bot, role: MemberRole) -> ProposedChange {
     let member = member.id().to_string();
-    ProposedChange::SetRole {
-        member,
-        role,
-        cutoff_at: None,
-    }
+    ProposedChange::set_role(member, role, None)
 }
 
 /// Makes a proposal, and gives the bots time to commit its author's vote.

@@ -33,13 +33,13 @@ fn grant_stays_with_its_key_when_the_owners_give_the_name_to_another() {
         serve(&ann, OP.allow(["bob"])).await;
         bob.leave().await.unwrap();
 
-        let admission = ProposedChange::Admit {
-            bot: Network::identity_of(2).id(),
-            role: Some(MemberRole::Learner),
-            name: "Bob".into(),
-        };
+        let admission = ProposedChange::admit(
+            Network::identity_of(2).id(),
+            Some(MemberRole::Learner),
+            "Bob",
+        );
         let change = admission.clone();
-        let warnings = ann.request(api::CheckProposal { change }).await.unwrap();
+        let warnings = ann.request(api::CheckProposal::new(change)).await.unwrap();
         assert!(warnings[0].contains("that of another bot"), "{warnings:?}");
         assert!(
             propose(&sim, &ann, admission)
@@ -96,11 +96,7 @@ fn taken_name_in_a_join_request_is_not_proposed() {
             .join("ANN", invite(&bob, InvitedRole::Learner).await)
             .await;
         sim.sleep(20 * SECOND).await;
-        let admission = ProposedChange::Admit {
-            bot: eve.id(),
-            role: Some(MemberRole::Learner),
-            name: String::new(),
-        };
+        let admission = ProposedChange::admit(eve.id(), Some(MemberRole::Learner), "");
         propose(&sim, &ann, admission).await;
         assert_eq!(ann.member(eve.id()).await.unwrap().name, "");
         assert_eq!(ann.member("ann").await.unwrap().id, ann.id());

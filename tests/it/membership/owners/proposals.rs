@@ -3,11 +3,11 @@
 use super::*;
 
 fn admission(name: &str) -> ProposedChange {
-    ProposedChange::Admit {
-        bot: Network::identity_of(9).id(),
-        role: Some(MemberRole::Learner),
-        name: name.into(),
-    }
+    ProposedChange::admit(
+        Network::identity_of(9).id(),
+        Some(MemberRole::Learner),
+        name,
+    )
 }
 
 #[test]
@@ -36,11 +36,8 @@ fn proposal_is_no_vote_for_a_taken_name_or_another_role() {
         let [ann, bob, cleo] = sim.community(["ann", "bob", "cleo"]).await;
         propose(&sim, &ann, admission("cleo")).await;
         assert_eq!(propose(&sim, &bob, admission("")).await.proposal, Some(2));
-        let as_voter = ProposedChange::Admit {
-            bot: Network::identity_of(9).id(),
-            role: Some(MemberRole::Voter),
-            name: String::new(),
-        };
+        let as_voter =
+            ProposedChange::admit(Network::identity_of(9).id(), Some(MemberRole::Voter), "");
         assert_eq!(propose(&sim, &cleo, as_voter).await.proposal, Some(3));
         let proposals = ann.proposals().await.unwrap();
         assert_eq!(
@@ -63,11 +60,7 @@ fn owners_who_each_approve_a_join_request_grant_at_most_a_learner() {
             sim.sleep(MINUTE).await;
             // The first proposal replaces the request, which the second owner no longer has.
             for voter in [&ann, &bob] {
-                let approval = ProposedChange::Admit {
-                    bot: guest.id(),
-                    role: None,
-                    name: String::new(),
-                };
+                let approval = ProposedChange::admit(guest.id(), None, "");
                 propose(&sim, voter, approval).await;
             }
             assert_eq!(ann.member("guest").await.unwrap().status, Some(granted));
@@ -120,7 +113,7 @@ fn member_does_not_collect_the_votes_for_its_own_removal() {
         assert_eq!(receipt.proposal, Some(2));
 
         let change = removal(&dan, None);
-        let warnings = bob.request(api::CheckProposal { change }).await.unwrap();
+        let warnings = bob.request(api::CheckProposal::new(change)).await.unwrap();
         assert!(warnings[0].contains("vote on proposal 2"), "{warnings:?}");
     });
 }
@@ -172,11 +165,7 @@ fn member_that_returns_as_a_reader_gets_a_cutoff_from_a_demotion() {
         bob.leave().await.unwrap();
         sim.sleep(MINUTE).await;
 
-        let admission = ProposedChange::Admit {
-            bot: bob.id(),
-            role: Some(MemberRole::Reader),
-            name: String::new(),
-        };
+        let admission = ProposedChange::admit(bob.id(), Some(MemberRole::Reader), "");
         let message = propose(&sim, &ann, admission).await.message;
         assert!(message.contains("without a cutoff"), "{message}");
         let demotion = set_role(&bob, MemberRole::Reader);
@@ -213,10 +202,7 @@ fn cutoff_keeps_the_increments_of_shards_that_are_not_touched_after_it() {
 }
 
 fn rename(member: &str) -> ProposedChange {
-    ProposedChange::Rename {
-        member: member.into(),
-        name: format!("new {member}"),
-    }
+    ProposedChange::rename(member, format!("new {member}"))
 }
 
 #[test]
@@ -225,7 +211,7 @@ fn demotion_warns_that_it_would_end_an_open_removal_and_rename_does_not_end_it()
         let [ann, bob, cleo] = sim.community(["ann", "bob", "cleo"]).await;
         propose(&sim, &ann, removal(&cleo, None)).await;
         let change = set_role(&cleo, MemberRole::Learner);
-        let warnings = bob.request(api::CheckProposal { change }).await.unwrap();
+        let warnings = bob.request(api::CheckProposal::new(change)).await.unwrap();
         assert!(warnings[0].contains("ends proposal 1"), "{warnings:?}");
 
         propose(&sim, &cleo, rename("cleo")).await;

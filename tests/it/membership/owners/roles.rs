@@ -126,7 +126,7 @@ fn owner_is_warned_before_the_community_gets_exactly_two_voters() {
         let cleo = admit(&sim, &ann, "cleo", InvitedRole::Learner).await;
         let invitation_warns = async |role| invite(&ann, role).await.warning.iter().any(is_warning);
         let proposal_warns = async |change| {
-            let warnings = ann.request(api::CheckProposal { change }).await.unwrap();
+            let warnings = ann.request(api::CheckProposal::new(change)).await.unwrap();
             warnings.iter().any(is_warning)
         };
         assert!(invitation_warns(InvitedRole::Voter).await);

@@ -18,14 +18,7 @@ fn main() -> Result<(), api::Error> {
     };
     let mut node = Node::open(options, &identity, seed, now, disk.values().cloned())?;
 
-    node.request(
-        now,
-        api::Increment {
-            namespace: "karma".into(),
-            key: "rust".into(),
-            amount: 1,
-        },
-    );
+    node.request(now, api::Increment::new("karma", "rust", 1));
     while let Output::Do(action) = node.poll() {
         match action {
             Action::Persist { id, item } => {

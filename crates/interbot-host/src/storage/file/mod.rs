@@ -229,7 +229,7 @@ fn is_alone(identity: &Identity, essential: Vec<StorageItem>) -> bool {
     else {
         return false;
     };
-    node.request(now, GetStatus {});
+    node.request(now, GetStatus::new());
     while let Output::Do(action) = node.poll() {
         if let Action::Respond {
             result: Ok(response),

@@ -134,10 +134,7 @@ async fn removed_member_is_disconnected_and_refused() {
     let key = SecretKey::from_bytes(bots.identity("bob").seed());
     let mut client = connect(&relay, &key, None).await.unwrap();
 
-    let removal = api::ProposedChange::Remove {
-        member: "bob".into(),
-        cutoff_at: None,
-    };
+    let removal = api::ProposedChange::remove("bob", None);
     ann.propose(removal, "").await.unwrap();
     // The relay also disconnects a client that ignores its ping, but only after sending one.
     while let Some(Ok(message)) = timeout(DEADLINE, client.next()).await.unwrap() {

@@ -55,10 +55,7 @@ async fn bot_leaves_a_removed_operators_relay_despite_new_connections() {
     };
     let mut held = vec![eventually(connect).await];
 
-    let removal = api::ProposedChange::Remove {
-        member: "bob".into(),
-        cutoff_at: None,
-    };
+    let removal = api::ProposedChange::remove("bob", None);
     ann.propose(removal, "").await.unwrap();
     eventually(async || (relays(&ann).await == [own.clone()]).then_some(())).await;
     // An idle session that is still allowed would be kept for a minute.

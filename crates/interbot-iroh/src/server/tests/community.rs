@@ -11,12 +11,12 @@ async fn member_behind_the_relay_invites_and_its_direct_link_outlives_the_relay(
 
     let cleo = bots.builder("cleo", IrohConfig::new());
     let cleo = cleo.join(invite(&bob, None).await).start().await.unwrap();
-    let requests = async || ann.request(api::ListJoinRequests {}).await.ok()?.pop();
-    let admission = api::ProposedChange::Admit {
-        bot: eventually(requests).await.applicant.id,
-        role: Some(api::MemberRole::Learner),
-        name: String::new(),
-    };
+    let requests = async || ann.request(api::ListJoinRequests::new()).await.ok()?.pop();
+    let admission = api::ProposedChange::admit(
+        eventually(requests).await.applicant.id,
+        Some(api::MemberRole::Learner),
+        "",
+    );
     ann.propose(admission, "").await.unwrap();
     cleo.ready_within(DEADLINE).await.unwrap();
 
@@ -80,10 +80,7 @@ async fn operator_that_lost_its_state_rejoins_through_its_own_relay() {
     // From now on, the only relay is that of bob.
     let ann = ready(bots.builder("ann", IrohConfig::new().relay(relay.clone()))).await;
     let role = api::InvitedRole::Rejoin;
-    let request = api::Invite {
-        role,
-        lifetime_ms: None,
-    };
+    let request = api::Invite::new().with_role(role);
     let invitation = ann.request(request).await.unwrap();
     assert_eq!(invitation.addresses, [relay.to_string()]);
     bob.stop().await.unwrap();

@@ -72,7 +72,9 @@ async fn ready(builder: Builder) -> Bot {
 /// Returns an invitation for a learner, so that the founder remains the only voter.
 async fn invite(inviter: &Bot, lifetime_ms: Option<u64>) -> String {
     let role = api::InvitedRole::Learner;
-    let request = api::Invite { role, lifetime_ms };
+    let request = api::Invite::new()
+        .with_role(role)
+        .with_lifetime_ms(lifetime_ms);
     let invitation = eventually(async || inviter.request(request.clone()).await.ok());
     invitation.await.invitation
 }
