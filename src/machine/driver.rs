@@ -60,6 +60,7 @@ pub(super) struct Driver<M: Standalone> {
     pub(super) now: Now,
     pub(super) links: BTreeMap<LinkId, PeerLink>,
     last_write: u64,
+    has_stopped: bool,
     actions: VecDeque<GossipAction<M::Event>>,
 }
 
@@ -71,6 +72,7 @@ impl<M: Standalone> Driver<M> {
             now,
             links: BTreeMap::new(),
             last_write: 0,
+            has_stopped: false,
             actions: VecDeque::new(),
         };
         driver.run(now, |_| {});
@@ -78,7 +80,15 @@ impl<M: Standalone> Driver<M> {
     }
 
     pub(super) fn handle(&mut self, now: Now, input: GossipInput) -> Result<(), UsageError> {
+        if matches!(input, GossipInput::LinkUp { .. }) {
+            self.ensure_running()?;
+        }
         match &input {
+            GossipInput::Message(..) | GossipInput::Timeout | GossipInput::ShutDown
+                if self.has_stopped =>
+            {
+                Ok(())
+            }
             GossipInput::LinkUp { link, .. } if self.links.contains_key(link) => {
                 Err(UsageError::WrongState("a link with this id is open"))
             }
@@ -96,11 +106,18 @@ impl<M: Standalone> Driver<M> {
         }
     }
 
+    pub(super) const fn ensure_running(&self) -> Result<(), UsageError> {
+        if self.has_stopped {
+            return Err(UsageError::WrongState("the bot has shut down"));
+        }
+        Ok(())
+    }
+
     pub(super) fn poll(&mut self) -> Output<GossipAction<M::Event>> {
         match self.actions.pop_front() {
             Some(action) => Output::Do(action),
             None => Output::Idle {
-                wake_at: self.machine.wake_at(self.now),
+                wake_at: self.machine.wake_at(self.now).filter(|_| !self.has_stopped),
             },
         }
     }
@@ -186,7 +203,10 @@ impl<M: Standalone> Driver<M> {
             }
             GossipInput::Persisted(id) => self.machine.handle_persisted(now, id.0),
             GossipInput::Timeout => self.machine.handle_timeout(now),
-            GossipInput::ShutDown => self.machine.stop(now),
+            GossipInput::ShutDown => {
+                self.has_stopped = true;
+                self.machine.stop(now);
+            }
         }
     }
 }

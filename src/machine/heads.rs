@@ -82,6 +82,7 @@ impl HeadGossip {
         now: Now,
         members: impl IntoIterator<Item = BotId>,
     ) -> Result<(), UsageError> {
+        self.0.ensure_running()?;
         let members: BTreeSet<BotId> = members.into_iter().chain([self.id()]).collect();
         if members.len() > MAX_MEMBERS {
             return Err(UsageError::InvalidArgument("there are too many members"));
@@ -107,6 +108,7 @@ impl HeadGossip {
     ///
     /// Returns [`UsageError::InvalidArgument`] if `info` exceeds a limit of [`BotInfo`].
     pub fn set_info(&mut self, now: Now, info: &BotInfo) -> Result<(), UsageError> {
+        self.0.ensure_running()?;
         let too_large = UsageError::InvalidArgument("the bot info exceeds a size limit");
         let info = info.to_bytes().map_err(|_| too_large)?;
         self.0.run(now, |driver| {

@@ -188,6 +188,7 @@ impl Voting {
     ///
     /// Returns [`UsageError::WrongState`] unless this bot waits for that reason.
     pub fn resume(&mut self, now: Now) -> Result<(), UsageError> {
+        self.0.ensure_running()?;
         if !self.0.machine.is_paused() {
             return Err(UsageError::WrongState("the bot is not paused"));
         }
@@ -223,6 +224,7 @@ impl Voting {
         now: Now,
         call: impl FnOnce(&mut Membership, Now) -> Result<SubmissionId, MembershipError>,
     ) -> Result<SubmissionId, Error> {
+        self.0.ensure_running().map_err(|_| Error::stopped())?;
         Ok(self
             .0
             .run(now, |driver| call(&mut driver.machine, driver.now))?)

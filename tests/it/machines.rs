@@ -10,7 +10,7 @@ use interbot::crypto::RustCrypto;
 use interbot::heads::{BotInfo, HeadEvent, HeadGossip};
 use interbot::link::{CloseCode, CloseReason, LinkKind, PeerError};
 use interbot::machine::{GossipAction, GossipInput};
-use interbot::membership::{Change, Genesis, MemberRole, Rules, Voting, VotingEvent};
+use interbot::membership::{Change, Departure, Genesis, MemberRole, Rules, Voting, VotingEvent};
 use interbot::{CommunityId, LinkId, Now, Output, PersistId, StorageItem, UsageError};
 
 use crate::host::{T0, WALL_T0, id, identity};
@@ -184,6 +184,22 @@ fn bot_that_is_no_voter_cannot_propose() {
     let error = bot.propose(NOW, Change::SetRole { key, role, name }, "");
     assert_eq!(error.map_err(|e| e.kind), Err(ErrorKind::NotAMember));
     assert!(matches!(bot.resume(NOW), Err(UsageError::WrongState(_))));
+}
+
+#[test]
+fn commands_and_links_fail_after_a_shutdown() {
+    let stopped = Err(UsageError::WrongState("the bot has shut down"));
+    let mut bot = heads(1);
+    input(&mut bot, GossipInput::ShutDown);
+    assert_eq!(bot.handle(NOW, link_up(2, LinkKind::Member)), stopped);
+    assert_eq!(bot.set_members(NOW, []), stopped);
+    assert_eq!(bot.set_info(NOW, &BotInfo::new("ann", [])), stopped);
+    assert_eq!(bot.poll(), Output::Idle { wake_at: None });
+
+    let mut bot = voter(1, Vec::new()).expect("there are no items");
+    assert_eq!(bot.handle(NOW, GossipInput::ShutDown), Ok(()));
+    let error = bot.leave(NOW, Departure::Exit);
+    assert_eq!(error.map_err(|e| e.kind), Err(ErrorKind::Stopped));
 }
 
 #[test]
