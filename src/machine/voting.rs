@@ -163,15 +163,6 @@ impl Voting {
         self.submit(now, |machine, now| machine.vote(now, proposal, choice))
     }
 
-    /// Submits the withdrawal of one of this bot's proposals.
-    ///
-    /// # Errors
-    ///
-    /// Returns an error if the proposal is not open or has another author.
-    pub fn withdraw(&mut self, now: Now, proposal: ProposalId) -> Result<SubmissionId, Error> {
-        self.submit(now, |machine, now| machine.withdraw(now, proposal))
-    }
-
     /// Submits this bot's resignation as a voter, or its exit from the community.
     ///
     /// # Errors
