@@ -92,7 +92,8 @@ pub enum GossipAction<E> {
     /// Write a storage item, and pass [`GossipInput::Persisted`] once it is durable.
     ///
     /// The item replaces any with the same key, and an empty value deletes the key. Writes must
-    /// become durable in order. The messages that depend on a write wait for it.
+    /// become durable in order. The messages that depend on a write wait for it. Unlike a
+    /// node, the state machine gives no warning if the confirmation never comes.
     Persist {
         /// The id of the write.
         id: PersistId,

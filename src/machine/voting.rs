@@ -29,7 +29,8 @@ use crate::wire::MessageKind;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum VotingEvent {
-    /// A proposal was opened. A voter answers it with [`Voting::vote`].
+    /// A proposal was opened. A voter answers it with [`Voting::vote`], unless it is the author,
+    /// which votes by itself. A bot that catches up also gets proposals that have been closed since.
     Proposed(Box<Proposal>),
     /// A vote was committed.
     Voted {
@@ -78,7 +79,9 @@ pub enum VotingEvent {
 /// they use a [restricted](LinkKind::Restricted) one, which carries only blocks. That is how a bot
 /// learns that it was admitted or removed. The state machine closes such a link when it has served
 /// its purpose, and the host then opens a member link if [`link_kind`](Self::link_kind) allows it.
-/// A stranger gets no blocks, and the host decides how long its link may stay open.
+/// A stranger gets no blocks, and the host decides how long its link may stay open. After a close
+/// with [`CloseCode::UnknownMember`], as a removed bot gets, the host should not reopen the link at
+/// once.
 ///
 /// # Limits
 ///

@@ -34,7 +34,8 @@ pub enum CloseCode {
     /// The two sides have no protocol version in common.
     #[error("no common protocol version")]
     Version,
-    /// Another link with the same peer replaces this one (rule L-54).
+    /// Another link with the same peer replaces this one (rule L-54), or a restricted link has
+    /// served its purpose and a member link should follow.
     #[error("replaced by another link to the same peer")]
     Replaced,
     /// The bot is shutting down, or its host asked to close the link.

@@ -37,8 +37,8 @@ pub(super) struct Keepalive {
     /// The time after which an unanswered PING counts as missed.
     ping_timeout: Duration,
     last_received: Instant,
-    /// When this bot last sent anything on the link. A server that has been silent for too long
-    /// sends a keepalive PING even if the client is active.
+    /// When this bot last sent anything on the link. An end that sends PINGs does so after a long
+    /// silence even if its peer is active.
     last_sent: Instant,
     /// When the latest keepalive PING was sent, or `None` if the peer has sent anything since.
     ping_sent_at: Option<Instant>,
@@ -135,7 +135,7 @@ impl Keepalive {
     /// Returns when [`Self::handle_timeout`] must be called next.
     pub(super) fn wake_at(&self) -> Option<Instant> {
         if self.paused {
-            // L-49: a paused server keeps pinging, so that the client does not time out.
+            // L-49: a paused end keeps pinging, so that its peer does not time out.
             let may_ping = self.sends_pings && self.outstanding.len() < MAX_OUTSTANDING_PINGS;
             return may_ping.then(|| self.last_sent + self.interval);
         }
@@ -174,8 +174,7 @@ impl Keepalive {
         {
             return Err(PeerError::IdleTimeout);
         }
-        // L-42, L-43: only the server sends PING when idle, so a client that hears nothing gives
-        // up.
+        // L-42, L-43: an end that sends no PINGs gives up when it hears nothing.
         match (self.sends_pings, self.ping_sent_at) {
             (false, _) => Err(PeerError::IdleTimeout),
             (true, None) => Ok(true),

@@ -139,10 +139,6 @@ impl SubtreeTask {
 impl Initiator {
     /// Starts the sync session, and appends its first requests to `out`. The caller must send them
     /// to the responder in order.
-    ///
-    /// `diff_estimate` is the expected number of differing entries, or 0 if the trees are probably
-    /// equal or nothing is known. A good estimate, such as the difference of the entry counts,
-    /// saves one round trip. A bad one costs bandwidth but does not affect correctness.
     pub(crate) fn start(
         &mut self,
         store: &mut impl SyncStore,
