@@ -49,8 +49,8 @@ pub(super) trait Standalone: StateMachine + Sized {
 pub(super) struct PeerLink {
     pub(super) peer: BotId,
     pub(super) kind: LinkKind,
-    /// `true` for a member link of which one end has since been removed (M-48).
-    pub(super) is_revoked: bool,
+    /// When a member link closes, if one of its ends has since been removed (M-48).
+    pub(super) closes_at: Option<Instant>,
 }
 
 pub(super) struct Driver<M: Standalone> {
@@ -116,9 +116,12 @@ impl<M: Standalone> Driver<M> {
     pub(super) fn poll(&mut self) -> Output<GossipAction<M::Event>> {
         match self.actions.pop_front() {
             Some(action) => Output::Do(action),
-            None => Output::Idle {
-                wake_at: self.machine.wake_at(self.now).filter(|_| !self.has_stopped),
-            },
+            None if self.has_stopped => Output::Idle { wake_at: None },
+            None => {
+                let closes = self.links.values().filter_map(|link| link.closes_at);
+                let wake_at = closes.chain(self.machine.wake_at(self.now)).min();
+                Output::Idle { wake_at }
+            }
         }
     }
 
@@ -175,7 +178,7 @@ impl<M: Standalone> Driver<M> {
                 let state = PeerLink {
                     peer,
                     kind,
-                    is_revoked: false,
+                    closes_at: None,
                 };
                 self.links.insert(link, state);
                 if !self.machine.open_link(now, link, state) {
@@ -202,7 +205,14 @@ impl<M: Standalone> Driver<M> {
                 }
             }
             GossipInput::Persisted(id) => self.machine.handle_persisted(now, id.0),
-            GossipInput::Timeout => self.machine.handle_timeout(now),
+            GossipInput::Timeout => {
+                for (id, link) in self.links.clone() {
+                    if link.closes_at.is_some_and(|at| at <= now.instant) {
+                        self.close(id, CloseReason::Local(CloseCode::UnknownMember));
+                    }
+                }
+                self.machine.handle_timeout(now);
+            }
             GossipInput::ShutDown => {
                 self.has_stopped = true;
                 self.machine.stop(now);

@@ -4,6 +4,7 @@ use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
+use core::time::Duration;
 
 use bytes::Bytes;
 
@@ -24,6 +25,9 @@ use crate::protocol::membership::{
 use crate::storage::{StorageItem, StoredState};
 use crate::time::Now;
 use crate::wire::MessageKind;
+
+/// How long the link of a removed member stays open, so that it can fetch the block of its removal.
+const REVOKED_LINK_LIFETIME: Duration = Duration::from_secs(5);
 
 /// An event of [`Voting`]. A bot that catches up emits those of the missed blocks, in order.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -255,7 +259,8 @@ impl Standalone for Membership {
         bytes: &Bytes,
     ) -> Result<(), PeerError> {
         // M-48: the peer may not know of the removal yet.
-        if link.is_revoked && MessageKind::of(bytes) == Some(MessageKind::MembershipGossip) {
+        if link.closes_at.is_some() && MessageKind::of(bytes) == Some(MessageKind::MembershipGossip)
+        {
             return Ok(());
         }
         let message = MembershipMessage::decode(bytes).map_err(|_| PeerError::BadMessage)?;
@@ -278,9 +283,9 @@ impl Standalone for Membership {
             // M-46: this takes effect before the next message.
             MembershipAction::LedgerChanged => {
                 for (id, link) in &mut driver.links {
-                    let is_member_link = link.kind == LinkKind::Member && !link.is_revoked;
+                    let is_member_link = link.kind == LinkKind::Member && link.closes_at.is_none();
                     if is_member_link && !are_members(machine, [driver.local_id, link.peer]) {
-                        link.is_revoked = true;
+                        link.closes_at = Some(driver.now.instant + REVOKED_LINK_LIFETIME);
                         machine.restrict_link(driver.now, *id);
                     }
                 }

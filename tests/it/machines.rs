@@ -3,6 +3,7 @@
 //! `examples/mechanisms.rs` tests what they achieve among honest bots.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use interbot::api::ErrorKind;
 use interbot::bytes::Bytes;
@@ -11,7 +12,7 @@ use interbot::heads::{BotInfo, HeadEvent, HeadGossip};
 use interbot::link::{CloseCode, CloseReason, LinkKind, PeerError};
 use interbot::machine::{GossipAction, GossipInput};
 use interbot::membership::{Change, Departure, Genesis, MemberRole, Rules, Voting, VotingEvent};
-use interbot::{CommunityId, LinkId, Now, Output, PersistId, StorageItem, UsageError};
+use interbot::{CommunityId, LinkId, Now, Output, PersistId, StorageItem, UnixMillis, UsageError};
 
 use crate::host::{T0, WALL_T0, id, identity};
 
@@ -184,6 +185,49 @@ fn bot_that_is_no_voter_cannot_propose() {
     let error = bot.propose(NOW, Change::SetRole { key, role, name }, "");
     assert_eq!(error.map_err(|e| e.kind), Err(ErrorKind::NotAMember));
     assert!(matches!(bot.resume(NOW), Err(UsageError::WrongState(_))));
+}
+
+#[test]
+fn link_of_a_silent_member_closes_after_its_removal() {
+    let at = |second: u64| Now {
+        instant: T0 + Duration::from_secs(second),
+        wall: UnixMillis(WALL_T0.0 + 1_000 * second),
+    };
+    let genesis = Genesis::create(
+        Rules::default(),
+        [0; 16],
+        "",
+        &[(&identity(1), "ann")],
+        &RustCrypto,
+    );
+    let genesis = genesis.expect("the genesis is valid");
+    let bot = Voting::open(Arc::new(RustCrypto), &identity(1), genesis, NOW, []);
+    let mut bot = bot.expect("there are no items");
+    // Returns the closes in the minute after a proposal.
+    let decide = |bot: &mut Voting, start: u64, change: Change| {
+        bot.propose(at(start), change, "").expect("it is valid");
+        let mut closes = Vec::new();
+        for now in (start..start + 60).map(at) {
+            assert_eq!(bot.handle(now, GossipInput::Timeout), Ok(()));
+            while let Output::Do(action) = bot.poll() {
+                match action {
+                    GossipAction::Persist { id, .. } => {
+                        assert_eq!(bot.handle(now, GossipInput::Persisted(id)), Ok(()));
+                    }
+                    GossipAction::CloseLink { .. } => closes.push(action),
+                    _ => {}
+                }
+            }
+        }
+        closes
+    };
+    let (key, role, name) = (id(2), MemberRole::Learner, "bob".into());
+    assert_eq!(decide(&mut bot, 0, Change::SetRole { key, role, name }), []);
+    assert_eq!(bot.link_kind(&key), LinkKind::Member);
+    assert_eq!(bot.handle(at(60), link_up(2, LinkKind::Member)), Ok(()));
+    let cutoff = UnixMillis(0);
+    let closes = decide(&mut bot, 60, Change::Remove { key, cutoff });
+    assert_eq!(closes, [close(UNKNOWN_MEMBER)]);
 }
 
 #[test]
