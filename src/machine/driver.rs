@@ -44,6 +44,12 @@ pub(super) trait Standalone: StateMachine + Sized {
     fn step(driver: &mut Driver<Self>) -> Option<()>;
 }
 
+/// Keeps the clock below its maximum, so that a deadline that has saturated there never fires.
+pub(super) fn clamp(now: Now) -> Now {
+    let instant = now.instant.min(Instant::from_nanos(u64::MAX - 1));
+    Now { instant, ..now }
+}
+
 /// An open link.
 #[derive(Clone, Copy)]
 pub(super) struct PeerLink {
@@ -127,8 +133,7 @@ impl<M: Standalone> Driver<M> {
 
     /// Advances the clocks, makes `call`, and queues all actions that result.
     pub(super) fn run<R>(&mut self, now: Now, call: impl FnOnce(&mut Self) -> R) -> R {
-        // As in a node, a deadline that has saturated at the maximum never fires.
-        let instant = (self.now.instant.max(now.instant)).min(Instant::from_nanos(u64::MAX - 1));
+        let instant = self.now.instant.max(clamp(now).instant);
         let previous = WallClock {
             sampled_at: self.now.instant,
             sample: self.now.wall,

@@ -5,7 +5,7 @@ use alloc::sync::Arc;
 
 use bytes::Bytes;
 
-use super::driver::{Driver, PeerLink, Standalone};
+use super::driver::{Driver, PeerLink, Standalone, clamp};
 use super::{GossipAction, GossipInput};
 use crate::convention::{Output, UsageError};
 use crate::crypto::CryptoProvider;
@@ -44,6 +44,7 @@ impl HeadGossip {
         now: Now,
         items: impl IntoIterator<Item = StorageItem>,
     ) -> Self {
+        let now = clamp(now);
         let mut items: StoredState = items.into_iter().collect();
         let stored = items.get(Heads::STORAGE_KEY);
         let mut heads = Heads::new(crypto, identity, community, seed, now, stored);

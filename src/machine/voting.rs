@@ -8,7 +8,7 @@ use core::time::Duration;
 
 use bytes::Bytes;
 
-use super::driver::{Driver, PeerLink, Standalone};
+use super::driver::{Driver, PeerLink, Standalone, clamp};
 use super::{GossipAction, GossipInput};
 use crate::api::Error;
 use crate::convention::{Output, UsageError};
@@ -115,6 +115,7 @@ impl Voting {
         now: Now,
         items: impl IntoIterator<Item = StorageItem>,
     ) -> Result<Self, Error> {
+        let now = clamp(now);
         let mut items: StoredState = items.into_iter().collect();
         let items = items.take(Membership::STORAGE_PREFIX);
         let bootstrap = Bootstrap::Genesis(Box::new(genesis));
