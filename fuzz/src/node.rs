@@ -196,7 +196,7 @@ fn open(seed: u8, now: Instant, disk: &BTreeMap<Bytes, StorageItem>) -> (Node, A
     let limits = &mut options.limits;
     limits.max_pending_handshakes = 3;
     limits.handshake_rate = Rate::new(5, 8);
-    limits.link_message_rate = Rate::new(10, 5);
+    limits.link_message_rate = Rate::new(10, 100);
     limits.max_author_posts = 16;
     limits.max_queued_outputs = 24;
     let items = disk.values().cloned();

@@ -112,6 +112,12 @@ impl Options {
             ("max_pending_handshakes", limits.max_pending_handshakes, 1),
             ("handshake_rate", lower(limits.handshake_rate), 1),
             ("link_message_rate", lower(limits.link_message_rate), 1),
+            // A single message can cost dozens of tokens, and a debt of four bursts closes a link.
+            (
+                "link_message_rate.burst",
+                limits.link_message_rate.burst as usize,
+                100,
+            ),
             // The bot itself publishes at most half of this.
             ("max_author_posts", limits.max_author_posts, 2),
             ("max_queued_outputs", limits.max_queued_outputs, 1),

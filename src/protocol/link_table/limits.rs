@@ -63,7 +63,8 @@ pub struct Limits {
     ///
     /// Expensive messages count as several. The node pauses reading from a link that exceeds the
     /// limit, and closes a link whose peer gets four bursts ahead. One send window of an honest
-    /// peer can cost several hundred messages, so keep the burst in the thousands.
+    /// peer can cost several hundred messages, so keep the burst in the thousands. One below 100 is
+    /// refused.
     pub link_message_rate: Rate,
     /// Maximum number of posts accepted from one author in 10 s. Defaults to 10,000.
     ///

@@ -35,7 +35,7 @@ fn peer_that_stops_reading_is_disconnected_even_if_timers_fire_late() {
 
 #[test]
 fn post_flood_pauses_reading_and_closes_link_if_host_keeps_reading() {
-    let mut node = node_with(|options| options.limits.link_message_rate = Rate::new(10, 10));
+    let mut node = node_with(|options| options.limits.link_message_rate = Rate::new(100, 100));
     let (mut scripted, other) = (connect(&mut node, 2), connect(&mut node, 3));
     let mut sequencer = author(2, 1);
     let mut flood = |node: &mut Host, scripted: &mut ScriptedPeer, now, count| {
@@ -52,10 +52,10 @@ fn post_flood_pauses_reading_and_closes_link_if_host_keeps_reading() {
         }
         exchange(node, scripted, now).0
     };
-    let drained = flood(&mut node, &mut scripted, T0, 12);
+    let drained = flood(&mut node, &mut scripted, T0, 120);
     assert_eq!(
         (drained.events.len(), drained.paused),
-        (12, vec![scripted.id])
+        (120, vec![scripted.id])
     );
     assert_eq!(
         node.poll(),
@@ -65,7 +65,7 @@ fn post_flood_pauses_reading_and_closes_link_if_host_keeps_reading() {
     );
     node.input(at(200), Input::Timeout);
     assert_eq!(node.drain(at(200)).resumed, [scripted.id]);
-    let drained = flood(&mut node, &mut scripted, at(200), 60);
+    let drained = flood(&mut node, &mut scripted, at(200), 420);
     assert_eq!(drained.reasons(), [PeerError::RateLimitExceeded.into()]);
     assert!(node.links().any(|link| link.link == other.id));
 }
@@ -236,9 +236,9 @@ fn posts_from_author_with_many_restarts_are_delivered_once() {
 /// link (L-49).
 #[test]
 fn link_does_not_time_out_while_reading_is_paused() {
-    let mut node = node_with(|options| options.limits.link_message_rate = Rate::new(1, 10));
+    let mut node = node_with(|options| options.limits.link_message_rate = Rate::new(1, 100));
     let (mut scripted, mut sequencer) = (connect(&mut node, 2), author(2, 1));
-    for _ in 0..50 {
+    for _ in 0..140 {
         assert!(
             scripted
                 .link

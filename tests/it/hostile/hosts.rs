@@ -34,8 +34,8 @@ fn limit_that_stops_all_traffic_is_refused_by_name() {
             o.limits.max_pending_handshakes = 0
         }),
         ("handshake_rate", |o| o.limits.handshake_rate.burst = 0),
-        ("link_message_rate", |o| {
-            o.limits.link_message_rate.burst = 0
+        ("link_message_rate.burst", |o| {
+            o.limits.link_message_rate.burst = 99
         }),
         ("link_message_rate", |o| {
             o.limits.link_message_rate.per_second = 0
