@@ -45,7 +45,7 @@
 //! | keepalive | [`link::Link`] | [cut a cable](manual::mechanisms#keepalive) | `keepalive_closes_soon_after_a_cut_and_never_before` | `records` |
 //! | HEAD gossip | [`heads::HeadGossip`] | [three bots converge](manual::mechanisms#head-gossip) | `heads_converge_on_any_connected_graph` | `overlay` |
 //! | Merkle-tree sync | [`merkle::SyncInitiator`] | [reconcile two trees](manual::mechanisms#merkle-tree-sync) | `sync_leaves_both_trees_with_the_newest_version_of_every_key` | `sync_session`, `sync_message` |
-//! | join/leave voting | [`membership::Voting`] | [admit and remove](manual::mechanisms#joinleave-voting) | `voters_agree_and_admit_exactly_with_two_thirds` | `membership` |
+//! | join/leave voting | [`membership::Voting`] | [admit and remove](manual::mechanisms#joinleave-voting) | `voters_agree_and_admit_exactly_with_two_thirds` | `voting`, `membership` |
 //!
 //! # Writing a bot
 //!
