@@ -16,6 +16,7 @@ use crate::protocol::StateMachine;
 use crate::protocol::link::{CloseCode, CloseReason, LinkKind, PeerError};
 use crate::storage::StorageItem;
 use crate::time::{Instant, Now, UnixMillis, WallClock};
+use crate::wire::MessageKind;
 
 /// The parts of driving a state machine that [`StateMachine`] leaves to the router.
 pub(super) trait Standalone: StateMachine + Sized {
@@ -204,6 +205,7 @@ impl<M: Standalone> Driver<M> {
             }
             GossipInput::Message(id, bytes) => {
                 if let Some(&link) = self.links.get(&id)
+                    && !(link.kind == LinkKind::Member && MessageKind::is_unknown(&bytes))
                     && let Err(error) = self.machine.receive(now, id, link, &bytes)
                 {
                     self.close(id, error.into());

@@ -1,8 +1,5 @@
 //! The registry of message numbers, which identify message types on the wire. The node uses it to
 //! route each received message to the right state machine.
-//!
-//! An unknown number closes the link (rule P-1). A new message must therefore be negotiated through
-//! the protocol version or a capability.
 
 use super::CborReader;
 
@@ -19,9 +16,7 @@ macro_rules! table {
             /// Returns `None` if the start of the message is malformed or the number is unknown.
             #[must_use]
             pub fn of(message: &[u8]) -> Option<Self> {
-                let mut r = CborReader::new(message);
-                r.array().ok()?;
-                match r.uint().ok()? {
+                match number_of(message)? {
                     $($(number::$numbers::$name)|* => Some(Self::$kind),)*
                     _ => None,
                 }
@@ -68,10 +63,25 @@ table! {
     /// Bids for tasks and leases on them, which travel inside envelopes.
     Claim claim { CLAIMS = 74 AGREE = 75 }
     /// A message of the separate protocol in the crate `interbot-cluster`. That protocol has its
-    /// own connections, so a node rejects these messages.
+    /// own connections, so a node drops these messages.
     Cluster cluster {
         JOIN = 80 AVAILABILITY = 81 REFERRAL = 82 EXPECT = 83 JOIN_STATUS = 84 DIRECTORY = 85
         RENEW = 86 ACK = 87 REQUEST_VOTE = 88 VOTE = 89 STALE_TERM = 90 CONTROLLERS = 91
         SEALED = 92 LOOKUP = 93 POLL = 94 BALLOT = 95 TEXT = 96 EQUIVOCATION = 97
     }
+}
+
+impl MessageKind {
+    /// Returns `true` if `message` has a number that no link of this version carries. A member link
+    /// drops such a message, so that a later release can add one without negotiating it (P-1).
+    pub(crate) fn is_unknown(message: &[u8]) -> bool {
+        matches!(Self::of(message), None | Some(Self::Claim | Self::Cluster))
+            && number_of(message).is_some()
+    }
+}
+
+fn number_of(message: &[u8]) -> Option<u64> {
+    let mut reader = CborReader::new(message);
+    reader.array().ok().filter(|len| *len > 0)?;
+    reader.uint().ok()
 }

@@ -179,6 +179,24 @@ fn voting_tells_stranger_nothing_and_closes_link_on_garbage() {
 }
 
 #[test]
+fn unknown_message_number_closes_only_a_restricted_link() {
+    for (kind, expected) in [
+        (LinkKind::Member, vec![]),
+        (
+            LinkKind::Restricted,
+            vec![close(PeerError::BadMessage.into())],
+        ),
+    ] {
+        let mut bot = voter(1, Vec::new()).expect("there are no items");
+        assert_eq!(bot.handle(NOW, link_up(2, kind)), Ok(()));
+        drain(|| bot.poll());
+        let message = GossipInput::Message(LINK, Bytes::from_static(b"\x81\x03"));
+        assert_eq!(bot.handle(NOW, message), Ok(()));
+        assert_eq!(drain(|| bot.poll()), expected);
+    }
+}
+
+#[test]
 fn bot_that_is_no_voter_cannot_propose() {
     let mut bot = voter(3, Vec::new()).expect("there are no items");
     let (key, role, name) = (id(3), MemberRole::Voter, "eve".into());

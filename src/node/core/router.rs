@@ -69,8 +69,6 @@ impl Core {
             }
             MessageKind::Head => self.on_head_message(link, bytes),
             MessageKind::Data => self.on_data_message(link, bytes),
-            // The links handle CONTACTS themselves.
-            MessageKind::Contacts => Err(PeerError::BadMessage),
             MessageKind::Command => {
                 let message = decoded(CommandMessage::decode(bytes))?;
                 // K-8: without an envelope, a message can only be the peer's own.
@@ -78,8 +76,10 @@ impl Core {
                 self.on_command_message(from, message);
                 Ok(bytes.len() / DATA_BYTES_PER_TOKEN)
             }
-            // Claims travel only inside envelopes, and clusters use separate links.
-            MessageKind::Claim | MessageKind::Cluster => Err(PeerError::BadMessage),
+            // The links handle or drop these themselves.
+            MessageKind::Contacts | MessageKind::Claim | MessageKind::Cluster => {
+                Err(PeerError::BadMessage)
+            }
         }
     }
 

@@ -251,6 +251,10 @@ impl Links {
         }
         // M-46: membership is checked for every message, not once per link.
         let access = Access::of(entry, cx.machines.members());
+        if MessageKind::is_unknown(&bytes) && !matches!(access, Access::Restricted { .. }) {
+            trace!(link = ?id, "dropping message with an unknown number");
+            return Ok(None);
+        }
         let kind = MessageKind::of(&bytes).ok_or(PeerError::BadMessage)?;
         match access.verdict(kind) {
             AccessVerdict::Dispatch => {

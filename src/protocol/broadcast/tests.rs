@@ -636,7 +636,6 @@ fn post_vectors() -> serde_json::Value {
     let refused = [
         edit("four items", "bad message", &|b| b[0] = 0x84),
         edit("map instead of array", "bad message", &|b| b[0] = 0xa3),
-        edit("unknown message number", "bad message", &|b| b[1] = 3),
         edit("non-minimal length encoding", "bad message", &|b| {
             b[2] = 0x59;
             b.insert(3, 0);

@@ -256,12 +256,6 @@ fn rejected() -> Vec<Value> {
                 w.bytes(&zeros(2049));
             }),
         ),
-        (
-            "unassigned message number 59",
-            array(2, 59, &|w| {
-                w.bytes(&[0]);
-            }),
-        ),
     ];
     cases
         .iter()

@@ -287,6 +287,29 @@ fn new_connection_survives_127_later_ones_while_stalled_handshakes_fill_all_slot
 }
 
 #[test]
+fn unknown_message_numbers_are_dropped_and_count_towards_the_rate_limit() {
+    let mut node = node_with(|options| options.limits.link_message_rate = Rate::new(100, 100));
+    let mut peer = connect(&mut node, 2);
+    let mut send = |rounds| {
+        // What follows the number need not be CBOR. 74 and 80 have a meaning only elsewhere.
+        let messages = [
+            &b"\x81\x03"[..],
+            b"\x82\x19\x03\xe8\xff",
+            b"\x81\x18\x4a",
+            b"\x81\x18\x50",
+        ];
+        for message in messages.repeat(rounds) {
+            assert!(peer.link.send(T0, message).is_ok());
+        }
+        let (drained, _) = exchange(&mut node, &mut peer, T0);
+        (drained.reasons(), drained.paused.len())
+    };
+    assert_eq!(send(1), (vec![], 0));
+    assert_eq!(send(30), (vec![], 1));
+    assert_eq!(send(100).0, [PeerError::RateLimitExceeded.into()]);
+}
+
+#[test]
 fn invalid_message_closes_only_its_own_link() {
     let good = encoded(&author(2, 1).sign(crate::POST_TIME, "", b"x"));
     let mut forged = good.clone();
@@ -294,6 +317,7 @@ fn invalid_message_closes_only_its_own_link() {
     for (message, error) in [
         (&b""[..], PeerError::BadMessage),
         (b"\x80", PeerError::BadMessage),
+        (b"\x80\x03", PeerError::BadMessage),
         (b"\x81\x18\x01", PeerError::BadMessage),
         (&[&good[..], &[0]].concat(), PeerError::BadMessage),
         (
