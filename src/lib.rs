@@ -292,9 +292,9 @@ pub mod membership {
         BlockId, Change, Checkpoint, Choice, Decision, Departure, FaultModel, FormerMember,
         Genesis, GenesisDraft, InvalidBlock, InvalidGenesis, InvalidProof, InvalidRules,
         InvalidTransaction, Invitation, Ledger, MAX_NAME_LEN, MAX_REASON_LEN, Member, MemberRole,
-        MemberStatus, MembershipState, ParseCodeError, ParseProposalIdError, Proof, Proposal,
-        ProposalHash, ProposalId, ProposalOutcome, RecordedVote, Rules, SubmissionId, Tally,
-        Thresholds,
+        MemberStatus, MembershipState, PROTOCOL_VERSION, ParseCodeError, ParseProposalIdError,
+        Proof, Proposal, ProposalHash, ProposalId, ProposalOutcome, RecordedVote, Rules,
+        SubmissionId, Tally, Thresholds,
     };
 }
 

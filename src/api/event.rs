@@ -302,6 +302,8 @@ api_types! {
         /// This bot waits for other members after a restore or a change of its clock. `resume` ends
         /// that.
         Paused,
+        /// This bot needs a later release, or soon may. `upgrade` in its status says why.
+        Upgrade,
     }
 }
 

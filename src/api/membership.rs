@@ -522,6 +522,9 @@ api_types! {
         Rejected,
         /// The application has failed, because the inviter's ledger does not match its invitation.
         LedgerMismatch,
+        /// The application has failed, because the community uses a later protocol version. It
+        /// continues when the bot starts after an upgrade.
+        UpgradeRequired,
         /// The application has succeeded.
         Member,
     }

@@ -39,7 +39,7 @@ fn parse_duration(text: &str) -> Option<Duration> {
 impl Rules {
     /// Returns the name and value of each rule, in the form that [`set`](Self::set) accepts.
     #[must_use]
-    pub fn values(&self) -> [(&'static str, String); 8] {
+    pub fn values(&self) -> [(&'static str, String); 9] {
         let fault_model = match self.fault_model {
             FaultModel::Byzantine => "byzantine",
             FaultModel::Crash => "crash",
@@ -65,13 +65,14 @@ impl Rules {
             ),
             ("max-entries", self.max_entries.to_string()),
             ("max-bytes", self.max_bytes.to_string()),
+            ("protocol-version", self.protocol_version.to_string()),
         ]
     }
 
     /// Sets a rule by one of the names that [`values`](Self::values) returns.
     ///
     /// The name `preset` takes `default`, `simple-majority` or `fixed-threshold`, and sets all
-    /// rules except the voting period and the quota.
+    /// rules except the voting period, the quota and the protocol version.
     ///
     /// # Errors
     ///
@@ -102,6 +103,7 @@ impl Rules {
                     _ => return Err(expected("default, simple-majority or fixed-threshold")),
                 };
                 new.voting_period = self.voting_period;
+                new.protocol_version = self.protocol_version;
                 (new.max_entries, new.max_bytes) = (self.max_entries, self.max_bytes);
             }
             ("voting-period", _) => {
@@ -121,6 +123,7 @@ impl Rules {
             ("remove-non-voters", _) => return Err(expected("yes or no")),
             ("max-entries", _) => new.max_entries = number(value).map_err(expected)?,
             ("max-bytes", _) => new.max_bytes = number(value).map_err(expected)?,
+            ("protocol-version", _) => new.protocol_version = number(value).map_err(expected)?,
             _ => {
                 let names = self.values().map(|(name, _)| name).join(", ");
                 let error = invalid(format!("unknown rule `{name}`"));

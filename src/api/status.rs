@@ -120,6 +120,8 @@ api_types! {
         pub is_member: bool,
         /// `true` if `ready` would respond at once.
         pub is_ready: bool,
+        /// Why the owner should upgrade this bot, or `None` if no reason is known.
+        pub upgrade: Option<Upgrade>,
         /// Sentences for the owner on what this bot does not sign until it has heard from other
         /// members or gets `resume`, or `None` if it waits for nothing.
         pub paused: Option<String>,
@@ -149,6 +151,29 @@ api_types! {
         pub duplicate_seen_ms: Option<u64>,
         /// The time since this bot started.
         pub uptime_ms: u64,
+    }
+
+    /// A reason to upgrade this bot to a later release.
+    #[non_exhaustive]
+    pub struct Upgrade {
+        /// What has happened.
+        pub cause: UpgradeCause,
+        /// Sentences for the owner.
+        pub message: String,
+    }
+
+    /// What shows that a bot needs a later release.
+    #[derive(Copy)]
+    #[non_exhaustive]
+    pub enum UpgradeCause {
+        /// The community has voted for a later protocol version. This bot still reads and writes
+        /// its own replica and wins all its claims, but exchanges nothing with the other members.
+        Outdated,
+        /// An open proposal would make this bot outdated.
+        Proposed,
+        /// In the last five minutes, a handshake has failed for lack of a common protocol version.
+        /// The peer was not authenticated, so this is only a hint.
+        Refused,
     }
 
     /// What `resume` has done.
@@ -282,6 +307,16 @@ api_types! {
         pub help: String,
         /// The current value.
         pub value: u64,
+    }
+}
+
+impl Status {
+    /// Returns `true` if the community uses a protocol version that this bot does not implement.
+    #[must_use]
+    pub fn is_outdated(&self) -> bool {
+        self.upgrade
+            .as_ref()
+            .is_some_and(|upgrade| upgrade.cause == UpgradeCause::Outdated)
     }
 }
 

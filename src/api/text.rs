@@ -188,6 +188,12 @@ pub(crate) fn warnings(ledger: &Ledger, change: &Change) -> Vec<String> {
     }
     let state = ledger.state();
     warnings.extend(superseded_removals(ledger, change));
+    warnings.extend(change.version_above(ledger.version()).map(|version| {
+        format!(
+            "Bots without protocol version {version} would be cut off until their owners upgrade \
+             them, and the version cannot be lowered again."
+        )
+    }));
     let (key, new_role) = match change {
         Change::SetRole { key, role, .. } => (key, Some(*role)),
         Change::Restrict { key, .. } => (key, Some(MemberRole::Reader)),
@@ -549,6 +555,38 @@ impl fmt::Display for Pause {
     }
 }
 
+/// Why a bot needs a later release. The sentences never advise a recovery (M-68.4).
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum UpgradeNeed {
+    Outdated { version: u16 },
+    Proposed { number: u64, version: u16 },
+    Refused,
+}
+
+impl fmt::Display for UpgradeNeed {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Outdated { version } => write!(
+                f,
+                "The community has moved to protocol version {version}, which this bot does not \
+                 implement, so upgrade interbot and restart the bot. Until then it works alone, \
+                 and exchanges nothing with the other members. It keeps its data."
+            ),
+            Self::Proposed { number, version } => write!(
+                f,
+                "Proposal {number} would move the community to protocol version {version}, which \
+                 this bot does not implement, so upgrade interbot and restart the bot. Until then \
+                 it cannot vote yes, and is cut off if the proposal passes."
+            ),
+            Self::Refused => f.write_str(
+                "A connection has failed because the other side says that it needs another \
+                 protocol version. Its identity could not be checked. Ask the other owners whether \
+                 they use a later release, and if so, upgrade interbot.",
+            ),
+        }
+    }
+}
+
 /// The new status of a member, and its cause.
 pub(crate) struct StatusChange<'a> {
     /// `None` for this bot.
@@ -617,6 +655,7 @@ pub(crate) enum Notice {
     Rollback,
     /// Holds the sentences of each [`Pause`].
     Paused(String),
+    Upgrade(UpgradeNeed),
     OtherBranch(NamedBot),
     /// This name in an allow list denotes no member.
     UnknownGrantee(String),
@@ -642,6 +681,7 @@ impl Notice {
             }
             Self::DuplicateIdentity(_) => (WarningKind::DuplicateIdentity, None),
             Self::Rollback => (WarningKind::Rollback, None),
+            Self::Upgrade(_) => (WarningKind::Upgrade, None),
             Self::Paused(_) => (WarningKind::Paused, None),
             Self::OtherBranch(bot) => (WarningKind::OtherBranch, Some(bot)),
             Self::UnknownGrantee(_) => (WarningKind::AllowList, None),
@@ -745,6 +785,7 @@ impl fmt::Display for Notice {
                  the member that has this name now, use its id.",
                 label(bot)
             ),
+            Self::Upgrade(need) => need.fmt(f),
             Self::Paused(text) => f.write_str(text),
             Self::Rollback => f.write_str(
                 "This bot's stored state is older than its last run, probably because it was \

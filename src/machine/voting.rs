@@ -207,11 +207,21 @@ impl Voting {
         ledger(&self.0.machine)
     }
 
-    /// Returns [`LinkKind::Member`] if this bot's ledger lists both it and `peer`, and otherwise
-    /// [`LinkKind::Restricted`]. A member link needs that answer from both ends.
+    /// Returns `true` if the community has voted for a protocol version above
+    /// [`PROTOCOL_VERSION`](crate::membership::PROTOCOL_VERSION). The bot then only passes its blocks
+    /// on, and its commands fail. Check this after [`VotingEvent::Committed`], and tell the owner to
+    /// upgrade.
+    #[must_use]
+    pub fn is_outdated(&self) -> bool {
+        self.0.machine.is_outdated()
+    }
+
+    /// Returns [`LinkKind::Member`] if this bot's ledger lists both it and `peer`, and it is not
+    /// [outdated](Self::is_outdated). Otherwise returns [`LinkKind::Restricted`]. A member link
+    /// needs the first answer from both ends.
     #[must_use]
     pub fn link_kind(&self, peer: &BotId) -> LinkKind {
-        if are_members(&self.0.machine, [self.id(), *peer]) {
+        if may_share(&self.0.machine, [self.id(), *peer]) {
             LinkKind::Member
         } else {
             LinkKind::Restricted
@@ -234,9 +244,10 @@ fn ledger(membership: &Membership) -> &Ledger {
     membership.ledger().expect("the bot has a genesis")
 }
 
-fn are_members(membership: &Membership, bots: [BotId; 2]) -> bool {
+/// Returns `true` if a link between `bots` may be a member link (M-46, M-68.3).
+fn may_share(membership: &Membership, bots: [BotId; 2]) -> bool {
     let state = ledger(membership).state();
-    bots.iter().all(|bot| state.member(bot).is_some())
+    !membership.is_outdated() && bots.iter().all(|bot| state.member(bot).is_some())
 }
 
 impl Standalone for Membership {
@@ -244,7 +255,7 @@ impl Standalone for Membership {
 
     fn open_link(&mut self, now: Now, id: LinkId, link: PeerLink) -> bool {
         let access = match link.kind {
-            LinkKind::Member if !are_members(self, [self.local_id(), link.peer]) => return false,
+            LinkKind::Member if !may_share(self, [self.local_id(), link.peer]) => return false,
             LinkKind::Member => LinkAccess::Member,
             LinkKind::Restricted => LinkAccess::Restricted,
         };
@@ -285,7 +296,7 @@ impl Standalone for Membership {
             MembershipAction::LedgerChanged => {
                 for (id, link) in &mut driver.links {
                     let is_member_link = link.kind == LinkKind::Member && link.closes_at.is_none();
-                    if is_member_link && !are_members(machine, [driver.local_id, link.peer]) {
+                    if is_member_link && !may_share(machine, [driver.local_id, link.peer]) {
                         link.closes_at = Some(driver.now.instant + REVOKED_LINK_LIFETIME);
                         machine.restrict_link(driver.now, *id);
                     }
@@ -293,7 +304,7 @@ impl Standalone for Membership {
             }
             MembershipAction::Close(id) => {
                 let code = match driver.links.get(&id) {
-                    Some(link) if are_members(machine, [driver.local_id, link.peer]) => {
+                    Some(link) if may_share(machine, [driver.local_id, link.peer]) => {
                         CloseCode::Replaced
                     }
                     _ => CloseCode::UnknownMember,

@@ -162,6 +162,10 @@ impl Node {
         self.core.community()
     }
 
+    pub(crate) fn is_outdated(&self) -> bool {
+        self.core.machines().is_outdated()
+    }
+
     pub(crate) fn last_input_at(&self) -> crate::time::Instant {
         self.core.now().instant
     }

@@ -73,7 +73,7 @@ impl Machines {
         start: &mut StartContext<'_>,
     ) -> Result<Self, RestoreError> {
         let membership = bootstrap
-            .map(|bootstrap| restore_membership(bootstrap, start))
+            .map(|bootstrap| restore_membership(options, bootstrap, start))
             .transpose()?;
         let mut heads = restore_heads(start);
         let broadcast = restore_broadcast(options, heads.version().incarnation, start)?;
@@ -123,6 +123,13 @@ impl Machines {
 
     pub(super) fn is_member(&self) -> bool {
         self.members.contains(&self.local_id)
+    }
+
+    /// Returns `true` if the community uses a later protocol version than this bot (M-68).
+    pub(super) fn is_outdated(&self) -> bool {
+        self.membership
+            .as_deref()
+            .is_some_and(Membership::is_outdated)
     }
 
     /// Returns `true` if this bot is the only member.
@@ -344,12 +351,19 @@ fn data_policy(state: &MembershipState) -> DataPolicy {
 }
 
 fn restore_membership(
+    options: &Options,
     bootstrap: Bootstrap,
     start: &mut StartContext<'_>,
 ) -> Result<Box<Membership>, RestoreError> {
     let items = start.stored.take(Membership::STORAGE_PREFIX);
-    let (membership, corrupted) =
-        Membership::start(start.now, bootstrap, start.identity, &start.crypto, items)?;
+    let (membership, corrupted) = Membership::start_as(
+        options.protocol_version(),
+        start.now,
+        bootstrap,
+        start.identity,
+        &start.crypto,
+        items,
+    )?;
     start.corrupted_keys.extend(corrupted);
     Ok(Box::new(membership))
 }

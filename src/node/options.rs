@@ -13,7 +13,7 @@ use crate::identity::BotId;
 use crate::protocol::commands::CommandLimits;
 use crate::protocol::data::Quota;
 use crate::protocol::link::{Capabilities, IDLE_TIMEOUTS};
-use crate::protocol::membership::{Genesis, Invitation};
+use crate::protocol::membership::{Genesis, Invitation, PROTOCOL_VERSION};
 use crate::util::token_bucket::Rate;
 
 /// The community that a bot is to be a member of.
@@ -100,9 +100,25 @@ pub struct Options {
     pub prefer_aes: bool,
     /// The flags that this bot announces in handshakes, such as [`Capabilities::CLIENT_ONLY`].
     pub capabilities: Capabilities,
+    /// For tests of upgrades: `true` to pretend to implement the protocol version after
+    /// [`PROTOCOL_VERSION`].
+    ///
+    /// The bot can then vote for that version. Once that has passed, it sends blocks that only bots
+    /// with this option can decode. Never set it in a real community.
+    #[cfg(feature = "sim")]
+    pub simulate_next_version: bool,
 }
 
 impl Options {
+    /// Returns the latest protocol version that the bot implements.
+    pub(super) const fn protocol_version(&self) -> u16 {
+        #[cfg(feature = "sim")]
+        if self.simulate_next_version {
+            return PROTOCOL_VERSION + 1;
+        }
+        PROTOCOL_VERSION
+    }
+
     /// Refuses a limit that would stop all traffic of its kind.
     pub(super) fn check_limits(&self) -> Result<(), Error> {
         let (limits, calls) = (&self.limits, &self.command_limits);

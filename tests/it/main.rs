@@ -33,6 +33,7 @@ mod sim_faults;
 mod soak;
 mod storage;
 mod tutorial;
+mod upgrades;
 
 /// The root of the repository.
 const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");

@@ -13,7 +13,7 @@ pub(super) enum Access {
     Restricted {
         is_outbound: bool,
     },
-    /// A member link of which one end has since been removed.
+    /// A member link of which one end has since been removed, or is outdated.
     Revoked,
 }
 

@@ -293,6 +293,7 @@ impl Links {
     /// Handles a completed handshake on either side.
     pub(super) fn on_open(&mut self, cx: &mut LinkContext<'_>, id: LinkId) {
         let is_across_branches = self.restrict_if_across_branches(cx, id);
+        self.restrict_if_outdated(cx, id);
         let Some(entry) = self.table.get_mut(id) else {
             return;
         };
@@ -304,7 +305,7 @@ impl Links {
         let event = Event::LinkUp {
             link: id,
             peer,
-            kind: if is_across_branches {
+            kind: if entry.restricted.is_some() {
                 LinkKind::Restricted
             } else {
                 proof.kind

@@ -127,7 +127,7 @@ impl Links {
         let (LinkStage::Dialling { .. }, Some(peer)) = (&entry.stage, entry.dialled) else {
             return;
         };
-        let (kind, credentials) = if self.restricted.includes(&peer) {
+        let (kind, credentials) = if self.restricted.includes(&peer) || cx.machines.is_outdated() {
             // An applicant presents the hash of its token.
             let membership = cx.machines.membership.as_ref();
             let credentials = membership.map(|membership| membership.credentials_for(&peer));

@@ -163,12 +163,15 @@ impl Links {
         }
     }
 
-    /// Ends the member links with bots that are no longer members, and forgets those bots.
+    /// Ends the member links with bots that are no longer members, and forgets those bots. An
+    /// outdated bot ends all its member links (M-68.3).
     pub(super) fn handle_members_changed(&mut self, cx: &mut LinkContext<'_>) {
         self.follow_branch(cx);
         let revoked = self.table.ids_where(|entry| {
             let needs_membership = entry.restricted.is_none() && entry.link().is_some();
-            needs_membership && entry.peer().is_some_and(|peer| !cx.is_member(&peer))
+            let is_outdated = cx.machines.is_outdated() && entry.is_open();
+            needs_membership
+                && (is_outdated || entry.peer().is_some_and(|peer| !cx.is_member(&peer)))
         });
         for id in revoked {
             // M-48: the peer may still need the block that has removed it or this bot.

@@ -2,7 +2,7 @@
 //!
 //! They carry only block sync and joining. An applicant opens one to its inviter, and so does a bot
 //! that a peer has refused as a non-member, in order to learn whether it was removed. A member link
-//! becomes one when a block removes either end.
+//! becomes one when a block removes either end, or makes this bot outdated (M-68).
 
 use alloc::collections::{BTreeSet, VecDeque};
 use alloc::string::String;
@@ -178,6 +178,8 @@ impl Links {
             .table
             .get(id)
             .filter(is_expected)
+            // M-68.3: an outdated bot would not know if the peer had been removed.
+            .filter(|_| !cx.machines.is_outdated())
             .and_then(LinkEntry::peer)
         else {
             return;
@@ -228,9 +230,33 @@ impl Links {
         let Some(entry) = self.table.get_mut(id) else {
             return;
         };
-        debug!(link = ?id, peer = ?entry.peer(), "restricting the link of a non-member");
+        debug!(link = ?id, peer = ?entry.peer(), "restricting a member link");
         entry.restricted = Some(RestrictedLink::demoted(cx.now.instant));
         cx.machines.restrict_link(cx.now, id);
+    }
+
+    /// On an outdated bot, restricts the member link `id` as it opens (M-68.3). The peer may still
+    /// need the block that has raised the version.
+    pub(super) fn restrict_if_outdated(&mut self, cx: &mut LinkContext<'_>, id: LinkId) {
+        let applies = |entry: &&mut LinkEntry| cx.machines.is_outdated() && entry.is_member_link();
+        let Some(entry) = self.table.get_mut(id).filter(applies) else {
+            return;
+        };
+        entry.restricted = Some(RestrictedLink::demoted(cx.now.instant));
+        // Such links take no slot and are no duplicates, so nothing else limits their number.
+        let peer = entry.peer();
+        let is_alike = |entry: &LinkEntry| {
+            entry.peer() == peer
+                && entry
+                    .restricted
+                    .as_ref()
+                    .is_some_and(|link| link.is_demoted)
+        };
+        for other in self.table.ids_where(is_alike) {
+            if other != id {
+                self.close(cx, other, CloseCode::Replaced);
+            }
+        }
     }
 
     /// Finds a slot for the inbound restricted link `id`, by closing another such link if necessary

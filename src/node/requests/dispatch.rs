@@ -4,7 +4,7 @@ use core::time::Duration;
 
 use super::{
     Reply, RequestContext, Requests, claims, collections, invitations, members, pause, peers,
-    posts, proposals, read, status, voting, write,
+    posts, proposals, read, status, upgrade, voting, write,
 };
 use crate::api::{Error, ErrorKind, Request, RequestId, Response};
 use crate::node::core::Core;
@@ -34,15 +34,28 @@ impl Requests {
     ) -> Result<Reply, Error> {
         let cx = &mut RequestContext::new(core, &mut self.replies, &mut self.feed);
         let answer = |response| Ok(Reply::Now(response));
+        upgrade::check(cx.core, &request)?;
         pause::check(cx.core, &request)?;
         match request {
             Request::Ready(params) => Ok(self.readiness.wait(cx, id, &params)),
             Request::GetStatus(_) => {
-                let status = status::status(cx, &self.readiness, &self.recoveries, self.started_at);
+                let status = status::status(
+                    cx,
+                    &self.readiness,
+                    &self.recoveries,
+                    &self.upgrade_notice,
+                    self.started_at,
+                );
                 answer(Response::GetStatus(status))
             }
             Request::GetMetrics(_) => {
-                let status = status::status(cx, &self.readiness, &self.recoveries, self.started_at);
+                let status = status::status(
+                    cx,
+                    &self.readiness,
+                    &self.recoveries,
+                    &self.upgrade_notice,
+                    self.started_at,
+                );
                 answer(Response::GetMetrics(status::metrics(
                     cx,
                     &status,

@@ -30,10 +30,14 @@ macro_rules! classify {
 classify! {
     InvalidNamespace { _ => InvalidArgument, }
     InvalidCommandName { _ => InvalidArgument, }
-    InvalidGenesis { _ => InvalidArgument, }
     ParseCodeError { _ => InvalidArgument: "copy it again in full", }
     BotInfoError { _ => TooLarge: "use fewer or shorter commands, help texts and addresses", }
     OutputQueueFull { _ => Busy, }
+
+    InvalidGenesis {
+        InvalidGenesis::UnsupportedVersion(_) => UnsupportedVersion,
+        _ => InvalidArgument,
+    }
 
     IdError {
         IdError::InvalidLength { .. } => InvalidArgument: "copy it again in full",
@@ -99,6 +103,7 @@ classify! {
             Busy: "wait until one of them passes or its voting period ends",
         InvalidTransaction::InvalidText
         | InvalidTransaction::InvalidKey
+        | InvalidTransaction::VersionLowered
         | InvalidTransaction::InvalidRules(_) => InvalidArgument,
         InvalidTransaction::LastVoter => InvalidState:
             "admit or promote another voter first; a bot that is the only member need not leave",
@@ -136,6 +141,8 @@ impl From<MembershipError> for Error {
             MembershipError::SlotReserved => with_kind(ErrorKind::Busy).with_hint(
                 "ask another voter, or wait until one of them passes or its voting period ends",
             ),
+            MembershipError::UnsupportedVersion(_) => with_kind(ErrorKind::UnsupportedVersion)
+                .with_hint("upgrade interbot, and restart this bot"),
             MembershipError::UnknownHeight(_) => with_kind(ErrorKind::NotFound),
             MembershipError::InvalidRecovery(_) => with_kind(ErrorKind::InvalidArgument),
             MembershipError::CheckpointNotFetched => with_kind(ErrorKind::InvalidState)

@@ -15,6 +15,9 @@ use crate::protocol::membership::{JoinState, MembershipEvent};
 impl Requests {
     pub(in crate::node) fn handle_event(&mut self, core: &mut Core, event: Event) {
         let cx = &mut RequestContext::new(core, &mut self.replies, &mut self.feed);
+        if let Event::LinkDown { reason, .. } = event {
+            self.upgrade_notice.handle_link_down(cx, reason);
+        }
         match event {
             Event::LinkDown {
                 is_routine: true, ..
@@ -152,6 +155,9 @@ impl Requests {
             }
             MembershipEvent::CheckpointUnavailable(checkpoint) => {
                 self.recoveries.handle_unavailable(cx, checkpoint)
+            }
+            MembershipEvent::CheckpointUnsupported(checkpoint, version) => {
+                self.recoveries.handle_unsupported(cx, checkpoint, version)
             }
             MembershipEvent::CheckpointAdopted(checkpoint) => {
                 self.recoveries.handle_adopted(cx, checkpoint);

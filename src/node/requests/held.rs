@@ -192,6 +192,8 @@ fn start_up_obstacle(
         *member != core.id() && !has_news && !machines.commands.is_online(member)
     };
     match request {
+        // M-68.3: no member link will open.
+        _ if machines.is_outdated() => None,
         _ if pause::refuses(core, request) => readiness
             .first_links_deadline()
             .filter(|_| !machines.is_alone()),

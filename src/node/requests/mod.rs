@@ -14,7 +14,7 @@
 //! | `calls.rs`, `handlers.rs` | Outgoing and incoming command calls |
 //! | `members.rs`, `invitations.rs`, `recovery.rs` | Membership |
 //! | `proposals.rs`, `voting.rs` | Voting |
-//! | `readiness.rs`, `pause.rs`, `status.rs`, `peers.rs`, `stop.rs` | The bot itself |
+//! | `readiness.rs`, `pause.rs`, `upgrade.rs`, `status.rs`, `peers.rs`, `stop.rs` | The bot itself |
 //! | `errors.rs` | The kinds and hints of errors |
 
 mod blobs;
@@ -41,6 +41,7 @@ mod recovery;
 mod replies;
 mod status;
 mod stop;
+mod upgrade;
 mod voting;
 mod watch;
 mod write;
@@ -71,6 +72,7 @@ use self::readiness::Readiness;
 use self::recovery::Recoveries;
 use self::replies::{Replies, Reply, Waiting};
 use self::stop::Stopping;
+use self::upgrade::UpgradeNotice;
 use self::voting::Voting;
 use self::watch::Watches;
 use super::Action;
@@ -116,6 +118,7 @@ pub(super) struct Requests {
     held: HeldRequests,
     readiness: Readiness,
     pause_notice: PauseNotice,
+    upgrade_notice: UpgradeNotice,
     sleeps: Waiting<()>,
     connects: Connects,
     blob_loads: BlobLoads,
@@ -142,6 +145,7 @@ impl Requests {
             held: HeldRequests::default(),
             readiness: Readiness::default(),
             pause_notice: PauseNotice::default(),
+            upgrade_notice: UpgradeNotice::default(),
             sleeps: Waiting::default(),
             connects: Connects::default(),
             blob_loads: BlobLoads::default(),
@@ -209,6 +213,7 @@ impl Requests {
         }
         self.readiness.advance(cx);
         self.pause_notice.advance(cx);
+        self.upgrade_notice.advance(cx);
         self.topics.advance(cx, &self.readiness);
         let has_written = self.inboxes.correct_expiries(core);
         let released = self.held.release(core, &self.readiness, &self.stop);

@@ -84,6 +84,7 @@ impl Readiness {
             let is_activating =
                 machines.own_status() == Some(MemberStatus::Candidate) && cx.core.can_decide();
             self.is_ready = (self.has_synchronised || machines.is_alone()) && !is_activating
+                || machines.is_outdated()
                 || self.deadline().is_some_and(|at| at <= cx.now());
         }
         if self.waiters.is_empty() {

@@ -156,6 +156,18 @@ impl Recoveries {
         self.finish_downloads(cx, checkpoint, &Err(error));
     }
 
+    pub(super) fn handle_unsupported(
+        &mut self,
+        cx: &mut RequestContext<'_>,
+        checkpoint: Checkpoint,
+        version: u16,
+    ) {
+        let message = format!("a bot says that this checkpoint needs protocol version {version}");
+        let error = Error::new(ErrorKind::UnsupportedVersion, message)
+            .with_hint("upgrade interbot, and try again; nothing was changed");
+        self.finish_downloads(cx, checkpoint, &Err(error));
+    }
+
     pub(super) fn handle_adopted(&mut self, cx: &mut RequestContext<'_>, checkpoint: Checkpoint) {
         self.finish_downloads(cx, checkpoint, &Ok(None));
         self.preview = None;

@@ -4,7 +4,7 @@ use alloc::format;
 use alloc::string::ToString;
 use alloc::vec::Vec;
 
-use super::{EventFeed, Readiness, Recoveries, RequestContext, millis};
+use super::{EventFeed, Readiness, Recoveries, RequestContext, UpgradeNotice, millis};
 use crate::api::text::{describe_branch, describe_other_branch};
 use crate::api::{self, JoinPhase, Presence, SyncPhase};
 use crate::node::core::Core;
@@ -27,6 +27,7 @@ pub(super) fn join_progress(
         JoinState::Revoked => (JoinPhase::Revoked, None),
         JoinState::Rejected => (JoinPhase::Rejected, None),
         JoinState::LedgerMismatch => (JoinPhase::LedgerMismatch, None),
+        JoinState::UpgradeRequired => (JoinPhase::UpgradeRequired, None),
         JoinState::Member => (JoinPhase::Member, None),
     };
     api::JoinProgress {
@@ -75,6 +76,7 @@ pub(super) fn status(
     cx: &mut RequestContext<'_>,
     readiness: &Readiness,
     recoveries: &Recoveries,
+    upgrade: &UpgradeNotice,
     started_at: Instant,
 ) -> api::Status {
     let data = sync_status(cx.core, None);
@@ -99,6 +101,7 @@ pub(super) fn status(
         has_fixed_members: !machines.is_voted(),
         is_member: machines.is_member(),
         is_ready: readiness.is_ready(),
+        upgrade: upgrade.describe(cx.now()),
         paused: super::pause::describe(cx.core),
         status: machines.own_status(),
         joining: (machines.join_state())

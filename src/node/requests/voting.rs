@@ -214,7 +214,9 @@ impl PendingReceipt {
     /// Returns the response which says that the submission is pending, and arranges for an event to
     /// report its result.
     fn defer(mut self, cx: &mut RequestContext<'_>) -> Response {
-        self.message += if cx.core.can_decide() {
+        self.message += if cx.core.machines().is_outdated() {
+            " This takes effect after you upgrade interbot."
+        } else if cx.core.can_decide() {
             " The validators have not confirmed this yet. Keep this bot running."
         } else {
             " Too few validators are reachable, so this takes effect when more are online. Keep \

@@ -45,17 +45,23 @@ pub enum JoinState {
     /// The application has ended because the inviter's ledger does not contain the invitation's
     /// checkpoint.
     LedgerMismatch,
+    /// The community uses a later protocol version. The application continues after an upgrade.
+    UpgradeRequired,
     /// The application has ended, and this bot is a member.
     Member,
 }
 
 impl JoinState {
-    /// Returns `true` if the application has ended without success. A new invitation is required.
+    /// Returns `true` if the application cannot succeed in this run.
     #[must_use]
     pub(crate) const fn is_failure(self) -> bool {
         matches!(
             self,
-            Self::InvalidInvitation | Self::Revoked | Self::Rejected | Self::LedgerMismatch
+            Self::InvalidInvitation
+                | Self::Revoked
+                | Self::Rejected
+                | Self::LedgerMismatch
+                | Self::UpgradeRequired
         )
     }
 }
@@ -86,6 +92,10 @@ impl fmt::Display for JoinState {
             Self::LedgerMismatch => {
                 "The inviter's membership history does not match its invitation. Ask a member for \
                  a new invitation."
+            }
+            Self::UpgradeRequired => {
+                "The community uses a later protocol version than this bot. Install an upgrade of \
+                 interbot, and then use the same invitation and data directory again."
             }
             Self::Member => "This bot is a member of the community.",
         })
@@ -127,6 +137,8 @@ pub(super) enum LedgerProgress {
     Missing,
     /// The inviter could not supply the ledger with the checkpoint.
     Mismatch,
+    /// The rest of the ledger has a later protocol version.
+    Unsupported,
     /// The downloaded ledger waits for the owner's confirmation.
     Staged,
     /// The ledger contains the checkpoint, and does not list this bot as a member.
@@ -172,8 +184,9 @@ impl Applicant {
         }
         let state = match (progress, self.status) {
             (LedgerProgress::Staged, _) => JoinState::ConfirmationRequired,
-            // An outdated ledger may still list a bot that has been removed since.
+            // A stale ledger may still list a bot that has been removed since.
             (LedgerProgress::Member, Some(JoinStatus::Member)) => JoinState::Member,
+            (LedgerProgress::Unsupported, _) => JoinState::UpgradeRequired,
             (_, Some(JoinStatus::InvalidInvitation)) => JoinState::InvalidInvitation,
             (_, Some(JoinStatus::Revoked)) => JoinState::Revoked,
             (_, Some(JoinStatus::Rejected)) => JoinState::Rejected,

@@ -46,12 +46,14 @@ const MAX_AUTOMATIC_PROPOSALS: usize = 2;
 const ABSENCE_REASON: &str =
     "Automatic proposal: this member has been offline for four voting periods.";
 
-/// This bot's identity and cryptography.
+/// This bot's identity, cryptography and version.
 #[derive(Clone)]
 pub(super) struct LocalKey {
     pub(super) id: BotId,
     pub(super) signer: Arc<dyn Signer>,
     pub(super) crypto: Arc<dyn CryptoProvider>,
+    /// The latest protocol version that this bot implements. Only a simulation varies it.
+    pub(super) version: u16,
 }
 
 /// Everything that a bot persists besides the ledger and the consensus log, in one atomic item.
@@ -267,6 +269,16 @@ impl Engine {
         self.state().member(&self.key.id).is_some()
     }
 
+    /// Returns `true` if the next block has a version that this bot does not implement (M-68).
+    pub(super) const fn is_outdated(&self) -> bool {
+        self.ledger.version() > self.key.version
+    }
+
+    /// Returns `true` if this bot takes part in the next height. Otherwise it signs nothing.
+    fn is_participant(&self) -> bool {
+        self.is_member() && !self.is_outdated()
+    }
+
     /// Returns `true` until the check after a start is complete and this bot may sign (M-33).
     pub(super) fn is_starting(&self) -> bool {
         self.startup != Startup::Complete
@@ -275,7 +287,7 @@ impl Engine {
     /// Returns `true` if this bot is a restored sole validator, whose startup ends only when every
     /// other member has supplied its blocks (M-33).
     pub(super) fn awaits_all_members(&self) -> bool {
-        self.is_restored && self.state().validators() == [self.key.id]
+        self.is_restored && !self.is_outdated() && self.state().validators() == [self.key.id]
     }
 
     pub(super) fn clear_restored(&mut self, out: &mut ActionQueue) {
@@ -545,7 +557,7 @@ impl Engine {
     /// consensus. Call it after every input.
     pub(super) fn run(&mut self, now: Now, reconciliation: Reconciliation, out: &mut ActionQueue) {
         self.observer.advance(now.instant, self.ledger.state());
-        if self.is_member() {
+        if self.is_participant() {
             self.update_startup(now.instant, reconciliation, out);
             self.driver.handle_timeout(now.instant);
             loop {
@@ -718,8 +730,8 @@ impl Engine {
         }
     }
 
-    /// Executes the outputs of consensus. Returns `true` if a block was committed and this bot is
-    /// still a member, so that the next height can start.
+    /// Executes the outputs of consensus. Returns `true` if a block was committed and this bot
+    /// takes part in the next height.
     fn run_consensus(&mut self, now: Now, out: &mut ActionQueue) -> bool {
         while let Some(output) = self.driver.poll() {
             match output {
@@ -738,7 +750,7 @@ impl Engine {
                         .append_verified(committed)
                         .expect("the driver stores only valid blocks");
                     self.on_committed(now, events, out);
-                    return self.is_member();
+                    return self.is_participant();
                 }
             }
         }
@@ -788,7 +800,7 @@ impl Engine {
 
     /// Returns the time at which [`run`](Self::run) must be called next.
     pub(super) fn wake_at(&self) -> Option<Instant> {
-        if !self.is_member() {
+        if !self.is_participant() {
             return None;
         }
         let startup = match self.startup {

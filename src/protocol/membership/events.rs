@@ -131,6 +131,9 @@ pub enum MembershipEvent {
     /// No peer has supplied the ledger that ends at this checkpoint for a minute, so
     /// `Membership::fetch_checkpoint` has given up.
     CheckpointUnavailable(Checkpoint),
+    /// Like [`CheckpointUnavailable`](Self::CheckpointUnavailable), but a peer's ledger has reached
+    /// this protocol version before the checkpoint, and this bot does not implement it.
+    CheckpointUnsupported(Checkpoint, u16),
     /// This bot now follows the ledger that contains this checkpoint. Members and proposals may
     /// have changed without further events, so read them again.
     CheckpointAdopted(Checkpoint),
@@ -144,6 +147,10 @@ pub enum MembershipError {
     /// ledger yet.
     #[error("this bot has no membership ledger")]
     NoLedger,
+    /// The community uses this protocol version, or the request would support it, and this bot does
+    /// not implement it.
+    #[error("this needs protocol version {0}, which this release of interbot does not implement")]
+    UnsupportedVersion(u16),
     /// The transaction would be invalid in the current state of the ledger.
     #[error(transparent)]
     InvalidTransaction(#[from] InvalidTransaction),

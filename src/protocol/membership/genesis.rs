@@ -8,7 +8,7 @@ use super::block::{BlockId, Checkpoint};
 use super::codec::{
     MAX_NAME_LEN, MAX_REASON_LEN, Signature, is_valid_key, is_valid_text, with_domain,
 };
-use super::rules::{InvalidRules, MAX_VOTERS, Rules};
+use super::rules::{InvalidRules, MAX_VOTERS, PROTOCOL_VERSION, Rules};
 use crate::crypto::{CryptoProvider, Signer, sha256};
 use crate::identity::{BotId, CommunityId, Identity};
 use crate::wire::{Codec, DecodeError, struct_codec};
@@ -61,6 +61,7 @@ impl GenesisDraft {
     }
 
     fn validate(&self) -> Result<(), InvalidGenesis> {
+        check_version(&self.rules.encoded())?;
         self.rules.validate()?;
         if !(1..=MAX_VOTERS).contains(&self.founders.len()) {
             return Err(InvalidGenesis::FounderCountOutOfRange(self.founders.len()));
@@ -84,6 +85,7 @@ impl GenesisDraft {
     ///
     /// Returns an error if the bytes are malformed or the draft is invalid.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, InvalidGenesis> {
+        check_version(bytes)?;
         let draft = Self::decode_exact(bytes)?;
         draft.validate()?;
         Ok(draft)
@@ -235,6 +237,7 @@ impl Genesis {
     /// Returns an error if the bytes are malformed, the draft is invalid or a founder has not
     /// signed it.
     pub fn from_bytes(bytes: &[u8], crypto: &dyn CryptoProvider) -> Result<Self, InvalidGenesis> {
+        check_version(bytes)?;
         let genesis = Self::decode_exact(bytes)?;
         genesis.verify(crypto)?;
         Ok(genesis)
@@ -283,6 +286,17 @@ impl Genesis {
     }
 }
 
+/// Checks the protocol version at the start of encoded rules, and so of a draft or genesis. The
+/// rest may have another layout in a later version (M-69.2).
+pub(super) fn check_version(bytes: &[u8]) -> Result<(), InvalidGenesis> {
+    match u16::decode_prefix(bytes) {
+        Ok((version, _)) if version > PROTOCOL_VERSION => {
+            Err(InvalidGenesis::UnsupportedVersion(version))
+        }
+        _ => Ok(()),
+    }
+}
+
 /// The reason why a [`Genesis`] or [`GenesisDraft`] is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
@@ -290,6 +304,9 @@ pub enum InvalidGenesis {
     /// The bytes are not the canonical encoding of a genesis.
     #[error("malformed genesis")]
     Malformed(#[from] DecodeError),
+    /// The genesis has this protocol version, which is above [`PROTOCOL_VERSION`].
+    #[error("protocol version {0} needs an upgrade of interbot")]
+    UnsupportedVersion(u16),
     /// The community's rules are out of range.
     #[error(transparent)]
     InvalidRules(#[from] InvalidRules),

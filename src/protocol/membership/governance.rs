@@ -67,6 +67,9 @@ pub enum InvalidTransaction {
     /// The proposed rules are out of range.
     #[error(transparent)]
     InvalidRules(#[from] InvalidRules),
+    /// The proposed rules have a lower protocol version than the current ones.
+    #[error("the protocol version cannot be lowered")]
+    VersionLowered,
     /// No proposal with this number and hash is open. It may have been decided in the meantime.
     #[error("proposal {0} is not open")]
     ProposalNotOpen(u64),
@@ -297,6 +300,10 @@ impl MembershipState {
     /// Checks that the fields of a proposed change are well-formed (M-2 to M-4).
     fn check_change(&self, change: &Change) -> Result<(), InvalidTransaction> {
         match change {
+            // M-67.2: an Amend voids all other proposals, so none can lower the version later.
+            Change::Amend(rules) if rules.protocol_version < self.rules.protocol_version => {
+                Err(InvalidTransaction::VersionLowered)
+            }
             Change::Amend(rules) => Ok(rules.validate()?),
             Change::SetRole { name, .. } if !is_valid_text(name, MAX_NAME_LEN) => {
                 Err(InvalidTransaction::InvalidText)

@@ -26,6 +26,8 @@ pub enum NextStep {
     StartValidators(usize),
     /// Ask a member for an invitation, because this bot is not a member.
     Rejoin,
+    /// Upgrade, because the community uses a later protocol version than this bot.
+    Upgrade,
 }
 
 /// Whether a community can decide anything now, as far as this bot can tell.
@@ -55,7 +57,7 @@ impl Health {
     #[must_use]
     pub const fn can_decide(&self) -> bool {
         self.reachable.len() >= self.thresholds.quorum
-            && !matches!(self.next_step, NextStep::StartMembers)
+            && !matches!(self.next_step, NextStep::StartMembers | NextStep::Upgrade)
     }
 }
 
@@ -76,6 +78,9 @@ impl Health {
             return f
                 .write_str("This bot is not a member. Joining takes an invitation and a vote.");
         }
+        if self.next_step == NextStep::Upgrade {
+            return f.write_str("This bot takes no part in decisions until it is upgraded.");
+        }
         let Thresholds { voters, quorum, .. } = self.thresholds;
         write!(
             f,
@@ -92,7 +97,9 @@ impl Health {
             )?,
             NextStep::StartMembers => f.write_str(" Decisions are paused after a restore.")?,
             NextStep::WaitForStartup => f.write_str(" Decisions are possible in a few seconds.")?,
-            NextStep::None | NextStep::Rejoin => f.write_str(" Decisions are possible.")?,
+            NextStep::None | NextStep::Rejoin | NextStep::Upgrade => {
+                f.write_str(" Decisions are possible.")?
+            }
         }
         let mut absent = self.unreachable.clone();
         absent.retain(|key| !self.diverged.contains(key));

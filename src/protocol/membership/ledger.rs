@@ -70,6 +70,11 @@ impl Ledger {
         &self.state
     }
 
+    /// Returns the protocol version of the next block (M-67).
+    pub(crate) const fn version(&self) -> u16 {
+        self.state.rules().protocol_version
+    }
+
     /// Returns the height and id of the latest block.
     #[must_use]
     pub const fn tip(&self) -> Checkpoint {

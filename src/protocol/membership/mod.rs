@@ -35,6 +35,8 @@ mod invitation;
 mod ledger;
 mod mempool;
 mod message;
+#[cfg(feature = "sim")]
+mod next_version;
 mod observer;
 mod owner;
 mod peer;
@@ -85,7 +87,9 @@ use peer::{Peer, PeerStatus};
 pub use proof::{InvalidProof, Proof};
 pub use recovery::CheckpointPreview;
 use recovery::StagedLedger;
-pub use rules::{FaultModel, InvalidRules, MAX_MEMBERS, MAX_VOTERS, Rules, Thresholds};
+pub use rules::{
+    FaultModel, InvalidRules, MAX_MEMBERS, MAX_VOTERS, PROTOCOL_VERSION, Rules, Thresholds,
+};
 pub use state::{
     Decision, FormerMember, Member, MemberStatus, MembershipState, Proposal, ProposalOutcome,
     RecordedVote, Tally,
@@ -132,7 +136,8 @@ pub enum SlotPriority {
 /// The membership state machine of one bot.
 ///
 /// Any input may produce actions, so call [`poll`](Self::poll) after each. The caller must
-/// [restrict](Self::restrict_link) a member link as soon as either end is no longer a member.
+/// [restrict](Self::restrict_link) a member link as soon as either end is no longer a member, or
+/// this bot is [outdated](Self::is_outdated).
 pub struct Membership {
     key: LocalKey,
     community: CommunityId,
@@ -149,8 +154,8 @@ pub struct Membership {
     applicant: Option<Applicant>,
     /// The addresses in the invitation that this bot is using or last used.
     invitation_addresses: Vec<String>,
-    /// `true` if the inviter could not supply the ledger of its own invitation.
-    has_inviter_failed: bool,
+    /// Why the ledger of the invitation could not be obtained from the inviter.
+    inviter_failure: Option<LedgerProgress>,
     /// The download of a checkpoint's ledger that is in progress.
     fetch: Option<Fetch>,
     /// The bot and addresses that the owner has named as the source of the fetched checkpoint.
@@ -185,11 +190,24 @@ impl Membership {
         crypto: &Arc<dyn CryptoProvider>,
         items: impl IntoIterator<Item = (Bytes, Bytes)>,
     ) -> Result<(Self, Vec<String>), RestoreError> {
+        Self::start_as(PROTOCOL_VERSION, now, bootstrap, identity, crypto, items)
+    }
+
+    /// Starts like a bot that implements the protocol up to `version`.
+    pub(crate) fn start_as(
+        version: u16,
+        now: Now,
+        bootstrap: Bootstrap,
+        identity: &Identity,
+        crypto: &Arc<dyn CryptoProvider>,
+        items: impl IntoIterator<Item = (Bytes, Bytes)>,
+    ) -> Result<(Self, Vec<String>), RestoreError> {
         let (community, id) = (bootstrap.community(), identity.id());
         let key = LocalKey {
             id,
             signer: identity.signer(&**crypto).into(),
             crypto: crypto.clone(),
+            version,
         };
         let mut stored = StoredMembership::decode(&id, items)?;
         let corrupted_keys = core::mem::take(&mut stored.corrupted_keys);
@@ -280,7 +298,7 @@ impl Membership {
             is_reachable_stale: true,
             applicant: application.map(Applicant::new),
             invitation_addresses,
-            has_inviter_failed: false,
+            inviter_failure: None,
             source: None,
             staged: None,
             target: None,
@@ -342,7 +360,7 @@ impl Membership {
         self.branches.contains(member)
     }
 
-    /// Limits a member link to block sync, because one of its ends is no longer a member (M-48).
+    /// Limits a member link to block sync (M-48, M-68.3).
     pub fn restrict_link(&mut self, now: Now, link: LinkId) {
         if let Some(peer) = self.peers.get_mut(&link) {
             peer.gossip = None;
@@ -830,6 +848,7 @@ impl Membership {
         let Some(Fetch {
             checkpoint,
             deadline,
+            later_version,
             ..
         }) = self.fetch
         else {
@@ -843,8 +862,10 @@ impl Membership {
                 .notify(MembershipEvent::CheckpointAdopted(checkpoint));
             self.fetch = None;
         } else if deadline.is_some_and(|deadline| deadline <= now) {
-            self.out
-                .notify(MembershipEvent::CheckpointUnavailable(checkpoint));
+            self.out.notify(match later_version {
+                Some(version) => MembershipEvent::CheckpointUnsupported(checkpoint, version),
+                None => MembershipEvent::CheckpointUnavailable(checkpoint),
+            });
             (self.fetch, self.source) = (None, None);
         }
     }
@@ -876,6 +897,7 @@ impl Membership {
             .filter(|engine| engine.ledger.contains(checkpoint))
         {
             Some(engine) if engine.is_member() => LedgerProgress::Member,
+            Some(engine) if engine.is_outdated() => LedgerProgress::Unsupported,
             Some(_) => LedgerProgress::NotAMember,
             None if self
                 .staged
@@ -884,8 +906,7 @@ impl Membership {
             {
                 LedgerProgress::Staged
             }
-            None if self.has_inviter_failed => LedgerProgress::Mismatch,
-            None => LedgerProgress::Missing,
+            None => self.inviter_failure.unwrap_or(LedgerProgress::Missing),
         };
         // Any member with the same tip can confirm the admission, in case the inviter is gone.
         if let Some(engine) = self
@@ -913,7 +934,9 @@ impl Membership {
         } else if state.is_failure() {
             self.fetch.take_if(|fetch| fetch.checkpoint == checkpoint);
             // A member loses nothing by a bad invitation, and does not try it again.
-            if self.engine.as_ref().is_some_and(Engine::is_member) {
+            if state != JoinState::UpgradeRequired
+                && self.engine.as_ref().is_some_and(Engine::is_member)
+            {
                 applicant.application.is_complete = true;
                 self.out
                     .persist(store::APPLICATION_KEY, &applicant.application);

@@ -45,6 +45,7 @@ impl Membership {
         change: Change,
         reason: &str,
     ) -> Result<SubmissionId, MembershipError> {
+        self.ensure_supported(&change)?;
         self.submit(now, |submissions, state, local| {
             if state.is_voter(local) && is_redundant(state, &change) {
                 return Err(MembershipError::NoChange);
@@ -103,6 +104,12 @@ impl Membership {
         proposal: ProposalId,
         choice: Choice,
     ) -> Result<SubmissionId, MembershipError> {
+        let open = self
+            .ledger()
+            .and_then(|ledger| ledger.state().proposal(proposal.number));
+        if let (Some(open), Choice::Yes) = (open, choice) {
+            self.ensure_supported(&open.change)?;
+        }
         self.submit(now, |submissions, state, local| {
             submissions.vote(state, local, proposal, choice)
         })
@@ -145,6 +152,14 @@ impl Membership {
         })
     }
 
+    /// Refuses a change that would make this bot outdated (M-67.3).
+    fn ensure_supported(&self, change: &Change) -> Result<(), MembershipError> {
+        match change.version_above(self.key.version) {
+            Some(version) => Err(MembershipError::UnsupportedVersion(version)),
+            None => Ok(()),
+        }
+    }
+
     fn submit(
         &mut self,
         now: Now,
@@ -155,6 +170,9 @@ impl Membership {
         ) -> Result<SubmissionId, MembershipError>,
     ) -> Result<SubmissionId, MembershipError> {
         let engine = self.engine.as_mut().ok_or(MembershipError::NoLedger)?;
+        if engine.is_outdated() {
+            return Err(MembershipError::UnsupportedVersion(engine.ledger.version()));
+        }
         let id = add(&mut engine.submissions, engine.ledger.state(), &self.key.id)?;
         engine.is_dirty = true;
         self.run(now);
@@ -352,6 +370,18 @@ impl Membership {
         }
     }
 
+    /// Returns `true` if the community uses a version that this bot does not implement (M-68).
+    #[must_use]
+    pub fn is_outdated(&self) -> bool {
+        self.engine.as_ref().is_some_and(Engine::is_outdated)
+    }
+
+    /// Returns the number and the version of an open proposal that would make this bot outdated.
+    pub(crate) fn proposed_upgrade(&self) -> Option<(u64, u16)> {
+        let mut open = self.ledger()?.state().proposals();
+        open.find_map(|open| Some((open.id.number, open.change.version_above(self.key.version)?)))
+    }
+
     pub(crate) const fn local_id(&self) -> BotId {
         self.key.id
     }
@@ -449,6 +479,7 @@ impl Membership {
             });
         let thresholds = state.thresholds();
         let next_step = match thresholds.quorum.saturating_sub(reachable.len()) {
+            _ if engine.is_outdated() => NextStep::Upgrade,
             _ if !engine.is_member() => NextStep::Rejoin,
             _ if engine.awaits_all_members() => NextStep::StartMembers,
             0 if engine.is_starting() && state.validator_index(&self.key.id).is_some() => {

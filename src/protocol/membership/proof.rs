@@ -3,9 +3,10 @@
 use alloc::vec::Vec;
 
 use super::block::{Checkpoint, CommittedBlock};
-use super::genesis::{Genesis, InvalidGenesis};
+use super::genesis::{self, Genesis, InvalidGenesis};
 use super::governance::InvalidBlock;
 use super::ledger::Ledger;
+use super::rules::PROTOCOL_VERSION;
 use super::state::Decision;
 use crate::crypto::CryptoProvider;
 use crate::identity::CommunityId;
@@ -51,8 +52,19 @@ impl Proof {
     /// # Errors
     ///
     /// Returns an error if the file is malformed, belongs to another community, has an invalid
-    /// block, or does not contain the checkpoint or the decision.
+    /// block or one of a later protocol version, or does not contain the checkpoint or the decision.
     pub fn verify(
+        file: &[u8],
+        community: CommunityId,
+        checkpoint: Option<Checkpoint>,
+        crypto: &dyn CryptoProvider,
+    ) -> Result<Self, InvalidProof> {
+        Self::verify_as(PROTOCOL_VERSION, file, community, checkpoint, crypto)
+    }
+
+    /// Verifies a proof like a bot that implements the protocol up to `version`.
+    pub(crate) fn verify_as(
+        version: u16,
         file: &[u8],
         community: CommunityId,
         checkpoint: Option<Checkpoint>,
@@ -63,6 +75,11 @@ impl Proof {
             return Err(DecodeError.into());
         }
         let (number, block_count) = (reader.u64()?, reader.u64()?);
+        if let Err(InvalidGenesis::UnsupportedVersion(later)) =
+            genesis::check_version(reader.rest())
+        {
+            return Err(InvalidProof::UnsupportedVersion(later));
+        }
         let genesis = Genesis::decode(&mut reader)?;
         if genesis.community() != community {
             return Err(InvalidProof::WrongCommunity);
@@ -70,6 +87,9 @@ impl Proof {
         genesis.verify(crypto)?;
         let mut ledger = Ledger::new(genesis);
         for height in 1..=block_count {
+            if ledger.version() > version {
+                return Err(InvalidProof::UnsupportedVersion(ledger.version()));
+            }
             let block = CommittedBlock::decode(&mut reader)?;
             let result = if checkpoint.is_some_and(|checkpoint| height <= checkpoint.height) {
                 ledger.append_below_checkpoint(block, crypto)
@@ -127,6 +147,10 @@ pub enum InvalidProof {
     /// The file is not a proof, or was truncated or modified.
     #[error("malformed proof file")]
     Malformed(#[from] DecodeError),
+    /// The genesis or a block has this protocol version, which is above [`PROTOCOL_VERSION`]. The
+    /// proof may or may not be valid.
+    #[error("the proof uses protocol version {0}, which needs an upgrade of interbot")]
+    UnsupportedVersion(u16),
     /// The genesis in the proof creates a different community.
     #[error("the proof belongs to another community")]
     WrongCommunity,

@@ -163,6 +163,10 @@ pub(super) fn recovered_ledger(
     let mut recovered = ledger
         .prefix(height)
         .ok_or(MembershipError::UnknownHeight(height))?;
+    // M-68.2: a recovery from an earlier height remains the way out of a hostile amendment.
+    if recovered.version() > key.version {
+        return Err(MembershipError::UnsupportedVersion(recovered.version()));
+    }
     let (parent, voters) = (recovered.tip(), voters.into_iter().collect());
     let block = Block {
         parent,

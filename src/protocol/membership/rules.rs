@@ -5,6 +5,12 @@ use core::time::Duration;
 
 use crate::wire::{enum_codec, struct_codec};
 
+/// The latest protocol version that this library implements.
+///
+/// A bot is *outdated* once its community has voted for a later one. It then shares nothing until
+/// it is [upgraded](crate::manual::owners#upgrading).
+pub const PROTOCOL_VERSION: u16 = 1;
+
 /// Maximum number of voters in a community, including those who have yet to take up their vote.
 ///
 /// With this limit, any block fits in one message together with its certificate.
@@ -54,6 +60,9 @@ enum_codec!(FaultModel { 0 => Byzantine, 1 => Crash });
 #[cfg_attr(feature = "serde", serde(deny_unknown_fields))]
 #[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 pub struct Rules {
+    /// The protocol version that all members must implement, at least 1. An amendment can raise it,
+    /// but not lower it. Defaults to 1.
+    pub protocol_version: u16,
     /// How long a proposal stays open: 1 s to 366 days, in whole milliseconds. Defaults to 7 days.
     ///
     /// Only the time during which a quorum is online counts.
@@ -89,6 +98,7 @@ pub struct Rules {
 }
 
 struct_codec!(Rules {
+    protocol_version,
     voting_period,
     fault_model,
     early_threshold,
@@ -102,6 +112,7 @@ struct_codec!(Rules {
 impl Default for Rules {
     fn default() -> Self {
         Self {
+            protocol_version: PROTOCOL_VERSION,
             voting_period: 7 * DAY,
             fault_model: FaultModel::Byzantine,
             early_threshold: Some(66),
@@ -149,6 +160,9 @@ impl Rules {
     ///
     /// Returns an error that names the first field that is not.
     pub fn validate(&self) -> Result<(), InvalidRules> {
+        if self.protocol_version == 0 {
+            return Err(InvalidRules::ZeroProtocolVersion);
+        }
         let is_whole_millis = self.voting_period.subsec_nanos().is_multiple_of(1_000_000);
         if !VOTING_PERIODS.contains(&self.voting_period) || !is_whole_millis {
             return Err(InvalidRules::VotingPeriodOutOfRange);
@@ -217,6 +231,9 @@ pub struct Thresholds {
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
 pub enum InvalidRules {
+    /// [`Rules::protocol_version`] is zero.
+    #[error("protocol version must be at least 1")]
+    ZeroProtocolVersion,
     /// [`Rules::voting_period`] is out of range.
     #[error("voting period must be 1 s to 366 days, in whole milliseconds")]
     VotingPeriodOutOfRange,

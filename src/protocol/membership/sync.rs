@@ -12,10 +12,11 @@ use core::time::Duration;
 use bytes::Bytes;
 
 use super::Membership;
+use super::applicant::LedgerProgress;
 use super::block::{Checkpoint, CommittedBlock};
 use super::events::MembershipEvent;
 use super::evidence::Evidence;
-use super::genesis::Genesis;
+use super::genesis::{self, Genesis, InvalidGenesis};
 use super::ledger::Ledger;
 use super::message::{MAX_PAYLOAD_LEN, MembershipMessage, MembershipViolation, payload_part};
 use super::peer::Peer;
@@ -55,6 +56,17 @@ enum Ancestry {
     Searching { common: u64, differs: u64 },
     /// The ledgers conflict, or the peer's continues with a recovery block.
     Diverged,
+}
+
+/// What a peer's response has done for the download of a checkpoint.
+enum Download {
+    /// It has advanced or completed the download, or was no longer needed.
+    Accepted,
+    /// The peer does not have that ledger.
+    Missing,
+    /// The peer's ledger continues in this version, which this bot does not implement. That is only
+    /// a claim: nothing is trusted before the checkpoint, and any member can sign a recovery.
+    Unsupported(u16),
 }
 
 /// The block sync state of one link.
@@ -108,6 +120,8 @@ pub(super) struct Fetch {
     pub(super) checkpoint: Checkpoint,
     /// The time at which to give up. `None` for an applicant, which keeps trying.
     pub(super) deadline: Option<Instant>,
+    /// The version at which a peer's ledger has become unreadable for this bot (M-68.5).
+    pub(super) later_version: Option<u16>,
     /// The part that each peer has supplied. A ledger is trusted only once it reaches the
     /// checkpoint, so one peer's blocks must not mislead or delay the download from another.
     partial: BTreeMap<BotId, Ledger>,
@@ -118,6 +132,7 @@ impl Fetch {
         Self {
             checkpoint,
             deadline,
+            later_version: None,
             partial: BTreeMap::new(),
         }
     }
@@ -147,6 +162,8 @@ pub(super) fn respond(
         return Vec::new();
     }
     let genesis = (from == 0).then(|| payload_part(ledger.genesis()));
+    #[cfg(feature = "sim")]
+    let payload_part = |committed| super::next_version::encode(ledger, committed);
     let blocks = ledger.blocks_after(from.saturating_sub(1));
     let blocks = blocks
         .take_while(|committed| committed.block.height() <= max_height)
@@ -235,7 +252,10 @@ impl Membership {
                 }
             }
         }
-        let engine = self.engine.as_ref()?;
+        let engine = self
+            .engine
+            .as_ref()
+            .filter(|engine| !engine.is_outdated())?;
         let (ledger, tip) = (&engine.ledger, engine.ledger.tip());
         for peer in self.peers.values_mut() {
             let Some(peer_tip) = peer.idle_tip() else {
@@ -281,6 +301,8 @@ impl Membership {
         link: LinkId,
         blocks: &[Bytes],
     ) -> Result<(), MembershipViolation> {
+        #[cfg(feature = "sim")]
+        let blocks = &super::next_version::decode(self.key.version, blocks);
         let peer = self
             .peers
             .get_mut(&link)
@@ -298,17 +320,32 @@ impl Membership {
         {
             SyncPurpose::CatchUp(anchor) => self.catch_up(now, link, anchor, blocks),
             SyncPurpose::Compare(height) => self.compare(link, height, blocks),
-            // M-47: the peer need not let this bot read that far.
-            SyncPurpose::Recovery(start) => blocks.first().map_or(Ok(()), |bytes| {
-                let block = CommittedBlock::decode_exact(bytes)?.block;
-                self.branches
-                    .handle_block(&peer.id, start, &block, &*self.key.crypto)
-            }),
+            SyncPurpose::Recovery(start) => match blocks
+                .first()
+                .map(|bytes| CommittedBlock::decode_exact(bytes))
+            {
+                Some(Ok(CommittedBlock { block, .. })) => {
+                    self.branches
+                        .handle_block(&peer.id, start, &block, &*self.key.crypto)
+                }
+                // The peer need not let this bot read that far (M-47), and the block may have a
+                // later version (M-67.4).
+                None | Some(Err(_)) => Ok(()),
+            },
             SyncPurpose::Download { checkpoint, from } => {
                 let peer = peer.id;
                 let result = self.download(now, peer, checkpoint, from, blocks);
-                if result != Ok(true) {
-                    self.on_download_failed(link);
+                match result {
+                    Ok(Download::Accepted) => {}
+                    Ok(Download::Missing) | Err(_) => {
+                        self.on_download_failed(link, LedgerProgress::Mismatch)
+                    }
+                    Ok(Download::Unsupported(version)) => {
+                        if let Some(fetch) = &mut self.fetch {
+                            fetch.later_version = Some(version);
+                        }
+                        self.on_download_failed(link, LedgerProgress::Unsupported);
+                    }
                 }
                 result.map(|_| ())
             }
@@ -339,6 +376,10 @@ impl Membership {
         }
         let mut parent = anchor;
         for bytes in blocks {
+            // M-68.1: the remaining blocks may have another encoding.
+            if engine.is_outdated() {
+                break;
+            }
             let committed = CommittedBlock::decode_exact(bytes)?;
             if committed.block.parent != parent {
                 return Err(MembershipViolation::Unexpected);
@@ -386,7 +427,10 @@ impl Membership {
         let Some(bytes) = blocks.first() else {
             return Ok(());
         };
-        let theirs = CommittedBlock::decode_exact(bytes)?;
+        // M-67.4: the peer's ledger may have reached a later version since the two have forked.
+        let Ok(theirs) = CommittedBlock::decode_exact(bytes) else {
+            return Ok(());
+        };
         if theirs.block.height() != height {
             return Err(MembershipViolation::Unexpected);
         }
@@ -411,8 +455,7 @@ impl Membership {
         Ok(())
     }
 
-    /// Extends the ledger that `peer` is supplying for `checkpoint` (M-55). Returns `false` if the
-    /// peer does not have that ledger. An outdated response is ignored, and yields `true`.
+    /// Extends the ledger that `peer` is supplying for `checkpoint` (M-55).
     fn download(
         &mut self,
         now: Now,
@@ -420,20 +463,25 @@ impl Membership {
         checkpoint: Checkpoint,
         from: u64,
         blocks: &[Bytes],
-    ) -> Result<bool, MembershipViolation> {
+    ) -> Result<Download, MembershipViolation> {
         // Since the request, the download may have been restarted, or advanced on another link.
         let Some(fetch) = self
             .fetch
             .as_mut()
             .filter(|fetch| fetch.checkpoint == checkpoint && fetch.next_height(&peer) == from)
         else {
-            return Ok(true);
+            return Ok(Download::Accepted);
         };
         let crypto = &*self.key.crypto;
         let (mut ledger, blocks) = match (fetch.partial.remove(&peer), blocks) {
-            (_, []) => return Ok(false),
+            (_, []) => return Ok(Download::Missing),
             (Some(ledger), blocks) => (ledger, blocks),
             (None, [genesis, blocks @ ..]) => {
+                if let Err(InvalidGenesis::UnsupportedVersion(version)) =
+                    genesis::check_version(genesis)
+                {
+                    return Ok(Download::Unsupported(version));
+                }
                 let genesis = Genesis::decode_exact(genesis)?;
                 if genesis.community() != self.community {
                     return Err(MembershipViolation::WrongCommunity);
@@ -444,6 +492,9 @@ impl Membership {
         };
         for bytes in blocks {
             if ledger.tip().height < checkpoint.height {
+                if ledger.version() > self.key.version {
+                    return Ok(Download::Unsupported(ledger.version()));
+                }
                 ledger.append_below_checkpoint(CommittedBlock::decode_exact(bytes)?, crypto)?;
             }
         }
@@ -453,16 +504,18 @@ impl Membership {
         } else if ledger.tip() == checkpoint {
             self.on_downloaded(now, ledger);
         } else {
-            return Ok(false);
+            return Ok(Download::Missing);
         }
-        Ok(true)
+        Ok(Download::Accepted)
     }
 
-    fn on_download_failed(&mut self, link: LinkId) {
+    fn on_download_failed(&mut self, link: LinkId, cause: LedgerProgress) {
         if let Some(peer) = self.peers.get_mut(&link) {
             debug!(peer = %peer.id, "peer cannot supply the checkpoint");
             peer.sync.lacks_checkpoint = true;
-            self.has_inviter_failed |= Some(peer.id) == self.inviter();
+            if Some(peer.id) == self.inviter() {
+                self.inviter_failure = Some(cause);
+            }
         }
     }
 

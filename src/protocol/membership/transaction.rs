@@ -169,6 +169,16 @@ enum_codec!(Change {
 });
 
 impl Change {
+    /// Returns the protocol version that this change sets, if that is above `supported`.
+    pub(crate) const fn version_above(&self, supported: u16) -> Option<u16> {
+        match self {
+            Self::Amend(rules) if rules.protocol_version > supported => {
+                Some(rules.protocol_version)
+            }
+            _ => None,
+        }
+    }
+
     /// Returns the time after which the subject's entries become void, if this change sets one.
     #[must_use]
     pub const fn cutoff(&self) -> Option<UnixMillis> {

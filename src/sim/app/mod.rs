@@ -59,6 +59,7 @@ use crate::node::Options;
 /// | disturb a host | [`crash`](Self::crash), [`restart`](Self::restart), [`restore`](Self::restore), [`pause`](Self::pause), [`fill_disk`](Self::fill_disk), [`set_clock_offset`](Self::set_clock_offset), [`change_address`](Self::change_address) |
 /// | inject any other [`Fault`] | [`inject`](Self::inject) |
 /// | make a member Byzantine | [`corrupt`](Self::corrupt) |
+/// | upgrade a bot | [`configure`](Self::configure) it with [`Options::simulate_next_version`], and restart it |
 /// | pass time | [`sleep`](Self::sleep), [`settle`](Self::settle), [`fast_forward`](Self::fast_forward), [`timeout`](Self::timeout) |
 /// | mix operations and faults | [`play`](Self::play) |
 ///

@@ -116,7 +116,7 @@ fn input(u: &mut Unstructured<'_>) -> Result<Input> {
 fn rules(u: &mut Unstructured<'_>) -> Result<Rules> {
     let mut rules = Rules::default();
     for _ in 0..u.int_in_range(0..=4)? {
-        match u.int_in_range(0..=7)? {
+        match u.int_in_range(0..=8)? {
             0 => rules.voting_period = core::time::Duration::from_secs(number(u)?),
             1 => rules.fault_model = u.arbitrary()?,
             2 => rules.early_threshold = u.arbitrary()?,
@@ -124,6 +124,7 @@ fn rules(u: &mut Unstructured<'_>) -> Result<Rules> {
             4 => rules.min_available = u.arbitrary()?,
             5 => rules.remove_non_voters = u.arbitrary()?,
             6 => rules.max_entries = number(u)?,
+            7 => rules.protocol_version = u.int_in_range(0..=2)?,
             _ => rules.max_bytes = number(u)?,
         }
     }

@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 use super::{Invariant, Subjects, Verdict};
 use crate::api::{self, Checkpoint, LinkState};
 use crate::protocol::data::replica::{DataStatus, SyncState};
-use crate::protocol::membership::Health;
+use crate::protocol::membership::{Health, JoinState};
 use crate::sim::network::{BotRef, Network};
 
 /// The state of one bot.
@@ -22,7 +22,8 @@ struct Report {
 /// The running members of one community that can reach each other.
 pub(super) struct Group(Vec<Report>);
 
-/// Returns the groups of all running bots that are not suspended.
+/// Returns the groups of all running bots that are not suspended. A bot that needs an upgrade is
+/// partitioned from all others (M-68).
 pub(super) fn groups(net: &mut Network) -> Vec<Group> {
     let is_active = |bot: &usize| net.is_up(BotRef(*bot)) && !net.hosts[*bot].paused;
     let mut remaining: Vec<usize> = (0..net.hosts.len()).filter(is_active).collect();
@@ -30,6 +31,7 @@ pub(super) fn groups(net: &mut Network) -> Vec<Group> {
     while let Some(&first) = remaining.first() {
         let bots = closure(first, &remaining, |from, to| {
             net.node(BotRef(from)).community() == net.node(BotRef(to)).community()
+                && ![from, to].iter().any(|bot| needs_upgrade(net, *bot))
                 && net.is_reachable(from, to)
                 && net.is_reachable(to, from)
         });
@@ -37,6 +39,11 @@ pub(super) fn groups(net: &mut Network) -> Vec<Group> {
         groups.push(Group::new(net, bots));
     }
     groups
+}
+
+fn needs_upgrade(net: &Network, bot: usize) -> bool {
+    let node = net.node(BotRef(bot));
+    node.is_outdated() || node.join_state() == Some(JoinState::UpgradeRequired)
 }
 
 impl Group {

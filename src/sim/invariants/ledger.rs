@@ -266,8 +266,10 @@ fn check_removal(
     let checkpoint = ledger.map(|ledger| ledger.tip()).filter(|_| is_recovered);
     let file = ledger.and_then(|ledger| ledger.proof(number));
     let community = subjects.bots[&bot].community;
-    let proof =
-        file.and_then(|file| Proof::verify(&file, community, checkpoint, &*net.crypto).ok());
+    let version = ledger.map_or(0, |ledger| ledger.version());
+    let proof = file.and_then(|file| {
+        Proof::verify_as(version, &file, community, checkpoint, &*net.crypto).ok()
+    });
     let is_proved = proof.as_ref().map(Proof::decision).is_some_and(|decision| {
         decision.outcome == ProposalOutcome::Passed
             && matches!(decision.proposal.change, Change::Remove { key, .. } if key == member)

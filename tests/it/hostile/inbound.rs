@@ -409,3 +409,28 @@ fn simultaneous_mutual_dials_leave_one_link_per_peer() {
         1
     );
 }
+
+#[test]
+fn lack_of_a_common_version_is_a_passing_hint_at_both_ends() {
+    let (mut server, mut client) = (node(), node());
+    // A CONNECT for the versions 2 to 3, with its tag in this community.
+    let tag = interbot_testkit::vectors::unhex("5175540829da52f461d65caec72adf1f");
+    let connect = [&[0, 0, 0, 87, 1, 2, 3, 0, 2, 1, 2][..], &[9; 64], &tag].concat();
+    let inbound = server.accept(T0);
+    server.receive(T0, inbound, &connect);
+    let refusal = &server.drain(T0).sent[&inbound];
+
+    let outbound = dial(&mut client, 2);
+    client.input(T0, Input::Dialled(outbound, ChannelBinding::None));
+    client.receive(T0, outbound, refusal);
+    for mut node in [server, client] {
+        connect_at(&mut node, 3, 3, T0);
+        assert!(node.links().any(|link| link.open_since.is_some()));
+        for (now, expected) in [(T0, Some(api::UpgradeCause::Refused)), (at(300_000), None)] {
+            let Ok(api::Response::GetStatus(status)) = node.call(now, api::GetStatus::new()) else {
+                panic!("the node has a status");
+            };
+            assert_eq!(status.upgrade.map(|upgrade| upgrade.cause), expected);
+        }
+    }
+}

@@ -614,12 +614,23 @@ impl Subject {
 
     /// Claims a longer ledger on a new link, and responds to the request with the encoded `block`.
     pub(super) fn supply_block(&mut self, block: Vec<u8>) -> Result<(), MembershipViolation> {
-        let (peer, height) = (self.peer(), self.ledger().tip().height + 1);
-        let id = CommittedBlock::decode_exact(&block)
+        self.supply_blocks(vec![block])
+    }
+
+    pub(super) fn supply_blocks(
+        &mut self,
+        blocks: Vec<Vec<u8>>,
+    ) -> Result<(), MembershipViolation> {
+        let (peer, height) = (
+            self.peer(),
+            self.ledger().tip().height + blocks.len() as u64,
+        );
+        let id = CommittedBlock::decode_exact(blocks.last().expect("a block"))
             .map_or(BlockId([0; 32]), |committed| committed.block.id());
         self.link(peer, LinkAccess::Member);
         self.announce(peer, Checkpoint { height, id });
-        self.receive(peer, MembershipMessage::Blocks(vec![block.into()]))
+        let blocks = blocks.into_iter().map(Bytes::from).collect();
+        self.receive(peer, MembershipMessage::Blocks(blocks))
     }
 
     /// Returns the ids of all items that the bot offers on a new link.

@@ -119,8 +119,10 @@ async fn status(bot: &Bot) -> Result<String, Error> {
     let [members, links] = [(status.members, "member"), (status.links, "link")]
         .map(|(count, noun)| text::count(count as usize, noun));
     let others = status.other_branches.iter();
-    let problems: String = others
-        .flat_map(|other| [other.message.as_str(), "\n"])
+    let upgrade = status.upgrade.iter().map(|upgrade| &upgrade.message);
+    let problems: String = upgrade
+        .chain(others.map(|other| &other.message))
+        .flat_map(|message| [message.as_str(), "\n"])
         .collect();
     Ok(format!(
         "{problems}{} has {links}. The community has {members}, {} online. {advice}",

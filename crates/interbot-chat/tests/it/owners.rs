@@ -282,3 +282,28 @@ fn no_default_raises_a_role() {
         assert_eq!(owner.bot.proposals().await.unwrap(), []);
     });
 }
+
+#[test]
+fn outdated_bot_tells_its_owner_to_upgrade_and_keeps_answering() {
+    Sim::run(1, async |sim| {
+        sim.configure(|options| options.simulate_next_version = options.name != "oldbot");
+        let [teabot, mugbot, oldbot] = community(&sim, ["teabot", "mugbot", "oldbot"]).await;
+        let mut rules = api::Rules::default();
+        rules.protocol_version = 2;
+        let amendment = api::Propose::new(api::ProposedChange::amend(rules));
+        teabot.bot.request(amendment).await.unwrap();
+        sim.settle().await;
+        assert_contains(oldbot.notices().join(" "), "would move the community");
+        assert_contains(oldbot.command("vote 1 yes").await.to_lowercase(), "upgrade");
+        mugbot.command("vote 1 yes").await;
+        assert_contains(
+            oldbot.notices().join(" "),
+            "has moved to protocol version 2",
+        );
+        assert_contains(oldbot.command("status").await, "upgrade interbot");
+
+        let bots = [oldbot];
+        say(&sim, &bots, "ann", "!learn tea = hot").await;
+        assert_contains(say(&sim, &bots, "bob", "!what tea").await.concat(), "hot");
+    });
+}

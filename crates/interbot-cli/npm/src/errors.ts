@@ -125,7 +125,7 @@ export class StorageCorruptedError extends InterbotError {
   override readonly kind = "storage_corrupted";
 }
 
-/** The stored state was written by a newer version of this library. */
+/** This needs a protocol version or a storage format that this release does not implement. */
 export class UnsupportedVersionError extends InterbotError {
   override readonly kind = "unsupported_version";
 }

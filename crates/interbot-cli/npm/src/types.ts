@@ -121,6 +121,7 @@ export type JoinPhase =
   | "revoked"
   | "rejected"
   | "ledger_mismatch"
+  | "upgrade_required"
   | "member";
 
 /** A block of the ledger, as `ibotcp1...`. */
@@ -133,6 +134,11 @@ export type FaultModel =
 
 /** The rules by which a community decides. They are set in its genesis and amended by vote. */
 export interface Rules {
+  /**
+   * The protocol version that all members must implement, at least 1. An amendment can raise
+   * it, but not lower it. Defaults to 1.
+   */
+  protocol_version: number;
   /**
    * How long a proposal stays open: 1 s to 366 days, in whole milliseconds. Defaults to 7 days.
    *
@@ -216,6 +222,20 @@ export interface JoinProgress {
   proposal: number | null;
 }
 
+/** What shows that a bot needs a later release. */
+export type UpgradeCause =
+  | "outdated"
+  | "proposed"
+  | "refused";
+
+/** A reason to upgrade this bot to a later release. */
+export interface Upgrade {
+  /** What has happened. */
+  cause: UpgradeCause;
+  /** Sentences for the owner. */
+  message: string;
+}
+
 /** The state of this bot. */
 export interface Status {
   /** This bot. */
@@ -278,6 +298,8 @@ export interface Status {
   paused: string | null;
   /** This bot's part in voting. `null` if it is not a member, or the member list is fixed. */
   status: MemberStatus | null;
+  /** Why the owner should upgrade this bot, or `null` if no reason is known. */
+  upgrade: Upgrade | null;
 }
 
 /** One counter or gauge. */
@@ -813,7 +835,7 @@ export interface CheckpointAdoptedEvent {
   checkpoint: Checkpoint;
 }
 
-/** A handshake has completed. */
+/** A handshake has completed. An outdated bot reports no links. */
 export interface LinkUpEvent {
   type: "link_up";
   /** The authenticated peer. */
@@ -870,7 +892,8 @@ export type WarningKind =
   | "network"
   | "allow_list"
   | "other_branch"
-  | "paused";
+  | "paused"
+  | "upgrade";
 
 /** A problem that the bot's owner should know about. */
 export interface Warning {

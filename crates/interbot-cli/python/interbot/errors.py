@@ -184,7 +184,7 @@ class StorageCorruptedError(Error):
 
 
 class UnsupportedVersionError(Error):
-    """The stored state was written by a newer version of this library."""
+    """This needs a protocol version or a storage format that this release does not implement."""
 
     kind = "unsupported_version"
 

@@ -117,7 +117,7 @@ class QuotaStatus:
     """If 80% of either limit is used: why, and what the owner can do about it."""
 
 
-JoinPhase: TypeAlias = Literal["connecting", "downloading", "pending", "voting", "confirmation_required", "invalid_invitation", "revoked", "rejected", "ledger_mismatch", "member"]
+JoinPhase: TypeAlias = Literal["connecting", "downloading", "pending", "voting", "confirmation_required", "invalid_invitation", "revoked", "rejected", "ledger_mismatch", "upgrade_required", "member"]
 """A stage of an application for membership."""
 
 
@@ -133,6 +133,10 @@ FaultModel: TypeAlias = Literal["byzantine", "crash"]
 class Rules:
     """The rules by which a community decides. They are set in its genesis and amended by vote."""
 
+    protocol_version: int
+    """The protocol version that all members must implement, at least 1. An amendment can raise
+    it, but not lower it. Defaults to 1.
+    """
     voting_period_ms: int
     """How long a proposal stays open: 1 s to 366 days, in whole milliseconds. Defaults to 7
     days.
@@ -214,6 +218,20 @@ class JoinProgress:
     """The number of the proposal to admit this bot, while the members vote on it."""
 
 
+UpgradeCause: TypeAlias = Literal["outdated", "proposed", "refused"]
+"""What shows that a bot needs a later release."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class Upgrade:
+    """A reason to upgrade this bot to a later release."""
+
+    cause: UpgradeCause
+    """What has happened."""
+    message: str
+    """Sentences for the owner."""
+
+
 @dataclass(frozen=True, kw_only=True)
 class Status:
     """The state of this bot."""
@@ -272,6 +290,8 @@ class Status:
     """
     status: MemberStatus | None = None
     """This bot's part in voting. `None` if it is not a member, or the member list is fixed."""
+    upgrade: Upgrade | None = None
+    """Why the owner should upgrade this bot, or `None` if no reason is known."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -831,7 +851,7 @@ class CheckpointAdoptedEvent:
 
 @dataclass(frozen=True, kw_only=True)
 class LinkUpEvent:
-    """A handshake has completed."""
+    """A handshake has completed. An outdated bot reports no links."""
 
     type: Literal["link_up"] = "link_up"
     peer: NamedBot
@@ -882,7 +902,7 @@ class MergedEvent:
     """The number of entries that replaced older ones."""
 
 
-WarningKind: TypeAlias = Literal["clock_skew", "duplicate_identity", "rollback", "storage_corrupted", "storage_stalled", "misbehaviour", "configuration_mismatch", "data_diverged", "network", "allow_list", "other_branch", "paused"]
+WarningKind: TypeAlias = Literal["clock_skew", "duplicate_identity", "rollback", "storage_corrupted", "storage_stalled", "misbehaviour", "configuration_mismatch", "data_diverged", "network", "allow_list", "other_branch", "paused", "upgrade"]
 """The class of a `Warning`."""
 
 

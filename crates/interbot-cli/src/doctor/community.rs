@@ -3,7 +3,7 @@
 use indicatif::BinaryBytes;
 use interbot::api::{
     self, Event, Health, LinkState, Member, MemberStatus, NamedBot, OpenInvitation, OtherBranch,
-    Peer, Presence, Proposal, ProposalOutcome, Status, SyncPhase, WarningKind,
+    Peer, Presence, Proposal, ProposalOutcome, Status, SyncPhase, UpgradeCause, WarningKind,
 };
 use interbot::{BotId, UnixMillis};
 use interbot_host::control::{Client, PastEvent};
@@ -67,6 +67,7 @@ impl Facts {
     pub(super) fn findings(&self, proxy: Option<Finding>) -> Vec<(&'static str, Finding)> {
         // Each of these can cut a bot off from members that are running.
         let causes = [
+            ("version", self.version()),
             ("key", self.duplicate_key()),
             ("membership", Some(self.membership())),
             ("proxy", proxy),
@@ -80,7 +81,12 @@ impl Facts {
         let effects = [
             ("links", is_member.then(|| self.connectivity(is_explained))),
             ("quorum", health.map(|one| self.quorum(one, has_cause))),
-            ("votes", health.and_then(|one| self.ignored_proposal(one))),
+            (
+                "votes",
+                health
+                    .filter(|_| !self.status.is_outdated())
+                    .and_then(|one| self.ignored_proposal(one)),
+            ),
             ("clock", Some(clock(self.status.clock_offset_s))),
             ("quota", Some(quota(&self.status.quota))),
             ("invitations", self.unused_invitations()),
@@ -98,6 +104,18 @@ impl Facts {
             .chain(self.warnings().map(|finding| ("warning", finding)))
             .chain([("data", self.data())])
             .collect()
+    }
+
+    fn version(&self) -> Option<Finding> {
+        let upgrade = self.status.upgrade.as_ref()?;
+        let is_cut_off = self.status.members > 1 && self.links().next().is_none()
+            || self.health.as_ref().is_some_and(|one| !one.can_decide);
+        let outcome = match upgrade.cause {
+            UpgradeCause::Outdated => Outcome::Failed,
+            UpgradeCause::Refused if is_cut_off => Outcome::Failed,
+            _ => Outcome::Warning,
+        };
+        Some(Finding::new(outcome, &upgrade.message))
     }
 
     fn duplicate_key(&self) -> Option<Finding> {
@@ -354,7 +372,10 @@ impl Facts {
             let has_check = matches!(
                 (warning.kind, &warning.member),
                 (
-                    WarningKind::DuplicateIdentity | WarningKind::OtherBranch | WarningKind::Paused,
+                    WarningKind::DuplicateIdentity
+                        | WarningKind::OtherBranch
+                        | WarningKind::Paused
+                        | WarningKind::Upgrade,
                     _
                 ) | (WarningKind::ClockSkew, None)
             );

@@ -2,8 +2,8 @@
 
 use indicatif::DecimalBytes;
 use interbot::api::{
-    Branch, Checkpoint, CounterEntry, Entry, Health, JoinRequest, LinkState, LogRecord, Member,
-    MemberStatus, MergeKind, NamespaceInfo, OpenInvitation, Peer, Presence, Proposal,
+    Branch, Checkpoint, CounterEntry, Entry, Health, JoinPhase, JoinRequest, LinkState, LogRecord,
+    Member, MemberStatus, MergeKind, NamespaceInfo, OpenInvitation, Peer, Presence, Proposal,
     ProposalOutcome, ProposalSubject, Revision, Status, SyncPhase,
 };
 use interbot::{BotId, UnixMillis};
@@ -38,8 +38,9 @@ pub(crate) fn status(status: &Status, health: Option<&Health>) -> Table {
         addresses => addresses.join(", "),
     };
     let others = status.other_branches.iter();
-    let mut rows: Vec<_> = others
-        .map(|other| &other.message)
+    let upgrade = status.upgrade.iter().map(|upgrade| &upgrade.message);
+    let mut rows: Vec<_> = upgrade
+        .chain(others.map(|other| &other.message))
         .chain(&status.paused)
         .map(|message| ("Problem", Tone::Bad.cell(message)))
         .collect();
@@ -100,6 +101,9 @@ pub(crate) fn membership(status: &Status) -> Cell {
     match &status.joining {
         _ if status.is_member && status.has_fixed_members => "member of a fixed list".into(),
         _ if status.is_member => role(status.status),
+        Some(joining) if joining.phase == JoinPhase::UpgradeRequired => {
+            Tone::Bad.cell(&joining.message)
+        }
         Some(joining) => Tone::Warning.cell(describe_progress(joining)),
         None => Tone::Bad.cell("not a member; to return, give `interbot migrate -` an invitation"),
     }

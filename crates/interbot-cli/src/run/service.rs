@@ -217,13 +217,19 @@ async fn application_failure(bot: &Bot) -> Option<Error> {
                 | JoinPhase::Revoked
                 | JoinPhase::Rejected
                 | JoinPhase::LedgerMismatch
+                | JoinPhase::UpgradeRequired
         )
     };
     let mut events = bot.events();
     let mut latest = bot.status().await.ok()?.joining;
     loop {
         if let Some(progress) = latest.take_if(|progress| has_failed(progress)) {
-            let error = Error::new(ErrorKind::NotAMember, "this bot was not admitted");
+            let error = match progress.phase {
+                JoinPhase::UpgradeRequired => {
+                    Error::new(ErrorKind::UnsupportedVersion, "this bot cannot join yet")
+                }
+                _ => Error::new(ErrorKind::NotAMember, "this bot was not admitted"),
+            };
             return Some(error.with_hint(progress.message));
         }
         if let Ok(Event::JoinProgress(progress)) = events.next().await? {

@@ -71,6 +71,7 @@ pub(super) async fn obstacle(
     let status = session.request(api::GetStatus::new()).await?;
     let cause = match status.data.phase {
         _ if !status.is_member => "it is not a member".into(),
+        _ if status.is_outdated() => "it needs an upgrade of interbot".into(),
         // The only member counts as synchronised, but a restored one may only seem to be alone.
         _ if status.members == 1 && status.paused.is_some() => {
             "it has paused, which `interbot doctor` explains".into()

@@ -28,6 +28,7 @@ Rules:
   min-available=1        the number of validators that must be online for any decision
   remove-non-voters=no   whether a voter that ignores a proposal is removed
   max-entries, max-bytes each member's share of the store
+  protocol-version=1     what all bots must implement; raise it only after they are upgraded
   preset=default         sets several rules: `default`, `simple-majority` or `fixed-threshold`";
 
 #[derive(Subcommand)]

@@ -6,9 +6,9 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use interbot::CommunityId;
-use interbot::api::{self, Checkpoint};
+use interbot::api::{self, Checkpoint, Error, ErrorKind};
 use interbot::crypto::RustCrypto;
-use interbot::membership::Proof;
+use interbot::membership::{InvalidProof, Proof};
 use serde_json::json;
 
 use crate::error::{Context, Result, invalid};
@@ -33,7 +33,13 @@ impl VerifyArgs {
         let shown = self.file.display();
         let bytes = fs::read(&self.file).context(format_args!("cannot read {shown}"))?;
         let proposal = Proof::verify(&bytes, self.community, self.checkpoint, &RustCrypto)
-            .map_err(|error| invalid(format_args!("{shown} is not a valid proof: {error}")))?
+            .map_err(|error| match error {
+                InvalidProof::UnsupportedVersion(_) => {
+                    Error::new(ErrorKind::UnsupportedVersion, error)
+                        .context(format_args!("cannot verify {shown}"))
+                }
+                _ => invalid(format_args!("{shown} is not a valid proof: {error}")),
+            })?
             .proposal();
         output.print(&proposal, || {
             format!("The proof is valid.\n{}", views::proposal(&proposal))

@@ -18,4 +18,5 @@ mod socks;
 mod start;
 mod support;
 mod transfer;
+mod upgrades;
 mod verbs;

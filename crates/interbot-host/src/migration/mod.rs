@@ -309,6 +309,12 @@ pub async fn wait_for_admission(bot: &Bot, mut on_delay: impl FnMut(&str)) -> Re
                     failure.with_hint("It has left or was removed. Ask for a new invitation.")
                 );
             }
+            None if status.is_outdated() => {
+                return Err(failure.with_hint(
+                    "It is admitted, but the community has since moved to a later protocol \
+                     version, so upgrade interbot and use the same invitation again.",
+                ));
+            }
             None if status.is_ready && status.data.phase == SyncPhase::Synchronised => {
                 return Ok(());
             }

@@ -15,7 +15,9 @@ use interbot_testkit::vectors::{changed, check, hex, with};
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
-use super::super::fixture::{Chain, KEYS, key, number_of, remove, set_role, signatures, signer};
+use super::super::fixture::{
+    Chain, KEYS, Subject, key, number_of, remove, set_role, signatures, signer,
+};
 use super::{mixed_order_key, padded};
 
 /// Returns the default rules after `edit`.
@@ -154,18 +156,29 @@ fn geneses() -> Vec<Value> {
         (
             "fault model 2",
             false,
-            raw_genesis(&changed(&default, 8, 2), b"", &[(0, "")]),
+            raw_genesis(&changed(&default, 10, 2), b"", &[(0, "")]),
         ),
         (
             "an option with tag 2",
             false,
-            raw_genesis(&changed(&default, 9, 2), b"", &[(0, "")]),
+            raw_genesis(&changed(&default, 11, 2), b"", &[(0, "")]),
         ),
         (
             "a flag of 2",
             false,
-            raw_genesis(&changed(&default, 14, 2), b"", &[(0, "")]),
+            raw_genesis(&changed(&default, 16, 2), b"", &[(0, "")]),
         ),
+        (
+            "version 0",
+            false,
+            with_rules(|rules| rules.protocol_version = 0),
+        ),
+        (
+            "version 2",
+            false,
+            with_rules(|rules| rules.protocol_version = 2),
+        ),
+        ("version 2 with another layout", false, vec![0, 2, 0xff]),
         ("no founder", false, with_founders(&[])),
         ("101 founders", false, with_founders(&crowd)),
         (
@@ -207,12 +220,17 @@ fn geneses() -> Vec<Value> {
         ("a trailing byte", false, padded(&pair)),
     ];
     let to_json = |(name, is_valid, bytes): (&str, bool, Vec<u8>)| {
-        let result = Genesis::from_bytes(&bytes, &RustCrypto).ok().map(|genesis| {
+        let decoded = Genesis::from_bytes(&bytes, &RustCrypto);
+        let result = decoded.clone().ok().map(|genesis| {
             let community = genesis.community();
             json!({ "community_id": hex(community.as_bytes()), "genesis_id": hex(&Ledger::new(genesis).tip().id.0) })
         });
         assert_eq!(result.is_some(), is_valid, "{name}");
-        json!({ "name": name, "genesis": hex(&bytes), "result": result })
+        let mut vector = json!({ "name": name, "genesis": hex(&bytes), "result": result });
+        if let Err(InvalidGenesis::UnsupportedVersion(version)) = decoded {
+            vector["needs_version"] = version.into();
+        }
+        vector
     };
     cases.into_iter().map(to_json).collect()
 }
@@ -752,6 +770,38 @@ fn readers(c: &mut Recorder) {
     );
 }
 
+fn versions(c: &mut Recorder) {
+    let proposal = c.propose(0, Change::Amend(rules(|rules| rules.protocol_version = 2)));
+    c.accept("a proposal of version 2");
+    c.vote(&[0], proposal, Yes);
+    c.accept("the first vote");
+    c.vote(&[1], proposal, Yes);
+    c.propose(0, Change::Amend(Rules::default()));
+    c.refuse("a proposal that lowers the version");
+    c.vote(&[1], proposal, Yes);
+    c.propose(1, remove(8, 0));
+    c.accept("the block that raises the version has version 1 to its end");
+
+    c.approve(&[0, 1], remove(9, 0));
+    let block = c.take_block();
+    let later = c.certify(block).encoded();
+    for (name, bytes) in [
+        ("a later block in another encoding", padded(&later)),
+        ("a later block that would be valid in version 1", later),
+    ] {
+        let mut bot = Subject::start(c.ledger.genesis(), 2, Default::default());
+        let known = c.ledger.blocks_after(0).map(Codec::encoded);
+        assert_eq!(
+            bot.supply_blocks(known.chain([bytes.clone()]).collect()),
+            Ok(())
+        );
+        assert_eq!(bot.ledger().tip(), c.ledger.tip(), "{name}");
+        c.blocks.push(
+            json!({ "name": name, "block": hex(&bytes), "result": null, "needs_version": 2 }),
+        );
+    }
+}
+
 fn block_size(c: &mut Recorder) {
     let fill = |c: &mut Recorder, last_reason: &str| {
         for index in 0..21 {
@@ -798,6 +848,7 @@ fn membership_ledgers_match_test_vectors() {
         Recorder::record("renames", 5, Rules::simple_majority(), renames),
         Recorder::record("recovery", 3, default, recovery),
         Recorder::record("readers", 1, default, readers),
+        Recorder::record("protocol versions", 3, default, versions),
         Recorder::record("block size", 6, default, block_size),
         Recorder::record("voter limit", 99, crash, voter_limit),
     ];

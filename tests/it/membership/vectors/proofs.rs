@@ -56,6 +56,14 @@ fn membership_proofs_match_test_vectors() {
         chain.ledger.tip(),
     );
 
+    let (mut chain, mut next) = (start.clone(), Rules::default());
+    next.protocol_version = 2;
+    chain.approve(&[0], Change::Amend(next));
+    chain.commit();
+    let raised = chain.ledger.proof(1).expect("a closed proposal");
+    let later_block = padded(&with(&raised, COUNT, &2_u64.to_be_bytes()));
+    let later_genesis = [&raised[..COUNT + 8], &[0, 2, 0xff]].concat();
+
     let cases = [
         ("passed", Some("passed"), passed.clone(), community, None),
         (
@@ -154,19 +162,38 @@ fn membership_proofs_match_test_vectors() {
             community,
             None,
         ),
+        (
+            "a last block that raises the version",
+            Some("passed"),
+            raised,
+            community,
+            None,
+        ),
+        ("a block of version 2", None, later_block, community, None),
+        (
+            "a genesis of version 2",
+            None,
+            later_genesis,
+            community,
+            None,
+        ),
         ("a trailing byte", None, padded(&passed), community, None),
     ];
     let proofs = cases.map(|(name, outcome, file, community, checkpoint)| {
-        let proof = Proof::verify(&file, community, checkpoint, &RustCrypto).ok();
-        let decision = proof.as_ref().map(Proof::decision);
+        let proof = Proof::verify(&file, community, checkpoint, &RustCrypto);
+        let decision = proof.as_ref().ok().map(Proof::decision);
         assert_eq!(decision.map(|decision| decision.outcome.name()), outcome, "{name}");
-        json!({
+        let mut vector = json!({
             "name": name,
             "community_id": hex(community.as_bytes()),
             "checkpoint": checkpoint.map(|checkpoint| hex(&checkpoint.encoded())),
             "proof": hex(&file),
             "result": decision.map(|decision| json!({ "number": decision.proposal.id.number, "outcome": outcome })),
-        })
+        });
+        if let Err(InvalidProof::UnsupportedVersion(version)) = proof {
+            vector["needs_version"] = version.into();
+        }
+        vector
     });
     check("membership-proofs.json", &json!({ "proofs": proofs[..] }));
 }

@@ -43,6 +43,7 @@ pub(super) fn verify(key: &Key, message: &[u8], signature: &[u8; 64]) -> Option<
 #[derive(Clone)]
 pub(super) struct Rules {
     pub(super) bytes: Vec<u8>,
+    pub(super) version: u16,
     pub(super) crash_model: bool,
     pub(super) early_percent: Option<u8>,
     pub(super) min_yes: Option<u16>,
@@ -259,6 +260,7 @@ impl<'a> Reader<'a> {
     /// M-4.
     pub(super) fn rules(&mut self) -> Option<Rules> {
         let start = self.rest;
+        let version = self.u16().filter(|version| *version >= 1)?;
         require((1_000..=366 * 86_400_000).contains(&self.u64()?))?;
         let crash_model = self.flag()?;
         let early_percent = self.option(Self::u8)?;
@@ -276,6 +278,7 @@ impl<'a> Reader<'a> {
         let bytes = start[..start.len() - self.rest.len()].to_vec();
         Some(Rules {
             bytes,
+            version,
             crash_model,
             early_percent,
             min_yes,
@@ -287,7 +290,7 @@ impl<'a> Reader<'a> {
     /// Reads and verifies a genesis (M-6). Returns the community id, the rules and the founders.
     pub(super) fn genesis(&mut self) -> Option<(Hash, Rules, BTreeMap<Key, String>)> {
         let ((rules, founders), draft) = self.spanned(|reader| {
-            let rules = reader.rules()?;
+            let rules = reader.rules().filter(|rules| rules.version == 1)?;
             reader.take(16)?;
             reader.text(256)?;
             Some((

@@ -285,6 +285,8 @@ impl State {
     }
 
     pub(super) fn execute(&mut self, block: &Block<'_>) -> Option<()> {
+        // M-68.1
+        require(self.rules.version == 1 || self.reading.has(LaterBlocksExecuted))?;
         require(block.parent.1 == self.tip.1)?;
         require(block.parent.0 == self.tip.0 || self.reading.has(ParentHeightUnchecked))?;
         let header = if self.reading.has(SizeLimitExcludesParent) {
@@ -412,6 +414,9 @@ impl State {
                         && *stamp == author.stamp
                         && self.proposals.values().filter(counts).count() < 4,
                 )?;
+                if let Change::Amend(rules) = change {
+                    require(rules.version >= self.rules.version || reading.has(VersionMayFall))?;
+                }
                 if reading.has(HashOfSignedOperation) {
                     message = [&key[..], signed.operation_bytes, &signed.signature].concat();
                 }

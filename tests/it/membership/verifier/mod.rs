@@ -61,7 +61,7 @@ misreadings! {
         NonVoterRuleAfterAmendment, NonVotersRemovedOneByOne, NonVoterCutoffOverridesDecision,
         RenameVoidsProposals, RenameSetsStatus, LeaveVoidsNothing, NonVoterRemovalVoidsNothing,
         RecoveryMayBeCertified, RecoveryKeepsProposals, RecoveryPromotesFirst,
-        RecoveryRestampsEveryone, BranchIdNeverChanges;
+        RecoveryRestampsEveryone, BranchIdNeverChanges, VersionMayFall, LaterBlocksExecuted;
     check_proofs: ProofNamesItsCommunity, RecoveryNeedsNoCheckpoint, CheckpointNeedNotBeIncluded;
     check_items: PolkaIdCoversSignatures, ValidRoundMayEqualRound, RecoveryMayBeProposed,
         OperationIdCoversItem, AttestationIdCoversSignature;
