@@ -56,7 +56,7 @@ impl Links {
             entry.is_open() && entry.is_member_link() && entry.dialled.is_some_and(is_former_target)
         };
         for id in self.table.ids_where(is_needless) {
-            self.close(cx, id, CloseCode::OtherBranch);
+            self.close(cx, id, CloseCode::NotNeeded);
         }
         true
     }

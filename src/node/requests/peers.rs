@@ -56,7 +56,7 @@ pub(super) const fn reason_token(reason: CloseReason) -> &'static str {
         | CloseReason::UnauthenticatedReject { code, .. } => match code {
             CloseCode::Timeout => "timeout",
             CloseCode::Full | CloseCode::LowerPriority => "full",
-            CloseCode::OtherBranch => "not_needed",
+            CloseCode::NotNeeded => "not_needed",
             CloseCode::UnknownMember | CloseCode::Banned => "not_a_member",
             CloseCode::AlreadyConnected | CloseCode::Replaced => "replaced",
             CloseCode::Version => "version",

@@ -21,7 +21,7 @@ pub enum CloseCode {
     LowerPriority,
     /// The link is not needed: the bot that dialled it has replaced the peer with another (N-4).
     #[error("link is no longer needed")]
-    OtherBranch,
+    NotNeeded,
     /// The peer's key does not belong to a member of the community.
     #[error("key is not a member of the community")]
     UnknownMember,
@@ -57,7 +57,7 @@ impl CloseCode {
             1 => Self::Timeout,
             2 => Self::Full,
             3 => Self::LowerPriority,
-            4 => Self::OtherBranch,
+            4 => Self::NotNeeded,
             5 => Self::UnknownMember,
             6 => Self::Banned,
             7 => Self::AlreadyConnected,
@@ -76,7 +76,7 @@ impl CloseCode {
             Self::Timeout => 1,
             Self::Full => 2,
             Self::LowerPriority => 3,
-            Self::OtherBranch => 4,
+            Self::NotNeeded => 4,
             Self::UnknownMember => 5,
             Self::Banned => 6,
             Self::AlreadyConnected => 7,
