@@ -100,7 +100,10 @@ pub mod protocol {
 }
 
 pub mod storage {
-    pub use crate::storage::{ItemError, RestoreError, decode_item, encode_item, item_key};
+    pub use crate::storage::{
+        ItemError, RestoreError, check_format, decode_item, encode_item, item_key,
+        later_format_error,
+    };
 }
 
 pub mod util {

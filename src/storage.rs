@@ -6,14 +6,19 @@
 //! format version (1) ‖ bot id (32) ‖ body ‖ checksum (8)
 //! ```
 //!
-//! The checksum is a truncated SHA-256 hash of the key and the preceding bytes.
+//! The checksum is a truncated SHA-256 hash of the key and the preceding bytes. Every format keeps
+//! the first byte and the checksum, which tell an item of another format from a damaged one.
 
 use alloc::collections::BTreeMap;
+use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
+use core::cmp::Ordering;
+use core::fmt::Display;
 
 use bytes::Bytes;
 
+use crate::api::{Error, ErrorKind};
 use crate::crypto::sha256;
 use crate::identity::BotId;
 use crate::wire::Codec;
@@ -142,17 +147,47 @@ pub(crate) fn decode_item_as<T: Codec>(
     T::decode_exact(&decode_item(local_id, key, value)?).map_err(|_| ItemError::Corrupted)
 }
 
-/// Returns `true` if an item is intact, and was written in a newer format than this library's.
-fn is_from_newer_version(key: &[u8], value: &[u8]) -> bool {
-    value
-        .split_last_chunk::<CHECKSUM_LEN>()
-        .is_some_and(|(contents, found)| {
-            contents
-                .first()
-                .is_some_and(|version| *version > StorageItem::FORMAT_VERSION)
-                && !key.starts_with(BLOB_PREFIX.as_bytes())
-                && *found == checksum(key, contents)[..CHECKSUM_LEN]
-        })
+/// Returns the format of an intact item, unless it is this library's.
+fn other_format(key: &[u8], value: &[u8]) -> Option<u8> {
+    let (contents, found) = value.split_last_chunk::<CHECKSUM_LEN>()?;
+    contents.first().copied().filter(|version| {
+        *version != StorageItem::FORMAT_VERSION
+            // A blob has no header, and any member can choose its bytes.
+            && !key.starts_with(BLOB_PREFIX.as_bytes())
+            && *found == checksum(key, contents)[..CHECKSUM_LEN]
+    })
+}
+
+/// Checks that this library can read `subject`, which has the storage format `version`.
+///
+/// # Errors
+///
+/// Fails with [`ErrorKind::UnsupportedVersion`], and advice for the bot's owner.
+pub fn check_format(subject: impl Display, version: u64) -> Result<(), Error> {
+    let supported = StorageItem::FORMAT_VERSION;
+    let formats = format!("storage format {version}, not {supported}");
+    match version.cmp(&supported.into()) {
+        Ordering::Equal => Ok(()),
+        Ordering::Greater => Err(later_format_error(subject, formats)),
+        Ordering::Less => Err(Error::new(
+            ErrorKind::UnsupportedVersion,
+            format!("{subject} was written by a pre-release version of interbot ({formats})"),
+        )
+        .with_hint(
+            "nothing was changed; export the data with the version that wrote it, create or join \
+             a community in a new data directory, and import the data there",
+        )),
+    }
+}
+
+/// Returns the error for a `subject` in a later `format`. The remedy is in the message, because
+/// not every application shows the hint.
+pub fn later_format_error(subject: impl Display, format: impl Display) -> Error {
+    let message = format!(
+        "{subject} was written by a later version of interbot ({format}); upgrade this program"
+    );
+    Error::new(ErrorKind::UnsupportedVersion, message)
+        .with_hint("nothing was changed; the version that wrote it can read it, as can later ones")
 }
 
 /// Prefix of the storage keys of blobs, the values of shared data that are longer than 1 KiB, and of
@@ -252,10 +287,15 @@ impl StoredState {
         self.0.get(key)
     }
 
-    /// Returns `true` if any item was written in a newer format than this library's.
-    pub(crate) fn is_from_newer_version(&self) -> bool {
-        let mut items = self.0.iter();
-        items.any(|(key, value)| is_from_newer_version(key, value))
+    /// Fails if any item is intact, but in a format that this library cannot read.
+    pub(crate) fn check_format(&self) -> Result<(), Error> {
+        let items = self.0.iter();
+        let latest = items
+            .filter_map(|(key, value)| other_format(key, value))
+            .max();
+        latest.map_or(Ok(()), |version| {
+            check_format("the stored state", version.into())
+        })
     }
 
     /// Removes and returns the storage items whose keys start with `prefix`, in key order.

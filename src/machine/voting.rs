@@ -106,8 +106,9 @@ impl Voting {
     /// # Errors
     ///
     /// The kind is [`WrongCommunity`](crate::api::ErrorKind::WrongCommunity) if the items belong to
-    /// another community or key, and [`StorageCorrupted`](crate::api::ErrorKind::StorageCorrupted)
-    /// if the stored ledger is damaged.
+    /// another community or key, [`UnsupportedVersion`](crate::api::ErrorKind::UnsupportedVersion)
+    /// if a later or a pre-release version wrote them, and
+    /// [`StorageCorrupted`](crate::api::ErrorKind::StorageCorrupted) if the ledger is damaged.
     pub fn open(
         crypto: Arc<dyn CryptoProvider>,
         identity: &Identity,
@@ -117,6 +118,7 @@ impl Voting {
     ) -> Result<Self, Error> {
         let now = clamp(now);
         let mut items: StoredState = items.into_iter().collect();
+        items.check_format()?;
         let items = items.take(Membership::STORAGE_PREFIX);
         let bootstrap = Bootstrap::Genesis(Box::new(genesis));
         let (membership, corrupted) = Membership::start(now, bootstrap, identity, &crypto, items)?;

@@ -69,11 +69,7 @@ struct StoredStart {
 
 impl StoredStart {
     fn read(local_id: &BotId, items: &StoredState) -> Result<Self, Error> {
-        if items.is_from_newer_version() {
-            let message = "the stored state was written by a newer version of interbot";
-            return Err(Error::new(ErrorKind::UnsupportedVersion, message)
-                .with_hint("run that version again; nothing was changed"));
-        }
+        items.check_format()?;
         let find = |key: &[u8]| items.get(key);
         let settings = find(Settings::STORAGE_KEY).map(|value| Settings::decode(local_id, value));
         if let Some(Err(ItemError::WrongIdentity(other))) = settings {
@@ -193,7 +189,8 @@ impl Node {
     /// - [`NoCommunity`](ErrorKind::NoCommunity) if there is nothing to resume;
     /// - [`WrongCommunity`](ErrorKind::WrongCommunity) if the items belong to another community or
     ///   another key;
-    /// - [`UnsupportedVersion`](ErrorKind::UnsupportedVersion) if a newer version wrote them;
+    /// - [`UnsupportedVersion`](ErrorKind::UnsupportedVersion) if a later or a pre-release version
+    ///   wrote them;
     /// - [`StorageCorrupted`](ErrorKind::StorageCorrupted) if the membership ledger is damaged.
     ///   Other damage causes only a [`Warning`](crate::api::Warning).
     ///
