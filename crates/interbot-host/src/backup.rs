@@ -12,13 +12,14 @@ use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use interbot::api::{Error, ErrorKind};
+use interbot::internal::storage::check_format;
 use interbot::{BotId, Identity, StorageItem, UnixMillis};
 use zeroize::Zeroizing;
 
 use crate::data_dir::{CONFIG, KEY, NEXT_STATE, STATE, exists, install_next_state};
 use crate::files::{self, DirLock};
 use crate::storage::Visit;
-use crate::{FileStorage, Storage, read_key, write_key};
+use crate::{DataDir, FileStorage, Storage, read_key, write_key};
 
 const MAGIC: &[u8; 16] = b"interbot backup\n";
 /// The secret key is within this many bytes at the start of a backup.
@@ -119,8 +120,9 @@ impl Backup {
     ///
     /// Fails with [`ErrorKind::InUse`] if a bot is running in `dir`, with
     /// [`ErrorKind::WrongCommunity`] if it has another bot's key, with [`ErrorKind::InvalidState`]
-    /// if it has stored state, and otherwise like [`open`](Self::open). Nothing is lost by an error
-    /// or a crash, and the call can be repeated.
+    /// if it has stored state, and otherwise like [`open`](Self::open) and
+    /// [`DataDir::check_format`]. Nothing is lost by an error or a crash, and the call can be
+    /// repeated.
     pub fn restore(&self, dir: impl AsRef<Path>) -> Result<(), Error> {
         self.install(dir.as_ref(), false).map(drop)
     }
@@ -140,6 +142,7 @@ impl Backup {
         let (mut reader, header) = Reader::open(&self.file)?;
         files::create_private_dir(dir).map_err(io_error)?;
         let lock = DirLock::acquire(dir)?;
+        DataDir::check_format(dir)?;
         let has_key = exists(&dir.join(KEY))?;
         if has_key {
             let (present, restored) = (read_key(dir.join(KEY))?.id(), header.identity.id());
@@ -298,15 +301,7 @@ impl<'a> Reader<'a> {
                 .with_hint("give a file that `interbot backup` has written"));
         }
         let [version] = reader.array()?;
-        if version != StorageItem::FORMAT_VERSION {
-            let message = format!(
-                "{} has storage format {version}, but this program supports only format {}",
-                path.display(),
-                StorageItem::FORMAT_VERSION
-            );
-            return Err(Error::new(ErrorKind::UnsupportedVersion, message)
-                .with_hint("restore it with the version of this program that wrote it"));
-        }
+        check_format(path.display(), version.into())?;
         let created_at = UnixMillis(u64::from_be_bytes(reader.array()?));
         let secret = Zeroizing::new(reader.field()?);
         let identity = str::from_utf8(&secret).map(Identity::from_secret_text);
@@ -396,7 +391,6 @@ mod tests {
     use interbot::internal::storage::encode_item;
 
     use super::*;
-    use crate::DataDir;
 
     /// Returns a directory with the bot `old` and its `backup`, and the items in that.
     fn backed_up() -> (tempfile::TempDir, Vec<StorageItem>) {

@@ -7,7 +7,7 @@ use interbot::Identity;
 use interbot::api::{Error, ErrorKind};
 
 use crate::files::{self, DirLock};
-use crate::storage::for_each_stored;
+use crate::storage::{check_state_format, for_each_stored};
 use crate::{FileStorage, random_seed, read_key, write_key};
 
 /// The configuration file of the `interbot` program. This crate only backs it up.
@@ -76,13 +76,15 @@ impl DataDir {
     ///
     /// Fails with [`ErrorKind::InUse`] if the directory is locked, with [`ErrorKind::Io`] if it
     /// cannot be accessed or belongs to another user, and with [`ErrorKind::StorageCorrupted`] if
-    /// its key is invalid or lost. A new key is never generated next to stored state.
+    /// its key is invalid or lost. A new key is never generated next to stored state. Also fails
+    /// like [`check_format`](Self::check_format).
     pub fn open_or_create(path: impl AsRef<Path>) -> Result<Self, Error> {
         let io_error = |error| files::error(path.as_ref(), &error);
         // The program may change its working directory later.
         let path = std::path::absolute(&path).map_err(io_error)?;
         files::create_private_dir(&path).map_err(io_error)?;
         let lock = DirLock::acquire(&path)?;
+        Self::check_format(&path)?;
         install_next_state(&path).map_err(io_error)?;
         remove_temporary_backups(&path);
         let key = path.join(KEY);
@@ -100,6 +102,18 @@ impl DataDir {
             path,
             lock,
         })
+    }
+
+    /// Checks that this version can read the data directory `path`, if it has stored state. The
+    /// format of the state is also that of the other files. It neither locks nor changes anything.
+    ///
+    /// # Errors
+    ///
+    /// Fails with [`ErrorKind::UnsupportedVersion`] if a later or a pre-release version wrote the
+    /// state, and with [`ErrorKind::Io`] if its files cannot be listed.
+    pub fn check_format(path: impl AsRef<Path>) -> Result<(), Error> {
+        check_state_format(&path.as_ref().join(NEXT_STATE))?;
+        check_state_format(&path.as_ref().join(STATE))
     }
 
     /// Returns the absolute path of the directory.
@@ -120,8 +134,7 @@ impl DataDir {
     ///
     /// # Errors
     ///
-    /// Fails with [`ErrorKind::UnsupportedVersion`] if a newer version of this crate wrote the
-    /// state, with [`ErrorKind::WrongCommunity`] if it belongs to another key, with
+    /// Fails with [`ErrorKind::WrongCommunity`] if the state belongs to another key, with
     /// [`ErrorKind::StorageCorrupted`] if it is damaged and no other member has the data, and with
     /// [`ErrorKind::StorageFull`] or [`ErrorKind::Io`] if it cannot be written.
     pub fn storage(&self) -> Result<FileStorage, Error> {

@@ -360,7 +360,7 @@ impl Builder {
     /// | [`NoCommunity`](ErrorKind::NoCommunity) | There is nothing to resume. |
     /// | [`WrongCommunity`](ErrorKind::WrongCommunity) | The stored state belongs to another community or key. |
     /// | [`InUse`](ErrorKind::InUse) | Another bot or program has the directory or the port. |
-    /// | [`UnsupportedVersion`](ErrorKind::UnsupportedVersion) | A newer version wrote the stored state. |
+    /// | [`UnsupportedVersion`](ErrorKind::UnsupportedVersion) | A later or a pre-release version wrote the stored state. |
     /// | [`StorageCorrupted`](ErrorKind::StorageCorrupted) | The key is lost, or the stored state is damaged and no other member can replace it. |
     /// | [`StorageFull`](ErrorKind::StorageFull), [`Io`](ErrorKind::Io) | The system refused an operation, or the directory belongs to another user. |
     pub async fn start(self) -> Result<Bot, Error> {

@@ -11,7 +11,7 @@ use interbot::bytes::Bytes;
 
 pub use self::batch::StorageBatch;
 pub use self::file::FileStorage;
-pub(crate) use self::file::for_each_stored;
+pub(crate) use self::file::{check_state_format, for_each_stored};
 pub use self::memory::MemoryStorage;
 
 /// A durable key-value map for the stored state of one bot.

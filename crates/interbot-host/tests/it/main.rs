@@ -7,6 +7,7 @@ mod community;
 mod conformance;
 mod examples;
 mod migration;
+mod other_formats;
 mod scale;
 mod start;
 mod stop;

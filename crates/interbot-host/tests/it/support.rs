@@ -1,9 +1,10 @@
 //! Helpers for starting bots and waiting for them.
 
-use std::io;
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Condvar, Mutex};
 use std::time::Duration;
+use std::{fs, io};
 
 use interbot::api::Warning;
 use interbot::bytes::Bytes;
@@ -169,6 +170,20 @@ pub(crate) async fn assert_replicated(bot: &Bot, key: &str, expected: &str) {
 pub(crate) async fn assert_karma(bot: &Bot, expected: i64) {
     eventually(async || (bot.counter("karma").get("rust").await == Ok(expected)).then_some(()))
         .await;
+}
+
+/// Returns the contents of all files below `dir`, by path.
+pub(crate) fn read_tree(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
+    let mut files = BTreeMap::new();
+    for entry in fs::read_dir(dir).unwrap() {
+        let path = entry.unwrap().path();
+        if path.is_dir() {
+            files.extend(read_tree(&path));
+        } else if path.is_file() {
+            files.insert(path.clone(), fs::read(path).unwrap());
+        }
+    }
+    files
 }
 
 /// Waits until `bot` reports damaged storage.

@@ -20,9 +20,10 @@ use std::{fmt, fs, io};
 
 use interbot::api::{Error, ErrorKind, GetStatus, Method};
 use interbot::bytes::Bytes;
+use interbot::internal::storage::{check_format, later_format_error};
 use interbot::{Action, Identity, Node, Options, Output, StorageItem};
 
-use self::database::{Access, Database, Failure, catch_damage};
+use self::database::{Access, Database, Failure, catch_damage, later_redb_format};
 use self::pages::{PageDir, page_name};
 use super::{Storage, Visit};
 use crate::files::{self, DirLock};
@@ -60,7 +61,7 @@ impl FileStorage {
     pub(crate) fn open(path: PathBuf, identity: &Identity, lock: DirLock) -> Result<Self, Error> {
         let dir = StateDir::new(path, identity);
         files::create_private_dir(&dir.path).map_err(|error| dir.error(&error))?;
-        dir.check_version()?;
+        check_state_format(&dir.path)?;
         let mut damage_reports = Vec::new();
         let files = dir
             .open(&mut damage_reports)
@@ -180,7 +181,7 @@ pub(crate) fn for_each_stored(
     if !dir.path.try_exists()? {
         return Ok(());
     }
-    dir.check_version().map_err(io::Error::other)?;
+    check_state_format(&dir.path).map_err(io::Error::other)?;
     let open = |name| {
         let database = dir.open_intact(name, Access::ReadOnly)?;
         database.map_err(|defect| corrupted(dir.describe(name, &defect), STOPPED_HINT))
@@ -194,6 +195,40 @@ pub(crate) fn for_each_stored(
     let result = dir.for_each(&items, STOPPED_HINT, visit);
     close((items, backup));
     result
+}
+
+/// Fails if the directory `path` holds state in a format that this program cannot read. Changes
+/// nothing.
+///
+/// The highest `N` among the files `NAME.vN.EXTENSION` is the format of everything in it.
+pub(crate) fn check_state_format(path: &Path) -> Result<(), Error> {
+    let failed = |error| files::error(path, &error);
+    let entries = match fs::read_dir(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+        entries => entries.map_err(failed)?,
+    };
+    let version = |file: &Path| -> Option<u64> {
+        file.file_stem()?
+            .to_str()?
+            .rsplit_once(".v")?
+            .1
+            .parse()
+            .ok()
+    };
+    let mut latest = None;
+    for entry in entries {
+        let file = entry.map_err(failed)?.path();
+        latest = latest.max(version(&file));
+        if file.extension().is_some_and(|it| it == "redb")
+            && let Some(format) = later_redb_format(&file)
+        {
+            return Err(later_format_error(
+                file.display(),
+                format_args!("redb format {format}"),
+            ));
+        }
+    }
+    latest.map_or(Ok(()), |version| check_format(path.display(), version))
 }
 
 /// The advice after a backup has met damage.
@@ -306,27 +341,6 @@ impl StateDir {
 
     fn pages(&self) -> PageDir {
         PageDir(self.path.join("history"))
-    }
-
-    /// Fails if there is a database in a format that this program cannot read.
-    fn check_version(&self) -> Result<(), Error> {
-        let version = |path: &Path| -> Option<u64> {
-            let name = path.file_name()?.to_str()?.strip_suffix(".redb")?;
-            name.rsplit_once(".v")?.1.parse().ok()
-        };
-        let mut newest = None;
-        for entry in fs::read_dir(&self.path).map_err(|error| self.error(&error))? {
-            newest = newest.max(version(&entry.map_err(|error| self.error(&error))?.path()));
-        }
-        let Some(version) = newest.filter(|version| *version != u64::from(FORMAT_VERSION)) else {
-            return Ok(());
-        };
-        let message = format!(
-            "{} has storage format {version}, but this program supports only format {FORMAT_VERSION}",
-            self.path.display()
-        );
-        Err(Error::new(ErrorKind::UnsupportedVersion, message)
-            .with_hint("start the version of this program that wrote it; nothing was changed"))
     }
 
     /// Opens both databases, rebuilds those that are damaged or missing, and makes their essential

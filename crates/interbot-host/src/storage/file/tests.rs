@@ -389,7 +389,7 @@ fn newer_format_or_other_key_is_refused_and_loses_nothing() {
         ErrorKind::WrongCommunity
     );
     let (newer, before) = (
-        dir.path().join("items.v4.redb"),
+        dir.path().join("items.v200.redb"),
         fs::read(dir.path().join(ITEMS)).unwrap(),
     );
     fs::write(&newer, "a future format").unwrap();
