@@ -12,7 +12,8 @@ use clap::builder::BoolishValueParser;
 use clap::{Args, ValueEnum};
 use etcetera::BaseStrategy;
 use interbot::BotId;
-use interbot_host::ListenAddress;
+use interbot::api::ErrorKind;
+use interbot_host::{DataDir, ListenAddress};
 use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::error::{Context, Result, invalid};
@@ -262,6 +263,9 @@ impl Settings {
                 file.display(),
                 error.message()
             ))
+            .with_hint(
+                "correct that line; if it is meant for a later version, upgrade this program",
+            )
         })?;
         for path in settings.tls_cert.iter_mut().chain(&mut settings.tls_key) {
             *path = file.with_file_name("").join(&*path);
@@ -290,6 +294,13 @@ impl Config {
             Some(dir) => dir,
             None => default_data_dir()?,
         };
+        // Every subcommand passes here before it reads a file of the directory. Other errors get
+        // better advice where the directory is used.
+        if let Err(error) = DataDir::check_format(&data_dir)
+            && error.kind == ErrorKind::UnsupportedVersion
+        {
+            return Err(error);
+        }
         let file = data_dir.join(FILE_NAME);
         let settings = match explicit {
             Some(settings) => settings,
