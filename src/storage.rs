@@ -226,7 +226,7 @@ pub struct StorageItem {
 impl StorageItem {
     /// The version of the storage format that this library writes. A host must not modify stored
     /// state that was written in a newer format.
-    pub const FORMAT_VERSION: u8 = 3;
+    pub const FORMAT_VERSION: u8 = 4;
 
     /// Prefix of the keys of large values and of the history, which the node loads on demand. At a
     /// start, the host may pass any non-empty value in place of the stored one.

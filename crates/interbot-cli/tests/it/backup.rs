@@ -131,7 +131,7 @@ fn backup_of_a_damaged_bot_fails_and_repairs_nothing() {
     use std::os::unix::fs::FileExt;
 
     let mut bot = filled();
-    let (path, before) = (bot.path("bot/state/items.v3.redb"), names(&bot));
+    let (path, before) = (bot.path("bot/state/items.v4.redb"), names(&bot));
     let file = fs::File::options().write(true).open(&path).unwrap();
     for (page, bytes) in (0..).zip(fs::read(&path).unwrap().chunks(4096)) {
         if bytes[100..].starts_with(b"tea0") || bytes[101..].starts_with(b"tea0") {

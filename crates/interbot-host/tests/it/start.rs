@@ -136,8 +136,8 @@ async fn new_files_are_private() {
         "key",
         "lock",
         "state",
-        "state/items.v3.redb",
-        "state/backup.v3.redb",
+        "state/items.v4.redb",
+        "state/backup.v4.redb",
     ] {
         let metadata = dirs.path("ann").join(name).metadata().unwrap();
         assert_eq!(metadata.mode() & 0o077, 0, "{name}");

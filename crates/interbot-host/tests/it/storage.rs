@@ -14,7 +14,7 @@ use crate::support::*;
 
 /// Flips a bit in every occurrence of `text` in the database of the bot in `dir`.
 fn flip_bits(dir: &Path, text: &[u8]) {
-    let path = dir.join("state/items.v3.redb");
+    let path = dir.join("state/items.v4.redb");
     let bytes = fs::read(&path).unwrap();
     let offsets: Vec<_> = memchr::memmem::find_iter(&bytes, text).collect();
     assert!(!offsets.is_empty());
@@ -56,14 +56,14 @@ async fn assert_kept(dirs: &Dirs, name: &str) {
         assert_eq!(error.kind, ErrorKind::StorageCorrupted);
         assert!(error.message.contains("no other member"), "{error:?}");
         let hint = error.hint.unwrap();
-        assert!(hint.contains("interbot restore") && hint.contains("items.v3.damaged"));
+        assert!(hint.contains("interbot restore") && hint.contains("items.v4.damaged"));
     }
     assert!(contents(dirs.root()) == before);
 }
 
 #[tokio::test]
 async fn lone_bot_with_damaged_database_keeps_its_files_until_it_is_restored() {
-    const ITEMS: &str = "state/items.v3.redb";
+    const ITEMS: &str = "state/items.v4.redb";
     let dirs = Dirs::new();
     let (dir, file) = (dirs.path("ann"), dirs.path("backup"));
     let ann = dirs.create("ann").await;
@@ -100,7 +100,7 @@ async fn lone_bot_whose_owner_gives_up_the_data_keeps_its_membership() {
     put(&ann, "tea", "a hot drink").await;
     let community = ann.status().await.unwrap().community;
     ann.stop().await.unwrap();
-    let file = dirs.path("ann/state/items.v3.redb");
+    let file = dirs.path("ann/state/items.v4.redb");
     // The file from the first time does not stand for the second.
     for text in ["a hot drink", "membership/genesis"] {
         flip_bits(&dirs.path("ann"), text.as_bytes());
@@ -203,7 +203,7 @@ async fn damaged_values_or_a_destroyed_database_are_fetched_again() {
     let damages: [fn(&Path); 3] = [
         |dir| flip_bits(dir, b"a short value"),
         |dir| flip_bits(dir, b"00000007 00000007"),
-        |dir| fs::write(dir.join("state/items.v3.redb"), "garbage").unwrap(),
+        |dir| fs::write(dir.join("state/items.v4.redb"), "garbage").unwrap(),
     ];
     for damage in damages {
         bob.stop().await.unwrap();
@@ -275,7 +275,7 @@ async fn full_disk_stops_the_bot_with_a_typed_error_and_keeps_confirmed_writes()
             Some(long_value(number))
         );
     }
-    assert!(!dirs.path("ann/state/items.v3.damaged").exists());
+    assert!(!dirs.path("ann/state/items.v4.damaged").exists());
 }
 
 #[cfg(unix)]
@@ -314,7 +314,7 @@ async fn killed_process_keeps_every_confirmed_write() {
         );
         ann.stop().await.unwrap();
     }
-    assert!(!dirs.path("ann/state/items.v3.damaged").exists());
+    assert!(!dirs.path("ann/state/items.v4.damaged").exists());
 }
 
 #[tokio::test]
@@ -350,7 +350,7 @@ async fn overwriting_one_value_does_not_fill_the_disk() {
     for number in 0..300 {
         put(&ann, "hot", &long_value(number)).await;
     }
-    let len = fs::metadata(dirs.path("ann/state/items.v3.redb"))
+    let len = fs::metadata(dirs.path("ann/state/items.v4.redb"))
         .unwrap()
         .len();
     assert!(len < 7_000_000, "{len} bytes after writing 13 MB");

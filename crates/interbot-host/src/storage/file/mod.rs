@@ -1,7 +1,7 @@
 //! Storage in two [redb](https://www.redb.org) databases, with automatic repair.
 //!
-//! `items.v3.redb` holds all items except the pages of the history, which are files in `history/`.
-//! `backup.v3.redb` holds a second copy of the few [essential](StorageItem::is_essential) items.
+//! `items.v4.redb` holds all items except the pages of the history, which are files in `history/`.
+//! `backup.v4.redb` holds a second copy of the few [essential](StorageItem::is_essential) items.
 //! Each batch is committed to the first database, and then its essential items to the second.
 //!
 //! A damaged file is renamed, and a new one is built from the essential items of the other. Every

@@ -10,8 +10,8 @@ use super::{FileStorage, for_each_stored};
 use crate::Storage;
 use crate::files::DirLock;
 
-const ITEMS: &str = "items.v3.redb";
-const BACKUP: &str = "backup.v3.redb";
+const ITEMS: &str = "items.v4.redb";
+const BACKUP: &str = "backup.v4.redb";
 const ENTRIES: usize = 100;
 
 fn try_open(dir: &Path, seed: u8) -> Result<FileStorage, interbot::api::Error> {
@@ -376,8 +376,8 @@ fn outdated_file_gets_the_essential_items_of_the_other() {
 #[test]
 fn interrupted_repair_is_completed_at_the_next_start() {
     let dir = populated();
-    fs::rename(dir.path().join(ITEMS), dir.path().join("items.v3.damaged")).unwrap();
-    fs::write(dir.path().join("items.v3.new"), "half a database").unwrap();
+    fs::rename(dir.path().join(ITEMS), dir.path().join("items.v4.damaged")).unwrap();
+    fs::write(dir.path().join("items.v4.new"), "half a database").unwrap();
     assert_eq!(open(dir.path()).load().unwrap(), essential_items());
 }
 
