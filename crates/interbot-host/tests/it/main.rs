@@ -6,6 +6,7 @@ mod blocking;
 mod community;
 mod conformance;
 mod examples;
+mod frozen;
 mod migration;
 mod other_formats;
 mod scale;
