@@ -22,6 +22,8 @@ mod migration;
 mod rate;
 mod session;
 mod text;
+#[cfg(test)]
+mod vectors;
 
 use std::future::ready;
 

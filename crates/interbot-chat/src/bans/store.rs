@@ -159,7 +159,7 @@ pub(crate) struct Lift {
 }
 
 impl Lift {
-    pub(super) fn new(ban: &Ban, channel: &str, config: &Config) -> Self {
+    pub(crate) fn new(ban: &Ban, channel: &str, config: &Config) -> Self {
         let place = CaseMapping::Rfc1459.fold(&format!("{} {channel}", config.network));
         Self {
             key: format!(
