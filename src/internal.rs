@@ -100,10 +100,8 @@ pub mod protocol {
 }
 
 pub mod storage {
-    pub use crate::storage::{
-        ItemError, RestoreError, check_format, decode_item, encode_item, item_key,
-        later_format_error,
-    };
+    pub use crate::api::format::{check_format, later_format_error};
+    pub use crate::storage::{ItemError, RestoreError, decode_item, encode_item, item_key};
 }
 
 pub mod util {

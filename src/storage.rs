@@ -10,15 +10,11 @@
 //! the first byte and the checksum, which tell an item of another format from a damaged one.
 
 use alloc::collections::BTreeMap;
-use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
-use core::cmp::Ordering;
-use core::fmt::Display;
 
 use bytes::Bytes;
 
-use crate::api::{Error, ErrorKind};
 use crate::crypto::sha256;
 use crate::identity::BotId;
 use crate::wire::Codec;
@@ -158,38 +154,6 @@ fn other_format(key: &[u8], value: &[u8]) -> Option<u8> {
     })
 }
 
-/// Checks that this library can read `subject`, which has the storage format `version`.
-///
-/// # Errors
-///
-/// Fails with [`ErrorKind::UnsupportedVersion`], and advice for the bot's owner.
-pub fn check_format(subject: impl Display, version: u64) -> Result<(), Error> {
-    let supported = StorageItem::FORMAT_VERSION;
-    let formats = format!("storage format {version}, not {supported}");
-    match version.cmp(&supported.into()) {
-        Ordering::Equal => Ok(()),
-        Ordering::Greater => Err(later_format_error(subject, formats)),
-        Ordering::Less => Err(Error::new(
-            ErrorKind::UnsupportedVersion,
-            format!("{subject} was written by a pre-release version of interbot ({formats})"),
-        )
-        .with_hint(
-            "nothing was changed; export the data with the version that wrote it, create or join \
-             a community in a new data directory, and import the data there",
-        )),
-    }
-}
-
-/// Returns the error for a `subject` in a later `format`. The remedy is in the message, because
-/// not every application shows the hint.
-pub fn later_format_error(subject: impl Display, format: impl Display) -> Error {
-    let message = format!(
-        "{subject} was written by a later version of interbot ({format}); upgrade this program"
-    );
-    Error::new(ErrorKind::UnsupportedVersion, message)
-        .with_hint("nothing was changed; the version that wrote it can read it, as can later ones")
-}
-
 /// Prefix of the storage keys of blobs, the values of shared data that are longer than 1 KiB, and of
 /// the pages of the history.
 ///
@@ -287,15 +251,12 @@ impl StoredState {
         self.0.get(key)
     }
 
-    /// Fails if any item is intact, but in a format that this library cannot read.
-    pub(crate) fn check_format(&self) -> Result<(), Error> {
+    /// Returns the latest format among the intact items that this library cannot read.
+    pub(crate) fn other_format(&self) -> Option<u8> {
         let items = self.0.iter();
-        let latest = items
+        items
             .filter_map(|(key, value)| other_format(key, value))
-            .max();
-        latest.map_or(Ok(()), |version| {
-            check_format("the stored state", version.into())
-        })
+            .max()
     }
 
     /// Removes and returns the storage items whose keys start with `prefix`, in key order.

@@ -130,7 +130,7 @@ api_types! {
         StorageFull,
         /// The key or the stored state is damaged.
         StorageCorrupted,
-        /// The stored state was written by a newer version of this library.
+        /// This needs a protocol version or a storage format that this release does not implement.
         UnsupportedVersion,
         /// Another operation on a file or socket failed.
         Io,

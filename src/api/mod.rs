@@ -66,6 +66,7 @@ mod error;
 mod event;
 #[cfg(feature = "serde")]
 mod event_serde;
+pub(crate) mod format;
 mod json;
 mod membership;
 mod messaging;

@@ -33,8 +33,9 @@ impl HeadGossip {
     /// Starts a bot, which has no members until [`set_members`](Self::set_members).
     ///
     /// `seed` must be 32 fresh random bytes at every start. `items` are the storage items that
-    /// earlier runs have persisted. If they are lost or damaged, the bot recovers from its peers'
-    /// HEADs. It publishes no HEAD until its first write is durable, so [poll](Self::poll) it.
+    /// earlier runs have persisted. If they are lost, damaged or in another format, the bot recovers
+    /// from its peers' HEADs. It publishes no HEAD until its first write is durable, so
+    /// [poll](Self::poll) it.
     #[must_use]
     pub fn open(
         crypto: Arc<dyn CryptoProvider>,

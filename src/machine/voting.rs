@@ -11,6 +11,7 @@ use bytes::Bytes;
 use super::driver::{Driver, PeerLink, Standalone, clamp};
 use super::{GossipAction, GossipInput};
 use crate::api::Error;
+use crate::api::format::check_items;
 use crate::convention::{Output, UsageError};
 use crate::crypto::CryptoProvider;
 use crate::identity::{BotId, Identity};
@@ -118,7 +119,7 @@ impl Voting {
     ) -> Result<Self, Error> {
         let now = clamp(now);
         let mut items: StoredState = items.into_iter().collect();
-        items.check_format()?;
+        check_items(&items)?;
         let items = items.take(Membership::STORAGE_PREFIX);
         let bootstrap = Bootstrap::Genesis(Box::new(genesis));
         let (membership, corrupted) = Membership::start(now, bootstrap, identity, &crypto, items)?;

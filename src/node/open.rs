@@ -11,6 +11,7 @@ use super::core::Core;
 use super::requests::{Requests, check_address, check_advertised};
 use super::settings::Settings;
 use super::{Node, Options, Start};
+use crate::api::format::check_items;
 use crate::api::text::Notice;
 use crate::api::{Error, ErrorKind};
 use crate::crypto::{CryptoProvider, Random};
@@ -69,7 +70,7 @@ struct StoredStart {
 
 impl StoredStart {
     fn read(local_id: &BotId, items: &StoredState) -> Result<Self, Error> {
-        items.check_format()?;
+        check_items(items)?;
         let find = |key: &[u8]| items.get(key);
         let settings = find(Settings::STORAGE_KEY).map(|value| Settings::decode(local_id, value));
         if let Some(Err(ItemError::WrongIdentity(other))) = settings {
