@@ -21,6 +21,7 @@
 //! | see everything that a bot can do | the requests of the [`api`] module |
 //! | use, test or fuzz one mechanism without a node | [its state machine](#the-six-mechanisms) |
 //! | verify a decision offline | [`membership::Proof`] |
+//! | know what to rely on | the [guarantees and limits](manual::limits) |
 //! | understand the protocol | the [overview](manual::overview) and the rest of the [`manual`] |
 //!
 //! There is one API. An application makes [requests](api::Request), the node answers each exactly

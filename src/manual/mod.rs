@@ -52,6 +52,10 @@ pub mod cddl {}
 pub mod threats {}
 
 #[doc = include_str!("links.txt")]
+#[doc = include_str!("limits.md")]
+pub mod limits {}
+
+#[doc = include_str!("links.txt")]
 #[doc = include_str!("conformance.md")]
 pub mod conformance {}
 

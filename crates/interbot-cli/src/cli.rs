@@ -214,6 +214,7 @@ mod tests {
             "../../README.md",
             "../../src/manual/owners.md",
             "../../src/manual/deployment.md",
+            "../../src/manual/limits.md",
         ] {
             let text = std::fs::read_to_string(file).unwrap();
             // Odd parts are code, in which only a block has meaningful line breaks.

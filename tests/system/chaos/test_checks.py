@@ -1,6 +1,6 @@
 """Plants each violation in a valid history, and expects the checks to find only that.
 
-It also plants what the README's limits allow, and expects them to find nothing.
+It also plants what the manual's limits allow, and expects them to find nothing.
 """
 
 import re

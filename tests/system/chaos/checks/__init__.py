@@ -1,4 +1,4 @@
-"""Checks a history against the guarantees and limits in the project's README.
+"""Checks a history against the guarantees and limits in src/manual/limits.md.
 
 Each check yields the name of a violated property with the records that show it.
 """
