@@ -123,6 +123,7 @@ def test_bots_in_three_languages_vote_count_and_call_each_other(installation, ru
             "py",
             [
                 CHAT_OUTPUT,
+                ["tea: None", "karma: 1"],
                 [r"\S+", "no member has that command", "teabot tea .*hot.*"],
                 ["tea has 1 karma"],
             ],

@@ -1,4 +1,4 @@
-"""Runs the Python snippet in the README of the repository."""
+"""Runs the snippet in the package's README that joins with the variable INVITATION."""
 
 import asyncio
 import os
@@ -13,8 +13,9 @@ PACKAGE = Path(__file__).resolve().parents[1]
 
 class ReadmeTest(BotTest):
     async def test_quick_start_joins_and_shares_data(self) -> None:
-        readme = (PACKAGE.parents[2] / "README.md").read_text(encoding="utf-8")
-        snippet = readme.split("```python\n")[1].split("```")[0]
+        readme = (PACKAGE / "README.md").read_text(encoding="utf-8")
+        blocks = [rest.split("```")[0] for rest in readme.split("```python\n")[1:]]
+        [snippet] = [block for block in blocks if "INVITATION" in block]
         ann = await self.open("ann")
         await ann.map("facts").put("tea", "hot")
         await ann.counter("karma").add("rust", 1)

@@ -1,6 +1,6 @@
 //! Runs the snippets in the documentation.
 //!
-//! The README's Rust snippets are compiled from `examples/hello_bot.rs` and `snippets/`, and a test
+//! The READMEs' Rust snippets are compiled from `examples/hello_bot.rs` and `snippets/`, and a test
 //! checks that they are equal. The Python package's tests run the Python snippet.
 
 use std::fs;
@@ -92,8 +92,9 @@ impl Drop for Script {
 fn readme_quotes_the_compiled_snippets() {
     let hello_bot = include_str!("../../../../examples/hello_bot.rs");
     let (_introduction, hello_bot) = hello_bot.split_once("\n\n").unwrap();
+    let quoted = code_blocks("crates/interbot-host/README.md", "rust");
+    assert_eq!(quoted, [hello_bot]);
     let compiled = [
-        hello_bot,
         include_str!("snippets/sans_io.rs"),
         include_str!("snippets/simulator.rs"),
     ];
@@ -104,7 +105,7 @@ fn readme_quotes_the_compiled_snippets() {
 fn quick_starts_form_one_community() {
     let home = TestBot::new();
     let dir = home.path("");
-    let script = Script::run("README.md", "-d ann create", &dir);
+    let script = Script::run("crates/interbot-cli/README.md", "-d ann create", &dir);
     assert!(
         script.0.stdout().starts_with("hot\nNAME"),
         "{}",
