@@ -18,9 +18,13 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - uses: dtolnay/rust-toolchain@stable
-      - name: Compare the tag with Cargo.toml
+      - name: Compare the tag with the manifests and the changelog
         if: github.ref_type == 'tag'
-        run: test "v$(cargo pkgid -p interbot | sed 's/.*[#@]//')" = "$GITHUB_REF_NAME"
+        run: |
+          version=${GITHUB_REF_NAME#v}
+          test "$(cargo pkgid -p interbot | sed 's/.*[#@]//')" = "$version"
+          test "$(jq -r .version crates/interbot-cli/npm/package.json)" = "$version"
+          grep -Ex "## $version \([0-9-]{10}\)" CHANGELOG.md
       - run: cargo publish --locked --workspace --dry-run
 
   package:
