@@ -69,6 +69,13 @@ jobs:
           echo "CC_${TARGET//-/_}=arm-linux-musleabihf-gcc" >>"$GITHUB_ENV"
           echo CARGO_TARGET_ARMV7_UNKNOWN_LINUX_MUSLEABIHF_LINKER=arm-linux-gnueabihf-gcc >>"$GITHUB_ENV"
       - run: pip install -r crates/interbot-cli/python/requirements-dev.txt -r tests/system/requirements.txt
+      - name: Point the packages' relative links at the repository
+        run: |
+          for package in crates/interbot-cli/{python,npm}; do
+            base=$GITHUB_SERVER_URL/$GITHUB_REPOSITORY/blob/$GITHUB_SHA/$package
+            sed "s|](\.\./|]($base/../|g" "$package/README.md" >README.tmp
+            mv README.tmp "$package/README.md"
+          done
       - name: Build the program with iroh, and package it
         run: bash .ci/package --target "$TARGET" dist
       - name: Run a Python, a Node.js and a Rust bot from the packages
