@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from bots import Bot, admit, execute, invite, printed_command
+from bots import Bot, admit, community, execute, invite, printed_command
 from testbed import require, until
 
 from .chromium import Browser
@@ -282,6 +282,32 @@ def test_lost_quorum_leads_the_page(program, testbed, browser):
     assert "missing: eggbot" in browser.text("#problem")
     assert "Next step: Wait" in browser.text("#problem")
     check_layouts(browser, "quorum")
+
+
+def test_banner_heading_is_a_whole_statement(program, testbed, browser):
+    first, *_, last = community(testbed, 4)
+    open_dashboard(browser, first)
+    last.kill()
+    browser.wait_for("#problem", last.name)
+    browser.wait_for("#problem", "3 of 4")
+    assert browser.text("#problem .lead") == "3 of 4 voters are reachable, and a decision needs 3"
+    assert f"missing: {last.name}" in browser.text("#problem")
+    check_layouts(browser, "missing")
+
+    # The banner also shows the server's errors, which lets the test choose the message.
+    headings = [
+        "tcp://192.0.2.1:7700: connection refused",
+        "5m ago: the disk is full",
+        "No member is reachable: ann (closed (code 1); try later)",
+        'Proposal 4 is to admit "Dr. Tea :)"',
+        "Run `cd bot; interbot run`",
+    ]
+    for number, heading in enumerate(headings):
+        body = json.dumps({"message": f"{heading}. Detail {number}."})
+        browser.evaluate(f"fetch = async () => Response.json({body}, {{status: 500}})")
+        browser.wait_for("#problem", f"Detail {number}.")
+        assert browser.text("#problem .lead") == heading.replace("`", "")
+    assert not browser.errors, browser.errors
 
 
 def test_another_branch_leads_the_page(program, testbed, browser):

@@ -17,8 +17,21 @@ addEventListener("hashchange", () => location.reload());
 const capitalised = (text) => text.charAt(0).toUpperCase() + text.slice(1);
 const scrollButton = (text, id) => button(text, () => byId(id).scrollIntoView());
 
-/** Splits a message after its first clause, which names the problem. */
-const headline = (message) => message.match(/^(.*?)(?:[:.] (.*))?$/s).slice(1);
+/**
+ * Splits a message at its first full stop or semicolon outside quotes, code and parentheses.
+ * A colon does not count, because what precedes it can be a mere label, address or time.
+ */
+function headline(message) {
+  let depth = 0;
+  for (const { 0: token, index } of message.matchAll(/"(?:[^"\\]|\\.)*"|`[^`]*`|[()]|[.;] /g)) {
+    if (token === "(") depth++;
+    else if (token === ")") depth--;
+    else if (depth === 0 && /^[.;]/.test(token)) {
+      return [message.slice(0, index), message.slice(index + token.length)];
+    }
+  }
+  return [message];
+}
 
 function banner(tone, message, advice, action, also) {
   const [lead, details] = headline(message);
