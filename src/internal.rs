@@ -100,7 +100,7 @@ pub mod protocol {
 }
 
 pub mod storage {
-    pub use crate::api::format::{check_format, later_format_error};
+    pub use crate::api::format::check_format;
     pub use crate::storage::{ItemError, RestoreError, decode_item, encode_item, item_key};
 }
 

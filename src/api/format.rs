@@ -31,7 +31,7 @@ pub fn check_format(subject: impl Display, version: u64) -> Result<(), Error> {
 
 /// Returns the error for a `subject` in a later `format`. The remedy is in the message, because
 /// not every application shows the hint.
-pub fn later_format_error(subject: impl Display, format: impl Display) -> Error {
+fn later_format_error(subject: impl Display, format: impl Display) -> Error {
     let message = format!(
         "{subject} was written by a later version of interbot ({format}); upgrade this program"
     );

@@ -1,7 +1,6 @@
 //! State in another format is refused with the right advice, and stays as it is.
 
 use std::fs;
-use std::path::Path;
 
 use interbot::api::{Error, ErrorKind};
 use interbot::internal::crypto::sha256;
@@ -21,14 +20,6 @@ async fn backed_up() -> Dirs {
     let dir = DataDir::open(dirs.path("ann")).unwrap();
     dir.back_up(dirs.path("backup")).unwrap();
     dirs
-}
-
-fn set_bytes(file: &Path, offsets: &[usize], value: u8) {
-    let mut bytes = fs::read(file).unwrap();
-    for offset in offsets {
-        bytes[*offset] = value;
-    }
-    fs::write(file, bytes).unwrap();
 }
 
 #[track_caller]
@@ -81,23 +72,12 @@ async fn unfinished_conversion_or_move_of_later_version_is_refused() {
 }
 
 #[tokio::test]
-async fn database_of_later_redb_is_not_repaired() {
-    for name in ["items", "backup"] {
-        let dirs = backed_up().await;
-        let file = dirs.path(&format!("ann/state/{name}.v{CURRENT}.redb"));
-        // Each of the two commit slots starts with the format. A change to only one is damage.
-        set_bytes(&file, &[64], 4);
-        DataDir::check_format(dirs.path("ann")).unwrap();
-        set_bytes(&file, &[64, 192], 4);
-        assert_directory_is_refused(&dirs, "upgrade").await;
-    }
-}
-
-#[tokio::test]
 async fn backup_is_refused() {
     let dirs = backed_up().await;
     for (format, word) in OTHER_FORMATS {
-        set_bytes(&dirs.path("backup"), &["interbot backup\n".len()], format);
+        let mut bytes = fs::read(dirs.path("backup")).unwrap();
+        bytes["interbot backup\n".len()] = format;
+        fs::write(dirs.path("backup"), bytes).unwrap();
         assert_unsupported(Backup::open(dirs.path("backup")), word);
     }
 }

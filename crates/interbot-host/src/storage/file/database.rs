@@ -1,8 +1,7 @@
 //! One redb file of storage items.
 
 use std::fs::File;
-use std::io::{self, Read};
-use std::ops::Range;
+use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 
@@ -88,20 +87,6 @@ pub(super) fn catch_damage<T>(
 ) -> Result<T, Failure> {
     catch_unwind(AssertUnwindSafe(operation))
         .unwrap_or_else(|_| Err(Failure::Damaged("a page is malformed".into())))
-}
-
-/// Returns the file format of the database at `path` if a later redb has written it. redb itself
-/// reports such a file as corrupted.
-pub(super) fn later_redb_format(path: &Path) -> Option<u8> {
-    /// A higher number is more likely to be the fill pattern of a failing disk.
-    const LATER_FORMATS: Range<u8> = 4..16;
-    /// The offsets of the two commit slots, each of which starts with the format.
-    const SLOTS: [usize; 2] = [64, 192];
-    let mut header = [0; SLOTS[1] + 1];
-    File::open(path).ok()?.read_exact(&mut header).ok()?;
-    let [format, copy] = SLOTS.map(|offset| header[offset]);
-    (header.starts_with(b"redb") && format == copy && LATER_FORMATS.contains(&format))
-        .then_some(format)
 }
 
 fn is_blob(key: &[u8]) -> bool {

@@ -20,10 +20,10 @@ use std::{fmt, fs, io};
 
 use interbot::api::{Error, ErrorKind, GetStatus, Method};
 use interbot::bytes::Bytes;
-use interbot::internal::storage::{check_format, later_format_error};
+use interbot::internal::storage::check_format;
 use interbot::{Action, Identity, Node, Options, Output, StorageItem};
 
-use self::database::{Access, Database, Failure, catch_damage, later_redb_format};
+use self::database::{Access, Database, Failure, catch_damage};
 use self::pages::{PageDir, page_name};
 use super::{Storage, Visit};
 use crate::files::{self, DirLock};
@@ -219,14 +219,6 @@ pub(crate) fn check_state_format(path: &Path) -> Result<(), Error> {
     for entry in entries {
         let file = entry.map_err(failed)?.path();
         latest = latest.max(version(&file));
-        if file.extension().is_some_and(|it| it == "redb")
-            && let Some(format) = later_redb_format(&file)
-        {
-            return Err(later_format_error(
-                file.display(),
-                format_args!("redb format {format}"),
-            ));
-        }
     }
     latest.map_or(Ok(()), |version| check_format(path.display(), version))
 }
