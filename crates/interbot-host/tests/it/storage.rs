@@ -1,9 +1,8 @@
 //! Storage faults in a running bot: damage, a full disk, a slow disk, and `kill -9`.
 
-use std::collections::BTreeMap;
 use std::fs;
 use std::io::{BufRead, BufReader, Seek, SeekFrom, Write};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
 
@@ -31,22 +30,9 @@ fn long_value(number: usize) -> String {
     format!("{number:08} ").repeat(5_000)
 }
 
-/// Returns the contents of all files below `dir`.
-fn contents(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
-    let mut files = BTreeMap::new();
-    for path in dir.read_dir().unwrap().map(|entry| entry.unwrap().path()) {
-        if path.is_dir() {
-            files.append(&mut contents(&path));
-        } else if path.is_file() {
-            files.insert(path.clone(), fs::read(path).unwrap());
-        }
-    }
-    files
-}
-
 /// Asserts that the damaged bot `name` neither starts nor is backed up, and that no file changes.
 async fn assert_kept(dirs: &Dirs, name: &str) {
-    let before = contents(dirs.root());
+    let before = read_tree(dirs.root());
     let backup = DataDir::open(dirs.path(name))
         .unwrap()
         .back_up(dirs.path("damaged.backup"));
@@ -58,7 +44,7 @@ async fn assert_kept(dirs: &Dirs, name: &str) {
         let hint = error.hint.unwrap();
         assert!(hint.contains("interbot restore") && hint.contains("items.v4.damaged"));
     }
-    assert!(contents(dirs.root()) == before);
+    assert!(read_tree(dirs.root()) == before);
 }
 
 #[tokio::test]
@@ -168,7 +154,7 @@ async fn unreadable_history_is_skipped_at_a_change_of_members() {
         ann.map("facts").put_many(values).await.unwrap();
     }
     ann.stop().await.unwrap();
-    let pages = contents(&dirs.path("ann/state/history"));
+    let pages = read_tree(&dirs.path("ann/state/history"));
     assert!(!pages.is_empty());
     for page in pages.keys() {
         fs::remove_file(page).unwrap();
