@@ -153,12 +153,12 @@ impl Requests {
             MembershipEvent::CheckpointFetched(preview) => {
                 self.recoveries.handle_preview(cx, &preview)
             }
-            MembershipEvent::CheckpointUnavailable(checkpoint) => {
-                self.recoveries.handle_unavailable(cx, checkpoint)
-            }
-            MembershipEvent::CheckpointUnsupported(checkpoint, version) => {
-                self.recoveries.handle_unsupported(cx, checkpoint, version)
-            }
+            MembershipEvent::CheckpointUnavailable {
+                checkpoint,
+                later_version,
+            } => self
+                .recoveries
+                .handle_unavailable(cx, checkpoint, later_version),
             MembershipEvent::CheckpointAdopted(checkpoint) => {
                 self.recoveries.handle_adopted(cx, checkpoint);
                 cx.report_checkpoint(checkpoint);

@@ -149,22 +149,20 @@ impl Recoveries {
         &mut self,
         cx: &mut RequestContext<'_>,
         checkpoint: Checkpoint,
+        later_version: Option<u16>,
     ) {
-        let message = "no reachable bot has that checkpoint";
-        let error = Error::new(ErrorKind::Unavailable, message)
-            .with_hint("name a bot that follows it as the source, in the form ID@ADDRESS");
-        self.finish_downloads(cx, checkpoint, &Err(error));
-    }
-
-    pub(super) fn handle_unsupported(
-        &mut self,
-        cx: &mut RequestContext<'_>,
-        checkpoint: Checkpoint,
-        version: u16,
-    ) {
-        let message = format!("a bot says that this checkpoint needs protocol version {version}");
-        let error = Error::new(ErrorKind::UnsupportedVersion, message)
-            .with_hint("upgrade interbot, and try again; nothing was changed");
+        let error = match later_version {
+            None => Error::new(
+                ErrorKind::Unavailable,
+                "no reachable bot has that checkpoint",
+            )
+            .with_hint("name a bot that follows it as the source, in the form ID@ADDRESS"),
+            Some(version) => Error::new(
+                ErrorKind::UnsupportedVersion,
+                format!("a bot says that this checkpoint needs protocol version {version}"),
+            )
+            .with_hint("upgrade interbot, and try again; nothing was changed"),
+        };
         self.finish_downloads(cx, checkpoint, &Err(error));
     }
 

@@ -130,10 +130,12 @@ pub enum MembershipEvent {
     CheckpointFetched(Box<CheckpointPreview>),
     /// No peer has supplied the ledger that ends at this checkpoint for a minute, so
     /// `Membership::fetch_checkpoint` has given up.
-    CheckpointUnavailable(Checkpoint),
-    /// Like [`CheckpointUnavailable`](Self::CheckpointUnavailable), but a peer's ledger has reached
-    /// this protocol version before the checkpoint, and this bot does not implement it.
-    CheckpointUnsupported(Checkpoint, u16),
+    CheckpointUnavailable {
+        /// The checkpoint that was asked for.
+        checkpoint: Checkpoint,
+        /// The protocol version at which a peer's ledger has become unreadable for this bot.
+        later_version: Option<u16>,
+    },
     /// This bot now follows the ledger that contains this checkpoint. Members and proposals may
     /// have changed without further events, so read them again.
     CheckpointAdopted(Checkpoint),

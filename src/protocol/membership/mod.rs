@@ -862,9 +862,9 @@ impl Membership {
                 .notify(MembershipEvent::CheckpointAdopted(checkpoint));
             self.fetch = None;
         } else if deadline.is_some_and(|deadline| deadline <= now) {
-            self.out.notify(match later_version {
-                Some(version) => MembershipEvent::CheckpointUnsupported(checkpoint, version),
-                None => MembershipEvent::CheckpointUnavailable(checkpoint),
+            self.out.notify(MembershipEvent::CheckpointUnavailable {
+                checkpoint,
+                later_version,
             });
             (self.fetch, self.source) = (None, None);
         }
