@@ -3,8 +3,10 @@
 use indicatif::BinaryBytes;
 use interbot::api::{
     self, Event, Health, LinkState, Member, MemberStatus, NamedBot, OpenInvitation, OtherBranch,
-    Peer, Presence, Proposal, ProposalOutcome, Status, SyncPhase, UpgradeCause, WarningKind,
+    Peer, Presence, Proposal, ProposalOutcome, ProposalSubject, Status, SyncPhase, UpgradeCause,
+    WarningKind,
 };
+use interbot::membership::PROTOCOL_VERSION;
 use interbot::{BotId, UnixMillis};
 use interbot_host::control::{Client, PastEvent};
 use serde_json::json;
@@ -302,7 +304,12 @@ impl Facts {
         let has_voted = |bot: &&NamedBot| latest.yes.iter().any(|other| other.id == bot.id);
         let voters = health.reachable.iter().chain(&health.unreachable);
         let (active, silent): (Vec<_>, Vec<_>) = voters.partition(has_voted);
-        let was_ignored = latest.outcome == Some(ProposalOutcome::Rejected) && latest.no.is_empty();
+        // M-67.3: bots of this release cannot vote yes on it, however active their owners are.
+        let needs_upgrade = matches!(latest.change, ProposalSubject::Amend { rules, .. }
+            if rules.protocol_version > PROTOCOL_VERSION);
+        let was_ignored = latest.outcome == Some(ProposalOutcome::Rejected)
+            && latest.no.is_empty()
+            && !needs_upgrade;
         (was_ignored && !active.is_empty() && !silent.is_empty()).then(|| {
             let message = format!(
                 "proposal {} has failed although nobody voted no; no vote came from {}",

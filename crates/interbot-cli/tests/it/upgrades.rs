@@ -1,19 +1,35 @@
 //! What the owner of this release reads once the community has moved to the next one.
 
-use interbot_host::Builder;
+use interbot_host::{Builder, blocking};
 
 use crate::support::{TestBot, wait_until};
 
-#[test]
-fn member_applicant_and_verifier_are_told_to_upgrade() {
+/// Creates a community with a bot of the next release, which runs until its handle is dropped.
+fn next_release() -> (TestBot, blocking::Bot) {
     let ann = TestBot::new();
-    let _running = Builder::new(ann.path("bot"))
+    let builder = Builder::new(ann.path("bot"))
         .name("ann")
         .listen("127.0.0.1:0")
-        .configure(|options| options.simulate_next_version = true)
-        .create()
-        .start_blocking()
-        .unwrap();
+        .configure(|options| options.simulate_next_version = true);
+    (ann, builder.create().start_blocking().unwrap())
+}
+
+#[test]
+fn failed_proposal_of_a_later_version_is_no_reason_to_recover() {
+    let (ann, _running) = next_release();
+    let old = ann.admit("old", "voter");
+    ann.run("propose amend voting-period=3s");
+    wait_until(|| old.try_run("vote 2 yes").is_some());
+    wait_until(|| ann.json("explain 2")["outcome"] == "passed");
+    ann.run("propose amend protocol-version=2");
+    wait_until(|| old.json("proposals --all")[2]["outcome"] == "rejected");
+    let report = old.run("doctor");
+    assert!(!report.contains("interbot recover"), "{report}");
+}
+
+#[test]
+fn member_applicant_and_verifier_are_told_to_upgrade() {
+    let (ann, _running) = next_release();
     let mut old = ann.admit("old", "learner");
     for (number, rule) in [(2, "protocol-version=2"), (3, "voting-period=8d")] {
         ann.run(&format!("propose amend {rule}"));
@@ -23,15 +39,10 @@ fn member_applicant_and_verifier_are_told_to_upgrade() {
     old.stop();
     old.start("run");
     for report in [old.run("status"), old.fails("doctor", 1, "failed")] {
-        println!("{report}");
-        assert!(
-            report
-                .lines()
-                .next()
-                .unwrap()
-                .contains("protocol version 2")
-        );
-        assert!(report.contains("upgrade") && !report.contains("interbot recover"));
+        let first = report.lines().next().unwrap();
+        assert!(first.contains("protocol version 2"), "{report}");
+        assert!(report.contains("upgrade"), "{report}");
+        assert!(!report.contains("interbot recover"), "{report}");
     }
     old.fails("recover old", 1, "upgrade");
     old.run("ready");
