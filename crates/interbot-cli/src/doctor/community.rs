@@ -26,6 +26,9 @@ const WARNING_LIFETIME_MS: u64 = 30 * 60_000;
 const DUPLICATE_RECURRENCE_MS: u64 = 90_000;
 /// Maximum number of members that one message names.
 const MAX_NAMED: usize = 8;
+/// The advice while members may be unreachable only because they use a later version.
+const UPGRADE_FIRST: &str =
+    "ask the other owners whether their bots run, and whether this one needs an upgrade";
 
 /// What a running bot reports.
 pub(crate) struct Facts {
@@ -69,13 +72,13 @@ impl Facts {
     pub(super) fn findings(&self, proxy: Option<Finding>) -> Vec<(&'static str, Finding)> {
         // Each of these can cut a bot off from members that are running.
         let causes = [
-            ("version", self.version()),
             ("key", self.duplicate_key()),
             ("membership", Some(self.membership())),
             ("proxy", proxy),
         ];
-        let has_cause = (causes.iter().flat_map(|(_, finding)| finding))
-            .any(|finding| finding.outcome == Outcome::Failed);
+        let has_cause = self.status.is_outdated()
+            || (causes.iter().flat_map(|(_, finding)| finding))
+                .any(|finding| finding.outcome == Outcome::Failed);
         let is_member = self.status.is_member;
         let health = self.health.as_ref().filter(|_| is_member);
         // A member with another ledger has answered, so the network is not at fault.
@@ -94,8 +97,8 @@ impl Facts {
             ("invitations", self.unused_invitations()),
         ];
         let branches = self.status.other_branches.iter();
-        let findings = branches
-            .map(|other| ("branch", Some(self.other_branch(other))))
+        let findings = std::iter::once(("version", self.version()))
+            .chain(branches.map(|other| ("branch", Some(self.other_branch(other)))))
             .chain([("history", self.fork())])
             .chain(causes)
             .chain([("paused", self.pause())])
@@ -214,7 +217,11 @@ impl Facts {
             Some((_, message)) => format!("{} ({message})", named(member)),
             None => named(member).to_string(),
         });
-        Finding::failed(format_args!("no member is reachable: {}", list(attempts))).advise(
+        let finding = Finding::failed(format_args!("no member is reachable: {}", list(attempts)));
+        if self.status.upgrade.is_some() {
+            return finding.advise(UPGRADE_FIRST);
+        }
+        finding.advise(
             "check this computer's network, and ask the other owners whether their bots run; if \
              one has moved, run `interbot connect MEMBER HOST:PORT`",
         )
@@ -259,6 +266,9 @@ impl Facts {
         let finding = Finding::failed(format_args!(
             "nothing can be decided: {counts}; missing: {absent}{waiting}"
         ));
+        if self.status.upgrade.is_some() {
+            return finding.advise(UPGRADE_FIRST);
+        }
         let is_diverged = |bot| health.diverged.contains(bot);
         let has_missed_recovery = (self.status.other_branches.iter()).any(|one| !one.is_behind);
         if has_missed_recovery || health.unreachable.iter().any(is_diverged) {
