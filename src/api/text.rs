@@ -576,7 +576,8 @@ impl fmt::Display for UpgradeNeed {
                 f,
                 "Proposal {number} would move the community to protocol version {version}, which \
                  this bot does not implement, so upgrade interbot and restart the bot. Until then \
-                 it cannot vote yes, and is cut off if the proposal passes."
+                 it cannot vote yes, and is cut off if the proposal passes. A voter that cannot \
+                 upgrade in time, or finds no such release, should vote no."
             ),
             Self::Refused => f.write_str(
                 "A connection has failed because the other side says that it needs another \

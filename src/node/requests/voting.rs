@@ -273,8 +273,14 @@ fn cast_vote(
         }
         Choice::No => format!("This bot votes no on proposal {number}: {summary}."),
     };
+    let submission = cx.core.membership()?.vote(now, proposal, choice);
     Ok(PendingReceipt {
-        submission: cx.core.membership()?.vote(now, proposal, choice)?,
+        submission: submission.map_err(|error| match error {
+            // M-20: an owner who gave up here could be removed for not voting.
+            MembershipError::UnsupportedVersion(_) => Error::from(error)
+                .with_hint("no vote was cast; upgrade interbot and vote again, or vote no"),
+            _ => error.into(),
+        })?,
         proposal: Some(number),
         message,
         response: Response::Vote,

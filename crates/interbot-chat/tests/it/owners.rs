@@ -294,7 +294,7 @@ fn outdated_bot_tells_its_owner_to_upgrade_and_keeps_answering() {
         teabot.bot.request(amendment).await.unwrap();
         sim.settle().await;
         assert_contains(oldbot.notices().join(" "), "would move the community");
-        assert_contains(oldbot.command("vote 1 yes").await.to_lowercase(), "upgrade");
+        assert_contains(oldbot.command("vote 1 yes").await, "or vote no");
         mugbot.command("vote 1 yes").await;
         assert_contains(
             oldbot.notices().join(" "),
