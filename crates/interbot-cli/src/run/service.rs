@@ -208,7 +208,8 @@ impl Service {
     }
 }
 
-/// Waits until the bot's application has failed for good. Returns `None` if the bot stops first.
+/// Waits until the bot's application has failed for good. Returns `None` if the bot stops first,
+/// or should keep running.
 async fn application_failure(bot: &Bot) -> Option<Error> {
     let has_failed = |progress: &JoinProgress| {
         matches!(
@@ -225,6 +226,8 @@ async fn application_failure(bot: &Bot) -> Option<Error> {
     loop {
         if let Some(progress) = latest.take_if(|progress| has_failed(progress)) {
             let error = match progress.phase {
+                // A member that rejoins still has its data to serve.
+                JoinPhase::UpgradeRequired if bot.status().await.ok()?.is_member => return None,
                 JoinPhase::UpgradeRequired => {
                     Error::new(ErrorKind::UnsupportedVersion, "this bot cannot join yet")
                 }

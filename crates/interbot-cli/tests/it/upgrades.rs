@@ -37,7 +37,8 @@ fn member_applicant_and_verifier_are_told_to_upgrade() {
     }
     wait_until(|| old.json("status")["upgrade"]["cause"] == "outdated");
     old.stop();
-    old.start("run");
+    old.start(&format!("join {}", ann.run("invite --role rejoin")));
+    wait_until(|| old.json("status")["joining"]["phase"] == "upgrade_required");
     for report in [old.run("status"), old.fails("doctor", 1, "failed")] {
         let first = report.lines().next().unwrap();
         assert!(first.contains("protocol version 2"), "{report}");
