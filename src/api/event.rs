@@ -136,7 +136,7 @@ api_types! {
             /// The checkpoint that the ledger contains.
             checkpoint: Checkpoint,
         },
-        /// A handshake has completed.
+        /// A handshake has completed. An outdated bot reports no links.
         LinkUp {
             /// The authenticated peer.
             peer: NamedBot,

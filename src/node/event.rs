@@ -54,7 +54,8 @@ pub enum Event {
         /// When the node dials the peer again, or `None` if no redial is scheduled.
         retry_at: Option<Instant>,
         /// `true` if the application is not told, because the dial was to a drawn target that is
-        /// still unreachable, or for which the host has no transport.
+        /// still unreachable, or for which the host has no transport, or because this bot is
+        /// outdated and all its links are brief.
         is_routine: bool,
     },
     /// A post from another member, or a gap, is next in its author's order. If it has a

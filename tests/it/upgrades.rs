@@ -190,6 +190,18 @@ fn writes_of_a_bot_that_was_offline_and_then_outdated_merge_after_its_upgrade() 
             let before = writes(&ann).await;
             write(&old, "outdated").await;
             write(&ann, "later").await;
+            let (mut at_ann, mut at_old) = (ann.events(), old.events());
+            let reason = loop {
+                if let Some(Ok(Event::LinkDown { reason, .. })) = at_ann.next().await
+                    && reason != "timeout"
+                {
+                    break reason;
+                }
+            };
+            assert_eq!((&reason[..], cause(&ann).await), ("version", None));
+            while let Some(Some(Ok(event))) = sim.timeout(MINUTE, at_old.next()).await {
+                assert!(!event.name().starts_with("link"), "{event:?}");
+            }
             sim.sleep(30 * MINUTE).await;
             assert_eq!((writes(&old).await, writes(&ann).await), (2, before + 1));
 

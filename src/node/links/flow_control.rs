@@ -195,6 +195,8 @@ impl Links {
         let is_stalled = entry.send_queue.is_stalled(now);
         if let Some(reason) = reason.or(is_stalled.then_some(PeerError::Stalled.into())) {
             self.terminate(cx, id, reason);
+        } else if is_expired && cx.machines.is_outdated() {
+            self.close(cx, id, CloseCode::Version);
         } else if is_expired {
             // L-18, M-48: a restricted link has a fixed lifetime.
             self.close(cx, id, CloseCode::Timeout);

@@ -427,7 +427,7 @@ impl Links {
             reason,
             detail,
             retry_at,
-            is_routine: is_routine || is_repeated,
+            is_routine: is_routine || is_repeated || cx.machines.is_outdated(),
         });
     }
 }

@@ -219,6 +219,7 @@ impl Links {
     pub(in crate::node) fn close_restricted(&mut self, cx: &mut LinkContext<'_>, id: LinkId) {
         let peer = self.table.get(id).and_then(LinkEntry::peer);
         let code = match peer {
+            _ if cx.machines.is_outdated() => CloseCode::Version,
             Some(peer) if cx.is_member(&peer) => CloseCode::Replaced,
             _ => CloseCode::UnknownMember,
         };

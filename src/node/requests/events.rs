@@ -15,7 +15,12 @@ use crate::protocol::membership::{JoinState, MembershipEvent};
 impl Requests {
     pub(in crate::node) fn handle_event(&mut self, core: &mut Core, event: Event) {
         let cx = &mut RequestContext::new(core, &mut self.replies, &mut self.feed);
-        if let Event::LinkDown { reason, .. } = event {
+        if let Event::LinkDown {
+            reason,
+            is_routine: false,
+            ..
+        } = event
+        {
             self.upgrade_notice.handle_link_down(cx, reason);
         }
         match event {

@@ -168,7 +168,7 @@ impl RequestContext<'_> {
     }
 
     pub(super) fn report_link_up(&mut self, peer: BotId) {
-        if self.feed.has_subscribers() {
+        if self.feed.has_subscribers() && !self.core.machines().is_outdated() {
             self.announce(api::Event::LinkUp {
                 peer: self.named(peer),
             });
