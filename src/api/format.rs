@@ -5,7 +5,13 @@ use core::cmp::Ordering;
 use core::fmt::Display;
 
 use super::{Error, ErrorKind};
+use crate::protocol::membership::PROTOCOL_VERSION;
 use crate::storage::{StorageItem, StoredState};
+
+const _: () = assert!(
+    PROTOCOL_VERSION == 1 || StorageItem::FORMAT_VERSION > 4,
+    "release 0.1 would take stored blocks and entries of a later protocol version for damage"
+);
 
 /// Checks that this library can read `subject`, which has the storage format `version`.
 ///
