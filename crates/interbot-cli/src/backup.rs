@@ -85,7 +85,7 @@ pub(crate) fn restore(data_dir: &Path, args: &RestoreArgs, output: Output) -> Re
         format!("Restored {bot} as of {}.{kept}", time(created_at))
     })?;
     output.note(
-        "Make sure that it runs nowhere else, and start it with `interbot run`. Its unused \
+        "Make sure that it runs nowhere else, and start it as usual. Its unused \
          invitations are void. If it is the only voter, it decides nothing until it has heard from \
          all other members or gets `interbot resume`; `interbot doctor` says which is needed.",
     );
