@@ -17,4 +17,5 @@ mod tendermint;
 mod twins;
 mod vectors;
 mod verifier;
+mod versions;
 mod years;
