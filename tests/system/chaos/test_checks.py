@@ -159,6 +159,11 @@ def absent(until):
     return added(fault("long_absence", 300, until, "b"), post(310), report)
 
 
+def leaves_without_post(time):
+    """Returns a long absence of `b` from `time`, before which it misses the post at 224 s."""
+    return removed("calm_delivered") | added(fault("long_absence", time, 500, "b"))
+
+
 OLD_VALUE = state({"k": value(1)})
 REPLICATED = added(event("changed", 4, key="k", value=value(2)))
 DELETED = added(request("delete", 10, key="k", result=True))
@@ -278,6 +283,8 @@ PLANTED = [
     ("no_false_gap", LOST_POST | gap(2)),
     ("no_false_gap", added(event("gap", 600, "b", author="A", count=1))),
     ("post_is_delivered", removed("calm_delivered")),
+    ("post_is_delivered", leaves_without_post(235)),
+    ("post_is_delivered", LOST_POST | leaves_without_post(245)),
     ("run_is_not_vacuous", removed("storm_delivered")),
     ("absent_bot_catches_up", absent(until=400)),
     # Direct messages and encryption.
@@ -400,6 +407,7 @@ ALLOWED = {
     "lost post is reported": LOST_POST | gap(1),
     "author crashes just after posting": LOST_POST | exited("a", 51, -9),
     "receiver crashes before delivering": LOST_POST | exited("b", 51, -9),
+    "bot leaves while a post waits for a lost one": LOST_POST | leaves_without_post(235),
     "bot is away for more than two minutes": absent(until=450),
     "restored bot receives a post again": added(delivered(24, 70)) | restored("b"),
     "restored bot receives a message again": added(received(70)) | restored("b"),

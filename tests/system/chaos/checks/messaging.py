@@ -26,6 +26,8 @@ from .facts import (
 
 # In seconds: the two minutes for which posts are kept, less the time to reconnect and fetch them.
 CATCH_UP_TIME = 110
+# The seconds for which a post waits for a missing predecessor (P-7.1).
+REORDER_TIME = 10
 # The seconds within which an author stores the sequence number of a post (P-3.3).
 STORAGE_TIME = 30
 # In seconds. Without agreement, a claim takes the whole bidding window. A link that has opened
@@ -111,6 +113,13 @@ def stored_at(history: History, post: Record) -> float:
     return max([due, *(fault["end"] for fault in faults(history, post["bot"], post["time"], due))])
 
 
+def lacks_predecessor(history: History, bot: str, post: Record) -> bool:
+    """Returns whether `bot` has never delivered the post that the same author made before."""
+    numbers = map(number, confirmed(of(post["bot"], history["publish"])))
+    previous = max((n for n in numbers if n < number(post)), default=None)
+    return previous is not None and previous not in map(number, of(bot, history["delivered"]))
+
+
 def post_delivery(history: History) -> Violations:
     """Checks that connected members get every post, and that a bot catches up after an absence."""
     delivered = {(delivery["bot"], number(delivery)) for delivery in history["delivered"]}
@@ -121,7 +130,8 @@ def post_delivery(history: History) -> Violations:
         for bot in calm["bots"]:
             if bot == author or (bot, number(post)) in delivered:
                 continue
-            if is_calm(history, [bot], since, until):
+            wait = REORDER_TIME if lacks_predecessor(history, bot, post) else 0
+            if is_calm(history, [bot], since, until + wait):
                 yield "post_is_delivered", [bot, post]
             for absence in faults(history, bot, since, since, "short_absence", "long_absence"):
                 back = absence["end"] + RECONNECTION_TIME
