@@ -68,9 +68,9 @@ fn dial(node: &mut Host, seed: u8) -> LinkId {
 
 /// A test peer with a real identity key, which performs the handshake and then sends whatever the
 /// test specifies.
-struct ScriptedPeer {
-    link: TestLink,
-    id: LinkId,
+pub(crate) struct ScriptedPeer {
+    pub(crate) link: TestLink,
+    pub(crate) id: LinkId,
 }
 
 fn handshake_config(seed: u8) -> Arc<LinkConfig> {
@@ -94,7 +94,7 @@ fn dial_as(seed: u8, kind: LinkKind, link_seed: u8) -> TestLink {
 }
 
 /// Passes bytes between a scripted peer and the node until neither has any more to send.
-fn exchange(
+pub(crate) fn exchange(
     node: &mut Host,
     scripted: &mut ScriptedPeer,
     now: Instant,

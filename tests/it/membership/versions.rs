@@ -1,19 +1,21 @@
-//! Bytes of a later protocol version that the simulator cannot produce, and `Voting` alone (M-68).
+//! Outdated bots (M-68) with peers that the simulator cannot play, and `Voting` alone.
 
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use interbot::api::ErrorKind;
+use interbot::api::{self, ErrorKind, Json};
 use interbot::crypto::{CryptoProvider, RustCrypto};
+use interbot::internal::protocol::data::DataMessage;
 use interbot::internal::protocol::membership::*;
-use interbot::internal::wire::Codec;
-use interbot::link::LinkKind;
+use interbot::internal::wire::{Codec, MessageKind};
+use interbot::link::{Link, LinkAction, LinkConfig, LinkKind};
 use interbot::machine::GossipInput;
 use interbot::membership::*;
-use interbot::{LinkId, Now};
+use interbot::{ChannelBinding, LinkId, Now, Options, Start};
 
 use super::fixture::{Chain, KEYS, key};
-use crate::host::{T0, WALL_T0};
+use crate::host::{Host, T0, WALL_T0};
+use crate::hostile::{ScriptedPeer, exchange};
 
 const NOW: Now = Now {
     instant: T0,
@@ -56,32 +58,101 @@ fn applicant_that_receives_a_later_genesis_needs_an_upgrade() {
     }
 }
 
-#[test]
-fn voting_alone_stops_at_the_amendment() {
+/// Returns the genesis of three founders, and the messages that deliver the amendment to version 2
+/// and a block of that version.
+fn upgraded_community() -> (Genesis, [Bytes; 2]) {
     let (mut chain, mut next) = (Chain::new(3, Rules::default()), Rules::default());
     next.protocol_version = 2;
     chain.approve(&[0, 1], Change::Amend(next));
     chain.commit();
     let blocks = chain.ledger.blocks_after(0).map(|it| it.encoded().into());
     let blocks = blocks.chain([Bytes::from_static(b"version 2")]).collect();
+    let messages = [
+        status(chain.ledger.tip()),
+        MembershipMessage::Blocks(blocks),
+    ];
+    let messages = messages.map(|message| {
+        let mut bytes = BytesMut::new();
+        message.encode(&mut bytes);
+        bytes.freeze()
+    });
+    (chain.ledger.genesis().clone(), messages)
+}
 
-    let genesis = chain.ledger.genesis().clone();
+#[test]
+fn voting_alone_stops_at_the_amendment() {
+    let (genesis, messages) = upgraded_community();
     let mut bot = Voting::open(Arc::new(RustCrypto), &KEYS[2].1, genesis, NOW, []).unwrap();
     let (link, peer, kind) = (LINK, key(0), LinkKind::Member);
     bot.handle(NOW, GossipInput::LinkUp { link, peer, kind })
         .unwrap();
-    for message in [
-        status(chain.ledger.tip()),
-        MembershipMessage::Blocks(blocks),
-    ] {
+    for message in messages {
         assert!(!bot.is_outdated());
-        let mut bytes = BytesMut::new();
-        message.encode(&mut bytes);
-        bot.handle(NOW, GossipInput::Message(link, bytes.freeze()))
+        bot.handle(NOW, GossipInput::Message(link, message))
             .unwrap();
     }
     assert!(bot.is_outdated());
     assert_eq!(bot.link_kind(&peer), LinkKind::Restricted);
     let error = bot.leave(NOW, Departure::Exit).unwrap_err();
     assert_eq!(error.kind, ErrorKind::UnsupportedVersion);
+}
+
+/// Returns the messages that `peer` has yet to receive from `node`.
+fn receive(node: &mut Host, peer: &mut ScriptedPeer) -> Vec<Bytes> {
+    let actions = exchange(node, peer, T0).1.into_iter();
+    let messages = actions.filter_map(|action| match action {
+        LinkAction::Open => None,
+        LinkAction::Message(message) => Some(message),
+        other => panic!("unexpected {other:?}"),
+    });
+    messages.collect()
+}
+
+/// Completes the handshake of `peer`, requests all entries, and returns all that `node` has sent.
+fn request_entries(node: &mut Host, peer: &mut ScriptedPeer) -> Vec<Bytes> {
+    // A Compare with the empty prefix, an entry count of 0 and no cells.
+    let mut request = BytesMut::new();
+    DataMessage::SyncRequest(Bytes::from_static(&[1, 0, 0, 0, 0, 0])).encode(&mut request);
+    let earlier = receive(node, peer);
+    peer.link.send(T0, &request).expect("the link is open");
+    [earlier, receive(node, peer)].concat()
+}
+
+#[test]
+fn member_that_ignores_the_amendment_gets_only_the_ledger_of_an_outdated_bot() {
+    let (genesis, messages) = upgraded_community();
+    let community = genesis.community();
+    let dial = |node: &mut Host, from: usize, seed| {
+        let config = LinkConfig::new(Arc::new(RustCrypto), &KEYS[from].1, community);
+        let link = Link::dial(config.into(), T0, [seed; 32], ChannelBinding::None, key(2)).into();
+        ScriptedPeer {
+            link,
+            id: node.accept(T0),
+        }
+    };
+    let mut options = Options::default();
+    options.start = Start::Genesis(Box::new(genesis));
+    let mut node = Host::start(options, KEYS[2].0[0], 9);
+    let put = api::Put::new("facts", "secret", Json::from_raw("1"));
+    node.call(T0, put).unwrap();
+
+    let mut upgraded = dial(&mut node, 1, 1);
+    receive(&mut node, &mut upgraded);
+    let mut peer = dial(&mut node, 0, 0);
+    let received = request_entries(&mut node, &mut peer).concat();
+    assert!(received.windows(6).any(|bytes| bytes == b"secret"));
+
+    for message in messages {
+        upgraded.link.send(T0, &message).unwrap();
+        node.receive(T0, upgraded.id, &upgraded.link.take_output());
+    }
+
+    // The first link was open before the amendment. Each later one replaces its predecessor.
+    for seed in 2..6 {
+        let received = request_entries(&mut node, &mut peer);
+        let kinds: Vec<_> = received.iter().map(|it| MessageKind::of(it)).collect();
+        assert_eq!(kinds, [Some(MessageKind::BlockSync)]);
+        assert_eq!(node.links().count(), 1);
+        peer = dial(&mut node, 0, seed);
+    }
 }
