@@ -119,6 +119,59 @@ fn send_head_message(community: &mut Community, message: &HeadMessage) {
     community.run(SECOND);
 }
 
+/// Returns the HEAD of a bot without bot info or posts, built from the layout in the manual.
+fn follower_head(community: &Community, author: usize, seq: u32, tip: Checkpoint) -> RelayedHead {
+    let body = [
+        &id(author).as_bytes()[..],
+        &(Network::START_TIME.0 << 22).to_be_bytes(),
+        &seq.to_be_bytes(),
+        &(tip.height as u32).to_be_bytes(),
+        &tip.id.0[..8],
+        &[0; 16],
+        &((community.wall_clock().0 / 1000) as u32).to_be_bytes(),
+        &[0; 9],
+    ]
+    .concat();
+    let community = community.ledger(0).genesis().community();
+    let signed = [&b"interbot head 1\0"[..], community.as_bytes(), &body].concat();
+    let signature = Network::identity_of(author)
+        .signer(&InsecureCrypto)
+        .sign(&signed);
+    let head = [&body[..], &signature].concat().try_into();
+    let head = RawHead(head.expect("the length is that of a HEAD"));
+    RelayedHead {
+        hops: 1,
+        age: 0,
+        head,
+    }
+}
+
+/// P-22. No honest voter has a link with either learner.
+#[test]
+fn follower_whose_heads_refer_to_the_ledger_is_not_proposed_for_removal() {
+    let (mut community, follower, stray) = (community(), 4, 5);
+    for learner in [follower, stray] {
+        community.pass(&HONEST, admission(learner, MemberRole::Learner));
+    }
+    let end = community.net.now() + 4 * WEEK + DAY;
+    let mut seq = 0;
+    while community.net.now() < end {
+        seq += 1;
+        let tip = community.ledger(0).tip();
+        let mut unknown = tip;
+        unknown.id.0[0] ^= 1;
+        let heads = [(follower, tip), (stray, unknown)]
+            .map(|(author, tip)| follower_head(&community, author, seq, tip));
+        send_head_message(&mut community, &HeadMessage::Heads(heads.into()));
+        community.run(MINUTE);
+        community.fast_forward(2 * HOUR);
+    }
+    let proposals = community.state(0).proposals();
+    let mut subjects: Vec<_> = proposals.map(|it| it.change.subject()).collect();
+    subjects.dedup();
+    assert_eq!(subjects, [Some(id(stray))]);
+}
+
 #[test]
 fn validator_whose_head_arrives_with_an_overstated_age_is_reachable() {
     let mut community = community();
