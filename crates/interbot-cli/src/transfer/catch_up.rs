@@ -34,13 +34,18 @@ pub(super) enum Requirement {
 }
 
 impl CatchUpArgs {
-    /// Waits until the bot meets `requirement`. Fails with [`ErrorKind::Unavailable`] on a timeout.
+    /// Waits until the bot meets `requirement`. Fails with [`ErrorKind::Unavailable`] on a timeout,
+    /// and at once if the bot is outdated.
     pub(super) async fn wait(&self, session: &Session, requirement: Requirement) -> Result<()> {
         let (start, mut is_announced) = (Instant::now(), false);
         while let Some(obstacle) = obstacle(session, requirement).await? {
             if self.no_wait {
                 session.output.warning(&obstacle);
                 break;
+            }
+            if session.request(api::GetStatus::new()).await?.is_outdated() {
+                return Err(Error::new(ErrorKind::UnsupportedVersion, obstacle)
+                    .with_hint("nothing was written; upgrade, restart the bot and try again"));
             }
             if start.elapsed() >= self.timeout {
                 let hint = match requirement {

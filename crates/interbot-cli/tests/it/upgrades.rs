@@ -49,6 +49,10 @@ fn member_applicant_and_verifier_are_told_to_upgrade() {
     old.run("ready");
     old.run("put facts tea hot");
     assert_eq!(old.run("get facts tea").trim(), "hot");
+    old.run("export facts facts.json");
+    old.fails("import copy facts.json", 1, "nothing was written; upgrade");
+    old.run("import copy facts.json --no-wait");
+    assert_eq!(old.run("get copy tea").trim(), "hot");
 
     let join = format!("join {} --no-listen", ann.run("invite"));
     TestBot::new().fails(&join, 1, "upgrade");
