@@ -285,6 +285,8 @@ PLANTED = [
     ("post_is_delivered", removed("calm_delivered")),
     ("post_is_delivered", leaves_without_post(235)),
     ("post_is_delivered", LOST_POST | leaves_without_post(245)),
+    ("post_is_delivered", restored("b") | leaves_without_post(245)),
+    ("post_is_delivered", restored("b", since=50) | leaves_without_post(235)),
     ("run_is_not_vacuous", removed("storm_delivered")),
     ("absent_bot_catches_up", absent(until=400)),
     # Direct messages and encryption.
@@ -408,6 +410,7 @@ ALLOWED = {
     "author crashes just after posting": LOST_POST | exited("a", 51, -9),
     "receiver crashes before delivering": LOST_POST | exited("b", 51, -9),
     "bot leaves while a post waits for a lost one": LOST_POST | leaves_without_post(235),
+    "bot leaves while a post waits for a forgotten one": restored("b") | leaves_without_post(235),
     "bot is away for more than two minutes": absent(until=450),
     "restored bot receives a post again": added(delivered(24, 70)) | restored("b"),
     "restored bot receives a message again": added(received(70)) | restored("b"),

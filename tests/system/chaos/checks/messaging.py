@@ -114,10 +114,11 @@ def stored_at(history: History, post: Record) -> float:
 
 
 def lacks_predecessor(history: History, bot: str, post: Record) -> bool:
-    """Returns whether `bot` has never delivered the post that the same author made before."""
+    """Returns whether `bot` has missed or forgotten the post that the same author made before."""
     numbers = map(number, confirmed(of(post["bot"], history["publish"])))
     previous = max((n for n in numbers if n < number(post)), default=None)
-    return previous is not None and previous not in map(number, of(bot, history["delivered"]))
+    deliveries = [d for d in of(bot, history["delivered"]) if number(d) == previous]
+    return previous is not None and all(has_forgotten(history, d, post["end"]) for d in deliveries)
 
 
 def post_delivery(history: History) -> Violations:
