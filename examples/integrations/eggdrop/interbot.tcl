@@ -57,6 +57,8 @@ namespace eval interbot {
         variable has_started 0 problem "it is still starting"
         # The id of the last request, and the callbacks of requests by id.
         variable last_id 0 on_result {}
+        # The tokens of the unreported PONGs, each with the id of the last request before it.
+        variable pongs {}
         # The network's name, which is empty until the bot is on IRC, and the server's ISUPPORT.
         variable network "" isupport {}
         # The services account of the bot, if the server has named it.
@@ -162,7 +164,7 @@ proc interbot::start {} {
 proc interbot::stop {} {
     variable pipe
     catch {close $pipe}
-    variable pipe "" has_started 0 session "" session_network "" on_result {}
+    variable pipe "" has_started 0 session "" session_network "" on_result {} pongs {}
     send_held
 }
 
@@ -183,6 +185,7 @@ proc interbot::read_messages {} {
     while {[gets $pipe line] >= 0} {
         variable silence 0
         if {[catch {dispatch [json_decode $line]} error]} { putlog "interbot: $error" }
+        report_pongs
     }
     # The program also exits after a move to another community.
     if {[eof $pipe]} {
@@ -570,8 +573,21 @@ proc interbot::handle_numeric {from code text} {
 }
 
 proc interbot::handle_pong {from keyword text} {
-    chat pong [list token [json_string [string trimleft [lindex [split $text] end] :]]]
+    variable pongs; variable last_id
+    lappend pongs [string trimleft [lindex [split $text] end] :] $last_id
+    report_pongs
     return 0
+}
+
+# A PONG ends the replayed history, so it must not overtake a message that awaits its permissions.
+proc interbot::report_pongs {} {
+    variable pongs; variable on_result
+    foreach {token previous_id} $pongs {
+        set oldest_check [lindex [dict filter $on_result value *interbot::pass_if_permitted*] 0]
+        if {$oldest_check ne "" && $oldest_check <= $previous_id} return
+        set pongs [lrange $pongs 2 end]
+        chat pong [list token [json_string $token]]
+    }
 }
 
 proc interbot::handle_refusal {from code text} {

@@ -159,10 +159,27 @@ def test_repeated_line_is_answered_after_a_reload(server, kind):
 
 @pytest.mark.parametrize("kind", [*FRAMEWORKS, "irc_bot"])
 def test_replayed_history_is_not_executed(testbed, kind):
+    check_history_is_ignored(testbed, kind, **({"plugins": ["admin"]} if kind == "sopel" else {}))
+
+
+def test_end_of_history_does_not_overtake_eggdrops_permission_check(testbed):
+    script = r"""#!/bin/sh
+        "$INTERBOT_PROGRAM" "$@" | while read -r line; do
+            case $line in
+                *'"result":["karma"'*) (sleep 2; printf '%s\n' "$line") & ;;
+                *) printf '%s\n' "$line" ;;
+            esac
+        done
+    """
+    testbed.write("bot", "slow-checks", script)
+    (testbed.root / "bot/slow-checks").chmod(0o755)
+    check_history_is_ignored(testbed, "eggdrop", more="set interbot(program) ./slow-checks")
+
+
+def check_history_is_ignored(testbed, kind, **options):
     server = ExtbanServer(testbed)
     ann = server.ann
     ann.send(f"MODE {CHANNEL} +H 20:1d")
-    options = {"plugins": ["admin"]} if kind == "sopel" else {}
     getattr(server, kind)("bot", **options)
     server.await_bots("bot")
     assert ann.answers("tea++") == ["ann: `tea` now has karma 1."]

@@ -71,6 +71,8 @@ impl Chat {
     /// member's command. The command follows, and then those whose effect it can have. For example,
     /// `!undo tea` yields `factoids`, `undo`, `learn` and `forget`. The sender needs all of them.
     ///
+    /// Only `handle_message` detects replayed history, so call it before reporting a later `PONG`.
+    ///
     /// # Errors
     ///
     /// Returns an error if the bot has stopped.

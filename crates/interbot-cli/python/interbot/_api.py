@@ -1832,6 +1832,9 @@ class Api:
         The command follows, and then those whose effect it can have. The sender needs all of
         them.
 
+        Only `chat.message` detects replayed history, so call it before reporting a later
+        `PONG`.
+
         Args:
             network: The network of a session that `chat.open` has started on this connection.
             message: The message.

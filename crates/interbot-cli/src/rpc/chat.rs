@@ -427,6 +427,8 @@ parameters! {
     /// The list is empty if the session would ignore the message. Its first name is a group:
     /// `factoids`, `karma`, `bans`, `community`, or `offers` for another member's command. The
     /// command follows, and then those whose effect it can have. The sender needs all of them.
+    ///
+    /// Only `chat.message` detects replayed history, so call it before reporting a later `PONG`.
     ChatPermissions in session {
         /// The message.
         message: Message,
