@@ -141,7 +141,7 @@ fn merge_all<'a>(
             MergeOutcome::Replaced
             | MergeOutcome::Duplicate
             | MergeOutcome::Superseded
-            | MergeOutcome::Deferred
+            | MergeOutcome::Future
             | MergeOutcome::Rejected(_)
             | MergeOutcome::InvalidSignature => {}
         }

@@ -59,10 +59,10 @@ request_types! {
     /// Ends the wait that `paused` in the bot's status describes. Does nothing if there is none.
     ///
     /// A bot waits for other members before it signs what cannot be undone: after a restore if it
-    /// is the only voter or member, and while entries of its own are dated over 10 minutes ahead of
+    /// is the only voter or member, and while it has entries that are dated over 10 minutes ahead of
     /// its clock. Resuming forks the community if an absent member has later decisions, and gives
-    /// those entries a wrong date for good if the clock is slow. If both waits apply, a request ends
-    /// only the first.
+    /// its own such entries a wrong date for good if the clock is slow. If both waits apply, a
+    /// request ends only the first.
     #[derive(Default)]
     pub struct Resume {}
 
@@ -183,6 +183,9 @@ api_types! {
         pub was_restored: bool,
         /// The number of future entries that it has dated to the present.
         pub redated_entries: u64,
+        /// The number of future entries that it has set aside, because it cannot sign them. They
+        /// return when their authors redate them, or when their time has come.
+        pub set_aside_entries: u64,
     }
 
     /// The state of the local replica of the shared data.

@@ -143,7 +143,7 @@ fn wall_clock_is_set_on_restart_and_resume() {
     assert_eq!(
         entries(&mut net, bots[1]),
         1,
-        "with a stale wall clock the entry would be deferred"
+        "with a stale wall clock the entry would be refused"
     );
     net.set_clock_offset(bots[1], -3_600_000);
     net.pause(bots[1], 10 * SECOND);

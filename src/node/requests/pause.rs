@@ -26,7 +26,7 @@ pub(super) enum PauseNotice {
 impl PauseNotice {
     pub(super) fn advance(&mut self, cx: &mut RequestContext<'_>) {
         let may_be_paused =
-            awaits_members(cx.core) || cx.core.store().may_have_future_writes(cx.core.now().wall);
+            awaits_members(cx.core) || cx.core.store().may_have_future_entries(cx.core.now().wall);
         match *self {
             _ if !may_be_paused => *self = Self::NotPaused,
             Self::NotPaused => *self = Self::Due(cx.now() + NOTICE_DELAY),
@@ -69,8 +69,8 @@ fn after_restore(core: &Core) -> Option<Pause> {
 
 fn after_clock_change(core: &Core) -> Option<Pause> {
     let now = core.now().wall;
-    let future = core.store().future_writes(now);
-    let times: Vec<_> = future.map(|signed| signed.version().time()).collect();
+    let future = core.store().future_entries(now);
+    let times: Vec<_> = future.map(|signed| signed.since().time()).collect();
     Some(Pause::Clock {
         entries: times.len(),
         latest: times.into_iter().max()?,
@@ -113,17 +113,20 @@ pub(super) fn check(core: &Core, request: &Request) -> Result<(), Error> {
 pub(super) fn resume(core: &mut Core) -> Reply {
     let (now, was_restored) = (core.now(), awaits_members(core));
     // The advice about one pause must not end the other, so each takes a request of its own.
-    let mut redated_entries = 0;
+    let mut report = api::ResumeReport {
+        was_restored,
+        redated_entries: 0,
+        set_aside_entries: 0,
+    };
     if was_restored {
         core.replica().clear_restored(now);
         if let Ok(membership) = core.membership() {
             membership.resume(now);
         }
     } else {
-        redated_entries = core.replica().redate(now) as u64;
+        let redated = core.replica().redate(now);
+        report.redated_entries = redated.rewritten;
+        report.set_aside_entries = redated.set_aside;
     }
-    Reply::Durable(Response::Resume(api::ResumeReport {
-        was_restored,
-        redated_entries,
-    }))
+    Reply::Durable(Response::Resume(report))
 }

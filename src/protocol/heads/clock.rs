@@ -8,7 +8,7 @@ use crate::time::Instant;
 
 /// Clock offset in seconds above which [`HeadEvent::ClockSkew`] is emitted.
 ///
-/// Other members defer shared-data entries that are dated further in the future (E-6).
+/// Other members refuse shared-data entries that are dated further in the future (E-6).
 const MAX_SKEW_SECS: i64 = 600;
 /// Delay between receiving a HEAD and checking the clock, so that more HEADs can contribute.
 const CHECK_DELAY: Duration = Duration::from_secs(2);

@@ -89,7 +89,7 @@ pub enum HeadEvent {
     /// This bot's wall clock differs from the median of the other members' clocks by more than ten
     /// minutes.
     ///
-    /// If the local clock is wrong, correct it. Until then, other members may defer this bot's
+    /// If the local clock is wrong, correct it. Until then, other members may refuse this bot's
     /// writes and refuse its calls. The event is repeated only after the clocks have agreed in
     /// between.
     ClockSkew {

@@ -108,7 +108,7 @@ pub(super) struct DataModel {
     removed: BTreeSet<usize>,
     /// The bots that have ever lost stored state. Only they may lack a blob.
     damaged: BTreeSet<usize>,
-    /// The latest wall clock of any write. An entry from the future is deferred (E-6).
+    /// The latest wall clock of any write. An entry from the future is refused (E-6).
     latest_write: UnixMillis,
     /// `true` after a request that can void entries.
     is_in_doubt: bool,

@@ -64,7 +64,7 @@ fn entries_from_a_fast_clock_are_redated_once_a_member_confirms_the_correction()
 }
 
 #[test]
-fn lone_bot_with_a_future_floor_names_resume_and_writes_after_it() {
+fn lone_bot_with_a_future_floor_writes_before_and_after_resume() {
     Sim::run(1, async |sim| {
         let mut rules = api::Rules::default();
         rules.max_entries = 16;
@@ -74,19 +74,53 @@ fn lone_bot_with_a_future_floor_names_resume_and_writes_after_it() {
         put(&ann, "tea", "hot").await;
         raise_floor(&ann).await;
         let ann = restart(&sim, &ann, 0).await;
-        let error = ann.map("facts").put("tea", &"cold").await.unwrap_err();
-        assert_eq!(error.kind, ErrorKind::ClockSkew);
-        assert!(error.hint.unwrap().contains("`interbot resume`"));
+        put(&ann, "rust", "red").await;
         assert_eq!(get(&ann, "tea").await.as_deref(), Some("hot"));
 
         let status = ann.status().await.unwrap();
-        let count = format!(" {} of this bot's entries", status.data.entries);
-        assert!(status.paused.unwrap().contains(&count));
+        let message = status.paused.unwrap();
         let report = ann.resume().await.unwrap();
-        assert_eq!(report.redated_entries, status.data.entries);
+        let count = format!(" {} of the stored entries", report.redated_entries);
+        assert!(message.contains(&count), "{message}");
+        assert_eq!(report.redated_entries, status.data.entries - 1);
         assert_eq!((report.was_restored, paused(&ann).await), (false, None));
         assert_eq!(get(&ann, "tea").await.as_deref(), Some("hot"));
         put(&ann, "tea", "cold").await;
+    });
+}
+
+#[test]
+fn bots_that_shared_a_fast_clock_name_resume_and_write_every_key_after_it() {
+    Sim::run(1, async |sim| {
+        let bots = sim.community(["ann", "bob"]).await;
+        let [ann, bob] = &bots;
+        for bot in &bots {
+            sim.set_clock_offset(bot, ahead(365 * DAY));
+        }
+        for (bot, key) in [(ann, "ann"), (bob, "bob"), (ann, "both"), (bob, "both")] {
+            put(bot, key, "fast").await;
+            sim.sleep(SECOND).await;
+        }
+        for bot in &bots {
+            sim.set_clock_offset(bot, 0);
+        }
+        sim.sleep(10 * MINUTE).await;
+        let error = ann.map("facts").put("bob", &"right").await.unwrap_err();
+        assert_eq!(error.kind, ErrorKind::ClockSkew);
+        assert!(error.hint.unwrap().contains("`interbot resume`"));
+        assert!(paused(ann).await.is_some() && paused(bob).await.is_some());
+
+        // Ann's new entries take away Bob's reason to doubt his clock.
+        let report = ann.resume().await.unwrap();
+        assert_eq!((report.redated_entries, report.set_aside_entries), (2, 2));
+        sim.settle().await;
+        for bot in &bots {
+            assert_eq!(paused(bot).await, None);
+            for key in ["ann", "bob", "both"] {
+                put(bot, key, "right").await;
+            }
+        }
+        sim.settle().await;
     });
 }
 

@@ -1,4 +1,4 @@
-//! A restored bot signs nothing irreversible before it has caught up (M-33, E-7.2, E-10).
+//! A restored bot signs nothing irreversible before it has caught up (M-33, E-7, E-10).
 
 use interbot::api::{self, ErrorKind, ProposedChange, WarningKind};
 use interbot::client::ClaimOutcome;
@@ -226,9 +226,14 @@ fn lone_bot_folds_its_counters_after_an_hour_unless_it_is_paused() {
 }
 
 #[test]
-fn backup_with_pending_rewrites_reverts_no_later_write() {
-    // The rewrites are due after two hours. A copy is safe only once that has passed.
-    for (is_marked, delay) in [(true, MINUTE), (true, 3 * HOUR), (false, 3 * HOUR)] {
+fn backup_with_redated_entries_reverts_no_later_write() {
+    // The versions of the redated entries stay in the future for two hours.
+    for (is_marked, delay) in [
+        (true, MINUTE),
+        (false, MINUTE),
+        (true, 3 * HOUR),
+        (false, 3 * HOUR),
+    ] {
         Sim::run(1, async |sim| {
             let [ann, bob] = sim.community(["ann", "bob"]).await;
             sim.set_clock_offset(&ann, ahead(2 * HOUR));

@@ -52,7 +52,7 @@ MULTIPLE_VICTIM_FAULTS = {
 # The faults that a bot with a working network must warn of.
 REPORTED_FAULTS = ["older_backup", "wrong_clock", "copied_key"]
 
-# In seconds. Posts are promised for 120 s and cached for up to 210 s. Entries are deferred from
+# In seconds. Posts are promised for 120 s and cached for up to 210 s. Entries are refused from
 # 600 s ahead.
 DOWNTIMES = {"short_absence": [100], "long_absence": [240]}
 HOUR, DAY = 3600, 86400

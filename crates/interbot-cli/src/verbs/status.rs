@@ -146,11 +146,18 @@ impl StatusVerb {
 }
 
 fn describe_resume(report: &api::ResumeReport) -> String {
-    let entries = count(report.redated_entries, "entry", "entries");
-    match (report.was_restored, report.redated_entries) {
-        (false, 0) => "This bot was not waiting. Nothing has changed.".into(),
-        (false, _) => format!("Dated {entries} to the present."),
-        (true, _) => "This bot no longer waits for other members.".into(),
+    if report.was_restored {
+        return "This bot no longer waits for other members.".into();
+    }
+    let redated = count(report.redated_entries, "entry", "entries");
+    let set_aside = count(report.set_aside_entries, "entry", "entries");
+    match (report.redated_entries, report.set_aside_entries) {
+        (0, 0) => "This bot was not waiting. Nothing has changed.".into(),
+        (_, 0) => format!("Dated {redated} to the present."),
+        _ => format!(
+            "Dated {redated} to the present, and set aside {set_aside} that this bot cannot sign. \
+             Ask the other owners to check their clocks, and to run `interbot doctor`."
+        ),
     }
 }
 

@@ -46,7 +46,7 @@ pub enum DataAction {
 #[non_exhaustive]
 pub enum DataEvent {
     /// An event from the store: a value, a counter or the set of voters changed, entries were
-    /// purged, or a future-dated entry was held back or became due.
+    /// purged, or a future-dated entry was refused.
     Store(StoreEvent),
     /// The local replica's synchronisation state changed, for example from fetching to
     /// synchronised.
@@ -132,22 +132,22 @@ pub struct MergeReport {
     pub added: u64,
     /// Number of synced entries that replaced an older local version.
     pub replaced: u64,
-    /// Number of synced entries that were deferred because they are dated more than 10 minutes in
+    /// Number of synced entries that were refused because they are dated more than 10 minutes in
     /// the future.
-    pub deferred: u64,
+    pub future: u64,
     /// Number of synced entries that were rejected, for example because of an unknown author or an
     /// exceeded quota.
     pub rejected: u64,
 }
 
 impl MergeReport {
-    /// Counts one entry from a sync session as added, replaced, deferred or rejected, according to
+    /// Counts one entry from a sync session as added, replaced, future or rejected, according to
     /// `outcome`.
     pub(super) fn count(&mut self, outcome: &MergeOutcome) {
         match outcome {
             MergeOutcome::New => self.added += 1,
             MergeOutcome::Replaced => self.replaced += 1,
-            MergeOutcome::Deferred => self.deferred += 1,
+            MergeOutcome::Future => self.future += 1,
             MergeOutcome::Rejected(_) | MergeOutcome::InvalidSignature => self.rejected += 1,
             MergeOutcome::Duplicate | MergeOutcome::Superseded => {}
         }
@@ -164,8 +164,8 @@ pub struct ReplicaDivergence {
     pub local_root: Root,
     /// Merkle root that the neighbour last announced.
     pub remote_root: Root,
-    /// Merkle tree key of the first entry in the latest sync session that the local store rejected
-    /// or deferred, if any.
+    /// Merkle tree key of the first entry in the latest sync session that the local store did not
+    /// accept, if any.
     pub first_rejected: Option<TreeKey>,
 }
 

@@ -61,7 +61,7 @@ use session::SyncSession;
 use sources::PushSources;
 use watermark::Watermark;
 
-use super::store::{EntryStore, PastQuery, StoreAction, WriteError};
+use super::store::{EntryStore, PastQuery, Redated, StoreAction, WriteError};
 use super::{DataPolicy, EntryVersion, Namespace, Value, ValueHash};
 use crate::crypto::{CryptoProvider, Random};
 use crate::identity::{BotId, CommunityId, Identity};
@@ -471,13 +471,13 @@ impl Replica {
         Ok(())
     }
 
-    /// Dates this bot's future entries to the present, and returns their number (E-7.1). Call this
+    /// Dates this bot's future entries to the present, and sets all others aside (E-7.1). Call this
     /// only if other members or the owner have confirmed the clock.
-    pub(crate) fn redate(&mut self, now: Now) -> usize {
+    pub(crate) fn redate(&mut self, now: Now) -> Redated {
         self.update_time(now);
-        let count = self.store.redate(now.wall);
+        let redated = self.store.redate(now.wall);
         self.drive();
-        count
+        redated
     }
 
     /// Sets whether the other members confirm the wall clock. Without that, nothing expires from

@@ -148,7 +148,7 @@ impl Replica {
                 debug!(?link, %author, "rejecting entry with invalid signature");
                 Err(DataMessageError::InvalidSignature)
             }
-            MergeOutcome::Deferred | MergeOutcome::Rejected(_) => {
+            MergeOutcome::Future | MergeOutcome::Rejected(_) => {
                 debug!(?link, %author, ?outcome, "entry is not admissible");
                 self.drop_entry(link, signed, origin);
                 Err(DataMessageError::Dropped)
@@ -258,7 +258,7 @@ impl Replica {
                 self.round.on_entry_accepted();
                 // a neighbour should have pushed so old an entry, so this replica has missed
                 // updates.
-                if signed.version() <= self.watermark.settled(self.now.wall) {
+                if self.store.date_of(signed) <= self.watermark.settled(self.now.wall) {
                     self.round
                         .mark_unsynchronised(self.now.instant, &mut self.random);
                 }

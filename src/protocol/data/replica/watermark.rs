@@ -13,7 +13,7 @@ use crate::time::{Instant, UnixMillis};
 /// allowed for a write to reach all members, which takes ten hops of 100 ms among 1,000 bots.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(2);
 /// How far in the future a cutoff may lie. Entries further ahead are already accepted by
-/// some bots and still deferred by others.
+/// some bots and still refused by others.
 const MAX_CUTOFF_AHEAD_MS: u64 = MAX_AHEAD_MS / 2;
 
 /// Recent samples of the newest entry version in the store, used to tell which entries have had

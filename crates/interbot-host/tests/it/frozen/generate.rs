@@ -31,6 +31,9 @@ fn write_restored(dir: &Path) {
     let mut net = network();
     let bot = net.open_founders(Rules::default(), 1, |_| {})[0];
     net.run_for(SECOND);
+    // The only member is not synchronised in its first hour.
+    net.call(bot, api::Put::new("map", "tea", json("hot")))
+        .unwrap();
     net.crash(bot);
     for mark in StorageItem::restore_marks(&net.id(bot)) {
         net.overwrite_item(bot, mark);
@@ -76,8 +79,12 @@ fn write_voted(dir: &Path) {
     let applicant = apply(&mut net);
     save(&net, applicant, &dir.join("applicant"));
 
+    // This entry keeps a version in the future.
     net.set_clock_offset(founder, 86_400_000);
-    net.call(founder, api::Put::new("map", "deferred", json("early")))
+    net.call(founder, api::Put::new("set", "redated", json(true)))
+        .unwrap();
+    net.set_clock_offset(founder, 0);
+    net.call(founder, api::Put::new("set", "redated", json(true)))
         .unwrap();
     net.run_for(5 * SECOND);
 

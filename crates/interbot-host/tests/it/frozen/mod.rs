@@ -33,7 +33,6 @@ const KINDS: [&str; 28] = [
     "command/horizon/",
     "data/blob/",
     "data/blob/history/",
-    "data/deferred/",
     "data/entry/",
     "data/history/entry/",
     "data/history/policy",
@@ -41,6 +40,7 @@ const KINDS: [&str; 28] = [
     "data/note/",
     "data/note/time",
     "data/restored",
+    "data/unsynchronised",
     "heads/incarnation",
     "heads/member/",
     "join/contacts",
@@ -155,13 +155,16 @@ fn member_names(bot: &mut OfflineBot) -> BTreeSet<String> {
     members.into_iter().map(|member| member.name).collect()
 }
 
-/// `timed` is the entry of the map that depends on the clock.
-fn assert_collections(bot: &mut OfflineBot, timed: (&str, Json)) {
+/// `expiring` is the entry of the map that depends on the clock.
+fn assert_collections(bot: &mut OfflineBot, expiring: Option<(&str, Json)>) {
     let map = bot.call(api::Scan::new("map")).items;
     let map: Vec<_> = map.iter().map(|it| (&*it.key, it.value.clone())).collect();
-    assert_eq!(map, [("blob", blob()), timed, ("tea", json("hot"))]);
-    let element = bot.call(api::Get::new("set", "element")).unwrap();
-    assert_eq!(element.value, json(true));
+    let expected = [Some(("blob", blob())), expiring, Some(("tea", json("hot")))];
+    assert_eq!(map, Vec::from_iter(expected.into_iter().flatten()));
+    for key in ["element", "redated"] {
+        let element = bot.call(api::Get::new("set", key)).unwrap();
+        assert_eq!(element.value, json(true));
+    }
     let log = bot.call(api::ScanRecords::new("log")).items;
     assert_eq!((log.len(), &log[0].value), (1, &json("record")));
     assert_eq!(bot.call(api::GetCounter::new("counter", "karma")), 3);
@@ -200,7 +203,7 @@ fn member_keeps_its_membership_data_history_and_mail() {
         let invitations = bot.call(api::ListInvitations::new());
         assert_eq!(invitations.len(), usize::from(source == Source::Directory));
 
-        assert_collections(&mut bot, ("expiring", json("soon")));
+        assert_collections(&mut bot, Some(("expiring", json("soon"))));
         for key in PAGED_KEYS {
             let history = bot.call(api::History::new("history", key)).into_iter();
             let values: Vec<_> = history.map(|it| it.entry.unwrap().value).collect();
@@ -220,7 +223,7 @@ fn member_keeps_its_membership_data_history_and_mail() {
 fn member_reads_and_writes_ten_years_later() {
     for_each_copy("member", |dir, _| {
         let mut bot = OfflineBot::start(dir, TEN_YEARS_LATER);
-        assert_collections(&mut bot, ("deferred", json("early")));
+        assert_collections(&mut bot, None);
         assert_eq!(bot.call(api::Increment::new("counter", "karma", 1)), 4);
     });
 }

@@ -196,18 +196,19 @@ fn blob_lost_with_its_author_leaves_previous_value_at_all_members() {
 }
 
 #[test]
-fn blob_of_future_dated_entry_is_present_when_entry_becomes_due() {
+fn blob_of_future_entry_is_fetched_only_when_the_entry_is_accepted() {
     let mut sim = chain(2, 2);
     let value = blob(3, 50_000);
-    // The clock of bot 1 is behind, so it defers the entry as dated in the future.
+    // The clock of bot 1 is behind, so it refuses the entry as dated in the future.
     sim.net.set_clock_offset_ms(1, -3_600_000);
     sim.put(0, "long", value.clone());
     sim.run_for(60 * SECOND);
-    assert_eq!(read(&mut sim, 1, 0, "long"), None);
-    sim.crash(0);
-    sim.start(1);
+    assert_eq!(
+        (read(&mut sim, 1, 0, "long"), blob_bytes(&sim, 1)),
+        (None, 0)
+    );
     sim.net.set_clock_offset_ms(1, 0);
-    sim.with(1, Replica::handle_timeout);
+    sim.run_for(120 * SECOND);
     assert_eq!(read(&mut sim, 1, 0, "long"), Some(value_of(&value)));
     assert_eq!(load(&mut sim, 1, value_of(&value).hash()), [Some(value)]);
 }

@@ -252,7 +252,7 @@ fn non_replicating_neighbour_is_not_counted_as_merkle_root_mismatch() {
 }
 
 /// Tests that replicas synchronise although a writer's clock is about ten minutes fast, so that
-/// some bots briefly defer its entries as future-dated while another applies them at once.
+/// some bots briefly refuse its entries as future-dated while another applies them at once.
 #[test]
 fn clock_skew_near_ten_minute_limit_does_not_prevent_sync() {
     let mut sim = ReplicaSim::new(4, 6);
@@ -329,10 +329,10 @@ fn bot_with_wrong_clock_does_not_report_synced() {
         assert!(sim.is_synced(&[0, 1, 2]), "{}", sim.describe());
         assert_ne!(sim.replica(0).status().root, sim.replica(3).status().root);
         assert!(!is_synchronised(&mut sim, 3), "{}", sim.describe());
-        // A bot that is behind reports deferred entries, and one that is ahead reports divergence.
+        // A bot that is behind reports future entries, and one that is ahead reports divergence.
         let events = &sim.bots[3].events;
         let is_expected = |event: &DataEvent| match event {
-            DataEvent::Store(StoreEvent::Deferred(_)) => skew_ms < 0,
+            DataEvent::Store(StoreEvent::FutureEntry(_)) => skew_ms < 0,
             DataEvent::Diverged(_) => skew_ms > 0,
             _ => false,
         };

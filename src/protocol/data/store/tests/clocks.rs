@@ -1,7 +1,6 @@
 //! Tests of the store under clock skew and clock corrections (E-5 to E-7).
 
 use super::*;
-use crate::protocol::data::store::deferred::MAX_DEFERRED_PER_AUTHOR;
 
 /// Merges the new entries that the store `from` has queued for its neighbours into the store `to`,
 /// and returns the outcomes.
@@ -11,6 +10,14 @@ fn transfer(now: UnixMillis, from: &mut EntryStore, to: &mut EntryStore) -> Vec<
         .iter()
         .map(|signed| to.merge(now, signed))
         .collect()
+}
+
+/// Sets the clock back, and redates as a node does whose peers share that mistake.
+fn set_back(store: &mut EntryStore, now: UnixMillis) {
+    store.handle_timeout(now);
+    if !store.has_future_entry_of_others(now) {
+        store.redate(now);
+    }
 }
 
 fn read(store: &EntryStore, now: UnixMillis, key: &str) -> Option<String> {
@@ -29,7 +36,7 @@ fn entry_version_with_reserved_top_bit_is_rejected() {
             EntryVersion(u64::MAX),
             MergeOutcome::Rejected(RejectReason::VersionOutOfRange),
         ),
-        (EntryVersion((1 << 63) - 1), MergeOutcome::Deferred),
+        (EntryVersion((1 << 63) - 1), MergeOutcome::Future),
     ] {
         let signed = signed_with_expiry(2, version, None, NOTES, "key", &some_inline("value"));
         assert_eq!(store.merge(T0, &signed), outcome, "{version:?}");
@@ -38,27 +45,15 @@ fn entry_version_with_reserved_top_bit_is_rejected() {
 }
 
 #[test]
-fn future_dated_entry_is_held_back_until_its_timestamp_is_due() {
-    let (mut store, tomorrow) = (store(1), after(DAY));
-    let signed = signed_at(2, tomorrow, NOTES, "key", &some_inline("early"));
-    assert_eq!(store.merge(T0, &signed), MergeOutcome::Deferred);
-    assert_eq!(store.merge(T0, &signed), MergeOutcome::Deferred);
-    assert_eq!(
-        events(&mut store),
-        [StoreEvent::Deferred(signed.clone())],
-        "a duplicate must not emit a second event"
-    );
-    assert!(store.is_empty() && store.deferred().eq([&signed]));
-    let due = UnixMillis(tomorrow.0 - crate::protocol::data::MAX_AHEAD_MS);
-    assert_eq!(store.wake_at(), Some(due));
-    store.handle_timeout(UnixMillis(due.0 - 1));
-    assert_eq!(drain(&mut store), []);
-    store.handle_timeout(due);
-    assert_eq!(events(&mut store), [StoreEvent::Released(signed.clone())]);
-    assert_eq!(
-        (stored_entries(&store), store.deferred().count()),
-        (Vec::from([signed]), 0)
-    );
+fn future_entry_is_refused_until_it_is_due() {
+    let mut store = store(1);
+    let signed = signed_at(2, after(DAY), NOTES, "key", &some_inline("early"));
+    let due = after(DAY - crate::protocol::data::MAX_AHEAD_MS);
+    for now in [T0, UnixMillis(due.0 - 1)] {
+        assert!(!store.would_keep(now, &signed));
+        assert_eq!(store.merge(now, &signed), MergeOutcome::Future);
+    }
+    assert_eq!(store.merge(due, &signed), MergeOutcome::New);
     assert_consistent(&store);
 }
 
@@ -71,7 +66,7 @@ fn entry_dated_within_clock_skew_limit_is_accepted() {
         MergeOutcome::New
     );
     let too_late = signed_at(2, UnixMillis(last.0 + 1), NOTES, "b", &some_inline("x"));
-    assert_eq!(store.merge(T0, &too_late), MergeOutcome::Deferred);
+    assert_eq!(store.merge(T0, &too_late), MergeOutcome::Future);
 }
 
 #[test]
@@ -86,43 +81,19 @@ fn fast_clock_of_another_member_advances_only_writes_to_its_keys() {
 }
 
 #[test]
-fn deferred_future_dated_entries_are_capped_per_author() {
+fn future_entries_are_neither_kept_nor_reported_twice() {
     let mut store = store(1);
-    for minute in (0..500).rev() {
-        let signed = signed_at(
-            2,
-            after(DAY + minute * MINUTE),
-            NOTES,
-            &alloc::format!("{minute}"),
-            &some_inline("x"),
-        );
-        assert_eq!(store.merge(T0, &signed), MergeOutcome::Deferred);
-    }
-    assert_eq!(store.deferred().count(), MAX_DEFERRED_PER_AUTHOR);
-    let first: Vec<_> = store
-        .deferred()
-        .map(|signed| signed.version().time())
-        .collect();
-    assert_eq!(
-        first.first(),
-        Some(&after(DAY)),
-        "the earliest deferred entries must be kept"
-    );
-    let honest = signed_at(3, after(DAY), NOTES, "key", &some_inline("x"));
-    assert_eq!(store.merge(T0, &honest), MergeOutcome::Deferred);
-    assert_eq!(store.deferred().count(), MAX_DEFERRED_PER_AUTHOR + 1);
-    // The storage items of evicted entries were deleted.
-    let mut items = alloc::collections::BTreeMap::new();
-    for action in drain(&mut store) {
-        if let StoreAction::Persist { key, value } = action {
-            if value.is_empty() {
-                items.remove(&key);
-            } else {
-                items.insert(key, value);
-            }
+    let early = |author, key: &str| signed_at(author, after(DAY), NOTES, key, &some_inline("x"));
+    let _ = store.merge(T0, &forged(&early(4, "key")));
+    for author in [2, 3] {
+        for key in 0..500 {
+            let outcome = store.merge(T0, &early(author, &alloc::format!("{key}")));
+            assert_eq!(outcome, MergeOutcome::Future);
         }
     }
-    assert_eq!(items.len(), MAX_DEFERRED_PER_AUTHOR + 1);
+    let report = |author| StoreAction::Notify(StoreEvent::FutureEntry(early(author, "0")));
+    assert_eq!(drain(&mut store), [report(2), report(3)]);
+    assert_eq!((store.len(), store.wake_at()), (0, None));
 }
 
 #[test]
@@ -139,14 +110,11 @@ fn own_future_dated_entries_are_rewritten_after_clock_correction() {
     author
         .write(wrong_time, NOTES, "deleted", inline("gone"), None)
         .expect("write is within the quota");
-    assert_eq!(
-        transfer(T0, &mut author, &mut other),
-        [MergeOutcome::Deferred; 3]
-    );
-    // After the correction, the author rewrites all entries with current versions.
+    let originals = announced(&mut author);
+    // After the correction, the author writes all entries again with present dates.
     let now = after(MINUTE);
     author.set_synchronised();
-    assert_eq!(author.redate(now), 3);
+    assert_eq!(author.redate(now).rewritten, 3);
     assert_eq!(
         transfer(now, &mut author, &mut other),
         [MergeOutcome::New; 3]
@@ -164,22 +132,17 @@ fn own_future_dated_entries_are_rewritten_after_clock_correction() {
         |store: &EntryStore, now| ["changed", "kept", "deleted"].map(|key| read(store, now, key));
     let right = [Some("new".into()), Some("same".into()), None];
     assert_eq!(values(&other, now), right);
-    // A day later the original entries become due at the peer, and the author supersedes them.
+    // A day later the original entries are due, and somebody replays them.
     let due = after(DAY);
-    other.handle_timeout(due);
-    author.handle_timeout(due);
-    assert_eq!(
-        transfer(due, &mut author, &mut other),
-        [MergeOutcome::Replaced; 3]
-    );
+    for signed in &originals {
+        assert_eq!(author.merge(due, signed), MergeOutcome::Superseded);
+        assert_eq!(other.merge(due, signed), MergeOutcome::Superseded);
+    }
     assert_eq!(
         (values(&author, due), values(&other, due)),
         (right.clone(), right)
     );
-    assert_eq!(
-        (author.root(), author.deferred().count()),
-        (other.root(), 0)
-    );
+    assert_eq!(author.root(), other.root());
     assert_consistent(&author);
     assert_consistent(&other);
 }
@@ -192,7 +155,7 @@ fn write_after_clock_correction_replaces_future_entry() {
         .expect("write is within the quota");
     assert_eq!(
         transfer(T0, &mut author, &mut other),
-        [MergeOutcome::Deferred]
+        [MergeOutcome::Future]
     );
     author
         .write(T0, NOTES, "key", inline("new"), None)
@@ -273,17 +236,6 @@ fn clock_rollback_does_not_resurrect_deleted_value() {
 #[test]
 fn lww_tombstone_survives_clock_rollback() {
     let mut store = store(1);
-    for author in [3, 4] {
-        // Most authors have only old entries, so E-7.4 does not detect the slow clock.
-        let old = signed_at(
-            author,
-            UnixMillis(T0.0 - DAY),
-            NOTES,
-            "key",
-            &some_inline("old"),
-        );
-        assert_eq!(store.merge(T0, &old), MergeOutcome::New);
-    }
     assert_eq!(
         store.merge(T0, &signed_at(2, T0, TOPICS, "key", &some_inline("theirs"))),
         MergeOutcome::New
@@ -291,7 +243,7 @@ fn lww_tombstone_survives_clock_rollback() {
     store
         .delete(after(2 * MINUTE), TOPICS, "key")
         .expect("key exists");
-    store.redate(UnixMillis(T0.0 - 30 * MINUTE));
+    set_back(&mut store, UnixMillis(T0.0 - 30 * MINUTE));
     let right = after(DAY);
     store.handle_timeout(right);
     assert_eq!(text(store.get(right, TOPICS, None, "key")), None);
@@ -303,8 +255,9 @@ fn lww_tombstone_survives_clock_rollback() {
 #[test]
 fn future_dated_writes_do_not_resurface_after_being_overwritten() {
     let (mut author, mut other) = (synchronised_store(1), store(2));
+    let mut originals = Vec::new();
     for hour in 0..2 {
-        author
+        let original = author
             .write(
                 after(DAY + hour * 60 * MINUTE),
                 NOTES,
@@ -313,9 +266,10 @@ fn future_dated_writes_do_not_resurface_after_being_overwritten() {
                 None,
             )
             .expect("input is valid");
+        originals.push(original);
         assert_eq!(
             transfer(T0, &mut author, &mut other),
-            [MergeOutcome::Deferred]
+            [MergeOutcome::Future]
         );
     }
     author.redate(T0);
@@ -327,8 +281,9 @@ fn future_dated_writes_do_not_resurface_after_being_overwritten() {
         let now = after(DAY + hour * 60 * MINUTE);
         other.handle_timeout(now);
         author.handle_timeout(now);
-        for signed in stored_entries(&other) {
-            let _ = author.merge(now, &signed);
+        for signed in &originals {
+            assert_eq!(author.merge(now, signed), MergeOutcome::Superseded);
+            assert_eq!(other.merge(now, signed), MergeOutcome::Superseded);
         }
         transfer(now, &mut author, &mut other);
         assert_eq!(
@@ -341,95 +296,97 @@ fn future_dated_writes_do_not_resurface_after_being_overwritten() {
     assert_consistent(&other);
 }
 
-/// Tests that a bot rewrites its future-dated entries after its fast clock is corrected, even if
-/// one peer had the same wrong clock, as two bots on one computer would.
+/// Two bots on one computer always share its clock.
 #[test]
-fn future_dated_writes_are_repaired_even_if_one_peer_clock_was_also_fast() {
-    let mut author = store(1);
-    let right = signed_at(3, T0, NOTES, "key", &some_inline("right"));
-    assert_eq!(author.merge(T0, &right), MergeOutcome::New);
+fn redating_after_a_shared_fast_clock_sets_the_entries_of_the_other_bot_aside() {
+    let (mut ann, mut bob) = (store(1), store(2));
     let wrong_time = after(3 * DAY);
-    author
-        .write(wrong_time, NOTES, "key", inline("mine"), None)
-        .expect("write is within the quota");
+    put(&mut ann, wrong_time, TOPICS, "both", "ann");
+    transfer(wrong_time, &mut ann, &mut bob);
+    put(&mut bob, wrong_time, TOPICS, "both", "bob");
+    transfer(wrong_time, &mut bob, &mut ann);
+    assert!(ann.has_future_entry_of_others(T0) && bob.has_future_entry_of_others(T0));
+
+    let both = Redated {
+        rewritten: 1,
+        set_aside: 1,
+    };
+    assert_eq!(ann.redate(T0), both);
+    assert_eq!(transfer(T0, &mut ann, &mut bob), [MergeOutcome::Replaced]);
+    assert!(!bob.has_future_entry_of_others(T0));
+    assert_eq!(bob.redate(T0).rewritten, 1);
+    assert_eq!(transfer(T0, &mut bob, &mut ann), [MergeOutcome::New]);
+
+    put(&mut ann, T0, TOPICS, "both", "right");
+    transfer(T0, &mut ann, &mut bob);
+    assert_eq!(ann.root(), bob.root());
     assert_eq!(
-        author.merge(
-            wrong_time,
-            &signed_at(2, wrong_time, NOTES, "key", &some_inline("ahead"))
-        ),
-        MergeOutcome::New
+        text(bob.get(T0, TOPICS, None, "both")),
+        Some("right".into())
     );
-    announced(&mut author);
-    assert!(!author.is_clock_behind(after(MINUTE)));
-    author.redate(after(MINUTE));
-    let again = announced(&mut author);
-    assert_eq!(
-        again
-            .iter()
-            .map(|signed| signed.version().time())
-            .collect::<Vec<_>>(),
-        [after(MINUTE)]
-    );
+    assert_consistent(&ann);
+    assert_consistent(&bob);
 }
 
 #[test]
 fn order_of_counter_shards_and_tombstones_survives_clock_rollback() {
     let mut store = store(1);
-    // Half of the other authors have only old entries, so E-7.4 does not detect the slow clock.
+    // One other author's recent entries suffice to doubt the clock, however idle the rest are.
     let old = signed_at(3, UnixMillis(T0.0 - 9 * DAY), NOTES, "key", &None);
     let tombstone = signed_at(2, T0, KARMA, "added", &None);
     let increment = signed_at(2, T0, KARMA, "deleted", &shard(7, 1));
     merge_at(&mut store, T0, &[old, tombstone, increment]);
     assert!(store.increment(after(1), KARMA, "added", 5).is_ok());
     assert!(store.delete(after(1), KARMA, "deleted").is_ok());
-    store.redate(UnixMillis(T0.0 - DAY));
+    set_back(&mut store, UnixMillis(T0.0 - DAY));
     assert_eq!(store.counter(KARMA, "added"), 5);
     assert_eq!(store.counter(KARMA, "deleted"), 0);
     assert_consistent(&store);
 }
 
 #[test]
-fn deferred_entries_are_dropped_once_their_author_writes_with_a_correct_clock() {
-    let mut store = store(1);
-    let [first, second, third] =
-        [1, 2, 3].map(|days| signed_at(2, after(days * DAY), NOTES, "key", &some_inline("x")));
-    for signed in [&first, &second, &third] {
-        assert_eq!(store.merge(T0, signed), MergeOutcome::Deferred);
-    }
-    // Neither a forgery nor an entry that becomes due shows that the clock has been corrected.
-    let current = signed_at(2, after(DAY), NOTES, "other", &some_inline("x"));
-    let outcome = store.merge(after(DAY), &forged(&current));
-    assert_eq!(outcome, MergeOutcome::InvalidSignature);
-    store.handle_timeout(after(DAY));
-    assert_eq!(store.merge(after(2 * DAY), &second), MergeOutcome::Replaced);
-    assert!(store.deferred().any(|signed| *signed == third));
+fn forgotten_own_entry_displaces_no_write_that_was_made_before_synchronising() {
+    let far = EntryVersion::at(after(365 * DAY));
+    let dates = [EntryVersion(far.0 + 1), EntryVersion::at(T0)];
+    let replacing = renewed(1, dates, None, (NOTES, "key"), &some_inline("old"));
+    let voiding = renewed(
+        1,
+        dates,
+        None,
+        (Namespace::GC, MARKER_KEY),
+        &marker_value(far),
+    );
+    for forgotten in [replacing, voiding] {
+        let (mut restored, mut other) = (store(1), store(2));
+        let now = after(MINUTE);
+        merge_at(&mut other, now, core::slice::from_ref(&forgotten));
+        let write = put(&mut restored, now, NOTES, "key", "new");
+        assert_eq!(
+            transfer(now, &mut restored, &mut other),
+            [MergeOutcome::Superseded]
+        );
 
-    assert_eq!(store.merge(after(2 * DAY), &current), MergeOutcome::New);
-    assert!(store.deferred().all(|signed| *signed != third));
-    assert_consistent(&store);
+        merge_at(&mut restored, now, &[forgotten]);
+        let renewals = announced(&mut restored);
+        assert!(matches!(&renewals[..], [renewal] if renewal.is_renewal_of(&write)));
+        merge_at(&mut other, now, &renewals);
+        assert_eq!(read(&other, now, "key"), Some("new".into()));
+        assert_eq!(restored.root(), other.root());
+        assert_consistent(&restored);
+    }
 }
 
 #[test]
-fn future_entries_in_the_tree_give_way_unless_the_local_clock_seems_slow() {
-    for is_slow in [false, true] {
-        let mut store = store(1);
-        let (ahead, value) = (after(DAY), some_inline("x"));
-        let other = signed_at(3, if is_slow { ahead } else { T0 }, NOTES, "key", &value);
-        let marker = floor_at(2, ahead, EntryVersion::at(after(DAY / 2)));
-        let future = signed_at(2, ahead, NOTES, "collected", &value);
-        merge_at(&mut store, ahead, &[other.clone(), marker, future]);
+fn entry_from_a_backup_gives_way_to_its_replacement_although_a_fast_clock_dated_it_later() {
+    let mut original = synchronised_store(1);
+    let stale = put(&mut original, after(DAY), NOTES, "key", "old");
+    let replacement = put(&mut original, T0, NOTES, "key", "new");
 
-        let current = signed_at(2, T0, NOTES, "key", &value);
-        let outcome = store.merge(T0, &current);
-        if is_slow {
-            assert_eq!((outcome, store.len()), (MergeOutcome::Superseded, 3));
-        } else {
-            let mut expected = super::store(1);
-            merge_at(&mut expected, T0, &[other, current]);
-            assert_eq!(store.root(), expected.root());
-        }
-        assert_consistent(&store);
-    }
+    let (mut restored, now) = (store(1), after(2 * DAY));
+    merge_at(&mut restored, now, &[stale]);
+    put(&mut restored, now, NOTES, "other", "x");
+    merge_at(&mut restored, now, &[replacement]);
+    assert_eq!(read(&restored, now, "key"), Some("new".into()));
 }
 
 #[test]
@@ -440,21 +397,4 @@ fn root_at_a_cutoff_includes_the_entries_that_were_rewritten_after_a_fast_clock(
     let root = store.root();
     put(&mut store, after(2 * MINUTE), NOTES, "later", "value");
     assert_eq!(store.root_at(EntryVersion::at(after(MINUTE))), Some(root));
-}
-
-#[test]
-fn blob_is_fetched_for_an_entry_that_fits_once_the_future_entries_are_dropped() {
-    let (mut store, value) = (store(1), some_inline("x"));
-    let quota = Quota {
-        max_entries: 1,
-        ..Quota::default()
-    };
-    set_quota(&mut store, quota);
-    let future = ["a", "b"].map(|key| signed_at(2, after(DAY), NOTES, key, &value));
-    merge_at(&mut store, T0, &[signed_at(3, T0, NOTES, "key", &value)]);
-    merge_at(&mut store, after(DAY), &future);
-    let current = signed_at(2, T0, NOTES, "c", &value);
-    assert!(store.would_keep(T0, &current));
-    assert_eq!(store.merge(T0, &current), MergeOutcome::New);
-    assert_consistent(&store);
 }

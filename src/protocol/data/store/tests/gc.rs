@@ -281,7 +281,7 @@ fn collection_with_fast_clock_is_harmless_even_when_its_marker_becomes_due() {
     );
 
     // A member has kept the marker, and replays it.
-    merge_at(&mut other, next_year, core::slice::from_ref(marker));
+    assert_eq!(other.merge(next_year, marker), MergeOutcome::Superseded);
     author.handle_timeout(next_year);
     assert_eq!(author.merge(next_year, marker), MergeOutcome::Superseded);
     for signed in stored_entries(&author) {
@@ -294,16 +294,14 @@ fn collection_with_fast_clock_is_harmless_even_when_its_marker_becomes_due() {
 }
 
 #[test]
-fn write_dated_before_garbage_collection_cutoff_fails_with_clock_error() {
+fn write_dated_before_the_floor_gets_a_version_above_it() {
     let mut store = synchronised_store(1);
     put(&mut store, T0, NOTES, "a", "x");
     store.delete(T0, NOTES, "a").expect("key exists");
     run_for_days(&mut store, 31, after(31 * DAY));
-    assert_eq!(
-        store.write(UnixMillis(T0.0 - DAY), NOTES, "a", inline("x"), None),
-        Err(WriteError::ClockBehind)
-    );
-    // Within the tolerated skew, the version is raised above the floor.
-    let signed = put(&mut store, UnixMillis(T0.0 - MINUTE), NOTES, "a", "x");
-    assert!(!store.is_below_floor(&signed));
+    for (key, now) in [("a", T0.0 - DAY), ("b", T0.0 - MINUTE)] {
+        let signed = put(&mut store, UnixMillis(now), NOTES, key, "x");
+        assert!(signed.since().time() < T0 && !store.is_below_floor(&signed));
+    }
+    assert_consistent(&store);
 }

@@ -271,7 +271,7 @@ fn scan_visits_no_deleted_or_expired_keys() {
 }
 
 #[test]
-fn key_provenance_lists_current_and_future_dated_writes() {
+fn key_provenance_lists_only_current_writes() {
     let mut store = store(1);
     let (old, new) = (
         signed_at(2, T0, NOTES, "key", &some_inline("old")),
@@ -280,14 +280,11 @@ fn key_provenance_lists_current_and_future_dated_writes() {
     assert_eq!(store.merge(after(5000), &old), MergeOutcome::New);
     assert_eq!(store.merge(after(9000), &new), MergeOutcome::Replaced);
     let early = signed_at(2, after(DAY), NOTES, "key", &some_inline("early"));
-    assert_eq!(store.merge(T0, &early), MergeOutcome::Deferred);
+    assert_eq!(store.merge(T0, &early), MergeOutcome::Future);
     let provenance = store
         .provenance(T0, NOTES, Some(&id(2)), "key")
         .expect("key exists");
-    assert_eq!(
-        (provenance.entries, provenance.deferred),
-        (Vec::from([new.clone()]), Vec::from([early]))
-    );
+    assert_eq!(provenance.entries, core::slice::from_ref(&new));
     assert!(new.verify(&community(), &InsecureCrypto));
     assert_eq!(store.provenance(T0, NOTES, Some(&id(3)), "key"), None);
     let own = store

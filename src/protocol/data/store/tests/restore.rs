@@ -64,7 +64,7 @@ fn restored(
     (store, corrupted)
 }
 
-/// Returns a test store with current and future-dated entries, together with its simulated disk.
+/// Returns a test store with present and future versions, together with its simulated disk.
 fn populated_store() -> (EntryStore, StoreDisk) {
     let (mut store, mut disk) = (store(1), StoreDisk::new());
     for (seed, at, namespace) in [
@@ -106,11 +106,6 @@ fn populated_store() -> (EntryStore, StoreDisk) {
 }
 
 fn snapshot(store: &mut EntryStore) -> impl PartialEq + core::fmt::Debug + use<> {
-    let deferred: Vec<_> = store
-        .deferred
-        .iter()
-        .map(|(id, deferred)| (*id, deferred.signed.clone(), deferred.is_superseded))
-        .collect();
     let provenance = [NOTES, TOPICS, BANS].map(|name| {
         (
             store.provenance(T0, name, None, "key"),
@@ -119,7 +114,7 @@ fn snapshot(store: &mut EntryStore) -> impl PartialEq + core::fmt::Debug + use<>
     });
     (
         store.root(),
-        deferred,
+        store.first_unsynchronised,
         store.history.shelves.clone(),
         store.newest,
         provenance,

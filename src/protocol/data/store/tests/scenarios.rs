@@ -39,7 +39,7 @@ fn outcome_name(outcome: MergeOutcome) -> &'static str {
     match outcome {
         MergeOutcome::New | MergeOutcome::Replaced => "accepted",
         MergeOutcome::Duplicate | MergeOutcome::Superseded => "stale",
-        MergeOutcome::Deferred => "deferred",
+        MergeOutcome::Future => "future",
         MergeOutcome::Rejected(_) | MergeOutcome::InvalidSignature => "rejected",
     }
 }
@@ -306,7 +306,7 @@ fn threshold() -> Scenario {
         .endorsed(10, key, 2, None)
 }
 
-/// Returns the test scenario for assigning versions to writes (E-5) and holding back future-dated
+/// Returns the test scenario for assigning versions to writes (E-5) and refusing future
 /// entries (E-6).
 fn versions() -> Scenario {
     let ahead = 10 * MINUTE;
@@ -324,11 +324,15 @@ fn versions() -> Scenario {
         .merge(
             0,
             &entry(2, ahead + 1, (NOTES, "b"), &some_inline("x")),
-            "deferred",
+            "future",
         )
         .write(0, next(next(last)))
-        .wait(0)
         .wait(1)
+        .merge(
+            1,
+            &entry(2, ahead + 1, (NOTES, "b"), &some_inline("x")),
+            "accepted",
+        )
         // The entry that has become due is too far ahead for the clock to follow it yet.
         .write(1, next(next(next(last))))
         .write(ahead / 2 + 1, next(EntryVersion::at(at(ahead + 1))))
@@ -352,8 +356,21 @@ fn versions() -> Scenario {
                 (NOTES, "c"),
                 &some_inline("x"),
             ),
-            "deferred",
+            "future",
         )
+        // Only `since` makes a future entry, and the clock does not follow such a version.
+        .merge(
+            2 * ahead,
+            &sign_renewed(
+                2,
+                [EntryVersion((1 << 63) - 1), EntryVersion::at(at(ahead))],
+                None,
+                (NOTES, "c"),
+                &some_inline("x"),
+            ),
+            "accepted",
+        )
+        .write(2 * ahead, next(EntryVersion::at(at(2 * ahead))))
 }
 
 /// Returns the test scenario which shows that neither tombstones nor values are dropped merely
@@ -407,7 +424,7 @@ fn floors() -> Scenario {
             "accepted",
         )
         // Invalid markers: a floor that is not older than the marker, another key, a long value,
-        // a tombstone, an expiry, a renewal, and a date in the future.
+        // a tombstone, and an expiry.
         .merge(9, &floor(9, version(9)), "rejected")
         .merge(
             9,
@@ -425,12 +442,7 @@ fn floors() -> Scenario {
             &sign(2, version(9), Some(at(DAY)), marker, &valid),
             "rejected",
         )
-        .merge(
-            9,
-            &sign_renewed(2, [version(9), version(8)], None, marker, &valid),
-            "rejected",
-        )
-        .merge(9, &floor(10 * MINUTE + 10, version(0)), "rejected")
+        .merge(9, &floor(10 * MINUTE + 10, version(0)), "future")
         // A floor removes its author's entries in all namespaces, but not those that were renewed.
         .merge(9, &floor(9, version(0)), "accepted")
         .read(9, (NOTES, "a"), Some(2), None)
@@ -444,6 +456,19 @@ fn floors() -> Scenario {
         // The author lowers the floor again.
         .merge(11, &floor(11, none), "accepted")
         .merge(11, &b, "accepted")
+        // A floor can lie in the future, if the marker's `since` does not.
+        .merge(
+            12,
+            &sign_renewed(
+                2,
+                [version(DAY + 1), version(12)],
+                None,
+                marker,
+                &marker_value(version(DAY)),
+            ),
+            "accepted",
+        )
+        .merge(13, &entry(2, 13, (NOTES, "b"), &some_inline("b")), "stale")
 }
 
 /// Returns the test scenario for the shards and bases of counters (E-13).

@@ -1,0 +1,152 @@
+//! Recovery from a clock that was ahead (E-7).
+//!
+//! Versions never go back, so a wrong date is corrected by an ordinary write: it has a present
+//! `since`, and a version that may lie in the future.
+
+use alloc::vec::Vec;
+
+use super::gc::Marker;
+use super::persist::UNSYNCHRONISED_KEY;
+use super::write::LocalWrite;
+use super::{ChangeCause, EntryStore, Removal};
+use crate::protocol::data::clock::is_future;
+use crate::protocol::data::entry::CounterShard;
+use crate::protocol::data::{EntryVersion, Namespace, SignedEntry, TreeKey};
+use crate::time::UnixMillis;
+use crate::wire::Codec;
+
+/// What has become of the future entries in the tree.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Redated {
+    /// The number that this bot has written again.
+    pub(crate) rewritten: u64,
+    /// The number that it cannot write again, and has moved to the history.
+    pub(crate) set_aside: u64,
+}
+
+impl EntryStore {
+    /// Returns `false` if the tree certainly has no future entry. Takes constant time.
+    pub(crate) fn may_have_future_entries(&self, now: UnixMillis) -> bool {
+        is_future(now, self.newest())
+    }
+
+    /// Iterates over the future entries of all authors, including their markers.
+    pub(crate) fn future_entries(&self, now: UnixMillis) -> impl Iterator<Item = &SignedEntry> {
+        let all = self.may_have_future_entries(now).then(|| self.index.iter());
+        (all.into_iter().flatten()).filter(move |signed| is_future(now, signed.since()))
+    }
+
+    /// Returns `true` if the tree has a future entry of another author. The local clock was then
+    /// either fast along with that author's or is slow now, and only the owner can tell which.
+    pub(crate) fn has_future_entry_of_others(&self, now: UnixMillis) -> bool {
+        if !is_future(now, self.newest[1]) {
+            return false;
+        }
+        let mut others = self.index.authors();
+        others.retain(|author| *author != self.local_id);
+        others.iter().any(|author| {
+            // `since` is at most the version, so the search can end at the first present version.
+            let newest_first = self.index.by_author(author).rev();
+            let candidates = newest_first.take_while(|signed| is_future(now, signed.version()));
+            let marker = self.index.find(&self.marker_key(author));
+            candidates
+                .chain(marker)
+                .any(|signed| is_future(now, signed.since()))
+        })
+    }
+
+    /// Writes this bot's future entries again, and moves all others to the history (E-7.1).
+    ///
+    /// That cannot be undone, so the caller must know that the clock is right.
+    pub(crate) fn redate(&mut self, now: UnixMillis) -> Redated {
+        self.set_clock(now);
+        let mut redated = Redated::default();
+        if !self.may_have_future_entries(now) {
+            return redated;
+        }
+
+        // The new dates keep the old order. A counter's base comes after the shards that it covers.
+        let mut future: Vec<SignedEntry> = self.future_entries(now).cloned().collect();
+        future.sort_by_key(|signed| {
+            let is_base = signed.counter_shard().is_some_and(CounterShard::is_base);
+            (signed.since(), is_base)
+        });
+        let may_write = self.policy.may_write(&self.local_id);
+        for signed in future {
+            if may_write && signed.author() == self.local_id {
+                let write = LocalWrite {
+                    since: None,
+                    ..LocalWrite::renewal(&signed)
+                };
+                self.sign_and_insert(now, &write);
+                redated.rewritten += 1;
+            } else {
+                self.remove(&self.index.hasher.tree_key_of(&signed), Removal::Future);
+                redated.set_aside += 1;
+            }
+        }
+
+        self.recompute_newest();
+        self.review_all();
+        // Every past root would otherwise revert these keys.
+        self.log.retain(|date| !is_future(now, date));
+        self.report_changes(ChangeCause::Repair);
+        redated
+    }
+
+    // ---- Writes that a forgotten entry can displace (E-7.2) ----
+
+    /// Stores the date of the application's write `signed`, if it is the earliest that was made
+    /// without knowing all of this bot's entries.
+    pub(super) fn note_unsynchronised_write(&mut self, now: UnixMillis, signed: &SignedEntry) {
+        // An import's `since` is older than the entries that a backup has brought back.
+        let date = signed.since().max(EntryVersion::at(now));
+        if !self.gc.has_synchronised && self.first_unsynchronised.is_none_or(|first| date < first) {
+            self.first_unsynchronised = Some(date);
+            self.persist(UNSYNCHRONISED_KEY.into(), &date.encoded(), None);
+        }
+    }
+
+    pub(super) fn forget_unsynchronised_writes(&mut self) {
+        if self.first_unsynchronised.take().is_some() {
+            self.unpersist(UNSYNCHRONISED_KEY.into());
+        }
+    }
+
+    /// Returns this bot's writes that `signed` would replace or void, although they are later.
+    ///
+    /// That happens if `signed` is an own entry with a version in the future, which a restore has
+    /// made this bot forget. The writes since then could not know that they had to exceed it.
+    pub(super) fn later_writes_displaced_by(
+        &self,
+        signed: &SignedEntry,
+        tree_key: &TreeKey,
+    ) -> Vec<SignedEntry> {
+        let is_own = signed.author() == self.local_id;
+        let Some(first) = self.first_unsynchronised.filter(|_| is_own) else {
+            return Vec::new();
+        };
+        let mut displaced = match Marker::of(signed) {
+            Some(marker) if signed.namespace() == Namespace::GC => {
+                self.own_entries_up_to(marker.floor)
+            }
+            _ => Vec::from_iter(self.signed_entry(tree_key)),
+        };
+
+        // An entry from the backup itself can look later too, if a fast clock has dated it.
+        displaced.retain(|own| {
+            let is_new = own.since() >= first && !is_future(self.index.clock(), own.since());
+            is_new && own.since() > signed.since()
+        });
+        displaced
+    }
+
+    /// Renews the `displaced` writes, above the entry that has just replaced or voided them.
+    pub(super) fn renew_displaced(&mut self, now: UnixMillis, displaced: &[SignedEntry]) {
+        for signed in displaced {
+            if self.policy.may_write(&self.local_id) {
+                self.sign_and_insert(now, &LocalWrite::renewal(signed));
+            }
+        }
+    }
+}
