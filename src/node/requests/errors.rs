@@ -57,6 +57,9 @@ classify! {
         WriteError::ClockBehind => ClockSkew:
             "check this computer's clock; if it is right but was fast before, read `interbot doctor` \
              and run `interbot resume`",
+        WriteError::VersionsExhausted => ClockSkew:
+            "check this computer's clock; if it is right, somebody else has this bot's key, so join \
+             with a new one and have the old one removed",
         WriteError::NotFound => NotFound,
         WriteError::EntryQuotaExceeded(_) | WriteError::ByteQuotaExceeded(_) => QuotaExceeded,
     }

@@ -71,9 +71,9 @@ impl EntryStore {
             let is_base = signed.counter_shard().is_some_and(CounterShard::is_base);
             (signed.since(), is_base)
         });
-        let may_write = self.policy.may_write(&self.local_id);
+        let can_sign = self.can_sign();
         for signed in future {
-            if may_write && signed.author() == self.local_id {
+            if can_sign && signed.author() == self.local_id {
                 let write = LocalWrite {
                     since: None,
                     ..LocalWrite::renewal(&signed)
@@ -144,7 +144,7 @@ impl EntryStore {
     /// Renews the `displaced` writes, above the entry that has just replaced or voided them.
     pub(super) fn renew_displaced(&mut self, now: UnixMillis, displaced: &[SignedEntry]) {
         for signed in displaced {
-            if self.policy.may_write(&self.local_id) {
+            if self.can_sign() {
                 self.sign_and_insert(now, &LocalWrite::renewal(signed));
             }
         }

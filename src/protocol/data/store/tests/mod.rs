@@ -5,6 +5,7 @@ mod counters;
 mod encoding;
 mod events;
 mod gc;
+mod greatest_version;
 mod history;
 mod merging;
 mod model;
