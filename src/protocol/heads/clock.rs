@@ -60,10 +60,9 @@ impl Heads {
         Some(*offsets.select_nth_unstable(middle).1)
     }
 
-    /// Returns `true` if the wall clock agrees with the median of the other members' clocks.
-    pub(crate) fn is_clock_confirmed(&self) -> bool {
-        self.clock_offset_secs()
-            .is_some_and(|offset| offset.abs() <= MAX_SKEW_SECS)
+    /// Returns `true` if two clocks that differ by `offset_secs` contradict each other.
+    pub(crate) const fn is_skewed(offset_secs: i64) -> bool {
+        offset_secs.abs() > MAX_SKEW_SECS
     }
 
     /// Compares the wall clock with the times in other members' recent HEADs, if a check is due.
@@ -80,7 +79,7 @@ impl Heads {
         let Some(ahead_secs) = self.clock_offset_secs() else {
             return;
         };
-        let is_skewed = ahead_secs.abs() > MAX_SKEW_SECS;
+        let is_skewed = Self::is_skewed(ahead_secs);
         if is_skewed && !self.clock.is_reported {
             self.notify(HeadEvent::ClockSkew {
                 member: self.local_id,

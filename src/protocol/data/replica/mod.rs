@@ -105,6 +105,8 @@ pub struct Replica {
     random: Random,
     now: Now,
     started_at: Instant,
+    /// The seconds by which the wall clock is ahead of the other members' median, if that is known.
+    clock_offset_secs: Option<i64>,
     store: EntryStore,
     peers: BTreeMap<LinkId, DataPeer>,
     queues: DataSendQueues,
@@ -157,6 +159,7 @@ impl Replica {
             random: Random::derive(&seed, "data"),
             now,
             started_at: now.instant,
+            clock_offset_secs: None,
             watermark: Watermark::new(store.newest(), now.instant),
             store,
             peers: BTreeMap::new(),
@@ -480,9 +483,12 @@ impl Replica {
         redated
     }
 
-    /// Sets whether the other members confirm the wall clock. Without that, nothing expires from
-    /// the history, unless this bot counts as synchronised because it is the only member (E-11).
-    pub(crate) fn set_clock_confirmed(&mut self, is_confirmed: bool) {
+    /// Sets by how much the wall clock is ahead of the other members', and whether they confirm it.
+    ///
+    /// Without a confirmation, nothing expires from the history, unless this bot counts as
+    /// synchronised because it is the only member (E-11).
+    pub(crate) fn set_clock_offset(&mut self, offset_secs: Option<i64>, is_confirmed: bool) {
+        self.clock_offset_secs = offset_secs;
         let alone_from = self.sole_member_synchronised_at();
         self.store.doubts_clock =
             !is_confirmed && alone_from.is_none_or(|at| at > self.now.instant);

@@ -10,9 +10,10 @@ use super::message::DataMessage;
 use super::root_query::RootSummary;
 use crate::identity::BotId;
 use crate::ids::LinkId;
+use crate::protocol::data::clock::is_future;
 use crate::protocol::data::sync::SyncOutcome;
 use crate::protocol::data::{EntryVersion, Root, TreeKey};
-use crate::time::Instant;
+use crate::time::{Instant, UnixMillis};
 
 /// Interval at which a changed Merkle root is announced to the neighbours.
 const STATUS_INTERVAL: Duration = Duration::from_secs(60);
@@ -75,6 +76,10 @@ struct DataNeighbour {
     aborted_sessions: u32,
     /// The first entry from the neighbour that was not accepted since the latest session started.
     first_rejected: Option<TreeKey>,
+    /// The latest `since` among the future entries that this bot's last complete session refused.
+    refused_until: EntryVersion,
+    /// `true` while a session would only fetch those entries again.
+    is_ahead: bool,
 }
 
 /// The size and age of the local replica.
@@ -159,6 +164,8 @@ impl DataNeighbours {
             unproductive_sessions: 0,
             aborted_sessions: 0,
             first_rejected: None,
+            refused_until: EntryVersion::default(),
+            is_ahead: false,
         };
         self.links.insert(link, neighbour);
     }
@@ -376,6 +383,33 @@ impl DataNeighbours {
 
     // ---- Sessions that this bot initiates ----
 
+    /// Notes that a session has ended, and has refused future entries that are dated up to `since`.
+    pub(super) fn set_refused_until(&mut self, link: LinkId, since: EntryVersion) {
+        if let Some(neighbour) = self.links.get_mut(&link) {
+            neighbour.refused_until = since;
+        }
+    }
+
+    /// Finds the neighbours that still hold future entries which this bot has refused.
+    ///
+    /// They are left to start the sessions. Of two bots, only one can have the later entry, so they
+    /// never both wait.
+    pub(super) fn update_ahead(&mut self, wall: UnixMillis, local: LocalExtent) {
+        for neighbour in self.links.values_mut() {
+            let newest = neighbour.summary.map(|summary| summary.newest);
+            let newest = newest.unwrap_or_default();
+            neighbour.is_ahead = is_future(wall, neighbour.refused_until)
+                && is_future(wall, newest)
+                && newest > local.newest;
+        }
+    }
+
+    /// Iterates over the neighbours that [`update_ahead`](Self::update_ahead) has found.
+    pub(super) fn ahead(&self) -> impl Iterator<Item = BotId> {
+        let ahead = self.links.values().filter(|neighbour| neighbour.is_ahead);
+        ahead.map(|neighbour| neighbour.id)
+    }
+
     pub(super) fn candidates(&self, now: Instant, local_entries: u64) -> Vec<SyncCandidate> {
         let local = (local_entries, self.local_id);
         self.links
@@ -409,7 +443,9 @@ impl DataNeighbours {
     pub(super) fn due_pull(&mut self, now: Instant, local: LocalExtent) -> Option<LinkId> {
         for neighbour in self.links.values_mut() {
             let is_overtaken = |summary| local.is_ahead_of(&summary);
-            if !neighbour.has_dropped && neighbour.summary.is_some_and(is_overtaken) {
+            if neighbour.is_ahead
+                || (!neighbour.has_dropped && neighbour.summary.is_some_and(is_overtaken))
+            {
                 neighbour.pull_at = None;
             }
         }
@@ -426,6 +462,11 @@ impl DataNeighbours {
             .iter_mut()
             .filter(|(_, neighbour)| neighbour.sync_at.is_some_and(|at| at <= now))
             .min_by_key(|(_, neighbour)| neighbour.sync_at)?;
+        if neighbour.is_ahead {
+            // Either clock may be corrected at any time.
+            neighbour.sync_at = Some(now + STATUS_INTERVAL);
+            return None;
+        }
         if neighbour.has_precedence(now, (local_entries, self.local_id)) {
             neighbour.sync_at = Some(now + INITIATOR_WAIT);
             return None;

@@ -150,6 +150,11 @@ impl Replica {
             }
             MergeOutcome::Future | MergeOutcome::Rejected(_) => {
                 debug!(?link, %author, ?outcome, "entry is not admissible");
+                if (outcome, origin) == (MergeOutcome::Future, EntryOrigin::Session)
+                    && let Some(session) = self.session_on(link)
+                {
+                    session.on_future_entry(signed);
+                }
                 self.drop_entry(link, signed, origin);
                 Err(DataMessageError::Dropped)
             }

@@ -54,6 +54,7 @@ impl Replica {
         while let Some(divergence) = self.neighbours.pop_divergence(now, || self.store.root()) {
             self.out.notify(DataEvent::Diverged(Box::new(divergence)));
         }
+        self.neighbours.update_ahead(self.now.wall, self.extent());
         self.advance_round();
         if self.session.is_none()
             && let Some(link) = self.neighbours.due_pull(now, self.extent())
@@ -266,6 +267,14 @@ impl Replica {
             self.round.suspend(now, self.has_other_members());
             return;
         }
+
+        // the outcome of a session with these neighbours is known without running it.
+        for peer in self.neighbours.ahead() {
+            if !self.round.has_synced_with(&peer) {
+                self.round.set_outcome(peer, SyncOutcome::Diverged);
+            }
+        }
+
         let others = self.policy().members.len().saturating_sub(1);
         match self
             .round
@@ -411,7 +420,10 @@ impl Replica {
         let Some(session) = &mut self.session else {
             return Ok(());
         };
-        let (progress, requests) = session.handle_response(&mut self.store, response)?;
+        let mut store = self
+            .store
+            .for_initiator(self.now.wall, self.clock_offset_secs);
+        let (progress, requests) = session.handle_response(&mut store, response)?;
         let event = session.progress_event(&progress);
         let compares_trees =
             |request: &Bytes| sync::request_kind(request) == Ok(RequestKind::CompareTree);
@@ -423,6 +435,9 @@ impl Replica {
         self.receive_synced(link, &progress.received, EntryOrigin::Session)?;
         if is_pass_complete {
             self.merge_held_markers(link, EntryOrigin::Session);
+            if let Some(session) = self.session_on(link) {
+                session.on_pass_complete();
+            }
         }
         if let Some(event) = event {
             self.out.notify(event);
@@ -450,6 +465,11 @@ impl Replica {
         self.round.set_outcome(session.peer(), outcome);
         self.neighbours
             .on_session_ended(self.now.instant, link, outcome, accepted);
+        // An aborted session may have missed entries that this bot would accept.
+        if outcome != SyncOutcome::Aborted {
+            self.neighbours
+                .set_refused_until(link, session.refused_until().unwrap_or_default());
+        }
         if accepted > 0 {
             // Entries from a session are not in flight, so the cutoff can include them at once.
             self.watermark.reset(self.store.newest());

@@ -16,8 +16,8 @@ use super::events::DataEvent;
 use crate::identity::BotId;
 use crate::ids::LinkId;
 use crate::macros::debug;
-use crate::protocol::data::sync::{Initiator, SyncOutcome, SyncProgress};
-use crate::protocol::data::{EntryStore, SignedEntry};
+use crate::protocol::data::sync::{Initiator, SyncOutcome, SyncProgress, SyncStore};
+use crate::protocol::data::{EntryStore, EntryVersion, SignedEntry};
 use crate::time::Instant;
 
 /// A sync session is aborted if the responder sends no response for this long.
@@ -66,6 +66,8 @@ pub(super) struct SyncSession {
     /// `true` if the local store did not accept an entry from this sync session, in which case the
     /// two replicas still differ when the session completes.
     has_rejected: bool,
+    /// The latest `since` among the future entries that the local store has refused.
+    refused_until: Option<EntryVersion>,
     reported_progress: u64,
 }
 
@@ -103,6 +105,7 @@ impl SyncSession {
             last_activity: now,
             accepted: 0,
             has_rejected: false,
+            refused_until: None,
             reported_progress: 0,
         };
         (session, requests)
@@ -188,7 +191,7 @@ impl SyncSession {
     /// Verifies a response, and returns its entries and the requests that follow from it.
     pub(super) fn handle_response(
         &mut self,
-        store: &mut EntryStore,
+        store: &mut impl SyncStore,
         response: &Bytes,
     ) -> Result<(SyncProgress, Vec<Bytes>), DataMessageError> {
         let mut requests = Vec::new();
@@ -222,5 +225,20 @@ impl SyncSession {
 
     pub(super) const fn on_entry_rejected(&mut self) {
         self.has_rejected = true;
+    }
+
+    pub(super) fn on_future_entry(&mut self, signed: &SignedEntry) {
+        self.refused_until = self.refused_until.max(Some(signed.since()));
+    }
+
+    pub(super) const fn refused_until(&self) -> Option<EntryVersion> {
+        self.refused_until
+    }
+
+    /// Ends the session if another pass over the tree would fetch its future entries again.
+    pub(super) fn on_pass_complete(&mut self) {
+        if self.refused_until.is_some() {
+            self.outcome.get_or_insert(SyncOutcome::Diverged);
+        }
     }
 }
