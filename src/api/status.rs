@@ -146,6 +146,8 @@ api_types! {
         /// The seconds by which this bot's wall clock is ahead of the other members' median, or
         /// `None` if that is not known.
         pub clock_offset_s: Option<i64>,
+        /// Sentences for the owner if that offset exceeds 10 minutes, so that writes are refused.
+        pub clock_warning: Option<String>,
         /// The time since the latest sign that another process runs with this bot's key, or `None`
         /// if there has been none since the start. Such signs recur while both processes run.
         pub duplicate_seen_ms: Option<u64>,

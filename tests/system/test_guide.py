@@ -559,6 +559,8 @@ def test_entries_from_a_fast_clock_are_dated_anew(testbed, size):
     expect_value(others, "tea", "hot")
     clock.set_offset(86_400)
     ann.run("put facts tea cold")
+    assert "reach none of them" in " ".join(diagnosis(ann, "clock").split())
+    assert "reach none of them" in " ".join(ann.run("status").split())
     clock.set_offset(0)
     ann.run("status")
     expect_value(others, "tea", "cold")

@@ -5,10 +5,11 @@ use alloc::string::ToString;
 use alloc::vec::Vec;
 
 use super::{EventFeed, Readiness, Recoveries, RequestContext, UpgradeNotice, millis};
-use crate::api::text::{describe_branch, describe_other_branch};
+use crate::api::text::{Notice, describe_branch, describe_other_branch};
 use crate::api::{self, JoinPhase, Presence, SyncPhase};
 use crate::node::core::Core;
 use crate::protocol::data::replica::SyncState;
+use crate::protocol::heads::Heads;
 use crate::protocol::membership::JoinState;
 use crate::time::Instant;
 
@@ -87,6 +88,7 @@ pub(super) fn status(
         .filter(|member| members.presence(member) == Presence::Online);
     let links = cx.core.links().iter();
     let links = links.filter(|(_, entry)| entry.is_open());
+    let clock_offset_s = machines.heads.clock_offset_secs();
     api::Status {
         bot: members.named(cx.core.id()),
         community: cx.core.community().to_string(),
@@ -113,7 +115,10 @@ pub(super) fn status(
         height: machines.ledger().map(|ledger| ledger.tip().height),
         data,
         quota: super::quota::status(cx.core),
-        clock_offset_s: machines.heads.clock_offset_secs(),
+        clock_offset_s,
+        clock_warning: clock_offset_s
+            .filter(|offset| Heads::is_skewed(*offset))
+            .map(|offset| Notice::ClockAhead(offset).to_string()),
         duplicate_seen_ms: (cx.feed.duplicate_seen_at).map(|at| millis(cx.now().since(at))),
         uptime_ms: millis(cx.now().since(started_at)),
     }

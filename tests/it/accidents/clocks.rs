@@ -59,6 +59,11 @@ fn entries_from_a_fast_clock_are_redated_once_a_member_confirms_the_correction()
             sim.sleep(MINUTE).await;
             assert_eq!(get(&bob, "tea").await.as_deref(), Some("hot"));
             assert_eq!(paused(&sim.bot("ann")).await, None);
+            let history = sim
+                .bot("ann")
+                .request(api::History::new("facts", "tea"))
+                .await;
+            assert_eq!(history.unwrap().len(), 1);
         });
     }
 }
@@ -122,6 +127,58 @@ fn bots_that_shared_a_fast_clock_name_resume_and_write_every_key_after_it() {
         }
         sim.settle().await;
     });
+}
+
+/// Returns the bytes that three bots send in the fourth to sixth hour in which Ann writes a new key
+/// every minute, with a clock that is ahead by `offset`.
+fn traffic_with_clock_ahead_by(offset: Duration) -> u64 {
+    Sim::run(1, async |sim| {
+        let bots = sim.community(["ann", "bob", "cleo"]).await;
+        let [ann, bob, cleo] = &bots;
+        sim.set_clock_offset(ann, ahead(offset));
+        let mut totals = Vec::new();
+        for hours in [0..3, 3..6] {
+            for minute in 60 * hours.start..60 * hours.end {
+                put(ann, &minute.to_string(), "seen").await;
+                sim.sleep(MINUTE).await;
+            }
+            let mut total = 0;
+            for bot in &bots {
+                let metrics = bot.metrics().await.unwrap().metrics;
+                let sent = metrics
+                    .iter()
+                    .find(|it| it.name == "interbot_sent_bytes_total");
+                total += sent.unwrap().value;
+            }
+            totals.push(total);
+        }
+
+        // What is due arrives within an hour, and the others stay synchronised.
+        let warning = ann.status().await.unwrap().clock_warning;
+        assert_eq!(warning.is_some(), !offset.is_zero());
+        for bot in [bob, cleo] {
+            assert_eq!(get(bot, "180").await.is_some(), offset <= 2 * HOUR);
+            let status = bot.status().await.unwrap();
+            assert_eq!(
+                (status.data.phase, status.clock_warning),
+                (api::SyncPhase::Synchronised, None)
+            );
+        }
+        totals[1] - totals[0]
+    })
+}
+
+#[test]
+fn clock_that_stays_fast_is_reported_and_causes_little_traffic() {
+    let usual = traffic_with_clock_ahead_by(Duration::ZERO);
+    for offset in [2 * HOUR, 365 * DAY] {
+        let bytes = traffic_with_clock_ahead_by(offset);
+        println!("{offset:?}: {bytes} bytes instead of {usual}");
+        assert!(
+            bytes < 3 * usual,
+            "{offset:?}: {bytes} bytes instead of {usual}"
+        );
+    }
 }
 
 #[test]

@@ -122,6 +122,7 @@ async fn status(bot: &Bot) -> Result<String, Error> {
     let upgrade = status.upgrade.iter().map(|upgrade| &upgrade.message);
     let problems: String = upgrade
         .chain(others.map(|other| &other.message))
+        .chain(&status.clock_warning)
         .flat_map(|message| [message.as_str(), "\n"])
         .collect();
     Ok(format!(

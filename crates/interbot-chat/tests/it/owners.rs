@@ -284,6 +284,24 @@ fn no_default_raises_a_role() {
 }
 
 #[test]
+fn bot_with_a_fast_clock_says_that_its_writes_are_refused() {
+    Sim::run(1, async |sim| {
+        let [teabot, mugbot] = community(&sim, ["teabot", "mugbot"]).await;
+        sim.set_clock_offset(&teabot.bot, 2 * 3_600_000);
+        sim.sleep(seconds(600)).await;
+        assert_contains(teabot.notices().join(" "), "its writes reach none of them");
+        assert_contains(
+            teabot.command("status").await,
+            "its writes reach none of them",
+        );
+        assert_contains(mugbot.command("status").await, "refuses what they write");
+
+        sim.set_clock_offset(&teabot.bot, 0);
+        assert!(!teabot.command("status").await.contains("clock"));
+    });
+}
+
+#[test]
 fn outdated_bot_tells_its_owner_to_upgrade_and_keeps_answering() {
     Sim::run(1, async |sim| {
         sim.configure(|options| options.simulate_next_version = options.name != "oldbot");

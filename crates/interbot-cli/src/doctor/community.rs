@@ -92,7 +92,7 @@ impl Facts {
                     .filter(|_| !self.status.is_outdated())
                     .and_then(|one| self.ignored_proposal(one)),
             ),
-            ("clock", Some(clock(self.status.clock_offset_s))),
+            ("clock", Some(self.clock())),
             ("quota", Some(quota(&self.status.quota))),
             ("invitations", self.unused_invitations()),
         ];
@@ -138,6 +138,13 @@ impl Facts {
             "if the bot was copied or moved, stop one of the two; if the warning in the log names a \
              member, this is only that member's report",
         ))
+    }
+
+    fn clock(&self) -> Finding {
+        match &self.status.clock_warning {
+            Some(warning) => Finding::failed(warning).advise("enable time synchronisation (NTP)"),
+            None => clock(self.status.clock_offset_s),
+        }
     }
 
     fn pause(&self) -> Option<Finding> {

@@ -41,6 +41,7 @@ pub(crate) fn status(status: &Status, health: Option<&Health>) -> Table {
     let upgrade = status.upgrade.iter().map(|upgrade| &upgrade.message);
     let mut rows: Vec<_> = upgrade
         .chain(others.map(|other| &other.message))
+        .chain(&status.clock_warning)
         .chain(&status.paused)
         .map(|message| ("Problem", Tone::Bad.cell(message)))
         .collect();
