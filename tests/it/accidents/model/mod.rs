@@ -2,9 +2,12 @@
 //! to three, checked against a record of all writes.
 //!
 //! The steps stay within the manual's limits: the other members have all that a bot has written
-//! before it loses its disk, and all members see the end of a fast clock.
+//! before it loses its disk, and no backup is made while a clock is fast. [`episodes`] covers clocks
+//! that are wrong together, for long, or while a bot is away.
 
-use std::collections::{BTreeMap, BTreeSet};
+mod episodes;
+
+use std::collections::BTreeMap;
 
 use interbot::api::{self, Choice, ProposedChange};
 use interbot::sim::Backup;
@@ -79,9 +82,6 @@ struct Community {
     record: Record,
     /// Each bot's latest backup, and the record at that time.
     backups: BTreeMap<usize, (Backup, Record)>,
-    /// The bots whose latest backup has been restored. That cancels rewrites which a copy of the
-    /// backup would still make (E-7.2).
-    restored: BTreeSet<usize>,
     /// The number of values, posts and amendments so far, which makes each of them unique.
     count: u64,
 }
@@ -101,7 +101,6 @@ impl Community {
             has_sole_voter,
             record: Record::default(),
             backups: BTreeMap::new(),
-            restored: BTreeSet::new(),
             count: 0,
         };
         // The first backup has enough shards of the counter for a fold.
@@ -169,7 +168,6 @@ impl Community {
     fn back_up(&mut self, index: usize) {
         let backup = self.sim.back_up(&self.bot(index));
         self.backups.insert(index, (backup, self.record.clone()));
-        self.restored.remove(&index);
         self.sim
             .with_network(|net| net.back_up_disk(net.bots().nth(index).unwrap()));
     }
@@ -184,7 +182,6 @@ impl Community {
     async fn restore(&mut self, index: usize, is_marked: bool) {
         let (backup, record) = self.backups[&index].clone();
         if is_marked {
-            self.restored.insert(index);
             self.sim.restore(&self.bot(index), &backup).await;
         } else {
             self.sim.crash(&self.bot(index));
@@ -245,10 +242,7 @@ impl Community {
                 sim.fast_forward(2 * HOUR).await;
                 sim.sleep(SECOND).await;
             }
-            Step::CopyBack if self.restored.contains(&index) => {}
             Step::CopyBack => {
-                // Only the mark protects against rewrites that are not due yet.
-                sim.fast_forward(2 * DAY).await;
                 self.reunite().await;
                 self.restore(index, false).await;
                 self.reunite().await;
@@ -263,6 +257,8 @@ impl Community {
             } => {
                 self.reunite().await;
                 self.set_clock(index, ahead(DAY), is_at_start).await;
+                // The first value stays in the history.
+                self.write(index, KEYS[0]).await;
                 self.write(index, KEYS[0]).await;
                 for other in self.others(index) {
                     self.restart(&other, 0).await;
