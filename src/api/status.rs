@@ -59,10 +59,10 @@ request_types! {
     /// Ends the wait that `paused` in the bot's status describes. Does nothing if there is none.
     ///
     /// A bot waits for other members before it signs what cannot be undone: after a restore if it
-    /// is the only voter or member, and while it has entries that are dated over 10 minutes ahead of
-    /// its clock. Resuming forks the community if an absent member has later decisions, and gives
-    /// its own such entries a wrong date for good if the clock is slow. If both waits apply, a
-    /// request ends only the first.
+    /// is the only voter or member, and while it has entries that are dated over 10 minutes ahead
+    /// of its clock. Resuming forks the community if an absent member has later decisions, and
+    /// gives its own such entries a wrong date for good if the clock is slow. If both waits apply,
+    /// a request ends only the first.
     #[derive(Default)]
     pub struct Resume {}
 

@@ -2,8 +2,8 @@
 //! to three, checked against a record of all writes.
 //!
 //! The steps stay within the manual's limits: the other members have all that a bot has written
-//! before it loses its disk, and no backup is made while a clock is fast. [`episodes`] covers clocks
-//! that are wrong together, for long, or while a bot is away.
+//! before it loses its disk, and no backup is made while a clock is fast. [`episodes`] covers
+//! clocks that are wrong together, for long, or while a bot is away.
 
 mod episodes;
 
