@@ -63,10 +63,10 @@ export class Api {
    * Ends the wait that `paused` in the bot's status describes. Does nothing if there is none.
    *
    * A bot waits for other members before it signs what cannot be undone: after a restore if it
-   * is the only voter or member, and while entries of its own are dated over 10 minutes ahead
+   * is the only voter or member, and while it has entries that are dated over 10 minutes ahead
    * of its clock. Resuming forks the community if an absent member has later decisions, and
-   * gives those entries a wrong date for good if the clock is slow. If both waits apply, a
-   * request ends only the first.
+   * gives its own such entries a wrong date for good if the clock is slow. If both waits apply,
+   * a request ends only the first.
    */
   resume(options?: RequestOptions): Promise<types.ResumeReport> {
     return this.#client.request("resume", {}, options);

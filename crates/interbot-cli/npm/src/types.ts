@@ -282,6 +282,8 @@ export interface Status {
    * if that is not known.
    */
   clock_offset_s: number | null;
+  /** Sentences for the owner if that offset exceeds 10 minutes, so that writes are refused. */
+  clock_warning: string | null;
   /**
    * The time since the latest sign that another process runs with this bot's key, or `null` if
    * there has been none since the start. Such signs recur while both processes run.
@@ -370,6 +372,11 @@ export interface ResumeReport {
   was_restored: boolean;
   /** The number of future entries that it has dated to the present. */
   redated_entries: number;
+  /**
+   * The number of future entries that it has set aside, because it cannot sign them. They
+   * return when their authors redate them, or when their time has come.
+   */
+  set_aside_entries: number;
 }
 
 /**

@@ -147,10 +147,10 @@ class Api:
         none.
 
         A bot waits for other members before it signs what cannot be undone: after a restore
-        if it is the only voter or member, and while entries of its own are dated over 10
+        if it is the only voter or member, and while it has entries that are dated over 10
         minutes ahead of its clock. Resuming forks the community if an absent member has later
-        decisions, and gives those entries a wrong date for good if the clock is slow. If both
-        waits apply, a request ends only the first.
+        decisions, and gives its own such entries a wrong date for good if the clock is slow.
+        If both waits apply, a request ends only the first.
         """
         reply: types.ResumeReport = await self._client.request(
             "resume",

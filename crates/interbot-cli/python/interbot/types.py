@@ -276,6 +276,8 @@ class Status:
     """The seconds by which this bot's wall clock is ahead of the other members' median, or
     `None` if that is not known.
     """
+    clock_warning: str | None = None
+    """Sentences for the owner if that offset exceeds 10 minutes, so that writes are refused."""
     duplicate_seen_ms: int | None = None
     """The time since the latest sign that another process runs with this bot's key, or `None` if
     there has been none since the start. Such signs recur while both processes run.
@@ -364,6 +366,10 @@ class ResumeReport:
     """`true` if the bot was waiting because of a restore."""
     redated_entries: int
     """The number of future entries that it has dated to the present."""
+    set_aside_entries: int
+    """The number of future entries that it has set aside, because it cannot sign them. They
+    return when their authors redate them, or when their time has come.
+    """
 
 
 UnixMillis: TypeAlias = int
