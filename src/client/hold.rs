@@ -12,10 +12,13 @@ use futures_util::future::{Either, select};
 use super::{Bot, ClaimGuard, ClaimOutcome, millis};
 use crate::api::{self, Error};
 use crate::macros::warn;
+use crate::time::Instant;
 
 const GROUP: &str = "hold";
 /// How long a former holder waits before it bids again, so that a standby comes first.
 const PAUSE: Duration = Duration::from_secs(2);
+/// The time after which one run of the task is forgotten, and also the longest pause.
+const RUN_INTERVAL: Duration = Duration::from_secs(600);
 
 impl Bot {
     /// Runs `task` on one of the connected members that call this with the same `name`, for example
@@ -26,8 +29,11 @@ impl Bot {
     /// polls this future. A frozen standby can add another `lease`. Ten seconds suit most bots.
     ///
     /// If this bot loses the hold, the task's future is dropped. If the task fails, its error is
-    /// logged. In both cases this bot stands by again after two seconds. If the task succeeds,
-    /// `hold` returns its result, and a standby takes over.
+    /// logged. In both cases this bot stands by again after a pause. If the task succeeds, `hold`
+    /// returns its result, and a standby takes over.
+    ///
+    /// The pause starts at two seconds and doubles with each run, up to ten minutes. Every ten
+    /// minutes undo one doubling, so one call starts its task at most 155 times a day.
     ///
     /// A bot that reaches no other runs the task, so each side of a partition does. That includes a
     /// holder whose host hangs while this future is still polled. A bot that has just started first
@@ -68,7 +74,9 @@ impl Bot {
         lease: Duration,
         mut task: impl FnMut() -> F,
     ) -> Result<T, Error> {
+        let mut backoff = Backoff::default();
         loop {
+            let mut pause = PAUSE;
             if let Some(mut claim) = self.acquire_hold(name, lease).await? {
                 let renewals = pin!(async {
                     while self.sleep(lease / 3).await.is_ok() && self.renew_hold(name).await {}
@@ -80,8 +88,13 @@ impl Bot {
                     Either::Right((Ok(result), _)) => return Ok(result),
                     Either::Right((Err(error), _)) => warn!(name, %error, "a held task has failed"),
                 }
+                pause = backoff.pause_after_run(self.now().await?.instant);
             }
-            self.sleep(PAUSE).await?;
+
+            if pause > PAUSE {
+                warn!(name, ?pause, "this bot stands by for a hold after a pause");
+            }
+            self.sleep(pause).await?;
         }
     }
 
@@ -105,5 +118,28 @@ impl Bot {
     async fn renew_hold(&self, name: &str) -> bool {
         let (group, key) = (GROUP.into(), name.into());
         matches!(self.request(api::RenewClaim { group, key }).await, Ok(true))
+    }
+}
+
+/// Doubles the pause with each run that has ended, and forgets one run per [`RUN_INTERVAL`].
+///
+/// A task may log in to a service that limits logins. If one long run reset the pause, a task that
+/// alternates between long runs and bursts of failures could still exceed that limit.
+#[derive(Default)]
+struct Backoff {
+    /// When all runs so far are forgotten.
+    forgotten_at: Option<Instant>,
+}
+
+impl Backoff {
+    /// Counts a run that has ended at `now`, and returns the pause.
+    fn pause_after_run(&mut self, now: Instant) -> Duration {
+        let forgotten_at = self.forgotten_at.map_or(now, |at| at.max(now));
+        self.forgotten_at = Some(forgotten_at + RUN_INTERVAL);
+
+        let remaining = forgotten_at.since(now);
+        let earlier_runs = remaining.as_secs().div_ceil(RUN_INTERVAL.as_secs());
+        let factor = 2_u32.saturating_pow(earlier_runs.try_into().unwrap_or(u32::MAX));
+        PAUSE.saturating_mul(factor).min(RUN_INTERVAL)
     }
 }

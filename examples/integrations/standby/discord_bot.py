@@ -27,7 +27,7 @@ async def run_client(karma: interbot.Counter) -> str | None:
         async with client:
             await client.start(TOKEN)
     except (discord.LoginFailure, discord.PrivilegedIntentsRequired) as error:
-        # `hold` would try again, and Discord resets a token that logs in too often.
+        # `hold` would try again, but only the owner can correct these.
         return str(error)
 
 

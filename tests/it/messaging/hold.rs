@@ -169,17 +169,39 @@ fn task_that_returns_or_fails_passes_to_the_standby() {
 }
 
 #[test]
-fn lone_bot_starts_at_once_and_pauses_after_each_failure() {
+fn lone_bot_starts_at_once_and_pauses_longer_after_each_failure() {
     Sim::run(1, async |sim| {
         let ann = sim.create("ann").await;
         let (start, mut seconds) = (sim.now(), Vec::new());
         let hold = ann.hold("chat", LEASE, || {
             seconds.push(sim.now().since(start).as_secs());
-            ready((seconds.len() == 3).then_some(()).ok_or("conflict"))
+            ready((seconds.len() == 5).then_some(()).ok_or("conflict"))
         });
         assert_eq!(hold.await, Ok(()));
-        assert_eq!(seconds, [0, 2, 4]);
+        assert_eq!(seconds, [0, 2, 6, 14, 30]);
     });
+}
+
+#[test]
+fn failing_task_starts_at_most_155_times_a_day_and_at_least_every_ten_minutes() {
+    // The minutes for which the runs last, in turn.
+    for minutes in [&[0][..], &[11, 0, 0, 0, 0, 0]] {
+        Sim::run(1, async |sim| {
+            let ann = sim.create("ann").await;
+            let mut starts = 0;
+            let mut next_by = sim.now() + SECOND;
+            let hold = ann.hold("chat", 60 * MINUTE, || {
+                assert!(sim.now() <= next_by);
+                let duration = minutes[starts % minutes.len()] * MINUTE;
+                starts += 1;
+                next_by = sim.now() + duration + 10 * MINUTE + SECOND;
+                let run = ann.sleep(duration);
+                async { run.await.and(Err::<(), _>(Error::stopped())) }
+            });
+            assert_eq!(sim.timeout(24 * 60 * MINUTE, hold).await, None);
+            assert!((140..=155).contains(&starts), "{starts}");
+        });
+    }
 }
 
 #[test]

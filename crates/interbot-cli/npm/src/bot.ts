@@ -224,8 +224,11 @@ export class Bot {
    * lease may count as freezing. A frozen standby can add another lease.
    *
    * If this bot loses the hold, the task's `signal` aborts, and the task must end. If it throws,
-   * that becomes a warning. In both cases this bot stands by again two seconds after the task has
-   * ended. If it completes by itself, `hold` resolves to its result, and a standby takes over.
+   * that becomes a warning. In both cases this bot stands by again after a pause. If the task
+   * completes by itself, `hold` resolves to its result, and a standby takes over.
+   *
+   * The pause starts at two seconds and doubles with each run, up to ten minutes. Every ten minutes
+   * undo one doubling, so one call starts its task at most 155 times a day.
    *
    * A bot that reaches no other runs the task, so each side of a partition does. A holder that has
    * been frozen can also act once more before its signal aborts.

@@ -9,6 +9,8 @@ import type * as types from "./types.js";
 const GROUP = "hold";
 /** How long a former holder waits before it bids again, so that a standby comes first. */
 const PAUSE_MS = 2_000;
+/** The time after which one run of the task is forgotten, and also the longest pause. */
+const RUN_INTERVAL_MS = 600_000;
 
 export interface HoldOptions {
   /** How long the standbys wait for a silent holder: 1 s to 24 hours, by default 10 s. */
@@ -28,15 +30,24 @@ export async function hold<T>(
   { leaseMs = 10_000, signal }: HoldOptions,
 ): Promise<T> {
   const ending = AbortSignal.any(signal ? [signal, client.closing] : [client.closing]);
+  const backoff = new Backoff();
   while (!ending.aborted) {
     const attempt = new Attempt(client, name, leaseMs, ending);
+    let pauseMs = PAUSE_MS;
     try {
-      const outcome = (await attempt.isWon()) && (await attempt.run(task));
-      if (outcome) return outcome.result;
+      if (await attempt.isWon()) {
+        const outcome = await attempt.run(task);
+        if (outcome) return outcome.result;
+        pauseMs = backoff.pauseAfterRun(performance.now());
+      }
     } finally {
       attempt.release();
     }
-    await pause(PAUSE_MS, ending);
+
+    if (pauseMs > PAUSE_MS && !ending.aborted) {
+      client.warn(`this bot stands by for the hold \`${name}\` in ${pauseMs / 1_000} s`);
+    }
+    await pause(pauseMs, ending);
   }
   if (signal?.aborted) throw new CancelledError("the hold was cancelled");
   throw (await client.closed) ?? new StoppedError("the bot has stopped");
@@ -44,6 +55,26 @@ export async function hold<T>(
 
 /** Resolves to `true` after `ms`, or to `false` as soon as `signal` aborts. */
 const pause = (ms: number, signal: AbortSignal) => sleep(ms, true, { signal }).catch(() => false);
+
+/**
+ * Doubles the pause with each run that has ended, and forgets one run per `RUN_INTERVAL_MS`.
+ *
+ * A task may log in to a service that limits logins. If one long run reset the pause, a task that
+ * alternates between long runs and bursts of failures could still exceed that limit.
+ *
+ * @internal
+ */
+export class Backoff {
+  #forgottenAt = -Infinity;
+
+  /** Counts a run that has ended at `now`, and returns the pause. Both are in milliseconds. */
+  pauseAfterRun(now: number): number {
+    const remaining = Math.max(this.#forgottenAt - now, 0);
+    this.#forgottenAt = now + remaining + RUN_INTERVAL_MS;
+    const earlierRuns = Math.ceil(remaining / RUN_INTERVAL_MS);
+    return Math.min(PAUSE_MS * 2 ** earlierRuns, RUN_INTERVAL_MS);
+  }
+}
 
 /** One claim, from its bid to its release. */
 class Attempt {

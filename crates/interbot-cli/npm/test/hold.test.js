@@ -3,6 +3,7 @@ import { execFileSync } from "node:child_process";
 import { EventEmitter, on, once } from "node:events";
 import { test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
+import { Backoff } from "../dist/hold.js";
 import { CancelledError, PermissionDeniedError, StoppedError } from "../dist/index.js";
 import { first, openBot, temporaryDirectory } from "./support.js";
 
@@ -90,6 +91,40 @@ test("a completed claim and a failed task cause warnings, and are tried again", 
   assert.equal(await ann.hold("chat", () => JSON.parse(texts.pop())), 7);
   assert.match(warnings[0], /ann blocks the hold/);
   assert.match(warnings.at(-1), /SyntaxError/);
+});
+
+test("a task with a cancelled step runs again after growing pauses", async (t) => {
+  const warnings = [];
+  const ann = await openBot(t, "ann", { onWarning: (text) => warnings.push(text) });
+  const starts = [];
+  function task() {
+    starts.push(performance.now());
+    if (starts.length < 3) throw new CancelledError("a step was cancelled");
+    return "done";
+  }
+  assert.equal(await ann.hold("chat", task), "done");
+  assert.match(warnings.at(-1), /in 4 s/);
+  assert(starts[2] - starts[1] > 3_900);
+});
+
+test("the pause doubles, and is short again after a quiet time", () => {
+  const backoff = new Backoff();
+  const pauses = [0, 2, 6, 14, 3_600].map((seconds) => backoff.pauseAfterRun(seconds * 1_000));
+  assert.deepEqual(pauses, [2_000, 4_000, 8_000, 16_000, 2_000]);
+});
+
+test("no pattern of failures starts a task over 155 times a day", () => {
+  for (const seconds of [[0], [5], [61], [601], [601, 0, 0, 0, 0, 0]]) {
+    const backoff = new Backoff();
+    let starts = 0;
+    for (let now = 0; now <= 86_400_000; starts++) {
+      now += seconds[starts % seconds.length] * 1_000;
+      const pauseMs = backoff.pauseAfterRun(now);
+      assert(pauseMs <= 600_000);
+      now += pauseMs;
+    }
+    assert(starts <= 155, `${starts} starts with runs of ${seconds} s`);
+  }
 });
 
 test("a reader gets an error", async (t) => {

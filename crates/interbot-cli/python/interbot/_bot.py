@@ -332,9 +332,12 @@ class Bot:
         seconds and a bid if it dies, is cut off or freezes. Blocking the event loop for more than a
         third of `lease` may count as freezing. A frozen standby can add another `lease`.
 
-        If this bot loses the hold, the task is cancelled. If it raises an exception, that is
-        logged. In both cases this bot stands by again two seconds after the task has ended. If the
-        task returns, so does `hold`, with its result, and a standby takes over.
+        If this bot loses the hold, the task is cancelled. If it raises an exception, even
+        `CancelledError`, that is logged. In both cases this bot stands by again after a pause. If
+        the task returns, so does `hold`, with its result, and a standby takes over.
+
+        The pause starts at two seconds and doubles with each run, up to ten minutes. Every ten
+        minutes undo one doubling, so one call starts its task at most 155 times a day.
 
         A bot that reaches no other runs the task, so each side of a partition does. A holder that
         has been frozen can also act once more before it is cancelled.

@@ -3,6 +3,8 @@
 import asyncio
 import contextlib
 import logging
+import math
+import time
 from collections.abc import Awaitable, Callable, Iterator
 from typing import TypeVar
 
@@ -20,6 +22,26 @@ T = TypeVar("T")
 GROUP = "hold"
 # The seconds for which a former holder waits before it bids again, so that a standby comes first.
 PAUSE = 2
+# The seconds after which one run of the task is forgotten, and also the longest pause.
+RUN_INTERVAL = 600
+
+
+class Backoff:
+    """Doubles the pause with each run that has ended, and forgets one run per `RUN_INTERVAL`.
+
+    A task may log in to a service that limits logins. If one long run reset the pause, a task that
+    alternates between long runs and bursts of failures could still exceed that limit.
+    """
+
+    def __init__(self) -> None:
+        self._forgotten_at = -math.inf
+
+    def pause_after_run(self, now: float) -> float:
+        """Counts a run that has ended at `now`, and returns the pause. Both are in seconds."""
+        remaining = max(self._forgotten_at - now, 0)
+        self._forgotten_at = now + remaining + RUN_INTERVAL
+        earlier_runs = math.ceil(remaining / RUN_INTERVAL)
+        return min(PAUSE << earlier_runs, RUN_INTERVAL)
 
 
 class Hold:
@@ -28,6 +50,7 @@ class Hold:
         self._lease_ms = millis(lease)
         self._interval = self._lease_ms / 1000 / 3
         self._cleanup = contextlib.ExitStack()
+        self._backoff = Backoff()
 
     async def run(self, task: Callable[[], Awaitable[T]]) -> T:
         while True:
@@ -37,14 +60,18 @@ class Hold:
                     work = asyncio.ensure_future(task())
                     try:
                         await asyncio.wait([work, loss], return_when=asyncio.FIRST_COMPLETED)
-                        if work.done():
+                        if work.cancelled():
+                            # The task has awaited something that was cancelled. Raising that would
+                            # look as if the caller had cancelled the hold.
+                            logger.error("the task of the hold `%s` was cancelled", self._name)
+                        elif work.done():
                             return work.result()
                     finally:
                         work.cancel()
                         await asyncio.wait([work])
             finally:
                 self.release()
-            await self.pause()
+            await self.back_off()
 
     async def acquire(self, on_loss: Callable[[], None] = lambda: None) -> asyncio.Task[None]:
         """Waits for the hold, and returns a task that renews it and ends at its loss."""
@@ -59,22 +86,31 @@ class Hold:
                 self._cleanup.callback(renewals.cancel)
                 return renewals
             self.release()
-            await self.pause()
+            await self._pause(PAUSE)
 
     def release(self) -> None:
         self._cleanup.close()
 
-    async def pause(self) -> None:
+    async def back_off(self) -> None:
+        """Waits after a run of the task that has failed or lost the hold."""
+        seconds = self._backoff.pause_after_run(time.monotonic())
+        if seconds > PAUSE and not self._client.is_closing:
+            logger.warning("this bot stands by for the hold `%s` in %d s", self._name, seconds)
+        await self._pause(seconds)
+
+    async def _pause(self, seconds: float) -> None:
         """Waits before the next bid. Raises the reason if the bot has stopped for good."""
         with contextlib.suppress(asyncio.TimeoutError):
-            await asyncio.wait_for(self._client.wait_closed(), PAUSE)
+            await asyncio.wait_for(self._client.wait_closed(), seconds)
             raise StoppedError("the bot has stopped")
 
     @contextlib.contextmanager
-    def logging_failure(self) -> Iterator[None]:
+    def logging_failure(self, *others: type[BaseException]) -> Iterator[None]:
+        """Logs and suppresses an `Exception`, and the `others`."""
+        failures: tuple[type[BaseException], ...] = (Exception, *others)
         try:
             yield
-        except Exception:
+        except failures:
             logger.exception("the task of the hold `%s` has failed", self._name)
 
     async def _is_won(self, events: Subscription[types.Event]) -> bool:

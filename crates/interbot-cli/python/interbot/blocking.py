@@ -309,14 +309,15 @@ class Bot(Wrapper):
             lost = threading.Event()
             try:
                 run(functools.partial(hold.acquire, lost.set))
-                with hold.logging_failure():
+                # Nothing cancels a thread, so that error comes from an event loop of the task.
+                with hold.logging_failure(asyncio.CancelledError):
                     result = task(lost)
                     if not lost.is_set():
                         return result
             finally:
                 lost.set()
                 call(hold.release)
-            run(hold.pause)
+            run(hold.back_off)
 
     def close(self) -> None:
         """Disconnects. A child process stops, after making its state durable."""

@@ -1,6 +1,7 @@
 """`hold`, with asyncio and with threads."""
 
 import asyncio
+import itertools
 import os
 import signal
 import threading
@@ -10,6 +11,7 @@ import unittest
 from support import DEADLINE, BotTest, temporary_directory
 
 import interbot
+from interbot._hold import Backoff
 
 LEASE = 3
 
@@ -91,12 +93,49 @@ class HoldTest(BotTest):
         self.assertIn("ann blocks the hold", logs.output[0])
         self.assertIn("ZeroDivisionError", logs.output[-1])
 
+    async def test_task_with_a_cancelled_step_runs_again_after_growing_pauses(self) -> None:
+        ann = await self.open("ann")
+        starts: list[float] = []
+
+        async def task() -> str:
+            starts.append(time.monotonic())
+            if len(starts) < 3:
+                step = asyncio.Future[None]()
+                step.cancel()
+                await step
+            return "done"
+
+        with self.assertLogs("interbot") as logs:
+            self.assertEqual(await ann.hold("chat", task), "done")
+        self.assertIn("was cancelled", logs.output[0])
+        self.assertIn("in 4 s", logs.output[-1])
+        self.assertGreater(starts[2] - starts[1], 3.9)
+
     async def test_reader_gets_an_error(self) -> None:
         ann = await self.open("ann")
         bob = await self.open("bob", invitation=await ann.invite("reader"))
         with self.assertRaises(interbot.PermissionDeniedError):
             await self.hold(bob, "bob")
         self.assertTrue(self.events.empty())
+
+
+class BackoffTest(unittest.TestCase):
+    def test_pause_doubles_and_is_short_again_after_a_quiet_time(self) -> None:
+        backoff = Backoff()
+        self.assertEqual([backoff.pause_after_run(now) for now in (0, 2, 6, 14)], [2, 4, 8, 16])
+        self.assertEqual(backoff.pause_after_run(3600), 2)
+
+    def test_no_pattern_of_failures_starts_a_task_over_155_times_a_day(self) -> None:
+        for durations in [0], [5], [61], [601], [601, 0, 0, 0, 0, 0], [3600] + [0] * 20:
+            backoff = Backoff()
+            now = 0.0
+            for starts, duration in enumerate(itertools.cycle(durations), 1):
+                self.assertLessEqual(starts, 155, durations)
+                pause = backoff.pause_after_run(now + duration)
+                self.assertLessEqual(pause, 600)
+                now += duration + pause
+                if now > 86_400:
+                    break
 
 
 class BlockingHoldTest(unittest.TestCase):
@@ -118,3 +157,17 @@ class BlockingHoldTest(unittest.TestCase):
                 bot.hold("chat", task, lease=LEASE)
             self.assertEqual(losses, [False, True])
             self.assertIsNone(bot.api.claim_winner(group="hold", key="chat"))
+
+    def test_task_with_a_cancelled_step_runs_again_after_growing_pauses(self) -> None:
+        starts: list[float] = []
+
+        def task(lost: threading.Event) -> str:
+            starts.append(time.monotonic())
+            if len(starts) < 3:
+                raise asyncio.CancelledError
+            return "done"
+
+        with interbot.blocking.open(temporary_directory(self), name="ann") as bot:
+            with self.assertLogs("interbot"):
+                self.assertEqual(bot.hold("chat", task), "done")
+            self.assertGreater(starts[2] - starts[1], 3.9)
