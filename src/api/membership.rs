@@ -366,8 +366,8 @@ api_types! {
         Online,
         /// The member's latest HEAD is between ten minutes and one hour old.
         Stale,
-        /// The member has stopped, its latest HEAD is older, or a link with it was lost after that
-        /// HEAD.
+        /// The member has stopped, its latest HEAD is older, a link with it was lost after that
+        /// HEAD, or this bot has no link with any member.
         Offline,
         /// This bot has received no HEAD of the member since it started.
         Unknown,

@@ -140,7 +140,8 @@ impl HeadGossip {
     }
 
     /// Returns `true` if `member` is linked with this bot, or has a HEAD that is under ten minutes
-    /// old and is not known to have stopped or lost its link since.
+    /// old and is not known to have stopped or lost its link since. A bot without links sees nobody
+    /// online.
     #[must_use]
     pub fn is_online(&self, member: &BotId) -> bool {
         self.0.machine.is_online(member)

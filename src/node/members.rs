@@ -114,6 +114,7 @@ impl<'a> Members<'a> {
         }
         match self.machines.heads.get(member) {
             None => Presence::Unknown,
+            Some(_) if !self.machines.heads.has_links() => Presence::Offline,
             Some(entry) if entry.freshness() == Freshness::Stale && !entry.has_departed() => {
                 Presence::Stale
             }

@@ -90,6 +90,28 @@ fn restarted_bot_learns_of_a_crash_from_the_neighbour_that_noticed_it() {
 }
 
 #[test]
+fn bot_without_links_lists_nobody_as_online_until_it_has_one_again() {
+    let (mut net, bots) = line(3);
+    let distant = net.id(bots[2]);
+    let earlier_events = net.delivered(bots[0]).len();
+    net.stop(bots[1]);
+    net.run_for(SECOND);
+    let status = net.call(bots[0], api::GetStatus::new()).expect("it runs");
+    assert_eq!((status.links, status.online_members), (0, 1));
+    assert_eq!(view(&mut net, bots[0], bots[2]).0, Presence::Offline);
+
+    net.restart(bots[1]);
+    net.run_for(MINUTE);
+    let changes = net.delivered(bots[0])[earlier_events..].iter();
+    let changes = changes.filter_map(|one| match &one.event {
+        api::Event::PresenceChanged { member, presence } if member.id == distant => Some(*presence),
+        _ => None,
+    });
+    let changes: Vec<_> = changes.collect();
+    assert_eq!(changes, [Presence::Offline, Presence::Online]);
+}
+
+#[test]
 fn time_last_seen_survives_a_restart_without_any_peer() {
     let (mut net, bots) = line(2);
     assert_eq!(

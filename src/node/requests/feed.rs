@@ -147,9 +147,13 @@ impl RequestContext<'_> {
             self.feed
                 .presence
                 .retain(|member, _| members.contains(member));
-            for member in self.core.members().ids() {
-                self.report_presence(member);
-            }
+            self.report_all_presence();
+        }
+    }
+
+    fn report_all_presence(&mut self) {
+        for member in self.core.members().ids() {
+            self.report_presence(member);
         }
     }
 
@@ -172,7 +176,8 @@ impl RequestContext<'_> {
             self.announce(api::Event::LinkUp {
                 peer: self.named(peer),
             });
-            self.report_presence(peer);
+            // The first link changes the presence of the other members too, and so does the last.
+            self.report_all_presence();
         }
     }
 
@@ -199,7 +204,7 @@ impl RequestContext<'_> {
                 message,
             });
             if is_running {
-                self.report_presence(peer);
+                self.report_all_presence();
             }
         }
     }

@@ -12,7 +12,17 @@ impl Heads {
 
     /// Returns `true` if `member` has a link with this bot, or its HEAD shows it online.
     pub(crate) fn is_online(&self, member: &BotId) -> bool {
+        // The stored HEADs stay fresh for ten minutes after the last link has closed. But this bot
+        // can then neither reach their authors, nor learn that they have stopped.
+        if !self.has_links() {
+            return false;
+        }
         self.is_linked(member) || self.get(member).is_some_and(|entry| entry.is_online())
+    }
+
+    /// Returns `true` if this bot has a link with any member.
+    pub(crate) fn has_links(&self) -> bool {
+        !self.peers.is_empty()
     }
 
     /// Returns the latest time at which `member` is known to have been running, on this bot's wall
