@@ -153,6 +153,8 @@ api_types! {
         pub duplicate_seen_ms: Option<u64>,
         /// The time since this bot started.
         pub uptime_ms: u64,
+        /// The release of interbot that this bot runs, such as `0.1.0`.
+        pub version: String,
     }
 
     /// A reason to upgrade this bot to a later release.

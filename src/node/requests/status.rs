@@ -121,6 +121,7 @@ pub(super) fn status(
             .map(|offset| Notice::ClockAhead(offset).to_string()),
         duplicate_seen_ms: (cx.feed.duplicate_seen_at).map(|at| millis(cx.now().since(at))),
         uptime_ms: millis(cx.now().since(started_at)),
+        version: env!("CARGO_PKG_VERSION").into(),
     }
 }
 

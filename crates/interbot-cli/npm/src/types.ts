@@ -272,6 +272,8 @@ export interface Status {
   quota: QuotaStatus;
   /** The time since this bot started. */
   uptime_ms: number;
+  /** The release of interbot that this bot runs, such as `0.1.0`. */
+  version: string;
   /**
    * This bot's branch of the ledger, or `null` if it has no ledger. Any member can make a
    * branch with the same community id, so show and compare both.

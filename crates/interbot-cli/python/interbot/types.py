@@ -268,6 +268,8 @@ class Status:
     """How much of its share of the replicated store this bot uses."""
     uptime_ms: int
     """The time since this bot started."""
+    version: str
+    """The release of interbot that this bot runs, such as `0.1.0`."""
     branch: Branch | None = None
     """This bot's branch of the ledger, or `None` if it has no ledger. Any member can make a
     branch with the same community id, so show and compare both.

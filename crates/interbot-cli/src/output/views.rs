@@ -74,6 +74,7 @@ pub(crate) fn status(status: &Status, health: Option<&Health>) -> Table {
         };
         rows.push(("Voting", voting));
     }
+    rows.push(("Version", status.version.as_str().into()));
     rows.push(("Uptime", duration(status.uptime_ms).into()));
     Table::properties(rows)
 }

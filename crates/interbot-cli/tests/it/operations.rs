@@ -30,6 +30,13 @@ fn monitoring_endpoints_respond_despite_idle_connections() {
 }
 
 #[test]
+fn status_shows_the_version_of_the_running_bot() {
+    let status = TestBot::create("ann").run("status");
+    let row = status.lines().find_map(|row| row.strip_prefix("Version"));
+    assert_eq!(row.map(str::trim), Some(env!("CARGO_PKG_VERSION")));
+}
+
+#[test]
 fn applicant_is_healthy_but_not_ready() {
     let (mut ann, mut bob) = (TestBot::create("ann"), TestBot::new());
     let invitation = ann.run("invite");
