@@ -174,6 +174,20 @@ fn advice_to_upgrade_ends_with_the_proposal() {
 }
 
 #[test]
+fn outdated_bot_refuses_a_call_to_another_member_with_the_advice_to_upgrade() {
+    Sim::run(1, async |sim| {
+        let ann = upgrade(&sim, &sim.create("ann").await).await;
+        let old = admit(&sim, "old", &ann, InvitedRole::Learner).await;
+        let raised_at = move_on(&sim, &ann).await;
+        sim.sleep(MINUTE).await;
+        assert_outdated_at(&old, raised_at).await;
+
+        let call = api::Call::new("ping").with_member("ann".to_owned());
+        assert_needs_upgrade(old.request(call).await);
+    });
+}
+
+#[test]
 fn writes_of_a_bot_that_was_offline_and_then_outdated_merge_after_its_upgrade() {
     for clock_offset_ms in [0, -86_400_000, 86_400_000] {
         Sim::run(1, async |sim| {

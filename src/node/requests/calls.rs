@@ -63,6 +63,9 @@ impl Calls {
             None if !is_offered_locally(cx.core, &command) => {}
             _ => return handlers.call_locally(cx, id, request),
         }
+
+        // M-68.3: an outdated bot has no member link, so it would only wait for the timeout.
+        super::upgrade::require_current(cx.core)?;
         self.start(cx.core, id, request)?;
         Ok(Reply::Later)
     }

@@ -75,12 +75,19 @@ fn need_by_ledger(core: &Core) -> Option<UpgradeNeed> {
 
 /// On an outdated bot, refuses the requests that would otherwise fail with misleading advice.
 pub(super) fn check(core: &Core, request: &Request) -> Result<(), Error> {
+    match request {
+        Request::Connect(_) | Request::Invite(_) | Request::Vote(_) | Request::Withdraw(_) => {
+            require_current(core)
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Fails with the advice to upgrade if this bot is outdated.
+pub(super) fn require_current(core: &Core) -> Result<(), Error> {
     let machines = core.machines();
-    match (request, machines.ledger()) {
-        (
-            Request::Connect(_) | Request::Invite(_) | Request::Vote(_) | Request::Withdraw(_),
-            Some(ledger),
-        ) if machines.is_outdated() => {
+    match machines.ledger() {
+        Some(ledger) if machines.is_outdated() => {
             Err(MembershipError::UnsupportedVersion(ledger.version()).into())
         }
         _ => Ok(()),
