@@ -701,6 +701,14 @@ fn renames(c: &mut Recorder) {
     c.accept("a rename voids nothing, and keeps the stamp");
 }
 
+fn candidate_rename(c: &mut Recorder) {
+    c.approve(&[0, 1], set_role(2, Voter, ""));
+    c.propose(0, remove(2, 0));
+    c.accept("a candidate, and a proposal about it");
+    c.approve(&[0, 1], set_role(2, Voter, "cleo"));
+    c.accept("the role voter renames a candidate, which voids nothing and keeps the stamp");
+}
+
 fn recovery(c: &mut Recorder) {
     for (subject, role) in [(3, Learner), (4, Voter), (5, Learner)] {
         c.approve(&[0, 1], set_role(subject, role, ""));
@@ -851,6 +859,7 @@ fn membership_ledgers_match_test_vectors() {
         Recorder::record("protocol versions", 3, default, versions),
         Recorder::record("block size", 6, default, block_size),
         Recorder::record("voter limit", 99, crash, voter_limit),
+        Recorder::record("rename of a candidate", 2, default, candidate_rename),
     ];
     let keys: Value = KEYS
         .iter()
