@@ -41,7 +41,7 @@ impl UpgradeNotice {
         else {
             return;
         };
-        // Any former member can cause this, so there is only one warning per run.
+        // Anyone who knows the community id can cause this, so there is only one warning per run.
         if code == CloseCode::Version && self.refused_at.replace(cx.now()).is_none() {
             cx.announce_warning(Notice::Upgrade(UpgradeNeed::Refused).into());
         }
