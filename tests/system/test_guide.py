@@ -3,6 +3,7 @@
 import json
 import re
 import shutil
+import subprocess
 from datetime import datetime, timezone
 from pathlib import Path
 
@@ -462,6 +463,43 @@ def test_only_reachable_bot_is_restored_from_its_backup(testbed, size):
     expect_value([restored], "later", "kept")
     expect_working([restored])
     expect_value(spokes, "probe", "written")
+
+
+# The commands that save the directory `hub`, and those that put it back.
+COPIES = {
+    "cp": ("cp -a hub copy", "rm -r hub && cp -a copy hub"),
+    "cp_in_place": ("cp -a hub copy", "cp -a copy/. hub"),
+    "tar": ("tar cf copy.tar hub", "tar xf copy.tar"),
+    # The bot finds no sign of this copy.
+    "snapshot": ("cp -a hub copy && rm copy/state/origin", "rm -r hub && mv copy hub"),
+}
+
+
+@recipe("The directory was copied back")
+@pytest.mark.parametrize("tool", COPIES)
+def test_sole_voter_that_was_copied_back_waits_for_its_later_decisions(testbed, tool):
+    save, put_back = COPIES[tool]
+    hub, (spoke,) = star(testbed, 2, "learner")
+    hub.stop()
+    subprocess.run(save, shell=True, check=True)
+    hub = Bot(testbed, "hub", "run", address=None)
+    decide([hub], "amend voting-period=3d")
+    checkpoint = hub.health()["checkpoint"]
+    until(lambda: spoke.health()["checkpoint"] == checkpoint)
+    spoke.stop()
+    hub.stop()
+
+    subprocess.run(put_back, shell=True, check=True)
+    if tool == "snapshot":
+        execute("hub", "backup hub.backup")
+        execute("hub", "restore hub.backup --replace")
+    hub = Bot(testbed, "hub", "run", address=None)
+    hub.run("put facts probe written")
+    assert "resume" in execute("hub", "propose amend voting-period=4d", None).stderr
+
+    spoke = Bot(testbed, spoke.name, "run", address=None)
+    until(lambda: hub.health()["checkpoint"] == checkpoint and not hub.json("status")["paused"])
+    expect_value([spoke], "probe", "written")
 
 
 def test_restored_sole_voter_waits_for_an_absent_member_until_it_is_resumed(testbed, size):

@@ -19,8 +19,10 @@ def back_up(bot):
 
 
 def restore(bot):
+    """Like a snapshot of the whole machine, this leaves the bot no sign of the copy."""
     shutil.rmtree(f"{bot.name}/state")
-    shutil.copytree(f"{bot.name}.backup", f"{bot.name}/state")
+    evidence = shutil.ignore_patterns("origin")
+    shutil.copytree(f"{bot.name}.backup", f"{bot.name}/state", ignore=evidence)
 
 
 def test_applicant_learns_of_admission_promptly(testbed):

@@ -15,7 +15,7 @@ use super::HostDefectKind::{self, *};
 use super::{HostDefect, StorageCopier};
 use crate::node::{Action, Event, Input, LinkId, Monitor, Output, PersistId};
 use crate::protocol::link::{ChannelBinding, CloseReason, PeerError};
-use crate::storage::{BLOB_PREFIX, StorageItem};
+use crate::storage::{BLOB_PREFIX, DATA_RESTORED_KEY, LEDGER_RESTORED_KEY, StorageItem};
 use crate::time::{Instant, Now};
 
 /// How long a host may take to fulfil an obligation. It is shorter than the timeouts after which
@@ -177,7 +177,11 @@ impl Observations {
             .map(|item| (item.key.clone(), item.value.clone()));
         let found: Items = items.collect();
         let expected = self.storage.entry(slot).or_default();
+        let is_snapshot = self.snapshots.contains(&slot);
+        let is_mark = |key: &[u8]| [LEDGER_RESTORED_KEY, DATA_RESTORED_KEY].contains(&key);
         let differs = |key: &&Bytes| match (expected.get(*key), found.get(*key)) {
+            // A host may notice that its storage is a copy.
+            (None, Some(_)) if is_snapshot && is_mark(key) => false,
             // A host may pass a placeholder for the value of a blob.
             (Some(_), Some(_)) if key.starts_with(BLOB_PREFIX.as_bytes()) => false,
             (expected, found) => expected != found,
@@ -190,7 +194,7 @@ impl Observations {
             (true, false) => "missing",
             (false, _) => "present although it was deleted or never written",
         };
-        Err(if self.snapshots.contains(&slot) {
+        Err(if is_snapshot {
             let copy = "in a copy of the storage that was taken when all writes were confirmed";
             (
                 EarlyConfirmation,

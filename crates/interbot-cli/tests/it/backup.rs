@@ -7,7 +7,7 @@ use std::os::unix::fs::PermissionsExt;
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::support::{TestBot, wait_until};
+use crate::support::{TestBot, isolated, stdout, wait_until};
 
 /// Returns a running bot, whose `bot.backup` has the value `old` and lacks the value `new`.
 fn backed_up() -> TestBot {
@@ -65,6 +65,31 @@ fn restored_sole_member_imports_only_after_resume() {
     assert_eq!(bot.try_run(import), None);
     bot.run("resume");
     bot.run(import);
+}
+
+#[test]
+#[cfg_attr(
+    not(target_os = "linux"),
+    ignore = "`cp` may keep the times of creation"
+)]
+fn copied_sole_member_waits_for_resume_but_reads_writes_and_wins_claims() {
+    let mut bot = backed_up();
+    bot.stop();
+    fs::rename(bot.path("bot"), bot.path("original")).unwrap();
+    stdout(isolated("cp", &bot.path("")).args(["-a", "original", "bot"]));
+    bot.start("run");
+    bot.fails("invite", 6, "restored or copied");
+
+    bot.run("ready");
+    assert_eq!(bot.run("get facts tea"), "new\n");
+    bot.run("put facts tea newer");
+    let claim = bot.json(r#"rpc claim {"group":"chat","key":"line","lease_ms":1000}"#);
+    assert_eq!(claim["is_won"], true);
+
+    bot.run("resume");
+    bot.stop();
+    bot.start("run");
+    bot.run("invite");
 }
 
 #[test]

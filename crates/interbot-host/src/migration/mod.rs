@@ -239,7 +239,12 @@ impl Migration {
     /// before the commit, so a failed attempt leaves nothing to undo or to resume.
     async fn write_draft(&self, old: &Bot, draft: &Path) -> Result<MigrationReport, Error> {
         let (from, to) = (self.staging.clone(), draft.to_owned());
-        unblock(move || duplicate(&from, &to).map_err(|error| files::error(&to, &error))).await?;
+        unblock(move || {
+            // Only one of the two will ever meet a member, so the duplicate is no old backup.
+            let copied = duplicate(&from, &to).and_then(|()| FileStorage::adopt_copy(&to));
+            copied.map_err(|error| files::error(&to, &error))
+        })
+        .await?;
         let new = offline(self.staged(draft).await?).start().await?;
         let result = copy::copy_data(old, &new).await;
         new.stop().await.and(result)

@@ -9,6 +9,7 @@
 //! replaced only if another member can refill it, or if the owner has renamed it.
 
 mod database;
+mod origin;
 mod overlay;
 mod pages;
 #[cfg(test)]
@@ -24,6 +25,7 @@ use interbot::internal::storage::check_format;
 use interbot::{Action, Identity, Node, Options, Output, StorageItem};
 
 use self::database::{Access, Database, Failure, catch_damage};
+use self::origin::Origin;
 use self::pages::{PageDir, page_name};
 use super::{Storage, Visit};
 use crate::files::{self, DirLock};
@@ -47,6 +49,10 @@ const FORMAT_VERSION: u8 = StorageItem::FORMAT_VERSION;
 ///
 /// After a crash, damage in the very last commit looks like an unfinished write, and that commit is
 /// dropped without a report.
+///
+/// If the files are copies, as after `cp`, `tar` or `rsync`, opening them adds the
+/// [marks of a restore](StorageItem::restore_marks). It tells that from their times of creation, so
+/// it misses a snapshot of a whole disk, and any copy on a file system without such times.
 pub struct FileStorage {
     dir: StateDir,
     /// `None` after damage that was not repaired.
@@ -62,16 +68,43 @@ impl FileStorage {
         let dir = StateDir::new(path, identity);
         files::create_private_dir(&dir.path).map_err(|error| dir.error(&error))?;
         check_state_format(&dir.path)?;
+
+        // A repair replaces the database, so this is checked first.
+        let is_copy = dir.origin().is_copy();
         let mut damage_reports = Vec::new();
         let files = dir
             .open(&mut damage_reports)
             .map_err(|error| dir.error(&error))?;
-        Ok(Self {
+        let mut storage = Self {
             dir,
             files: Some(files),
             damage_reports,
             _lock: lock,
-        })
+        };
+
+        // The marks must be durable before the evidence for them is replaced.
+        if is_copy {
+            let marked = storage.mark_as_restored();
+            marked.map_err(|error| storage.dir.error(&error))?;
+        }
+        storage.dir.origin().renew();
+        Ok(storage)
+    }
+
+    /// Declares the closed state in the directory `path` the original, although it was copied.
+    #[cfg(feature = "tokio")]
+    pub(crate) fn adopt_copy(path: &Path) -> io::Result<()> {
+        Origin::forget(path)
+    }
+
+    fn mark_as_restored(&mut self) -> io::Result<()> {
+        let files = self.files.as_ref().ok_or_else(closed)?;
+        let essential = files.items.list_essential().map_err(Failure::into_io)?;
+        // A bot that has never run has forgotten nothing.
+        if essential.is_empty() {
+            return Ok(());
+        }
+        self.write(&StorageItem::restore_marks(&self.dir.owner.id()))
     }
 
     /// Runs `operation`. If it finds damage, sets the damaged database aside unless it is
@@ -105,6 +138,7 @@ impl FileStorage {
         }
         permission?;
         let files = self.dir.open(&mut self.damage_reports)?;
+        self.dir.origin().renew();
         catch_damage(|| operation(self.files.insert(files))).map_err(Failure::into_io)
     }
 
@@ -158,6 +192,12 @@ impl Storage for FileStorage {
 impl Drop for FileStorage {
     fn drop(&mut self) {
         self.close();
+
+        // If the files were replaced while they were open, the next start must still notice that.
+        let origin = self.dir.origin();
+        if !origin.is_copy() {
+            origin.renew();
+        }
     }
 }
 
@@ -329,6 +369,10 @@ impl StateDir {
     fn file(&self, name: &str, extension: &str) -> PathBuf {
         self.path
             .join(format!("{name}.v{FORMAT_VERSION}.{extension}"))
+    }
+
+    fn origin(&self) -> Origin {
+        Origin::of(self.file(ITEMS, "redb"))
     }
 
     fn pages(&self) -> PageDir {

@@ -490,3 +490,122 @@ fn page_of_the_history_that_cannot_be_read_or_deleted_is_reported_and_skipped() 
         assert!(report.contains(path.to_str().unwrap()), "{report}");
     }
 }
+
+/// Other systems may keep a time of creation when a file is replaced.
+#[cfg(target_os = "linux")]
+mod copies {
+    use std::time::Duration;
+
+    use super::*;
+
+    const ORIGIN: &str = "origin";
+
+    type Files = [(&'static str, Vec<u8>); 3];
+
+    fn save(dir: &Path) -> Files {
+        let files = [ITEMS, BACKUP, ORIGIN].map(|name| (name, fs::read(dir.join(name)).unwrap()));
+        // The kernel's clock for files ticks only every few milliseconds.
+        std::thread::sleep(Duration::from_millis(20));
+        files
+    }
+
+    /// Writes into existing files, as `cp` does.
+    fn overwrite(dir: &Path, files: &Files) {
+        for (name, bytes) in files {
+            fs::write(dir.join(name), bytes).unwrap();
+        }
+    }
+
+    /// Replaces the files that differ, as `rsync` does.
+    fn replace_changed(dir: &Path, files: &Files) {
+        for (name, bytes) in files {
+            if fs::read(dir.join(name)).unwrap() != *bytes {
+                fs::write(dir.join("temporary"), bytes).unwrap();
+                fs::rename(dir.join("temporary"), dir.join(name)).unwrap();
+            }
+        }
+    }
+
+    /// Opens the storage, and deletes the marks of a restore as a node would. Returns `true` if it
+    /// had them.
+    fn take_marks(dir: &Path) -> bool {
+        let mut storage = open(dir);
+        let items = storage.load().unwrap();
+        let marks = StorageItem::restore_marks(&Identity::from_seed([1; 32]).id());
+        let is_marked = marks.iter().all(|mark| items.contains(mark));
+
+        let deletions = marks.map(|mark| StorageItem {
+            key: mark.key,
+            value: Bytes::new(),
+        });
+        storage.write(&deletions).unwrap();
+        is_marked
+    }
+
+    #[test]
+    fn copy_in_a_new_directory_is_marked_once() {
+        let original = populated();
+        let copy = tempfile::tempdir().unwrap();
+        overwrite(copy.path(), &save(original.path()));
+        assert!(take_marks(copy.path()));
+        assert!(!take_marks(copy.path()));
+        assert!(!take_marks(original.path()));
+    }
+
+    #[test]
+    fn copy_of_a_running_bot_over_its_own_directory_is_marked() {
+        for put_back in [overwrite, replace_changed] {
+            let dir = populated();
+            let mut storage = open(dir.path());
+            let files = save(dir.path());
+            storage.write(&[item("later", "value")]).unwrap();
+            drop(storage);
+
+            put_back(dir.path(), &files);
+            assert!(take_marks(dir.path()));
+        }
+    }
+
+    #[test]
+    fn database_that_is_replaced_before_the_bot_stops_is_marked() {
+        let dir = populated();
+        let mut storage = open(dir.path());
+        let files = save(dir.path());
+        storage.write(&[item("later", "value")]).unwrap();
+        replace_changed(dir.path(), &files);
+        drop(storage);
+        assert!(take_marks(dir.path()));
+    }
+
+    #[test]
+    fn renamed_or_repaired_directory_is_not_marked() {
+        let parent = tempfile::tempdir().unwrap();
+        let dir = parent.path().join("renamed");
+        let original = populated();
+        fs::rename(original.path(), &dir).unwrap();
+        assert!(!take_marks(&dir));
+
+        damage(dir.join(ITEMS), "the genesis");
+        assert!(!take_marks(&dir));
+        assert!(!take_marks(&dir));
+    }
+
+    #[test]
+    fn copy_of_a_bot_that_has_never_run_stays_empty() {
+        let [original, copy] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        drop(open(original.path()));
+        overwrite(copy.path(), &save(original.path()));
+        assert_eq!(open(copy.path()).load().unwrap(), []);
+    }
+
+    #[test]
+    fn record_that_is_malformed_or_cannot_be_written_stops_nothing() {
+        let dir = populated();
+        fs::write(dir.path().join(ORIGIN), [0; 40]).unwrap();
+        assert!(!take_marks(dir.path()));
+
+        fs::remove_file(dir.path().join(ORIGIN)).unwrap();
+        fs::create_dir(dir.path().join(ORIGIN)).unwrap();
+        assert!(!take_marks(dir.path()));
+    }
+}

@@ -142,6 +142,8 @@ fn save(net: &Network, bot: BotRef, path: &Path) {
     let dir = DataDir::open(path).unwrap();
     let items: Vec<_> = net.stored_items(bot).cloned().collect();
     dir.storage().unwrap().write(&items).unwrap();
+    // The fixture stands for a directory that is upgraded in place, but each test copies it.
+    fs::remove_file(path.join("state/origin")).unwrap();
     for entry in fs::read_dir(path.join("state")).unwrap() {
         let file = entry.unwrap().path();
         if file.is_file() {
