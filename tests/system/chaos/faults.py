@@ -32,6 +32,8 @@ PROCESS_FAULTS = [
     "bit_flip",
     "old_backup",
     "older_backup",
+    "copied_back",
+    "machine_snapshot",
     "clock_jump",
     "wrong_clock",
     "copied_key",
@@ -209,7 +211,7 @@ class Nemesis:
                 bot.disk.set_sync_mode(SyncMode.SUCCEEDS)
                 sectors = bot.disk.lose_unsynced_writes(rng)
                 self._history.add("sectors_lost", bot=bot.name, count=sectors)
-            case "old_backup" | "older_backup":
+            case "old_backup" | "older_backup" | "copied_back" | "machine_snapshot":
                 await self._restore_backup(bot, kind, rng)
             case "short_absence" | "long_absence":
                 await bot.stop(rng.choice([signal.SIGTERM, signal.SIGKILL]))
@@ -222,7 +224,7 @@ class Nemesis:
             self._history.add("state_lost", bot=bot.name, since=0)
 
     async def _restore_backup(self, bot: Bot, kind: str, rng: random.Random) -> None:
-        """Restores a backup from the bot's last run or, if it is older, from the one before."""
+        """Puts back the state from the bot's last run or, if it is older, from the one before."""
         backup, since = bot.log_path.with_name("backup"), self._history.now()
         await snapshot(bot, bot.state_dir, backup)
         if kind == "older_backup":
@@ -230,10 +232,18 @@ class Nemesis:
             bot.may_exit = True
         await asyncio.sleep(8)
         await bot.stop()
+
         shutil.rmtree(bot.state_dir)
         shutil.move(backup, bot.state_dir)
-        # Only `restore` tells the bot that its state is old (E-7.2, M-33).
-        file = backup.with_suffix(".file")
+        if kind == "machine_snapshot":
+            # Such a snapshot keeps the times of creation, so the bot finds no sign of a copy.
+            (bot.state_dir / "origin").unlink(missing_ok=True)
+        elif kind != "copied_back":
+            await self._run_restore(bot, backup.with_suffix(".file"))
+        self._history.add("state_lost", bot=bot.name, since=since)
+
+    async def _run_restore(self, bot: Bot, file: Path) -> None:
+        """Replaces the state of a stopped bot by a backup of that state."""
         for words in ["backup", str(file)], ["restore", str(file), "--replace"]:
             program = self._community.environment.program
             command = [program, f"--data-dir={bot.data_dir}", *words]
@@ -241,7 +251,6 @@ class Nemesis:
         file.unlink()
         for previous in bot.data_dir.glob("state.previous-*"):
             shutil.rmtree(previous)
-        self._history.add("state_lost", bot=bot.name, since=since)
 
     async def _falsify_clock(self, bot: Bot, kind: str, rng: random.Random) -> None:
         """Sets the clock of a running bot or starts it with a wrong one, and corrects it later."""
