@@ -197,10 +197,10 @@ pub use convention::{Output, UsageError};
 pub use identity::{BotId, CommunityId, IdError, Identity};
 pub use ids::LinkId;
 pub use node::{
-    Action, DialAddress, Direction, Input, Limits, LinkPath, Monitor, Node, Options, PersistId,
-    Roster, Start, StorageItem,
+    Action, DialAddress, Direction, Input, Limits, LinkPath, Monitor, Node, Options, Roster, Start,
 };
 pub use protocol::broadcast::{MAX_POST_BODY, MAX_TOPIC_LEN};
+pub use storage::{PersistId, StorageItem};
 pub use time::{Instant, Now, UnixMillis};
 pub use util::token_bucket::Rate;
 pub use wire::DecodeError;

@@ -177,6 +177,14 @@ const REPLACEABLE_PREFIXES: [&str; 6] = [
 pub(crate) const LEDGER_RESTORED_KEY: &[u8] = b"membership/restored";
 pub(crate) const DATA_RESTORED_KEY: &[u8] = b"data/restored";
 
+/// The id of one storage write, which a state machine has requested with the action `Persist`.
+///
+/// Ids increase with each write and start again when the state machine restarts. The input
+/// `Persisted` confirms all writes up to and including the given id.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+pub struct PersistId(pub u64);
+
 /// A key-value pair that the host must persist. It replaces any earlier item with the same key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]

@@ -11,10 +11,9 @@ use super::{GossipAction, GossipInput};
 use crate::convention::{MAX_UNPOLLED, Output, UsageError};
 use crate::identity::BotId;
 use crate::ids::LinkId;
-use crate::node::PersistId;
 use crate::protocol::StateMachine;
 use crate::protocol::link::{CloseCode, CloseReason, LinkKind, PeerError};
-use crate::storage::StorageItem;
+use crate::storage::{PersistId, StorageItem};
 use crate::time::{Instant, Now, UnixMillis, WallClock};
 use crate::wire::MessageKind;
 

@@ -35,9 +35,8 @@ use bytes::Bytes;
 use crate::convention::Output;
 use crate::identity::BotId;
 use crate::ids::LinkId;
-use crate::node::PersistId;
 use crate::protocol::link::{CloseReason, LinkKind};
-use crate::storage::StorageItem;
+use crate::storage::{PersistId, StorageItem};
 
 /// An input of a state machine that exchanges messages with several peers.
 ///

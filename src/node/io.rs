@@ -13,7 +13,7 @@ use crate::identity::BotId;
 use crate::ids::LinkId;
 use crate::protocol::link::ChannelBinding;
 use crate::protocol::link_table::LinkPath;
-use crate::storage::StorageItem;
+use crate::storage::{PersistId, StorageItem};
 
 /// Something that has happened to a node. The host passes it to [`Node::handle`].
 ///
@@ -78,14 +78,6 @@ pub enum Input {
     /// For monitors: a call of [`Node::request`].
     Request(Box<api::Request>),
 }
-
-/// The id of one storage write that the node has requested with [`Action::Persist`].
-///
-/// Ids increase with each write and start again when the node restarts. [`Input::Persisted`]
-/// confirms all writes up to and including the given id.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-pub struct PersistId(pub u64);
 
 /// An operation that the host must perform on behalf of the node.
 ///

@@ -45,7 +45,7 @@ use alloc::vec::Vec;
 
 pub use event::Event;
 pub use inspect::{Roster, Stats};
-pub use io::{Action, DialAddress, Input, PersistId};
+pub use io::{Action, DialAddress, Input};
 pub use monitor::{Direction, Monitor};
 pub use options::{Options, Start};
 
@@ -58,7 +58,7 @@ pub(crate) use crate::ids::LinkId;
 use crate::macros::redacted_debug;
 use crate::protocol::link::ChannelBinding;
 pub use crate::protocol::link_table::{Limits, LinkPath};
-pub use crate::storage::StorageItem;
+pub(crate) use crate::storage::{PersistId, StorageItem};
 use crate::time::Now;
 
 /// Maximum number of steps for one input or message. It is never reached normally, and guards
