@@ -354,9 +354,9 @@ pub mod merkle {
     //! # Limits
     //!
     //! An initiator has at most 64 requests outstanding and buffers at most 8,192 unverified
-    //! entries. It ends the session after 131,072 requests, after more than 512 consecutive
-    //! responses without progress, or after it has compared the whole tree 8 more times, so a
-    //! Byzantine responder cannot keep it running.
+    //! entries. It ends the session after 131,072 requests, or after it has compared the whole tree
+    //! 8 more times. A Byzantine responder can use up all those requests without delivering an
+    //! entry, so the host should also limit the duration of a session.
 
     pub use crate::protocol::data::sync::{
         MAX_SYNC_MESSAGE_LEN, ReceivedEntry, SyncAction, SyncInitiator, SyncOutcome, SyncReply,
