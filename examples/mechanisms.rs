@@ -188,8 +188,8 @@ impl SyncStore for Store {
         &mut self.0
     }
 
-    fn encode_entry(&self, entry: &TreeEntry) -> Option<Bytes> {
-        Some(Bytes::copy_from_slice(&entry.to_bytes()))
+    fn encode_entry(&self, entry: &TreeEntry) -> Bytes {
+        Bytes::copy_from_slice(&entry.to_bytes())
     }
 
     fn decode_entry(&self, bytes: &[u8]) -> Option<ReceivedEntry> {

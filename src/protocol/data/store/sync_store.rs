@@ -15,9 +15,10 @@ impl SyncStore for EntryStore {
         &mut self.tree
     }
 
-    fn encode_entry(&self, entry: &TreeEntry) -> Option<Bytes> {
-        self.signed_entry(&entry.key)
-            .map(|signed| signed.bytes().clone())
+    fn encode_entry(&self, entry: &TreeEntry) -> Bytes {
+        let signed = self.signed_entry(&entry.key);
+        invariant!(signed.is_some(), "an entry of the tree is not in the index");
+        signed.map_or_else(Bytes::new, |signed| signed.bytes().clone())
     }
 
     fn decode_entry(&self, bytes: &[u8]) -> Option<ReceivedEntry> {

@@ -181,7 +181,7 @@ pub(super) fn encode_entries(
     max_len: usize,
 ) -> Option<Bytes> {
     let mut bytes = Vec::new();
-    for payload in entries.iter().filter_map(|entry| store.encode_entry(entry)) {
+    for payload in entries.iter().map(|entry| store.encode_entry(entry)) {
         bytes.extend(payload);
         if bytes.len() > max_len {
             return None;
@@ -208,7 +208,7 @@ pub(super) fn decode_entries(
 /// up to the message size limit.
 pub(super) fn upload(store: &impl SyncStore, entries: &[TreeEntry], out: &mut Vec<Bytes>) {
     let mut payloads = Vec::new();
-    for payload in entries.iter().filter_map(|entry| store.encode_entry(entry)) {
+    for payload in entries.iter().map(|entry| store.encode_entry(entry)) {
         if 1 + payloads.len() + payload.len() > MAX_SYNC_MESSAGE_LEN {
             out.push(SyncRequest::Upload(core::mem::take(&mut payloads).into()).encode());
         }

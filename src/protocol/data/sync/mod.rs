@@ -42,9 +42,12 @@ pub trait SyncStore {
     /// computed lazily.
     fn tree(&mut self) -> &mut Tree;
 
-    /// Returns the bytes to transfer for an entry of the Merkle tree, or `None` to omit the entry
-    /// from the sync message.
-    fn encode_entry(&self, entry: &TreeEntry) -> Option<Bytes>;
+    /// Returns the payload of an entry of the Merkle tree.
+    ///
+    /// Every entry of the tree must have one, because the peer checks what it receives against the
+    /// tree's hashes. Keep an entry that must not be sent out of the tree. For an entry that was
+    /// received, return the payload with which it arrived.
+    fn encode_entry(&self, entry: &TreeEntry) -> Bytes;
 
     /// Decodes the first of the entries that are serialised back to back in `bytes`. Returns `None`
     /// if it is malformed.

@@ -346,10 +346,7 @@ fn sync_request_for_replaced_entry_yields_its_replacement() {
     let [replaced, current] = [&old, &new].map(|signed| store.tree_entry(signed));
     // A request for the replaced entry yields its replacement.
     for entry in [replaced, current] {
-        assert_eq!(
-            SyncStore::encode_entry(&store, &entry).as_ref(),
-            Some(new.bytes())
-        );
+        assert_eq!(&SyncStore::encode_entry(&store, &entry), new.bytes());
     }
     let two = [&new.bytes()[..], old.bytes()].concat();
     assert_eq!(

@@ -69,8 +69,8 @@ impl SyncStore for TestStore {
         &mut self.tree
     }
 
-    fn encode_entry(&self, entry: &TreeEntry) -> Option<Bytes> {
-        Some(Bytes::copy_from_slice(&entry.to_bytes()))
+    fn encode_entry(&self, entry: &TreeEntry) -> Bytes {
+        Bytes::copy_from_slice(&entry.to_bytes())
     }
 
     fn decode_entry(&self, payloads: &[u8]) -> Option<ReceivedEntry> {
