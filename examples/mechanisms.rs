@@ -216,6 +216,7 @@ proptest! {
                 SyncAction::Send(request) => match respond(&mut remote, &request)? {
                     SyncReply::Send(response) => session.handle(&mut local, &response)?,
                     SyncReply::Merge(entries) => remote.merge(entries),
+                    SyncReply::Reject(error) => panic!("{error}"),
                 },
                 SyncAction::Merge(entries) => local.merge(entries),
                 SyncAction::Finished(result) => outcome = Some(result?),

@@ -359,8 +359,8 @@ pub mod merkle {
     //! entry, so the host should also limit the duration of a session.
 
     pub use crate::protocol::data::sync::{
-        MAX_SYNC_MESSAGE_LEN, ReceivedEntry, SyncAction, SyncInitiator, SyncOutcome, SyncReply,
-        SyncStore, respond,
+        MAX_SYNC_MESSAGE_LEN, MAX_SYNC_PAYLOAD_LEN, ReceivedEntry, SyncAction, SyncInitiator,
+        SyncOutcome, SyncReply, SyncStore, respond,
     };
     pub use crate::protocol::data::tree::{Insertion, Root, Tree, TreeEntry};
     pub use crate::protocol::data::{EntryHash, EntryVersion, TreeKey};

@@ -72,9 +72,10 @@ fn run_session(
                 }) => initiator.write(entry.entry()),
                 Some(Event::Idle) | None => {}
             }
-            match respond(responder, &request).expect("request is well-formed") {
+            match respond(responder, &request).expect("the payloads are valid") {
                 SyncReply::Send(response) => responses.push_back(response),
                 SyncReply::Merge(uploaded) => responder.merge(uploaded),
+                SyncReply::Reject(_) => panic!("an honest request was rejected"),
             }
         }
     }

@@ -526,7 +526,7 @@ impl Replica {
                         peer.charge_upload(now, received.len());
                         self.receive_synced(link, &received, EntryOrigin::Upload)
                     }
-                    Ok(SyncReply::Send(_)) | Err(_) => {
+                    Ok(SyncReply::Send(_) | SyncReply::Reject(_)) | Err(_) => {
                         debug!(?link, "rejecting upload with a malformed entry");
                         Err(DataMessageError::Malformed)
                     }

@@ -4,7 +4,7 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use super::{DiffEstimator, MAX_SYNC_MESSAGE_LEN, ReceivedEntry, SyncStore};
+use super::{DiffEstimator, MAX_SYNC_MESSAGE_LEN, ReceivedEntry, SyncStore, has_valid_length};
 use crate::crypto::sha256;
 use crate::protocol::data::TreeKey;
 use crate::protocol::data::tree::{KeyFingerprint, Prefix, SketchShape, SubtreeHash, TreeEntry};
@@ -198,7 +198,14 @@ pub(super) fn decode_entries(
     let mut received = Vec::new();
     while !payloads.is_empty() {
         let first = store.decode_entry(payloads).ok_or(DecodeError)?;
-        payloads = &payloads[first.payload.len()..];
+        // A request has room for a longer payload than a response. A store that merged such an
+        // upload could never pass it on, and none of its sessions would converge again.
+        if !has_valid_length(&first.payload) {
+            return Err(DecodeError);
+        }
+        payloads = payloads
+            .strip_prefix(&first.payload[..])
+            .ok_or(DecodeError)?;
         received.push(first);
     }
     Ok(received)

@@ -69,7 +69,7 @@ pub(super) const MAX_LIST_LEN: u32 = 80;
 ///
 /// Call [`start`](Self::start) once, and pass each response to
 /// [`handle_response`](Self::handle_response) until that reports a [`SyncOutcome`].
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Initiator {
     outstanding: BTreeMap<RequestTag, OutstandingRequest>,
     /// Number of entries that the outstanding requests are expected to deliver.

@@ -5,6 +5,7 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
+use super::checked::CheckedStore;
 use super::{Initiator, ReceivedEntry, SyncOutcome, SyncStore};
 use crate::convention::{Output, UsageError};
 use crate::wire::DecodeError;
@@ -62,7 +63,9 @@ impl SyncInitiator {
     /// # Errors
     ///
     /// Returns [`UsageError::Busy`] if a [`SyncAction::Merge`] has not been polled, because the
-    /// response is verified against a tree that includes those entries.
+    /// response is verified against a tree that includes those entries. Returns
+    /// [`UsageError::InvalidArgument`] if [`SyncStore::encode_entry`] returns a payload that is
+    /// empty or too long.
     pub fn handle(
         &mut self,
         store: &mut impl SyncStore,
@@ -74,8 +77,16 @@ impl SyncInitiator {
         if matches!(self.actions.front(), Some(SyncAction::Merge(_))) {
             return Err(UsageError::Busy);
         }
+
+        // Work on a copy, so that a mistake of the store leaves the session as it was.
+        let mut advanced = initiator.clone();
+        let mut store = CheckedStore::new(store);
         let mut requests = Vec::new();
-        let end = match initiator.handle_response(store, response, &mut requests) {
+        let result = advanced.handle_response(&mut store, response, &mut requests);
+        store.finish()?;
+        *initiator = advanced;
+
+        let end = match result {
             Ok(progress) => {
                 // It precedes the requests, so that a host can pass a response as soon as it has one.
                 if !progress.received.is_empty() {

@@ -8,6 +8,7 @@
 //! The public [`merkle`](crate::merkle) module describes the algorithm. Rules
 //! D-1 to D-15 of the [specification](crate::manual::data) define the protocol.
 
+mod checked;
 mod encoding;
 mod initiator;
 mod io;
@@ -28,12 +29,21 @@ use encoding::SyncRequest;
 /// Maximum length of a sync request or response, in bytes.
 pub const MAX_SYNC_MESSAGE_LEN: usize = 16_128;
 
+/// Maximum length of the [payload](SyncStore) of one entry, in bytes. It leaves room for the header
+/// of a response.
+pub const MAX_SYNC_PAYLOAD_LEN: usize = MAX_SYNC_MESSAGE_LEN - 64;
+
+/// Returns `true` if `payload` has a length that a sync message can carry.
+fn has_valid_length(payload: &[u8]) -> bool {
+    (1..=MAX_SYNC_PAYLOAD_LEN).contains(&payload.len())
+}
+
 /// A store that a sync session can reconcile with a peer's: it provides a Merkle [`Tree`], and
 /// encodes and decodes the tree's entries for transfer.
 ///
 /// The bytes that are transferred for an entry are its *payload*. Payloads are concatenated without
 /// framing, so the encoding must be self-delimiting. A payload must not be empty, and must be at
-/// most [`MAX_SYNC_MESSAGE_LEN`] − 64 bytes long. Short payloads work best; transfer large values
+/// most [`MAX_SYNC_PAYLOAD_LEN`] bytes long. Short payloads work best; transfer large values
 /// separately and refer to them by hash.
 pub trait SyncStore {
     /// Returns the Merkle tree over all entries of the store.
@@ -53,9 +63,11 @@ pub trait SyncStore {
     /// if it is malformed.
     ///
     /// The returned [`payload`](ReceivedEntry::payload) must be exactly the non-empty prefix of
-    /// `bytes` that was consumed, because its length locates the next payload. Compute the tree key
-    /// and the hash from the payload's content instead of trusting the peer. Expensive checks, such
-    /// as signatures, can wait until the entry is merged.
+    /// `bytes` that was consumed, because its length locates the next payload. Any other result
+    /// counts as malformed, and so does a payload above [`MAX_SYNC_PAYLOAD_LEN`].
+    ///
+    /// Compute the tree key and the hash from the payload's content instead of trusting the peer.
+    /// Expensive checks, such as signatures, can wait until the entry is merged.
     fn decode_entry(&self, bytes: &[u8]) -> Option<ReceivedEntry>;
 }
 

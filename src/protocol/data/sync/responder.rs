@@ -4,8 +4,10 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
+use super::checked::CheckedStore;
 use super::encoding::{RequestTag, SyncRequest, SyncResponse, decode_entries, encode_entries};
-use super::{MAX_SYNC_MESSAGE_LEN, ReceivedEntry, SyncStore, diff_estimator};
+use super::{MAX_SYNC_MESSAGE_LEN, MAX_SYNC_PAYLOAD_LEN, ReceivedEntry, SyncStore, diff_estimator};
+use crate::convention::UsageError;
 use crate::protocol::data::tree::{Prefix, SketchShape, SubtreeHash, TreeEntry};
 use crate::wire::DecodeError;
 
@@ -19,13 +21,16 @@ const SMALL_COUNT_GAP: core::ops::RangeInclusive<u32> = 1..=16;
 
 /// What the responder's host must do about one request.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[must_use = "the host must send the response or merge the entries"]
+#[must_use = "the host must execute the reply"]
 pub enum SyncReply {
     /// Send this response, of at most [`MAX_SYNC_MESSAGE_LEN`] bytes, to the initiator.
     Send(Bytes),
     /// Validate and merge these uploaded entries, before handling the next request. There is no
     /// response.
     Merge(Vec<ReceivedEntry>),
+    /// Close the link. The request is malformed or uploads a malformed payload, which no honest
+    /// initiator does.
+    Reject(DecodeError),
 }
 
 /// Handles one request of a sync session as the responder.
@@ -35,9 +40,16 @@ pub enum SyncReply {
 ///
 /// # Errors
 ///
-/// Returns [`DecodeError`] if the request is malformed or [`SyncStore::decode_entry`] rejects an
-/// uploaded payload. No honest initiator causes that, so disconnect the peer.
-pub fn respond(store: &mut impl SyncStore, request: &[u8]) -> Result<SyncReply, DecodeError> {
+/// Returns [`UsageError::InvalidArgument`] if [`SyncStore::encode_entry`] returns a payload that is
+/// empty or too long.
+pub fn respond(store: &mut impl SyncStore, request: &[u8]) -> Result<SyncReply, UsageError> {
+    let mut store = CheckedStore::new(store);
+    let reply = reply_to(&mut store, request).unwrap_or_else(SyncReply::Reject);
+    store.finish()?;
+    Ok(reply)
+}
+
+fn reply_to(store: &mut impl SyncStore, request: &[u8]) -> Result<SyncReply, DecodeError> {
     let (prefix, remote_count, cells) = match SyncRequest::decode(request)? {
         SyncRequest::Upload(entries) => {
             return decode_entries(store, &entries).map(SyncReply::Merge);
@@ -104,8 +116,8 @@ fn difference(
             }
         }
     }
-    // D-6: 64 bytes cover the tag, the kind, the subtree hash and the fingerprint count.
-    let max_len = MAX_SYNC_MESSAGE_LEN - 64 - absent.len() * 4;
+    // D-6: the fingerprints share the room with the payloads.
+    let max_len = MAX_SYNC_PAYLOAD_LEN - absent.len() * 4;
     Some(SyncResponse::Difference {
         hash,
         absent,

@@ -3,6 +3,7 @@
 mod byzantine;
 mod cost;
 mod io;
+mod payloads;
 mod sessions;
 mod vectors;
 
@@ -88,9 +89,10 @@ fn serve(
     request: &[u8],
     out: &mut Vec<Bytes>,
 ) -> Result<Vec<ReceivedEntry>, DecodeError> {
-    match respond(store, request)? {
+    match respond(store, request).expect("the payloads are valid") {
         SyncReply::Send(response) => out.push(response),
         SyncReply::Merge(uploaded) => return Ok(uploaded),
+        SyncReply::Reject(error) => return Err(error),
     }
     Ok(Vec::new())
 }

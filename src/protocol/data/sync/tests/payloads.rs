@@ -1,0 +1,123 @@
+//! Tests of the public interface with payloads of extreme lengths, and with faulty stores.
+
+use core::ops::Range;
+
+use super::*;
+use crate::convention::{Output, UsageError};
+
+/// A store whose payloads are a tree entry, padded with zeros to the length in its version.
+struct PaddedStore(Tree);
+
+impl PaddedStore {
+    fn new(numbers: Range<u64>, payload_len: usize) -> Self {
+        let entries = numbers.map(|number| entry(number, payload_len as u64));
+        Self(Tree::build(SEED, entries.collect()))
+    }
+
+    fn merge(&mut self, entries: Vec<ReceivedEntry>) {
+        for received in entries {
+            self.0.insert(received.entry);
+        }
+    }
+}
+
+fn padded(entry: &TreeEntry) -> Bytes {
+    let mut payload = entry.to_bytes().to_vec();
+    payload.resize(entry.version.0 as usize, 0);
+    payload.into()
+}
+
+impl SyncStore for PaddedStore {
+    fn tree(&mut self) -> &mut Tree {
+        &mut self.0
+    }
+
+    fn encode_entry(&self, entry: &TreeEntry) -> Bytes {
+        padded(entry)
+    }
+
+    fn decode_entry(&self, bytes: &[u8]) -> Option<ReceivedEntry> {
+        // This store trusts the length, and does not compare the payload with `bytes`.
+        let entry = TreeEntry::from_bytes(bytes.first_chunk()?);
+        let payload = padded(&entry);
+        Some(ReceivedEntry { entry, payload })
+    }
+}
+
+fn sync(local: &mut PaddedStore, remote: &mut PaddedStore) -> Result<SyncOutcome, UsageError> {
+    let mut session = SyncInitiator::new(local, 0);
+    while let Output::Do(action) = session.poll() {
+        match action {
+            SyncAction::Send(request) => match respond(remote, &request)? {
+                SyncReply::Send(response) => session.handle(local, &response)?,
+                SyncReply::Merge(entries) => remote.merge(entries),
+                SyncReply::Reject(_) => panic!("an honest request was rejected"),
+            },
+            SyncAction::Merge(entries) => local.merge(entries),
+            SyncAction::Finished(result) => return Ok(result.expect("the responder is honest")),
+        }
+    }
+    panic!("the session has stalled");
+}
+
+fn upload_of(payload: Bytes) -> Bytes {
+    SyncRequest::Upload(payload).encode()
+}
+
+#[test]
+fn longest_upload_is_passed_on_with_all_other_entries() {
+    let mut author = PaddedStore::new(0..1, MAX_SYNC_PAYLOAD_LEN);
+    let mut server = PaddedStore::new(1..1_001, TreeEntry::LEN);
+    assert_eq!(sync(&mut author, &mut server), Ok(SyncOutcome::Converged));
+
+    let mut newcomer = PaddedStore::new(0..0, 0);
+    assert_eq!(sync(&mut newcomer, &mut server), Ok(SyncOutcome::Converged));
+    assert_eq!(newcomer.0.len(), 1_001);
+}
+
+#[test]
+fn upload_that_no_response_could_carry_is_rejected() {
+    let mut server = PaddedStore::new(1..10, TreeEntry::LEN);
+    for payload_len in [MAX_SYNC_PAYLOAD_LEN + 1, MAX_SYNC_MESSAGE_LEN - 1] {
+        let request = upload_of(padded(&entry(0, payload_len as u64)));
+        let reply = respond(&mut server, &request);
+        assert_eq!(reply, Ok(SyncReply::Reject(DecodeError)));
+    }
+}
+
+#[test]
+fn decoded_payload_that_is_empty_or_no_prefix_is_rejected() {
+    let mut server = PaddedStore::new(1..10, TreeEntry::LEN);
+    for claimed_len in [0, 100] {
+        let request = upload_of(entry(0, claimed_len).to_bytes().to_vec().into());
+        let reply = respond(&mut server, &request);
+        assert_eq!(reply, Ok(SyncReply::Reject(DecodeError)));
+    }
+}
+
+#[test]
+fn own_payload_that_is_empty_or_too_long_is_an_error_on_either_side() {
+    for payload_len in [0, MAX_SYNC_PAYLOAD_LEN + 1] {
+        let mut faulty = PaddedStore::new(0..1, payload_len);
+        let mut other = PaddedStore::new(1..10, TreeEntry::LEN);
+        for result in [sync(&mut faulty, &mut other), sync(&mut other, &mut faulty)] {
+            assert!(matches!(result, Err(UsageError::InvalidArgument(_))));
+        }
+    }
+}
+
+#[test]
+fn mistake_of_the_store_leaves_the_session_unchanged() {
+    let mut faulty = PaddedStore::new(0..1, 0);
+    let mut session = SyncInitiator::new(&mut faulty, 0);
+    let Output::Do(SyncAction::Send(request)) = session.poll() else {
+        panic!("a session starts with a request");
+    };
+    let Ok(SyncReply::Send(response)) = respond(&mut PaddedStore::new(0..0, 0), &request) else {
+        panic!("the request is valid");
+    };
+
+    let before = alloc::format!("{session:?}");
+    assert!(session.handle(&mut faulty, &response).is_err());
+    assert_eq!(alloc::format!("{session:?}"), before);
+}
