@@ -38,7 +38,7 @@ fn community() -> CommunityId {
 // ---- Handshake, challenge and keepalive ----
 
 fn link_config(bot: usize) -> LinkConfig {
-    LinkConfig::new(Arc::new(RustCrypto), &identity(bot), community())
+    LinkConfig::new(&identity(bot), community())
 }
 
 /// A client and a server that admits everybody.

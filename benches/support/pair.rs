@@ -29,8 +29,8 @@ impl Pair {
         let config = |seed| {
             let identity = Identity::from_seed([seed; 32]);
             let community = CommunityId::from_name("benches");
-            let config =
-                LinkConfig::new(crypto.clone(), &identity, community).with_prefer_aes(prefer_aes);
+            let config = LinkConfig::new_with_crypto(crypto.clone(), &identity, community)
+                .with_prefer_aes(prefer_aes);
             Arc::new(config)
         };
         Self {

@@ -105,7 +105,10 @@ pub fn handshake_config(key_index: usize, options: HandshakeOptions) -> Arc<Link
         } else {
             community()
         };
-        Arc::new(LinkConfig::new(crypto, identity(key_index), community).with_prefer_aes(aes))
+        Arc::new(
+            LinkConfig::new_with_crypto(crypto, identity(key_index), community)
+                .with_prefer_aes(aes),
+        )
     };
     CONFIGS[slot].get_or_init(make).clone()
 }

@@ -67,11 +67,7 @@ fn reported_peer_after_refusal(non_member: BotId) -> Option<BotId> {
     let id = node
         .accept(clocks, ChannelBinding::None)
         .expect("a handshake slot is free");
-    let handshake_config = LinkConfig::new(
-        Arc::new(RustCrypto),
-        &Identity::without_secret(non_member),
-        community,
-    );
+    let handshake_config = LinkConfig::new(&Identity::without_secret(non_member), community);
     let mut link = Link::dial(
         Arc::new(handshake_config.with_kind(LinkKind::Restricted)),
         now,

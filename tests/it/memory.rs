@@ -50,7 +50,7 @@ fn expire_post_cache(node: &mut Host, now: Instant) {
 }
 
 fn dial_as(seed: u8, link_seed: u64) -> TestLink {
-    let setup = LinkConfig::new(Arc::new(RustCrypto), &identity(seed), community());
+    let setup = LinkConfig::new(&identity(seed), community());
     let mut full = [seed; 32];
     full[..8].copy_from_slice(&link_seed.to_be_bytes());
     let expect = identity(1).id();

@@ -54,12 +54,13 @@ impl Handshakes {
             credentials: Bytes::copy_from_slice(&start.random("run id").u64().to_be_bytes()),
             ..PeerParams::default()
         };
-        let config = LinkConfig::new(start.crypto.clone(), start.identity, start.community)
-            .with_prefer_aes(options.prefer_aes)
-            .with_params(params)
-            .expect("a run id fits the credentials")
-            .with_idle_timeout(options.limits.idle_timeout)
-            .expect("the limits were checked");
+        let config =
+            LinkConfig::new_with_crypto(start.crypto.clone(), start.identity, start.community)
+                .with_prefer_aes(options.prefer_aes)
+                .with_params(params)
+                .expect("a run id fits the credentials")
+                .with_idle_timeout(options.limits.idle_timeout)
+                .expect("the limits were checked");
         Self {
             config: Arc::new(config),
             limiter: TokenBucket::new(options.limits.handshake_rate, start.now.instant),

@@ -10,11 +10,13 @@ use super::keepalive::{DEFAULT_IDLE_TIMEOUT, IDLE_TIMEOUTS};
 use super::key_schedule;
 use super::message::{LinkKind, MAX_CREDENTIALS_LEN, PeerParams};
 use crate::convention::UsageError;
-use crate::crypto::{CipherSuite, CryptoProvider, Signer};
+use crate::crypto::{CipherSuite, CryptoProvider, RustCrypto, Signer};
 use crate::identity::{BotId, CommunityId, Identity};
 use crate::macros::redacted_debug;
 
 /// The signing key, community and settings with which a bot dials and accepts links.
+///
+/// A link takes it by value, or in an [`Arc`] that many links share.
 #[derive(Clone)]
 pub struct LinkConfig {
     pub(super) crypto: Arc<dyn CryptoProvider>,
@@ -37,7 +39,13 @@ pub struct LinkConfig {
 impl LinkConfig {
     /// Creates the default configuration for the bot with `identity`.
     #[must_use]
-    pub fn new(
+    pub fn new(identity: &Identity, community: CommunityId) -> Self {
+        Self::new_with_crypto(Arc::new(RustCrypto), identity, community)
+    }
+
+    /// Like [`new`](Self::new), but with another provider of cryptography than [`RustCrypto`].
+    #[must_use]
+    pub fn new_with_crypto(
         crypto: Arc<dyn CryptoProvider>,
         identity: &Identity,
         community: CommunityId,

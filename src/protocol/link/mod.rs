@@ -152,14 +152,14 @@ impl Link {
     /// random, secret and unique to this link: its ephemeral key and challenge are derived from it.
     #[must_use]
     pub fn dial(
-        config: Arc<LinkConfig>,
+        config: impl Into<Arc<LinkConfig>>,
         now: Instant,
         seed: [u8; 32],
         binding: ChannelBinding,
         peer: BotId,
     ) -> Self {
         let challenges = &mut ChallengeCache::default();
-        Self::dial_with_cache(config, now, seed, binding, peer, challenges)
+        Self::dial_with_cache(config.into(), now, seed, binding, peer, challenges)
     }
 
     /// Like [`dial`](Self::dial), but avoids the strings in `challenges` even if `seed` repeats.
@@ -196,12 +196,12 @@ impl Link {
     /// `seed` must be random, secret and unique to this link.
     #[must_use]
     pub fn accept(
-        config: Arc<LinkConfig>,
+        config: impl Into<Arc<LinkConfig>>,
         now: Instant,
         seed: [u8; 32],
         binding: ChannelBinding,
     ) -> Self {
-        let mut link = Self::new(config, now, seed);
+        let mut link = Self::new(config.into(), now, seed);
         link.state = State::WaitConnect(binding);
         link
     }

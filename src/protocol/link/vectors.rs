@@ -27,7 +27,7 @@ fn default_config(seed: u8) -> Arc<LinkConfig> {
         Identity::from_seed([seed; 32]),
         CommunityId::from_name("vectors"),
     );
-    let config = LinkConfig::new(Arc::new(RustCrypto), &identity, community);
+    let config = LinkConfig::new(&identity, community);
     Arc::new(config)
 }
 
@@ -135,7 +135,7 @@ fn handshake(index: u8, case: HandshakeCase) -> Value {
     } = case;
     let identities = [0x10 + index, 0x20 + index].map(|seed| Identity::from_seed([seed; 32]));
     let [client_setup, server_setup] = [0, 1].map(|side| {
-        LinkConfig::new(Arc::new(RustCrypto), &identities[side], community)
+        LinkConfig::new(&identities[side], community)
             .with_prefer_aes(prefer_aes[side])
             .with_params(params[side].clone())
             .expect("short credentials")

@@ -9,7 +9,7 @@ use super::broadcast_lane::BroadcastLane;
 use super::limits::{BROADCAST_QUEUE_MAX_BYTES, SEND_WINDOW_BYTES, STALL_MIN_BYTES};
 use super::send_queue::{QueuedMessage, SendQueue};
 use super::*;
-use crate::crypto::{Random, RustCrypto};
+use crate::crypto::Random;
 use crate::identity::{CommunityId, Identity};
 use crate::protocol::link::{ChannelBinding, LinkConfig, LinkStep};
 
@@ -31,13 +31,7 @@ fn broadcast(len: usize) -> Bytes {
 /// Runs a test handshake, and returns the client side of the established link.
 fn open_link() -> Link {
     let community = CommunityId::from_name("links");
-    let config = |seed| {
-        LinkConfig::new(
-            Arc::new(RustCrypto),
-            &Identity::from_seed([seed; 32]),
-            community,
-        )
-    };
+    let config = |seed| LinkConfig::new(&Identity::from_seed([seed; 32]), community);
     let [ann, bob] = [1, 2].map(|seed| Arc::new(config(seed)));
     let server_id = bob.id();
     let mut client = Link::dial(ann, at(0), [3; 32], ChannelBinding::None, server_id);

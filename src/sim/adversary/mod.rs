@@ -219,10 +219,11 @@ impl Adversary {
             capabilities: config.capabilities,
             ..PeerParams::default()
         };
-        let handshake_config = LinkConfig::new(config.crypto.clone(), identity, config.community)
-            .with_prefer_aes(config.prefer_aes)
-            .with_params(params)
-            .expect("there are no credentials");
+        let handshake_config =
+            LinkConfig::new_with_crypto(config.crypto.clone(), identity, config.community)
+                .with_prefer_aes(config.prefer_aes)
+                .with_params(params)
+                .expect("there are no credentials");
         let counter = PostCounter {
             incarnation: Random::derive(seed, "adversary incarnation").u64(),
             next_seq: 1,
@@ -526,8 +527,9 @@ impl Adversary {
             return self.handshake_config.clone();
         }
         let (config, identity) = (&self.config, Identity::from_seed(*self.rng.secret()));
-        let handshake_config = LinkConfig::new(config.crypto.clone(), &identity, config.community)
-            .with_prefer_aes(config.prefer_aes);
+        let handshake_config =
+            LinkConfig::new_with_crypto(config.crypto.clone(), &identity, config.community)
+                .with_prefer_aes(config.prefer_aes);
         Arc::new(handshake_config)
     }
 

@@ -75,11 +75,7 @@ pub(crate) struct ScriptedPeer {
 
 fn handshake_config(seed: u8) -> Arc<LinkConfig> {
     let community = CommunityId::from_name("test");
-    Arc::new(LinkConfig::new(
-        Arc::new(RustCrypto),
-        &identity(seed),
-        community,
-    ))
+    Arc::new(LinkConfig::new(&identity(seed), community))
 }
 
 fn dial_as(seed: u8, kind: LinkKind, link_seed: u8) -> TestLink {

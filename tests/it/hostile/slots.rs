@@ -51,7 +51,7 @@ fn accept(
         .expect("the node has a ledger")
         .genesis()
         .community();
-    let config = LinkConfig::new(Arc::new(RustCrypto), &identity(seed), community)
+    let config = LinkConfig::new(&identity(seed), community)
         .with_params(params)
         .expect("the credentials fit");
     let binding = ChannelBinding::None;

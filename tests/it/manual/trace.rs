@@ -187,8 +187,8 @@ fn page() -> String {
     let [ann, bob] = [1, 2].map(|seed| Identity::from_seed([seed; 32]));
     let [anns, bobs] = [(); 2].map(|()| CapturingCrypto::default());
     let config = |captured: &CapturingCrypto, identity| {
-        let config =
-            LinkConfig::new(Arc::new(captured.clone()), identity, community).with_prefer_aes(true);
+        let config = LinkConfig::new_with_crypto(Arc::new(captured.clone()), identity, community)
+            .with_prefer_aes(true);
         Arc::new(config)
     };
     let (now, server_id) = (Instant::ZERO, bob.id());

@@ -123,8 +123,8 @@ fn member_that_ignores_the_amendment_gets_only_the_ledger_of_an_outdated_bot() {
     let (genesis, messages) = upgraded_community();
     let community = genesis.community();
     let dial = |node: &mut Host, from: usize, seed| {
-        let config = LinkConfig::new(Arc::new(RustCrypto), &KEYS[from].1, community);
-        let link = Link::dial(config.into(), T0, [seed; 32], ChannelBinding::None, key(2)).into();
+        let config = LinkConfig::new(&KEYS[from].1, community);
+        let link = Link::dial(config, T0, [seed; 32], ChannelBinding::None, key(2)).into();
         ScriptedPeer {
             link,
             id: node.accept(T0),

@@ -125,8 +125,8 @@ impl Host {
             .local_address()
             .map_or(0, |address| address.port());
         let crypto = Arc::new(RustCrypto);
-        let handshake =
-            LinkConfig::new(crypto.clone(), identity, config.network).with_prefer_aes(has_aes());
+        let handshake = LinkConfig::new_with_crypto(crypto.clone(), identity, config.network)
+            .with_prefer_aes(has_aes());
         let (clock, transport, mut tasks) = (Clock::start(), Arc::new(transport), JoinSet::new());
         let (accepted_sender, accepted) = mpsc::channel(QUEUE_LEN);
         let (input_sender, inputs) = mpsc::channel(QUEUE_LEN);

@@ -1,9 +1,7 @@
 //! Checks whether a bot answers at an address.
 
 use std::io;
-use std::sync::Arc;
 
-use interbot::crypto::RustCrypto;
 use interbot::link::{Link, LinkAction, LinkConfig, LinkInput};
 use interbot::{BotId, CommunityId, Identity, Instant, Output};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -53,9 +51,8 @@ pub async fn probe(
 async fn authenticate(connection: Connection, community: CommunityId, bot: BotId) -> Option<()> {
     let (mut stream, binding) = connection.into_parts();
     let identity = Identity::from_seed(random_seed());
-    let crypto = Arc::new(RustCrypto);
-    let config = LinkConfig::new(crypto, &identity, community);
-    let mut link = Link::dial(Arc::new(config), Instant::ZERO, random_seed(), binding, bot);
+    let config = LinkConfig::new(&identity, community);
+    let mut link = Link::dial(config, Instant::ZERO, random_seed(), binding, bot);
     let Output::Do(LinkAction::Send(connect)) = link.poll() else {
         return None;
     };

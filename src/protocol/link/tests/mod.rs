@@ -17,12 +17,7 @@ const T0: Instant = Instant::ZERO;
 fn config_in(seed: u8, community: &str, prefer_aes: bool) -> Arc<LinkConfig> {
     let community = CommunityId::from_name(community);
     Arc::new(
-        LinkConfig::new(
-            Arc::new(RustCrypto),
-            &Identity::from_seed([seed; 32]),
-            community,
-        )
-        .with_prefer_aes(prefer_aes),
+        LinkConfig::new(&Identity::from_seed([seed; 32]), community).with_prefer_aes(prefer_aes),
     )
 }
 

@@ -184,7 +184,8 @@ impl LinkModel {
             Arc::new(InsecureCrypto)
         };
         let community = CommunityId::from_name("model");
-        let config = LinkConfig::new(crypto, &identity(name), community).with_prefer_aes(true);
+        let config =
+            LinkConfig::new_with_crypto(crypto, &identity(name), community).with_prefer_aes(true);
         let (config, binding) = (Arc::new(config), ChannelBinding::None);
         let seed = [seed; 32];
         if matches!(

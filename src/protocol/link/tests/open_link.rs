@@ -154,7 +154,6 @@ fn mobile_capability_triples_keepalive_interval() {
         ..PeerParams::default()
     };
     let ann = LinkConfig::new(
-        Arc::new(RustCrypto),
         &Identity::from_seed([1; 32]),
         CommunityId::from_name("test"),
     )

@@ -291,12 +291,8 @@ fn add_group_order(signature: &mut [u8; 64]) {
 /// the key of test bot 1, and passes each signature through `corrupt`.
 fn forging_config(id: [u8; 32], corrupt: fn(&mut [u8; 64])) -> Arc<LinkConfig> {
     let community = CommunityId::from_name("test");
-    let mut config = LinkConfig::new(
-        Arc::new(RustCrypto),
-        &Identity::from_seed([1; 32]),
-        community,
-    )
-    .with_prefer_aes(true);
+    let mut config =
+        LinkConfig::new(&Identity::from_seed([1; 32]), community).with_prefer_aes(true);
     config.forge(id, corrupt);
     Arc::new(config)
 }
