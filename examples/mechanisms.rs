@@ -46,12 +46,14 @@ struct Pair {
     ends: [Link; 2],
     /// When and why each end has closed.
     closed: [Option<(Instant, CloseReason)>; 2],
+    /// The challenges that the server has seen.
+    challenges: ChallengeCache,
 }
 
 impl Pair {
     /// The client expects the server to be the bot `dialled`.
     fn new(configs: [LinkConfig; 2], seeds: [[u8; 32]; 2], dialled: BotId) -> Self {
-        let ([client, server], now) = (configs.map(Arc::new), Instant::ZERO);
+        let ([client, server], now) = (configs, Instant::ZERO);
         let ends = [
             Link::dial(client, now, seeds[0], ChannelBinding::None, dialled),
             Link::accept(server, now, seeds[1], ChannelBinding::None),
@@ -59,6 +61,7 @@ impl Pair {
         Self {
             ends,
             closed: [None; 2],
+            challenges: ChallengeCache::new(),
         }
     }
 
@@ -84,10 +87,9 @@ impl Pair {
                         network(&mut bytes);
                         self.ends[1 - end].handle(now, LinkInput::Bytes(&bytes))?;
                     }
-                    Output::Do(LinkAction::ConnectReceived(_)) => {
-                        self.ends[end].send_connect_ack()?
+                    Output::Do(LinkAction::PeerAuthenticated { .. }) => {
+                        self.ends[end].admit(now, &mut self.challenges)?
                     }
-                    Output::Do(LinkAction::PeerAuthenticated) => self.ends[end].admit(now)?,
                     Output::Do(LinkAction::Closed(reason)) => {
                         self.closed[end] = Some((now, reason))
                     }
@@ -124,18 +126,23 @@ proptest! {
 
     #[test]
     fn challenge_returns_reversed_and_repeats_only_with_its_seed(seeds in vec(0..4_u8, 1..5)) {
-        let mut seen = ChallengeCache::default();
+        let mut seen = ChallengeCache::new();
         for (index, seed) in seeds.iter().enumerate() {
             let link_seeds = [[*seed; 32], [100 + index as u8; 32]];
             let mut pair = Pair::new([0, 1].map(link_config), link_seeds, identity(1).id());
+            pair.challenges = seen;
             pair.run(Instant::ZERO, |_| {})?;
+            seen = pair.challenges;
 
+            if seeds[..index].contains(seed) {
+                let refusal = (Instant::ZERO, PeerError::BadChallenge.into());
+                prop_assert_eq!(pair.closed, [None, Some(refusal)]);
+                continue;
+            }
             let [client, server] = pair.ends.each_ref().map(|end| end.peer().expect("it is open"));
             prop_assert_eq!(&client.challenge, &server.challenge);
             prop_assert_eq!(&client.reply, &client.challenge.chars().rev().collect::<String>());
             prop_assert_ne!(&client.reply, &client.challenge);
-            let is_new = !seeds[..index].contains(seed);
-            prop_assert_eq!(seen.insert(&[7; 32], &server.challenge), is_new);
         }
     }
 

@@ -80,7 +80,7 @@ pub struct HandshakeOptions {
 }
 
 /// Returns the handshake configuration for the test identity with the given index. Each
-/// configuration is built once per process.
+/// configuration is built once per process. It is paced, so that a server can refuse a CONNECT.
 #[must_use]
 pub fn handshake_config(key_index: usize, options: HandshakeOptions) -> Arc<LinkConfig> {
     static CONFIGS: [OnceLock<Arc<LinkConfig>>; 8 * KEY_COUNT] =
@@ -107,7 +107,8 @@ pub fn handshake_config(key_index: usize, options: HandshakeOptions) -> Arc<Link
         };
         Arc::new(
             LinkConfig::new_with_crypto(crypto, identity(key_index), community)
-                .with_prefer_aes(aes),
+                .with_prefer_aes(aes)
+                .with_pacing(true),
         )
     };
     CONFIGS[slot].get_or_init(make).clone()

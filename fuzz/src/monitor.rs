@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use interbot::link::{CloseCode, CloseReason};
+use interbot::link::{ChallengeCache, CloseCode, CloseReason};
 use interbot::link::{Link, LinkAction, LinkInput, Side};
 use interbot::{Instant, Output, UsageError};
 
@@ -50,6 +50,9 @@ pub struct MonitoredLink {
 
 /// Upper bound on the bytes that a client or a server sends during a link handshake.
 const MAX_HANDSHAKE_BYTES: usize = 2 * (5 + 2048 + 5 + 275);
+
+/// The delay that a refusal asks for.
+const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 impl MonitoredLink {
     /// Starts monitoring a newly created link. If `side` is the server, `admission` decides whether
@@ -103,31 +106,31 @@ impl MonitoredLink {
         output
     }
 
+    fn answer_connect(&mut self, now: Instant) -> Result<(), UsageError> {
+        assert!(!self.connect_received && self.side == Side::Server);
+        self.connect_received = true;
+        match self.admission {
+            // Most codes are not allowed in cleartext.
+            Admission::RefuseConnect(code) => (self.link.refuse(now, code, RETRY_AFTER))
+                .or_else(|_| self.link.refuse(now, CloseCode::Full, RETRY_AFTER)),
+            _ => self.link.send_connect_ack(),
+        }
+    }
+
     fn execute(&mut self, now: Instant, action: LinkAction) -> Result<(), UsageError> {
-        const RETRY_AFTER: Duration = Duration::from_secs(1);
         assert!(self.closed.is_none(), "{action:?} after the link closed");
         match action {
             LinkAction::Send(bytes) => self.emitted.extend_from_slice(&bytes),
-            LinkAction::ConnectReceived(_) => {
-                assert!(!self.connect_received && self.side == Side::Server);
-                self.connect_received = true;
-                return match self.admission {
-                    // Most codes are not allowed in cleartext.
-                    Admission::RefuseConnect(code) => (self.link.refuse(now, code, RETRY_AFTER))
-                        .or_else(|_| self.link.refuse(now, CloseCode::Full, RETRY_AFTER)),
-                    _ => self.link.send_connect_ack(),
-                };
-            }
-            LinkAction::PeerAuthenticated => {
+            LinkAction::PeerAuthenticated { .. } => {
                 assert!(self.connect_received && self.link.peer().is_some());
                 return match self.admission {
                     Admission::RefuseAuthenticated(code) => {
                         self.link.refuse(now, code, RETRY_AFTER)
                     }
-                    _ => self.link.admit(now),
+                    _ => self.link.admit(now, &mut ChallengeCache::new()),
                 };
             }
-            LinkAction::Open => self.opened(),
+            LinkAction::Open { .. } => self.opened(),
             LinkAction::Message(message) => self.messages.push(message),
             LinkAction::Closed(reason) => self.closed = Some(reason),
         }
@@ -153,6 +156,9 @@ impl MonitoredLink {
 
     /// Executes all actions, and checks the invariants that hold after every call.
     fn drain(&mut self, now: Instant) {
+        if self.link.pending_connect().is_some() {
+            self.answer_connect(now).expect("a CONNECT is pending");
+        }
         let wake_at = loop {
             match self.link.poll() {
                 Output::Do(action) => self.execute(now, action).expect("the link asked for it"),

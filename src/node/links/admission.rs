@@ -1,12 +1,11 @@
 //! Inbound links and the end of a handshake: rate limits (L-17), admission (L-23) and duplicate
 //! links (L-54 to L-56).
 
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
 use core::time::Duration;
 
 use bytes::Bytes;
-use zeroize::Zeroizing;
 
 use super::branches::{branch_of, crosses_branches};
 use super::{LinkContext, Links};
@@ -39,9 +38,7 @@ pub(super) struct Handshakes {
     /// The challenges that this bot has recently sent to any server (L-24).
     pub(super) sent_challenges: ChallengeCache,
     /// The challenges that each member has recently sent to this bot (L-24).
-    received_challenges: BTreeMap<BotId, ChallengeCache>,
-    /// The key with which received challenges are hashed.
-    challenge_key: Zeroizing<[u8; 32]>,
+    received_challenges: ChallengeCache,
     completed: u64,
 }
 
@@ -65,8 +62,7 @@ impl Handshakes {
             config: Arc::new(config),
             limiter: TokenBucket::new(options.limits.handshake_rate, start.now.instant),
             sent_challenges: ChallengeCache::default(),
-            received_challenges: BTreeMap::new(),
-            challenge_key: start.random("strings").secret(),
+            received_challenges: ChallengeCache::default(),
             completed: 0,
         }
     }
@@ -110,7 +106,7 @@ impl Handshakes {
 
     pub(super) fn retain_members(&mut self, members: &BTreeSet<BotId>) {
         self.received_challenges
-            .retain(|peer, _| members.contains(peer));
+            .retain(|peer| members.contains(peer));
     }
 }
 
@@ -165,7 +161,7 @@ impl Links {
         let Some(entry) = self.table.get_mut(id) else {
             return;
         };
-        if entry.link().and_then(Link::claimed_kind) == Some(LinkKind::Restricted) {
+        if entry.link().and_then(Link::pending_connect) == Some(LinkKind::Restricted) {
             entry.restricted = Some(RestrictedLink::new(now));
         }
         let Some(link) = entry.link_mut() else {
@@ -202,7 +198,7 @@ impl Links {
                     self.close(cx, old, CloseCode::Replaced);
                 }
                 if let Some(link) = self.table.get_mut(id).and_then(LinkEntry::link_mut)
-                    && link.admit(now).is_ok()
+                    && link.send_ok(now).is_ok()
                 {
                     self.on_open(cx, id);
                 }
@@ -249,8 +245,8 @@ impl Links {
             return AdmissionDecision::Refuse(CloseCode::Full, remaining);
         }
         // L-24: a member must not reuse a challenge string.
-        let seen = self.handshakes.received_challenges.entry(peer).or_default();
-        if !seen.insert(&self.handshakes.challenge_key, &proof.challenge) {
+        let seen = &mut self.handshakes.received_challenges;
+        if !seen.insert(peer, &proof.challenge) {
             return AdmissionDecision::Drop(PeerError::BadChallenge);
         }
         // L-55: the process that has the link keeps it, and both are told.

@@ -1,37 +1,78 @@
 //! The replay cache for handshake challenge strings, which a client sends and the server returns
 //! reversed (rule L-24).
 
-use alloc::collections::VecDeque;
+use alloc::collections::{BTreeMap, VecDeque};
 
 use super::key_schedule::short_hash;
+use crate::identity::BotId;
 
-/// A replay cache of the last [`CAPACITY`](Self::CAPACITY) handshake challenge strings, stored in
-/// FIFO order as keyed 8-byte hashes.
+/// The number of challenges that are remembered of one client (L-24).
+const MAX_CHALLENGES: usize = 1_024;
+/// The number of clients whose challenges are remembered. No community has more members.
+const MAX_CLIENTS: usize = 10_000;
+
+/// The challenges that clients have recently sent to a server, which refuses a repeated one (rule
+/// L-24).
 ///
-/// A server keeps one for each peer, and closes a link whose
-/// [challenge](super::AuthenticatedPeer::challenge) it has seen before (rule L-24).
+/// A host creates one for all its links, and passes it to [`Link::admit`](super::Link::admit). It
+/// need not survive a restart.
+///
+/// It holds 8 bytes for each of the last 1,024 challenges of a client. Beyond 10,000 clients, it
+/// forgets the one that has been absent for longest.
 #[derive(Clone, Debug, Default)]
-pub struct ChallengeCache(VecDeque<u64>);
+pub struct ChallengeCache {
+    clients: BTreeMap<BotId, Client>,
+    insertions: u64,
+}
+
+#[derive(Clone, Debug, Default)]
+struct Client {
+    /// The hashes of its challenges, oldest first.
+    hashes: VecDeque<u64>,
+    /// The value of [`ChallengeCache::insertions`] at its latest challenge.
+    last_insertion: u64,
+}
 
 impl ChallengeCache {
-    /// The number of handshake challenge strings that one replay cache remembers (rule L-24).
-    pub const CAPACITY: usize = 1024;
+    /// Creates an empty cache.
+    #[must_use]
+    pub fn new() -> Self {
+        Self::default()
+    }
 
-    /// Adds a handshake challenge string to the replay cache. Returns `false` if the string was
-    /// already there.
-    ///
-    /// `key` keys the hash. It must be the same in every call on this cache, and secret if peers
-    /// choose the strings.
-    pub fn insert(&mut self, key: &[u8; 32], string: &str) -> bool {
-        let hash = short_hash(key, string);
-        if self.0.contains(&hash) {
+    /// Adds a challenge of `client`. Returns `false` if it was already there.
+    pub(crate) fn insert(&mut self, client: BotId, challenge: &str) -> bool {
+        if self.clients.len() == MAX_CLIENTS && !self.clients.contains_key(&client) {
+            self.evict();
+        }
+
+        // The key of the hash need not be secret: a client that finds a collision only has its own
+        // link refused.
+        let hash = short_hash(client.as_bytes(), challenge);
+        let known = self.clients.entry(client).or_default();
+        if known.hashes.contains(&hash) {
             return false;
         }
-        if self.0.len() == Self::CAPACITY {
-            self.0.pop_front();
+
+        if known.hashes.len() == MAX_CHALLENGES {
+            known.hashes.pop_front();
         }
-        self.0.push_back(hash);
+        known.hashes.push_back(hash);
+        self.insertions += 1;
+        known.last_insertion = self.insertions;
         true
+    }
+
+    /// Forgets the clients for which `keep` returns `false`.
+    pub(crate) fn retain(&mut self, keep: impl Fn(&BotId) -> bool) {
+        self.clients.retain(|client, _| keep(client));
+    }
+
+    fn evict(&mut self) {
+        let clients = self.clients.iter();
+        if let Some((&oldest, _)) = clients.min_by_key(|(_, client)| client.last_insertion) {
+            self.clients.remove(&oldest);
+        }
     }
 }
 
@@ -40,16 +81,46 @@ mod tests {
     use super::*;
     use alloc::format;
 
+    fn client(number: usize) -> BotId {
+        let mut key = [0; 32];
+        key[..8].copy_from_slice(&(number as u64).to_le_bytes());
+        BotId::from_bytes_unchecked(key)
+    }
+
     #[test]
     fn replay_cache_remembers_only_last_1024_handshake_challenges() {
-        let mut challenges = ChallengeCache::default();
-        for n in 0..=ChallengeCache::CAPACITY {
-            assert!(challenges.insert(&[1; 32], &format!("string {n}")));
+        let mut challenges = ChallengeCache::new();
+        for n in 0..=MAX_CHALLENGES {
+            assert!(challenges.insert(client(1), &format!("string {n}")));
         }
-        assert!(
-            !challenges.insert(&[1; 32], "string 1") && !challenges.insert(&[1; 32], "string 1024")
-        );
-        assert!(challenges.insert(&[1; 32], "string 0"));
-        assert_eq!(challenges.0.len(), ChallengeCache::CAPACITY);
+        assert!(!challenges.insert(client(1), "string 1"));
+        assert!(!challenges.insert(client(1), "string 1024"));
+        assert!(challenges.insert(client(2), "string 1"));
+        assert!(challenges.insert(client(1), "string 0"));
+        assert_eq!(challenges.clients[&client(1)].hashes.len(), MAX_CHALLENGES);
+    }
+
+    #[test]
+    fn full_replay_cache_forgets_client_that_was_absent_for_longest() {
+        let mut challenges = ChallengeCache::new();
+        for number in 0..MAX_CLIENTS {
+            assert!(challenges.insert(client(number), "first"));
+        }
+        assert!(challenges.insert(client(0), "second"));
+        assert_eq!(challenges.clients.len(), MAX_CLIENTS);
+
+        assert!(challenges.insert(client(MAX_CLIENTS), "first"));
+        assert_eq!(challenges.clients.len(), MAX_CLIENTS);
+        assert!(!challenges.insert(client(0), "first"));
+        assert!(challenges.insert(client(1), "first"));
+    }
+
+    #[test]
+    fn replay_cache_forgets_clients_that_are_not_retained() {
+        let mut challenges = ChallengeCache::new();
+        assert!(challenges.insert(client(1), "ab") && challenges.insert(client(2), "ab"));
+        challenges.retain(|id| *id == client(1));
+        assert!(!challenges.insert(client(1), "ab"));
+        assert!(challenges.insert(client(2), "ab"));
     }
 }

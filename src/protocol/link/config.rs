@@ -30,6 +30,7 @@ pub struct LinkConfig {
     params: PeerParams,
     pub(super) params_bytes: Vec<u8>,
     pub(super) idle_timeout: Duration,
+    pub(super) is_paced: bool,
     /// A test-only switch that lets a handshake succeed although the peer presents the local bot's
     /// own id, so that tests can simulate impersonation.
     #[cfg(test)]
@@ -62,6 +63,7 @@ impl LinkConfig {
             params_bytes: params.encode(),
             params,
             idle_timeout: DEFAULT_IDLE_TIMEOUT,
+            is_paced: false,
             #[cfg(test)]
             skip_self_check: false,
         }
@@ -120,6 +122,19 @@ impl LinkConfig {
         }
         self.idle_timeout = timeout;
         Ok(self)
+    }
+
+    /// Sets whether a server waits for its host before it answers a client's first message.
+    /// Defaults to `false`.
+    ///
+    /// That answer costs a key exchange and a signature, and anybody who knows the community id can
+    /// ask for it. With pacing, a host can limit their rate, as a node does (rule L-17). It must
+    /// then check [`Link::pending_connect`](super::Link::pending_connect) whenever it has passed
+    /// bytes to a server's link, or the handshake times out.
+    #[must_use]
+    pub fn with_pacing(mut self, is_paced: bool) -> Self {
+        self.is_paced = is_paced;
+        self
     }
 
     /// Returns the id of the local bot.

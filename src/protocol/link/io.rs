@@ -1,11 +1,15 @@
 //! The inputs and actions of a [`Link`].
 
 use alloc::collections::VecDeque;
+use core::time::Duration;
 
 use bytes::Bytes;
 
-use super::{CloseReason, Link, LinkKind, LinkStep, PeerError, State};
+use super::{
+    AuthenticatedPeer, CloseCode, CloseReason, Link, LinkKind, LinkStep, PeerError, State,
+};
 use crate::convention::{MAX_UNPOLLED, Output, UsageError};
+use crate::identity::BotId;
 use crate::time::Instant;
 
 /// Something that has happened to a link. The host passes it to [`Link::handle`].
@@ -23,16 +27,22 @@ pub enum LinkInput<'a> {
 pub enum LinkAction {
     /// Write these bytes to the stream. They precede all other pending actions.
     Send(Bytes),
-    /// At the server: a client that knows the community id asks for this kind of link. It is not
-    /// authenticated yet. Call [`Link::send_connect_ack`] or [`Link::refuse`].
-    ConnectReceived(LinkKind),
-    /// At the server: the client has proved its identity, and has sent its challenge.
+    /// At the server: the client has proved its identity. Call [`Link::admit`] or [`Link::refuse`].
     ///
-    /// Inspect [`Link::peer`], check the challenge against a
-    /// [`ChallengeCache`](super::ChallengeCache), and call [`Link::admit`] or [`Link::refuse`].
-    PeerAuthenticated,
+    /// [`Link::peer`] has the rest of what the client has sent.
+    PeerAuthenticated {
+        /// The client.
+        peer: BotId,
+        /// The kind of link that it asks for.
+        kind: LinkKind,
+    },
     /// At both ends: the handshake is complete, and the link carries messages.
-    Open,
+    Open {
+        /// The bot at the other end.
+        peer: BotId,
+        /// The kind of the link, which is the same at both ends.
+        kind: LinkKind,
+    },
     /// A message was received and decrypted.
     Message(Bytes),
     /// The link has closed. Close the stream. This is the last action, whichever end has closed.
@@ -42,7 +52,7 @@ pub enum LinkAction {
 /// The pending actions other than `Send`. They need no queue, because their order is fixed.
 #[derive(Default)]
 pub(super) struct Unpolled {
-    /// `true` if the host has been asked for the decision for which the link waits.
+    /// `true` if the host has been asked whether to admit the client.
     pub(super) is_decision_requested: bool,
     pub(super) has_opened: bool,
     messages: VecDeque<Bytes>,
@@ -92,8 +102,23 @@ impl Link {
                 LinkStep::ConnectReceived | LinkStep::PeerAuthenticated if !bytes.is_empty() => {
                     self.end(PeerError::BadFrame.into());
                 }
+                LinkStep::ConnectReceived if !self.config.is_paced => {
+                    let answered = self.send_connect_ack();
+                    invariant!(answered.is_ok(), "the link has no CONNECT to answer");
+                }
+                LinkStep::PeerAuthenticated => self.refuse_invalid_key(now),
                 _ => {}
             }
+        }
+    }
+
+    /// A valid signature does not prove that the client's key has prime order (L-5). Any other key
+    /// is no valid [`BotId`] and cannot be a member's, so the host never sees it.
+    fn refuse_invalid_key(&mut self, now: Instant) {
+        let is_valid = |id: BotId| BotId::from_bytes(*id.as_bytes()).is_ok();
+        if !self.peer_id().is_some_and(is_valid) {
+            let refused = self.refuse(now, CloseCode::UnknownMember, Duration::ZERO);
+            invariant!(refused.is_ok(), "the link waits for no verdict");
         }
     }
 
@@ -101,16 +126,21 @@ impl Link {
         if !self.out.is_empty() {
             return Some(LinkAction::Send(self.take_output()));
         }
+
         let unpolled = &mut self.cold.unpolled;
-        let decision = match &self.state {
-            State::ConnectReceived(connect) => LinkAction::ConnectReceived(connect.kind),
-            State::PeerAuthenticated(_) => LinkAction::PeerAuthenticated,
-            _ if core::mem::take(&mut unpolled.has_opened) => return Some(LinkAction::Open),
-            _ => {
-                let message = unpolled.messages.pop_front().map(LinkAction::Message);
-                return message.or_else(|| unpolled.close_reason.take().map(LinkAction::Closed));
-            }
-        };
-        (!core::mem::replace(&mut unpolled.is_decision_requested, true)).then_some(decision)
+        if let State::PeerAuthenticated(pending) = &self.state {
+            let AuthenticatedPeer { peer, kind, .. } = pending.authenticated;
+            let was_requested = core::mem::replace(&mut unpolled.is_decision_requested, true);
+            return (!was_requested).then_some(LinkAction::PeerAuthenticated { peer, kind });
+        }
+        if core::mem::take(&mut unpolled.has_opened)
+            && let Some(AuthenticatedPeer { peer, kind, .. }) = self.cold.peer
+        {
+            return Some(LinkAction::Open { peer, kind });
+        }
+        if let Some(message) = unpolled.messages.pop_front() {
+            return Some(LinkAction::Message(message));
+        }
+        unpolled.close_reason.take().map(LinkAction::Closed)
     }
 }

@@ -83,15 +83,16 @@ fn retry_after(seconds: u32) -> Duration {
 /// The error of a call that needs an open link.
 const NOT_OPEN: UsageError = UsageError::WrongState("the link is not open");
 
-/// The result of [`Link::step`]. The other variants are those of [`LinkAction`].
+/// The result of [`Link::step`]. Most variants are those of [`LinkAction`].
 #[derive(Debug, PartialEq, Eq)]
 #[must_use = "the link may need a decision from the caller before it can continue"]
 pub(crate) enum LinkStep {
     /// All input was consumed, and the link needs more bytes.
     NeedMore,
+    /// The server must call [`Link::send_connect_ack`] or [`Link::refuse`].
     ConnectReceived,
     PeerAuthenticated,
-    /// Only a client gets this step, because a server opens in [`Link::admit`].
+    /// Only a client gets this step, because a server opens in [`Link::send_ok`].
     Open,
     Message(Bytes),
     Closed(CloseReason),
@@ -175,7 +176,7 @@ impl Link {
         // L-24: never reuse a recent challenge string.
         let string = loop {
             let string = generate_challenge_string(&mut link.cold.random);
-            if challenges.insert(link.config.id().as_bytes(), &string) {
+            if challenges.insert(link.config.id(), &string) {
                 break string;
             }
         };
@@ -321,7 +322,7 @@ impl Link {
         }
     }
 
-    /// Continues the server's handshake after [`LinkAction::ConnectReceived`], by sending its
+    /// Continues a [paced](LinkConfig::with_pacing) server's handshake, by sending its
     /// response (CONNECT+ACK). That costs a key exchange and a signature.
     ///
     /// The link closes if the client's ephemeral key has low order.
@@ -334,7 +335,6 @@ impl Link {
             State::ConnectReceived(connect) => connect,
             other => return self.restore(other, "no CONNECT waits for a response"),
         };
-        self.cold.unpolled.is_decision_requested = false;
         match connect.send_connect_ack(&self.config, &mut self.cold.random, &mut self.out) {
             Ok(wait) => self.state = State::WaitAck(Box::new(wait)),
             Err(error) => self.end(error.into()),
@@ -345,10 +345,31 @@ impl Link {
     /// Admits the client after [`LinkAction::PeerAuthenticated`]: sends the final handshake message
     /// (OK), which contains the reply to the challenge, and opens the link.
     ///
+    /// `challenges` is the one cache that the host keeps for all its links. If the client of a
+    /// member link has repeated a challenge, the link closes with [`PeerError::BadChallenge`].
+    ///
     /// # Errors
     ///
-    /// Returns [`UsageError::WrongState`] unless the link waits for this decision.
-    pub fn admit(&mut self, now: Instant) -> Result<(), UsageError> {
+    /// Returns [`UsageError::WrongState`] if the link has yet to ask for this decision, or is open.
+    pub fn admit(
+        &mut self,
+        now: Instant,
+        challenges: &mut ChallengeCache,
+    ) -> Result<(), UsageError> {
+        if let State::PeerAuthenticated(pending) = &self.state {
+            // L-24: anybody can open restricted links, so their challenges are not remembered.
+            let client = &pending.authenticated;
+            if client.kind == LinkKind::Member && !challenges.insert(client.peer, &client.challenge)
+            {
+                self.end(PeerError::BadChallenge.into());
+                return Ok(());
+            }
+        }
+        self.send_ok(now)
+    }
+
+    /// Like [`admit`](Self::admit), for a caller that has checked the challenge itself.
+    pub(crate) fn send_ok(&mut self, now: Instant) -> Result<(), UsageError> {
         let pending = match core::mem::replace(&mut self.state, State::Closed) {
             State::PeerAuthenticated(pending) => pending,
             other => return self.restore(other, "no authenticated client waits for a verdict"),
@@ -360,9 +381,9 @@ impl Link {
 
     /// Refuses the client during the handshake: sends a refusal (KO) and closes the link.
     ///
-    /// After [`LinkAction::ConnectReceived`] the KO is cleartext, and after
-    /// [`LinkAction::PeerAuthenticated`] it is encrypted. `retry_after` asks the client to wait
-    /// that long before it dials again.
+    /// After [`LinkAction::PeerAuthenticated`] the KO is encrypted, and in answer to a
+    /// [pending CONNECT](Self::pending_connect) it is cleartext. `retry_after` asks the client to
+    /// wait that long before it dials again.
     ///
     /// # Errors
     ///
@@ -557,13 +578,12 @@ impl Link {
         }
     }
 
-    /// Returns whether the client claims, in its first handshake message, to be a member or to be
-    /// applying to join. The claim is not authenticated yet.
+    /// Returns the kind of link that a client asks for, if a [paced](LinkConfig::with_pacing)
+    /// server has yet to answer its first message (CONNECT). The client is not authenticated yet.
     ///
-    /// Returns `None` unless the last step was [`LinkStep::ConnectReceived`] and is still
-    /// unanswered.
+    /// Answer it with [`send_connect_ack`](Self::send_connect_ack) or [`refuse`](Self::refuse).
     #[must_use]
-    pub(crate) fn claimed_kind(&self) -> Option<LinkKind> {
+    pub fn pending_connect(&self) -> Option<LinkKind> {
         match &self.state {
             State::ConnectReceived(hello) => Some(hello.kind),
             _ => None,
@@ -595,7 +615,7 @@ impl Link {
         matches!(self.state, State::WaitConnect(_))
     }
 
-    /// Returns the id of the authenticated peer, for log messages.
+    /// Returns the id of the authenticated peer.
     fn peer_id(&self) -> Option<BotId> {
         self.peer().map(|authenticated| authenticated.peer)
     }

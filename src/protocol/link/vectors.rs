@@ -191,7 +191,7 @@ fn handshake(index: u8, case: HandshakeCase) -> Value {
         );
     }
     let [admitting, refusing] = &mut servers;
-    admitting.admit(T0).expect("a client waits");
+    admitting.send_ok(T0).expect("a client waits");
     refusing
         .refuse(T0, CloseCode::UnknownMember, Duration::from_secs(60))
         .expect("a client waits");

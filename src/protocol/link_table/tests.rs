@@ -44,7 +44,7 @@ fn open_link() -> Link {
                 LinkStep::ConnectReceived => {
                     server.send_connect_ack().expect("valid ephemeral key")
                 }
-                LinkStep::PeerAuthenticated => server.admit(at(0)).expect("a client waits"),
+                LinkStep::PeerAuthenticated => server.send_ok(at(0)).expect("a client waits"),
                 _ => break,
             }
         }

@@ -426,7 +426,7 @@ impl Adversary {
                     }
                 }
                 LinkStep::PeerAuthenticated => {
-                    _ = state.link.admit(local_now);
+                    _ = state.link.send_ok(local_now);
                     self.handle_link_up(now, id);
                 }
                 LinkStep::Open => {

@@ -18,11 +18,7 @@ fn dial_that_reaches_wrong_member_is_closed_and_retried() {
         .sent
         .remove(&link)
         .expect("the node sends CONNECT");
-    assert_eq!(
-        impostor.receive(T0, &sent),
-        [LinkAction::ConnectReceived(LinkKind::Member)]
-    );
-    impostor.send_connect_ack().expect("a client waits");
+    assert_eq!(impostor.receive(T0, &sent), []);
     let bytes = impostor.take_output();
     node.receive(T0, link, &bytes);
     let drained = node.drain(T0);
@@ -62,11 +58,7 @@ fn client_aborts_handshake_silently_if_server_is_non_member_or_itself() {
             .sent
             .remove(&link)
             .expect("the node sends CONNECT");
-        assert_eq!(
-            other.receive(T0, &sent),
-            [LinkAction::ConnectReceived(LinkKind::Member)]
-        );
-        other.send_connect_ack().expect("a client waits");
+        assert_eq!(other.receive(T0, &sent), []);
         let bytes = other.take_output();
         node.receive(T0, link, &bytes);
         let drained = node.drain(T0);

@@ -92,13 +92,10 @@ fn unknown_capability_bits_are_sent_as_zero() {
             .sent
             .remove(&link)
             .expect("the client sends a handshake message");
-        match server.receive(T0, &bytes)[..] {
-            [LinkAction::ConnectReceived(_)] => server.send_connect_ack().expect("a client waits"),
-            ref actions => steps.extend_from_slice(actions),
-        }
+        steps.extend(server.receive(T0, &bytes));
         node.receive(T0, link, &server.take_output());
     }
-    assert_eq!(steps, [LinkAction::PeerAuthenticated]);
+    assert!(matches!(steps[..], [LinkAction::PeerAuthenticated { .. }]));
     let params = &server.peer().expect("the peer has authenticated").params;
     assert_eq!(params.capabilities.bits(), 3);
 }

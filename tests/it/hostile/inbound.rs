@@ -234,7 +234,9 @@ fn of_two_duplicate_links_the_one_dialled_by_higher_bot_id_is_closed() {
     assert!(id(2) < id(1), "the peer must have the lower id");
     let mut node = node();
     let mut ours = answer_dial(&mut node, T0, 5);
-    ours.link.admit(T0).expect("a client waits");
+    ours.link
+        .admit(T0, &mut ChallengeCache::new())
+        .expect("a client waits");
     exchange(&mut node, &mut ours, T0);
     let (_, drained, steps) = connect_at(&mut node, 2, 6, T0);
     assert!(

@@ -19,8 +19,8 @@ use interbot::internal::protocol::broadcast::{
     DeliveryCursors, Post, PostCounter, PostDelivery, PostSequencer,
 };
 use interbot::link::{
-    Capabilities, CloseCode, CloseReason, Link, LinkAction, LinkConfig, LinkKind, PeerError,
-    PeerParams,
+    Capabilities, ChallengeCache, CloseCode, CloseReason, Link, LinkAction, LinkConfig, LinkKind,
+    PeerError, PeerParams,
 };
 use interbot::{
     Action, BotId, ChannelBinding, CommunityId, Input, Instant, LinkId, Options, Output, Rate,
@@ -137,7 +137,7 @@ fn connect(node: &mut Host, seed: u8) -> ScriptedPeer {
 /// Returns `true` if the link events in `steps` show that the handshake completed and only ordinary
 /// messages followed.
 fn has_opened(steps: &[LinkAction]) -> bool {
-    steps.first() == Some(&LinkAction::Open)
+    matches!(steps.first(), Some(LinkAction::Open { .. }))
         && steps[1..]
             .iter()
             .all(|step| matches!(step, LinkAction::Message(_)))
@@ -186,10 +186,11 @@ fn answer_dial(node: &mut Host, now: Instant, link_seed: u8) -> ScriptedPeer {
             .sent
             .remove(&link_id)
             .expect("the node sends a handshake message");
-        match link.receive(now, &sent)[..] {
-            [LinkAction::ConnectReceived(_)] => link.send_connect_ack().expect("a client waits"),
-            ref actions => assert_eq!(actions, [LinkAction::PeerAuthenticated]),
-        }
+        let actions = link.receive(now, &sent);
+        assert!(matches!(
+            actions[..],
+            [] | [LinkAction::PeerAuthenticated { .. }]
+        ));
         let bytes = link.take_output();
         node.receive(now, link_id, &bytes);
     }

@@ -10,7 +10,9 @@ use std::time::Duration;
 
 use interbot::crypto::{Aead, CipherSuite, CryptoProvider, Ephemeral, RustCrypto, Signer};
 use interbot::internal::protocol::broadcast::{DeliveryCursors, PostCounter, PostSequencer};
-use interbot::link::{CloseCode, Link, LinkAction, LinkConfig, LinkInput, LinkKind};
+use interbot::link::{
+    ChallengeCache, CloseCode, Link, LinkAction, LinkConfig, LinkInput, LinkKind,
+};
 use interbot::{ChannelBinding, CommunityId, Identity, Instant};
 use zeroize::Zeroizing;
 
@@ -207,11 +209,7 @@ fn page() -> String {
     ));
 
     let connect = client.take_output();
-    assert_eq!(
-        server.receive(now, &connect),
-        [LinkAction::ConnectReceived(LinkKind::Member)]
-    );
-    server.send_connect_ack().expect("a client waits");
+    assert_eq!(server.receive(now, &connect), []);
     let connect_ack = server.take_output();
     assert_eq!(client.receive(now, &connect_ack), []);
 
@@ -283,8 +281,15 @@ fn page() -> String {
     );
 
     page.line("## 4. OK, from the server\n");
-    assert_eq!(server.receive(now, &third), [LinkAction::PeerAuthenticated]);
-    server.admit(now).expect("a client waits");
+    let kind = LinkKind::Member;
+    let authenticated = LinkAction::PeerAuthenticated {
+        peer: ann.id(),
+        kind,
+    };
+    assert_eq!(server.receive(now, &third), [authenticated]);
+    server
+        .admit(now, &mut ChallengeCache::new())
+        .expect("a client waits");
     let ok = server.take_output();
     let inside = [
         (1, "OK"),
@@ -293,7 +298,13 @@ fn page() -> String {
         (224, "padding"),
     ];
     page.sealed(&ok, &[], "k_app_s", &bobs, &inside);
-    assert_eq!(client.receive(now, &ok), [LinkAction::Open]);
+    assert_eq!(
+        client.receive(now, &ok),
+        [LinkAction::Open {
+            peer: server_id,
+            kind
+        }]
+    );
     let transcript = client.peer().expect("open").transcript;
     assert_eq!(Some(transcript), server.peer().map(|peer| peer.transcript));
     page.line(&format!(

@@ -101,7 +101,7 @@ fn voting_alone_stops_at_the_amendment() {
 fn receive(node: &mut Host, peer: &mut ScriptedPeer) -> Vec<Bytes> {
     let actions = exchange(node, peer, T0).1.into_iter();
     let messages = actions.filter_map(|action| match action {
-        LinkAction::Open => None,
+        LinkAction::Open { .. } => None,
         LinkAction::Message(message) => Some(message),
         other => panic!("unexpected {other:?}"),
     });

@@ -20,8 +20,6 @@ use crate::Incoming;
 
 /// Maximum number of inbound connections that have not been authorised yet.
 const MAX_UNAUTHORIZED: usize = 256;
-/// Maximum number of peers whose handshake challenges are cached. Any peer can generate keys.
-const MAX_CHALLENGE_CACHES: usize = 4_096;
 /// Maximum number of queued writes on one connection. A peer that falls further behind is
 /// disconnected.
 const MAX_QUEUED_WRITES: usize = 1_024;
@@ -184,9 +182,8 @@ impl Host {
                     self.disconnect(stream_id, None);
                 }
             }
-            (LinkAction::ConnectReceived(_), _) => _ = stream.link.send_connect_ack(),
-            (LinkAction::PeerAuthenticated, _) => self.authorize(stream_id),
-            (LinkAction::Open, Some(id)) => {
+            (LinkAction::PeerAuthenticated { .. }, _) => self.authorize(stream_id),
+            (LinkAction::Open { .. }, Some(id)) => {
                 // The state machine has known an inbound link since it authorised it.
                 if stream.dialled.take().is_some() {
                     self.cluster
@@ -221,19 +218,10 @@ impl Host {
             credentials: proof.params.credentials.clone(),
             round_trip: stream.link.round_trip(),
         };
-        if self.peer_challenges.len() >= MAX_CHALLENGE_CACHES {
-            self.peer_challenges.clear();
-        }
-        let challenges = self.peer_challenges.entry(incoming.key).or_default();
-        let verdict = if challenges.insert(&self.challenge_key, &proof.challenge) {
-            self.cluster.handle_incoming(now, &incoming)
-        } else {
-            Err(CloseCode::UnknownMember)
-        };
-        match verdict {
+        match self.cluster.handle_incoming(now, &incoming) {
             Ok(id) => {
                 stream.id = Some(id);
-                _ = stream.link.admit(now.instant);
+                _ = stream.link.admit(now.instant, &mut self.challenges);
                 self.routes.insert(id, Route::Stream(stream_id));
             }
             Err(code) => {

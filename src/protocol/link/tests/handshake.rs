@@ -202,7 +202,7 @@ fn client_closes_link_on_wrong_response_to_handshake_challenge() {
         panic!("{server:?}")
     };
     authenticated.authenticated.reply = "not what was sent".into();
-    server.admit(T0).expect("a client waits");
+    server.send_ok(T0).expect("a client waits");
     let verdict = server.take_output();
     assert_eq!(
         feed(&mut client, T0, &verdict),
@@ -224,13 +224,23 @@ fn challenge_already_sent_to_another_server_is_regenerated() {
 
 #[test]
 fn server_detects_replayed_handshake_challenge() {
-    let mut challenges = ChallengeCache::default();
-    for expected in [true, false] {
-        let (mut client, mut server) = new_pair();
-        let ack = third_flight(&mut client, &mut server);
-        assert_eq!(server.step(T0, &mut &ack[..]), LinkStep::PeerAuthenticated);
-        let challenge = &server.peer().expect("authenticated").challenge;
-        assert_eq!(challenges.insert(&[1; 32], challenge), expected);
+    for (kind, is_second_admitted) in [(LinkKind::Member, false), (LinkKind::Restricted, true)] {
+        let mut challenges = ChallengeCache::new();
+        for is_admitted in [true, is_second_admitted] {
+            // The client's seed is the same each time, and so is its challenge.
+            let client_config = LinkConfig::clone(&config(1)).with_kind(kind);
+            let mut client = client_of(Arc::new(client_config), config(2).id());
+            let mut server = server_of(config(2));
+            let ack = third_flight(&mut client, &mut server);
+            assert_eq!(server.step(T0, &mut &ack[..]), LinkStep::PeerAuthenticated);
+
+            assert_eq!(server.admit(T0, &mut challenges), Ok(()));
+            assert_eq!(server.is_open(), is_admitted);
+            if !is_admitted {
+                assert_eq!(server.close_reason(), Some(PeerError::BadChallenge.into()));
+                assert_eq!(server.output_len(), 0, "there is no verdict");
+            }
+        }
     }
 }
 
@@ -312,7 +322,7 @@ fn client_does_not_repeat_handshake_challenge_even_with_same_random_seed() {
         let ack = third_flight(&mut client, &mut server);
         assert_eq!(server.step(T0, &mut &ack[..]), LinkStep::PeerAuthenticated);
         let challenge = &server.peer().expect("authenticated").challenge;
-        assert!(seen.insert(&[1; 32], challenge));
+        assert!(seen.insert(config(1).id(), challenge));
     }
 }
 

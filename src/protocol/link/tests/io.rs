@@ -1,7 +1,10 @@
 //! Tests of the public interface: the order of actions, and calls in the wrong state.
 
+use curve25519_dalek::constants::{ED25519_BASEPOINT_POINT, EIGHT_TORSION};
+
 use super::*;
 use crate::convention::{MAX_UNPOLLED, Output};
+use crate::crypto::{InsecureCrypto, InsecureSigner};
 
 /// Polls `link` until it is idle. Returns the bytes that it sends first, and its other actions.
 fn drain(link: &mut Link) -> (Bytes, Vec<LinkAction>) {
@@ -20,28 +23,68 @@ fn receive(link: &mut Link, bytes: &[u8]) -> (Bytes, Vec<LinkAction>) {
     drain(link)
 }
 
+fn paced_server() -> Link {
+    server_of(Arc::new(LinkConfig::clone(&config(2)).with_pacing(true)))
+}
+
+#[test]
+fn paced_server_answers_connect_only_when_told() {
+    let (mut client, mut unpaced) = new_pair();
+    let mut server = paced_server();
+    let (connect, _) = drain(&mut client);
+    assert_eq!(receive(&mut server, &connect), (Bytes::new(), Vec::new()));
+    assert_eq!(server.pending_connect(), Some(LinkKind::Member));
+
+    assert_eq!(server.send_connect_ack(), Ok(()));
+    assert_eq!(server.pending_connect(), None);
+    assert_eq!(drain(&mut server), receive(&mut unpaced, &connect));
+}
+
+#[test]
+fn client_whose_key_has_mixed_order_is_refused_without_asking_the_host() {
+    let key = (ED25519_BASEPOINT_POINT + EIGHT_TORSION[4]).compress().0;
+    let [mut client_config, server_config] = [1, 2].map(|seed| {
+        let identity = Identity::from_seed([seed; 32]);
+        let community = CommunityId::from_name("test");
+        LinkConfig::new_with_crypto(Arc::new(InsecureCrypto), &identity, community)
+    });
+    client_config.id = BotId::from_bytes_unchecked(key);
+    client_config.signer = Arc::new(InsecureSigner(key));
+    let mut client = client_of(Arc::new(client_config), server_config.id());
+    let mut server = server_of(Arc::new(server_config));
+
+    let ack = third_flight(&mut client, &mut server);
+    let (_, actions) = receive(&mut server, &ack);
+    assert_eq!(
+        actions,
+        [LinkAction::Closed(CloseCode::UnknownMember.into())]
+    );
+}
+
 #[test]
 fn whole_life_of_link_in_one_read_is_reported_in_order() {
     let (mut client, mut server) = new_pair();
-    let (_, actions) = receive(&mut server, &drain(&mut client).0);
-    assert_eq!(actions, [LinkAction::ConnectReceived(LinkKind::Member)]);
-    assert_eq!(server.send_connect_ack(), Ok(()));
-    let (ack, actions) = receive(&mut client, &drain(&mut server).0);
+    let (ann, bob, kind) = (config(1).id(), config(2).id(), LinkKind::Member);
+    let (connect_ack, actions) = receive(&mut server, &drain(&mut client).0);
     assert_eq!(actions, []);
-    assert_eq!(
-        receive(&mut server, &ack).1,
-        [LinkAction::PeerAuthenticated]
-    );
+    let (ack, actions) = receive(&mut client, &connect_ack);
+    assert_eq!(actions, []);
+    let (_, actions) = receive(&mut server, &ack);
+    assert_eq!(actions, [LinkAction::PeerAuthenticated { peer: ann, kind }]);
 
     let (code, retry_after) = (CloseCode::GoingAway, Duration::ZERO);
-    assert_eq!(server.admit(T0), Ok(()));
+    assert_eq!(server.admit(T0, &mut ChallengeCache::new()), Ok(()));
     assert_eq!(server.send(T0, b"bye"), Ok(()));
     assert_eq!(server.close(T0, code, retry_after), Ok(()));
     let (bytes, actions) = drain(&mut server);
     let closed = LinkAction::Closed(CloseReason::Local(code));
-    assert_eq!(actions, [LinkAction::Open, closed]);
+    assert_eq!(actions, [LinkAction::Open { peer: ann, kind }, closed]);
     let closed = LinkAction::Closed(CloseReason::Peer { code, retry_after });
-    let expected = [LinkAction::Open, LinkAction::Message("bye".into()), closed];
+    let expected = [
+        LinkAction::Open { peer: bob, kind },
+        LinkAction::Message("bye".into()),
+        closed,
+    ];
     assert_eq!(receive(&mut client, &bytes).1, expected);
 
     let [a, b] = [&client, &server].map(|link| link.peer().expect("the link has opened"));
@@ -58,7 +101,7 @@ fn call_in_wrong_state_fails_and_changes_nothing() {
     // authenticated its client, 3 is open and 4 is closed.
     let calls: [(Call, &[usize]); 7] = [
         (Link::send_connect_ack, &[1]),
-        (|link| link.admit(T0), &[2]),
+        (|link| link.admit(T0, &mut ChallengeCache::new()), &[2]),
         (
             |link| link.refuse(T0, CloseCode::Full, Duration::ZERO),
             &[1, 2],
@@ -73,6 +116,9 @@ fn call_in_wrong_state_fails_and_changes_nothing() {
     ];
     let server_at = |stage| {
         let (_, mut server, flight) = before_flight([0, 0, 2, 4, 4][stage]);
+        if stage == 1 {
+            server = paced_server();
+        }
         match stage {
             1 | 2 => _ = receive(&mut server, &flight),
             4 => _ = receive(&mut server, b"not a frame"),

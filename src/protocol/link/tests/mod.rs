@@ -52,7 +52,7 @@ fn feed(link: &mut Link, now: Instant, bytes: &[u8]) -> Vec<LinkStep> {
                     return steps;
                 }
             }
-            LinkStep::PeerAuthenticated => link.admit(now).expect("a client waits"),
+            LinkStep::PeerAuthenticated => link.send_ok(now).expect("a client waits"),
             _ => {}
         }
         steps.push(step);

@@ -240,7 +240,7 @@ impl LinkModel {
                     LinkStep::PeerAuthenticated
                         if link.peer().is_some_and(|peer| admits(peer.peer)) =>
                     {
-                        link.admit(T0).expect("a client waits")
+                        link.send_ok(T0).expect("a client waits")
                     }
                     LinkStep::PeerAuthenticated => {
                         link.refuse(T0, CloseCode::UnknownMember, Duration::ZERO)
@@ -313,7 +313,7 @@ fn drive(link: &mut Link, bytes: &[u8], admit: bool) {
         match link.step(T0, &mut input) {
             LinkStep::NeedMore => return,
             LinkStep::ConnectReceived => link.send_connect_ack().expect("a client waits"),
-            LinkStep::PeerAuthenticated if admit => link.admit(T0).expect("a client waits"),
+            LinkStep::PeerAuthenticated if admit => link.send_ok(T0).expect("a client waits"),
             _ => {}
         }
     }
