@@ -112,11 +112,9 @@ impl Harness {
                     Len::Medium(len) => usize::from(*len),
                     Len::Long(len) => MAX_MESSAGE_LEN + 2 - usize::from(*len) % 4,
                 };
-                let accepted = self.ends[from].send(now, &vec![*fill; len]).is_ok();
-                assert_eq!(
-                    accepted,
-                    self.ends[from].is_open() && len <= MAX_MESSAGE_LEN
-                );
+                let result = self.ends[from].send(now, &vec![*fill; len]);
+                assert_eq!(result.is_ok(), len <= MAX_MESSAGE_LEN);
+                let accepted = result.is_ok() && self.ends[from].is_open();
                 self.collect(from);
                 if accepted {
                     let direction = &mut self.directions[from];
@@ -153,12 +151,12 @@ impl Harness {
             Op::ExpireKeys => self.now = now + KEY_LIFETIME,
             Op::Probe { end } => {
                 let link = &mut self.ends[usize::from(*end)];
-                assert_eq!(link.probe(now).is_ok(), link.is_open());
+                assert_eq!(link.probe(now), Ok(()));
                 self.collect(usize::from(*end));
             }
             Op::Pause { end, paused } => {
                 let link = &mut self.ends[usize::from(*end)];
-                assert_eq!(link.set_paused(now, *paused).is_ok(), link.is_open());
+                assert_eq!(link.set_paused(now, *paused), Ok(()));
             }
             Op::Close {
                 end,
@@ -167,7 +165,7 @@ impl Harness {
             } => {
                 let end = usize::from(*end);
                 let sends_close = self.ends[end].is_open() && !silently;
-                let _ = self.ends[end].close(
+                self.ends[end].close(
                     now,
                     CloseCode::from_wire(*code),
                     Duration::from_secs(u64::from(*code)),

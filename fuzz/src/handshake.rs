@@ -255,10 +255,10 @@ impl Harness {
                 }
             }
             Op::Close { silently } => {
-                let (sent, was_closed) =
-                    (self.subject.emitted.len(), self.subject.link.is_closed());
+                let sent = self.subject.emitted.len();
                 let close = |link: &mut Link| link.close(now, CloseCode::GoingAway, Duration::ZERO);
-                assert_eq!(self.subject.with(now, close).is_err(), was_closed);
+                self.subject.with(now, close);
+                assert!(self.subject.link.is_closed());
                 if *silently {
                     self.subject.emitted.truncate(sent);
                 }

@@ -769,13 +769,13 @@ impl Harness {
             PeerMessage::Bytes(bytes) => out.extend_from_slice(bytes),
             PeerMessage::Pings(times) => return self.pings(link, 2 * usize::from(*times)),
             PeerMessage::Close(code) => {
-                let _ = peer.end.with(now, |link| {
+                peer.end.with(now, |link| {
                     link.close(now, CloseCode::from_wire(*code), Duration::from_secs(7))
                 });
                 return stream.collect();
             }
         }
-        // `send` fails if the message is too long or the link is not open.
+        // `send` fails if the message is too long or the link is not open yet.
         let _ = peer.end.with(now, |link| link.send(now, &out));
         stream.collect();
     }

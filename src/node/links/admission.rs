@@ -199,6 +199,7 @@ impl Links {
                 }
                 if let Some(link) = self.table.get_mut(id).and_then(LinkEntry::link_mut)
                     && link.send_ok(now).is_ok()
+                    && link.is_open()
                 {
                     self.on_open(cx, id);
                 }

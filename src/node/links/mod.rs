@@ -315,7 +315,7 @@ impl Links {
     /// Sends `code` to the peer if the handshake has completed, and ends the link.
     pub(super) fn close(&mut self, cx: &mut LinkContext<'_>, id: LinkId, code: CloseCode) {
         if let Some(link) = self.table.get_mut(id).and_then(LinkEntry::link_mut) {
-            _ = link.close(cx.now.instant, code, Duration::ZERO);
+            link.close(cx.now.instant, code, Duration::ZERO);
         }
         self.terminate(cx, id, CloseReason::Local(code));
     }

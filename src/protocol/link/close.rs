@@ -191,6 +191,12 @@ pub enum CloseReason {
     Unreachable,
 }
 
+impl From<CloseCode> for CloseReason {
+    fn from(code: CloseCode) -> Self {
+        Self::Local(code)
+    }
+}
+
 impl From<PeerError> for CloseReason {
     fn from(error: PeerError) -> Self {
         Self::PeerError(error)

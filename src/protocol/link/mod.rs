@@ -80,8 +80,8 @@ fn retry_after(seconds: u32) -> Duration {
     Duration::from_secs(u64::from(seconds)).min(MAX_RETRY_AFTER)
 }
 
-/// The error of a call that needs an open link.
-const NOT_OPEN: UsageError = UsageError::WrongState("the link is not open");
+/// The mistake of a call that needs an open link.
+const NOT_OPEN: &str = "the link is not open yet";
 
 /// The result of [`Link::step`]. Most variants are those of [`LinkAction`].
 #[derive(Debug, PartialEq, Eq)]
@@ -124,6 +124,10 @@ struct OpenState {
 ///
 /// Pass it inputs with [`handle`](Self::handle), and after each call of any method
 /// [`poll`](Self::poll) it until it is idle. The [manual](crate::manual::mechanisms) has examples.
+///
+/// The peer can close the link at any time, even while earlier actions wait to be polled. Every
+/// command therefore succeeds on a closed link, and does nothing. No peer can make a correct call
+/// fail.
 pub struct Link {
     reader: FrameReader,
     out: BytesMut,
@@ -329,7 +333,8 @@ impl Link {
     ///
     /// # Errors
     ///
-    /// Returns [`UsageError::WrongState`] unless the link waits for this decision.
+    /// Returns [`UsageError::WrongState`] unless a CONNECT is [pending](Self::pending_connect) or
+    /// the link is closed.
     pub fn send_connect_ack(&mut self) -> Result<(), UsageError> {
         let connect = match core::mem::replace(&mut self.state, State::Closed) {
             State::ConnectReceived(connect) => connect,
@@ -387,8 +392,8 @@ impl Link {
     ///
     /// # Errors
     ///
-    /// Returns [`UsageError::WrongState`] unless the link waits for one of these decisions, and
-    /// [`UsageError::InvalidArgument`] for a cleartext KO whose `code` is neither
+    /// Returns [`UsageError::WrongState`] unless the link waits for one of these decisions or is
+    /// closed, and [`UsageError::InvalidArgument`] for a cleartext KO whose `code` is neither
     /// [`CloseCode::Full`] nor [`CloseCode::Version`].
     pub fn refuse(
         &mut self,
@@ -415,20 +420,17 @@ impl Link {
         Ok(())
     }
 
-    /// Closes the link. If it was open, sends a CLOSE record with `code` and `retry_after`.
+    /// Closes the link, which then reports `reason` in [`LinkAction::Closed`]. Does nothing if the
+    /// link is already closed.
     ///
-    /// # Errors
-    ///
-    /// Returns [`UsageError::WrongState`] if the link is already closed.
-    pub fn close(
-        &mut self,
-        now: Instant,
-        code: CloseCode,
-        retry_after: Duration,
-    ) -> Result<(), UsageError> {
-        match &mut self.state {
-            State::Closed => return Err(UsageError::WrongState("the link is already closed")),
-            State::Open(open) => {
+    /// If the link is open and `reason` is a [`CloseCode`] or [`CloseReason::Local`], the peer is
+    /// sent that code, and is asked to wait for `retry_after` before it dials again. It is told no
+    /// other reason, such as a [`PeerError`] that the host has found in a message (rule L-53).
+    pub fn close(&mut self, now: Instant, reason: impl Into<CloseReason>, retry_after: Duration) {
+        let reason = reason.into();
+        match (&mut self.state, reason) {
+            (State::Closed, _) => return,
+            (State::Open(open), CloseReason::Local(code)) => {
                 let seconds = u32::try_from(retry_after.as_secs()).unwrap_or(u32::MAX);
                 open.records
                     .sealer
@@ -436,26 +438,27 @@ impl Link {
             }
             _ => {}
         }
-        self.end(CloseReason::Local(code));
-        Ok(())
+        self.end(reason);
     }
 
-    /// Encrypts and sends `message`.
+    /// Encrypts and sends `message`. A closed link discards it.
+    ///
+    /// The link does not limit the bytes that wait to be written. The host must close a link whose
+    /// peer does not read.
     ///
     /// # Errors
     ///
-    /// Returns [`UsageError::WrongState`] if the link is not open, and
-    /// [`UsageError::InvalidArgument`] if the message exceeds [`MAX_MESSAGE_LEN`]. The peer can
-    /// close the link at any time, even while its last messages wait to be polled.
+    /// Returns [`UsageError::WrongState`] during the handshake, and [`UsageError::InvalidArgument`]
+    /// if the message exceeds [`MAX_MESSAGE_LEN`].
     pub fn send(&mut self, now: Instant, message: &[u8]) -> Result<(), UsageError> {
-        let State::Open(open) = &mut self.state else {
-            return Err(NOT_OPEN);
-        };
         if message.len() > MAX_MESSAGE_LEN {
             return Err(UsageError::InvalidArgument(
                 "the message exceeds `MAX_MESSAGE_LEN`",
             ));
         }
+        let State::Open(open) = &mut self.state else {
+            return self.fail_unless_closed(NOT_OPEN);
+        };
         open.records
             .sealer
             .seal_message(now, &mut self.out, message);
@@ -487,10 +490,10 @@ impl Link {
     ///
     /// # Errors
     ///
-    /// Returns [`UsageError::WrongState`] if the link is not open.
+    /// Returns [`UsageError::WrongState`] during the handshake.
     pub fn probe(&mut self, now: Instant) -> Result<(), UsageError> {
         let State::Open(open) = &mut self.state else {
-            return Err(NOT_OPEN);
+            return self.fail_unless_closed(NOT_OPEN);
         };
         if open.keepalive.start_probe(now) {
             open.send_ping(now, &mut self.cold.random, &mut self.out);
@@ -510,10 +513,10 @@ impl Link {
     ///
     /// # Errors
     ///
-    /// Returns [`UsageError::WrongState`] if the link is not open.
+    /// Returns [`UsageError::WrongState`] during the handshake.
     pub fn set_paused(&mut self, now: Instant, paused: bool) -> Result<(), UsageError> {
         let State::Open(open) = &mut self.state else {
-            return Err(NOT_OPEN);
+            return self.fail_unless_closed(NOT_OPEN);
         };
         open.keepalive.set_paused(now, paused);
         Ok(())
@@ -637,10 +640,19 @@ impl Link {
         self.cold.unpolled.close_reason = Some(reason);
     }
 
-    /// Puts back a state that a call has moved out but cannot use, and fails that call.
+    /// Puts back a state that a call has moved out but cannot use, and ends that call.
     fn restore(&mut self, state: State, mistake: &'static str) -> Result<(), UsageError> {
         self.state = state;
-        Err(UsageError::WrongState(mistake))
+        self.fail_unless_closed(mistake)
+    }
+
+    /// Returns the result of a call that is not possible in the present state. The peer can close
+    /// the link before the host has polled an earlier action, so that state is no mistake.
+    const fn fail_unless_closed(&self, mistake: &'static str) -> Result<(), UsageError> {
+        match self.state {
+            State::Closed => Ok(()),
+            _ => Err(UsageError::WrongState(mistake)),
+        }
     }
 }
 

@@ -245,7 +245,7 @@ impl SendQueue {
     }
 
     fn seal(&mut self, now: Instant, link: &mut Link, message: &QueuedMessage) {
-        let was_sent = link.send(now, &message.bytes).is_ok();
+        let was_sent = link.is_open() && link.send(now, &message.bytes).is_ok();
         invariant!(
             was_sent,
             "queued message is too long, or the link is not open"

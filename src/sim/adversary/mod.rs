@@ -293,7 +293,8 @@ impl Adversary {
     pub fn send_raw(&mut self, now: Instant, link: LinkId, bytes: &[u8]) -> bool {
         let local_now = self.local_time(now);
         let state = self.links.get_mut(&link).and_then(Option::as_mut);
-        let sent = state.is_some_and(|state| state.link.send(local_now, bytes).is_ok());
+        let sent = state
+            .is_some_and(|state| state.link.is_open() && state.link.send(local_now, bytes).is_ok());
         self.flush(link);
         sent
     }
@@ -716,7 +717,7 @@ impl Adversary {
         let ids: Vec<LinkId> = self.links.keys().copied().collect();
         for id in ids {
             if let Some(Some(state)) = self.links.get_mut(&id) {
-                let _ = state
+                state
                     .link
                     .close(local_now, CloseCode::GoingAway, Duration::ZERO);
             }

@@ -371,9 +371,7 @@ fn page() -> String {
     assert_eq!(server.receive(now, &echo), []);
 
     page.line("## 8. CLOSE, from the client\n");
-    client
-        .close(now, CloseCode::GoingAway, Duration::ZERO)
-        .expect("the link is not closed");
+    client.close(now, CloseCode::GoingAway, Duration::ZERO);
     let close = client.take_output();
     page.sealed(
         &close,

@@ -253,7 +253,7 @@ impl Host {
             }
             Some(Route::Stream(stream_id)) => {
                 if let Some(mut stream) = self.streams.remove(&stream_id) {
-                    _ = stream
+                    stream
                         .link
                         .close(self.clock.now().instant, code, Duration::ZERO);
                     stream.flush();

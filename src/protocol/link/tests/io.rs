@@ -75,7 +75,7 @@ fn whole_life_of_link_in_one_read_is_reported_in_order() {
     let (code, retry_after) = (CloseCode::GoingAway, Duration::ZERO);
     assert_eq!(server.admit(T0, &mut ChallengeCache::new()), Ok(()));
     assert_eq!(server.send(T0, b"bye"), Ok(()));
-    assert_eq!(server.close(T0, code, retry_after), Ok(()));
+    server.close(T0, code, retry_after);
     let (bytes, actions) = drain(&mut server);
     let closed = LinkAction::Closed(CloseReason::Local(code));
     assert_eq!(actions, [LinkAction::Open { peer: ann, kind }, closed]);
@@ -98,8 +98,8 @@ fn whole_life_of_link_in_one_read_is_reported_in_order() {
 fn call_in_wrong_state_fails_and_changes_nothing() {
     type Call = fn(&mut Link) -> Result<(), UsageError>;
     // Each call, with the stages in which a server accepts it: 0 is new, 1 has CONNECT, 2 has
-    // authenticated its client, 3 is open and 4 is closed.
-    let calls: [(Call, &[usize]); 7] = [
+    // authenticated its client, and 3 is open. In stage 4 it is closed, and ignores every call.
+    let calls: [(Call, &[usize]); 6] = [
         (Link::send_connect_ack, &[1]),
         (|link| link.admit(T0, &mut ChallengeCache::new()), &[2]),
         (
@@ -109,10 +109,6 @@ fn call_in_wrong_state_fails_and_changes_nothing() {
         (|link| link.send(T0, b"x"), &[3]),
         (|link| link.probe(T0), &[3]),
         (|link| link.set_paused(T0, true), &[3]),
-        (
-            |link| link.close(T0, CloseCode::Full, Duration::ZERO),
-            &[0, 1, 2, 3],
-        ),
     ];
     let server_at = |stage| {
         let (_, mut server, flight) = before_flight([0, 0, 2, 4, 4][stage]);
@@ -134,13 +130,42 @@ fn call_in_wrong_state_fails_and_changes_nothing() {
             if stages.contains(&stage) {
                 assert_eq!(result, Ok(()), "call {index} in stage {stage}");
             } else {
-                assert!(matches!(result, Err(UsageError::WrongState(_))));
+                match stage {
+                    4 => assert_eq!(result, Ok(()), "call {index}"),
+                    _ => assert!(matches!(result, Err(UsageError::WrongState(_)))),
+                }
                 assert_eq!((server.poll(), alloc::format!("{server:?}")), before);
             }
         }
     }
     let refused = server_at(1).refuse(T0, CloseCode::UnknownMember, Duration::ZERO);
     assert!(matches!(refused, Err(UsageError::InvalidArgument(_))));
+}
+
+#[test]
+fn client_that_misbehaves_before_the_verdict_makes_no_call_fail() {
+    let (_, mut server, ack) = before_flight(2);
+    let (_, actions) = receive(&mut server, &ack);
+    assert!(matches!(
+        actions[..],
+        [LinkAction::PeerAuthenticated { .. }]
+    ));
+    assert_eq!(server.handle(T0, LinkInput::Bytes(b"early")), Ok(()));
+
+    assert_eq!(server.admit(T0, &mut ChallengeCache::new()), Ok(()));
+    assert_eq!(server.send(T0, b"welcome"), Ok(()));
+    server.close(T0, CloseCode::GoingAway, Duration::ZERO);
+    let closed = LinkAction::Closed(PeerError::BadFrame.into());
+    assert_eq!(drain(&mut server), (Bytes::new(), [closed].into()));
+}
+
+#[test]
+fn close_for_a_violation_tells_the_peer_nothing() {
+    let (_, mut server) = open_pair();
+    drain(&mut server);
+    server.close(T0, PeerError::BadMessage, Duration::ZERO);
+    let closed = LinkAction::Closed(PeerError::BadMessage.into());
+    assert_eq!(drain(&mut server), (Bytes::new(), [closed].into()));
 }
 
 #[test]

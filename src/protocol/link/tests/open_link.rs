@@ -276,11 +276,10 @@ fn link_with_reading_paused_keeps_pinging_without_timing_out() {
 #[test]
 fn closing_link_sends_reason_code_and_discards_further_input() {
     let (mut client, mut server) = open_pair();
-    server
-        .close(T0, CloseCode::Replaced, Duration::from_secs(5))
-        .expect("the link is not closed");
-    assert!(server.send(T0, b"late").is_err());
+    server.close(T0, CloseCode::Replaced, Duration::from_secs(5));
     let bytes = server.take_output();
+    assert_eq!(server.send(T0, b"late"), Ok(()));
+    assert_eq!(server.output_len(), 0);
     let reason = CloseReason::Peer {
         code: CloseCode::Replaced,
         retry_after: Duration::from_secs(5),
