@@ -18,6 +18,9 @@ use crate::time::Instant;
 pub enum LinkInput<'a> {
     /// These bytes were read from the stream. They must be in order, and may be split anywhere.
     Bytes(&'a [u8]),
+    /// The stream has ended, or a read or write has failed. The link closes with
+    /// [`CloseReason::Disconnected`], after the messages that it has already received.
+    Disconnected,
     /// The deadline from [`Output::Idle`] has passed. An early or repeated timeout has no effect.
     Timeout,
 }
@@ -45,7 +48,8 @@ pub enum LinkAction {
     },
     /// A message was received and decrypted.
     Message(Bytes),
-    /// The link has closed. Close the stream. This is the last action, whichever end has closed.
+    /// The link has closed. Close the stream once the earlier bytes are written. This is the last
+    /// action, whichever end has closed.
     Closed(CloseReason),
 }
 
@@ -60,7 +64,7 @@ pub(super) struct Unpolled {
 }
 
 impl Link {
-    /// Processes received bytes or a timeout at once. [Poll](Self::poll) the link afterwards.
+    /// Processes an input at once. [Poll](Self::poll) the link afterwards.
     ///
     /// A protocol violation by the peer closes the link. A closed link ignores its inputs.
     ///
@@ -74,6 +78,10 @@ impl Link {
                 return Err(UsageError::Busy);
             }
             LinkInput::Bytes(bytes) => self.read(now, bytes),
+            LinkInput::Disconnected => {
+                self.out.clear();
+                self.close(now, CloseReason::Disconnected, Duration::ZERO);
+            }
             LinkInput::Timeout => _ = self.handle_timeout(now),
         }
         Ok(())

@@ -169,6 +169,25 @@ fn close_for_a_violation_tells_the_peer_nothing() {
 }
 
 #[test]
+fn end_of_stream_closes_link_once_after_its_messages() {
+    let (mut client, mut server) = open_pair();
+    drain(&mut server);
+    assert_eq!(client.send(T0, b"last"), Ok(()));
+    assert_eq!(server.send(T0, b"unsent"), Ok(()));
+    let last = client.take_output();
+    assert_eq!(server.handle(T0, LinkInput::Bytes(&last)), Ok(()));
+
+    let closed = LinkAction::Closed(CloseReason::Disconnected);
+    for expected in [
+        [LinkAction::Message("last".into()), closed].into(),
+        Vec::new(),
+    ] {
+        assert_eq!(server.handle(T0, LinkInput::Disconnected), Ok(()));
+        assert_eq!(drain(&mut server), (Bytes::new(), expected));
+    }
+}
+
+#[test]
 fn bytes_that_arrive_before_decision_close_link() {
     for flight_index in [0, 2] {
         let (_, mut server, flight) = before_flight(flight_index);
