@@ -1,5 +1,7 @@
 //! The types that all public state machines share.
 
+use alloc::string::String;
+
 use crate::time::Instant;
 
 /// The result of `poll` on a [`Node`](crate::Node) or another [state machine](crate::machine):
@@ -23,10 +25,11 @@ pub enum Output<A> {
 /// The number of unpolled actions from which a state machine refuses input from its peers.
 pub(crate) const MAX_UNPOLLED: usize = 65_536;
 
-/// A mistake in a call of a state machine. The call had no effect.
+/// Why a call of one of the [state machines](crate::machine) has failed. It had no effect.
 ///
-/// The text says what was wrong. It is meant for developers, and may change.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+/// Every variant but [`Refused`](Self::Refused) means that the host has made a mistake, or that its
+/// storage is unusable. The texts say what was wrong, and may change.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum UsageError {
     /// The call is not possible in the state machine's present state.
@@ -39,4 +42,22 @@ pub enum UsageError {
     /// An argument is too long or out of range.
     #[error("invalid argument: {0}")]
     InvalidArgument(&'static str),
+    /// The ledger does not allow this command of [`Voting`](crate::membership::Voting).
+    ///
+    /// Other members can cause this, for example by deciding a proposal before this bot has voted.
+    /// Show the text to the bot's owner, and carry on.
+    #[error("{0}")]
+    Refused(String),
+    /// The storage items belong to another bot or community. Use separate storage for each.
+    #[error("the stored state belongs to another bot or community")]
+    ForeignStorage,
+    /// The storage items have this format instead of
+    /// [`StorageItem::FORMAT_VERSION`](crate::StorageItem::FORMAT_VERSION). Open them with the
+    /// release that wrote them, or a later one.
+    #[error("the stored state has format {0}, which this version of interbot cannot read")]
+    StorageFormat(u8),
+    /// The essential storage item with this key is damaged or missing. Restore a backup, or start
+    /// without items.
+    #[error("storage item `{0}` is damaged or missing")]
+    StorageCorrupted(String),
 }

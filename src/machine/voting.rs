@@ -1,7 +1,7 @@
 //! Join/leave voting without a node.
 
 use alloc::boxed::Box;
-use alloc::string::String;
+use alloc::string::{String, ToString};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -10,8 +10,6 @@ use bytes::Bytes;
 
 use super::driver::{Driver, PeerLink, Standalone, clamp};
 use super::{GossipAction, GossipInput};
-use crate::api::Error;
-use crate::api::format::check_items;
 use crate::convention::{Output, UsageError};
 use crate::crypto::CryptoProvider;
 use crate::identity::{BotId, Identity};
@@ -23,7 +21,7 @@ use crate::protocol::membership::{
     Ledger, LinkAccess, MemberStatus, Membership, MembershipAction, MembershipError,
     MembershipEvent, MembershipMessage, MembershipViolation, Proposal, ProposalId, SubmissionId,
 };
-use crate::storage::{StorageItem, StoredState};
+use crate::storage::{RestoreError, StorageItem, StoredState};
 use crate::time::Now;
 use crate::wire::MessageKind;
 
@@ -106,23 +104,26 @@ impl Voting {
     ///
     /// # Errors
     ///
-    /// The kind is [`WrongCommunity`](crate::api::ErrorKind::WrongCommunity) if the items belong to
-    /// another community or key, [`UnsupportedVersion`](crate::api::ErrorKind::UnsupportedVersion)
-    /// if a later or a pre-release version wrote them, and
-    /// [`StorageCorrupted`](crate::api::ErrorKind::StorageCorrupted) if the ledger is damaged.
+    /// Returns [`UsageError::ForeignStorage`], [`UsageError::StorageFormat`] or
+    /// [`UsageError::StorageCorrupted`] if the items cannot be used.
     pub fn open(
         crypto: Arc<dyn CryptoProvider>,
         identity: &Identity,
         genesis: Genesis,
         now: Now,
         items: impl IntoIterator<Item = StorageItem>,
-    ) -> Result<Self, Error> {
+    ) -> Result<Self, UsageError> {
         let now = clamp(now);
         let mut items: StoredState = items.into_iter().collect();
-        check_items(&items)?;
+        if let Some(version) = items.other_format() {
+            return Err(UsageError::StorageFormat(version));
+        }
+
         let items = items.take(Membership::STORAGE_PREFIX);
         let bootstrap = Bootstrap::Genesis(Box::new(genesis));
-        let (membership, corrupted) = Membership::start(now, bootstrap, identity, &crypto, items)?;
+        let (membership, corrupted) =
+            Membership::start(now, bootstrap, identity, &crypto, items).map_err(storage_error)?;
+
         let mut driver = Driver::new(membership, identity.id(), now);
         if !corrupted.is_empty() {
             driver.notify(VotingEvent::StorageCorrupted(corrupted));
@@ -149,13 +150,14 @@ impl Voting {
     ///
     /// # Errors
     ///
-    /// Returns an error if this bot is no voter, or the proposal is invalid or could have no effect.
+    /// Returns [`UsageError::Refused`] if this bot is no voter, or the proposal is invalid or could
+    /// have no effect.
     pub fn propose(
         &mut self,
         now: Now,
         change: Change,
         reason: &str,
-    ) -> Result<SubmissionId, Error> {
+    ) -> Result<SubmissionId, UsageError> {
         self.submit(now, |machine, now| machine.propose(now, change, reason))
     }
 
@@ -163,14 +165,14 @@ impl Voting {
     ///
     /// # Errors
     ///
-    /// Returns an error if the proposal is not open, this bot may not vote on it, or the vote
-    /// repeats its previous one.
+    /// Returns [`UsageError::Refused`] if the proposal is not open, this bot may not vote on it, or
+    /// the vote repeats its previous one.
     pub fn vote(
         &mut self,
         now: Now,
         proposal: ProposalId,
         choice: Choice,
-    ) -> Result<SubmissionId, Error> {
+    ) -> Result<SubmissionId, UsageError> {
         self.submit(now, |machine, now| machine.vote(now, proposal, choice))
     }
 
@@ -178,8 +180,9 @@ impl Voting {
     ///
     /// # Errors
     ///
-    /// Returns an error if no voter would remain, or this bot has nothing to give up.
-    pub fn leave(&mut self, now: Now, departure: Departure) -> Result<SubmissionId, Error> {
+    /// Returns [`UsageError::Refused`] if no voter would remain, or this bot has nothing to give
+    /// up.
+    pub fn leave(&mut self, now: Now, departure: Departure) -> Result<SubmissionId, UsageError> {
         self.submit(now, |machine, now| machine.leave(now, departure))
     }
 
@@ -235,11 +238,22 @@ impl Voting {
         &mut self,
         now: Now,
         call: impl FnOnce(&mut Membership, Now) -> Result<SubmissionId, MembershipError>,
-    ) -> Result<SubmissionId, Error> {
-        self.0.ensure_running().map_err(|_| Error::stopped())?;
-        Ok(self
-            .0
-            .run(now, |driver| call(&mut driver.machine, driver.now))?)
+    ) -> Result<SubmissionId, UsageError> {
+        self.0.ensure_running()?;
+        self.0
+            .run(now, |driver| call(&mut driver.machine, driver.now))
+            .map_err(|error| UsageError::Refused(error.to_string()))
+    }
+}
+
+fn storage_error(error: RestoreError) -> UsageError {
+    match error {
+        RestoreError::Corrupted(key) | RestoreError::Missing(key) => {
+            UsageError::StorageCorrupted(key)
+        }
+        RestoreError::WrongCommunity | RestoreError::WrongIdentity(_) => UsageError::ForeignStorage,
+        // Only a start without a genesis fails in this way.
+        RestoreError::NoLedger => UsageError::InvalidArgument("there is no genesis"),
     }
 }
 

@@ -5,7 +5,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use interbot::api::ErrorKind;
 use interbot::bytes::Bytes;
 use interbot::crypto::RustCrypto;
 use interbot::heads::{BotInfo, HeadEvent, HeadGossip};
@@ -156,11 +155,11 @@ fn lost_link_takes_its_messages_along_and_shows_peer_offline() {
 }
 
 /// Starts the bot `seed` in a community whose founders are 1 and 2.
-fn voter(seed: u8, items: Vec<StorageItem>) -> Result<Voting, ErrorKind> {
+fn voter(seed: u8, items: Vec<StorageItem>) -> Result<Voting, UsageError> {
     let founders = [(&identity(1), "ann"), (&identity(2), "bob")];
     let genesis = Genesis::create(Rules::default(), [0; 16], "", &founders, &RustCrypto);
     let genesis = genesis.expect("the genesis is valid");
-    Voting::open(Arc::new(RustCrypto), &identity(seed), genesis, NOW, items).map_err(|e| e.kind)
+    Voting::open(Arc::new(RustCrypto), &identity(seed), genesis, NOW, items)
 }
 
 #[test]
@@ -201,7 +200,7 @@ fn bot_that_is_no_voter_cannot_propose() {
     let mut bot = voter(3, Vec::new()).expect("there are no items");
     let (key, role, name) = (id(3), MemberRole::Voter, "eve".into());
     let error = bot.propose(NOW, Change::SetRole { key, role, name }, "");
-    assert_eq!(error.map_err(|e| e.kind), Err(ErrorKind::NotAMember));
+    assert!(matches!(error, Err(UsageError::Refused(_))));
     assert!(matches!(bot.resume(NOW), Err(UsageError::WrongState(_))));
 }
 
@@ -260,8 +259,8 @@ fn commands_and_links_fail_after_a_shutdown() {
 
     let mut bot = voter(1, Vec::new()).expect("there are no items");
     assert_eq!(bot.handle(NOW, GossipInput::ShutDown), Ok(()));
-    let error = bot.leave(NOW, Departure::Exit);
-    assert_eq!(error.map_err(|e| e.kind), Err(ErrorKind::Stopped));
+    assert_eq!(bot.leave(NOW, Departure::Exit).map(drop), stopped);
+    assert_eq!(bot.resume(NOW), stopped);
 }
 
 #[test]
@@ -281,10 +280,13 @@ fn voting_reports_foreign_and_damaged_items() {
     };
     assert_eq!(
         voter(2, items.clone()).err(),
-        Some(ErrorKind::WrongCommunity)
+        Some(UsageError::ForeignStorage)
     );
     let error = voter(1, damaged("membership/genesis")).err();
-    assert_eq!(error, Some(ErrorKind::StorageCorrupted));
+    assert_eq!(
+        error,
+        Some(UsageError::StorageCorrupted("membership/genesis".into()))
+    );
     let mut bot = voter(1, damaged("membership/local")).expect("the item is optional");
     let event = VotingEvent::StorageCorrupted(vec!["membership/local".into()]);
     assert!(drain(|| bot.poll()).contains(&GossipAction::Notify(event)));
