@@ -16,7 +16,7 @@ use crate::protocol::heads::{
     BotInfo, Epoch, HeadAction, HeadEntry, HeadEvent, HeadMessage, Heads,
 };
 use crate::protocol::link::{CloseCode, CloseReason, LinkKind, PeerError};
-use crate::protocol::membership::MAX_MEMBERS;
+use crate::protocol::membership::{MAX_MEMBERS, PROTOCOL_VERSION};
 use crate::storage::{StorageItem, StoredState};
 use crate::time::{Now, UnixMillis};
 
@@ -25,7 +25,12 @@ use crate::time::{Now, UnixMillis};
 /// It signs a HEAD when its state changes, and every five minutes otherwise. Every member learns
 /// the newest HEAD of every other, as long as member links connect them, directly or not. The
 /// [manual](crate::manual::mechanisms#head-gossip) has an example.
-pub struct HeadGossip(Driver<Heads>);
+pub struct HeadGossip {
+    driver: Driver<Heads>,
+    /// What the host has last set. Both are published together, as the bot info of H-5.
+    info: BotInfo,
+    state: Bytes,
+}
 
 redacted_debug!(HeadGossip: id());
 
@@ -50,7 +55,11 @@ impl HeadGossip {
         let stored = items.get(Heads::STORAGE_KEY);
         let mut heads = Heads::new(crypto, identity, community, seed, now, stored);
         heads.restore_latest_runs(items.take(Heads::MEMBER_PREFIX.as_bytes()));
-        Self(Driver::new(heads, identity.id(), now))
+        Self {
+            driver: Driver::new(heads, identity.id(), now),
+            info: BotInfo::default(),
+            state: Bytes::new(),
+        }
     }
 
     /// Processes an input at once. [Poll](Self::poll) the state machine afterwards.
@@ -63,12 +72,12 @@ impl HeadGossip {
     /// errors are for a link that is already open or leads to this bot, and for the confirmation of
     /// a write that was never requested.
     pub fn handle(&mut self, now: Now, input: GossipInput) -> Result<(), UsageError> {
-        self.0.handle(now, input)
+        self.driver.handle(now, input)
     }
 
     /// Returns the next action, or [`Output::Idle`] with the next deadline if there is none.
     pub fn poll(&mut self) -> Output<GossipAction<HeadEvent>> {
-        self.0.poll()
+        self.driver.poll()
     }
 
     /// Replaces the member list, to which this bot is added, and closes the links with others.
@@ -84,12 +93,12 @@ impl HeadGossip {
         now: Now,
         members: impl IntoIterator<Item = BotId>,
     ) -> Result<(), UsageError> {
-        self.0.ensure_running()?;
+        self.driver.ensure_running()?;
         let members: BTreeSet<BotId> = members.into_iter().chain([self.id()]).collect();
         if members.len() > MAX_MEMBERS {
             return Err(UsageError::InvalidArgument("there are too many members"));
         }
-        self.0.run(now, |driver| {
+        self.driver.run(now, |driver| {
             for (id, link) in driver.links.clone() {
                 if !members.contains(&link.peer) {
                     driver.close(id, CloseReason::Local(CloseCode::UnknownMember));
@@ -110,33 +119,52 @@ impl HeadGossip {
     ///
     /// Returns [`UsageError::InvalidArgument`] if `info` exceeds a limit of [`BotInfo`].
     pub fn set_info(&mut self, now: Now, info: &BotInfo) -> Result<(), UsageError> {
-        self.0.ensure_running()?;
-        let too_large = UsageError::InvalidArgument("the bot info exceeds a size limit");
-        let info = info.to_bytes().map_err(|_| too_large)?;
-        self.0.run(now, |driver| {
-            driver.machine.set_info_bytes(driver.now, info)
-        });
-        Ok(())
+        self.publish(now, info.clone(), self.state.clone())
+    }
+
+    /// Announces the host's own state, such as the [Merkle root](crate::merkle::Root) of its data.
+    /// An empty state withdraws it. It is not persisted, so set it again after a restart.
+    ///
+    /// The state travels with the [bot info](Self::set_info), which is empty unless it was set. The
+    /// other members get [`HeadEvent::InfoAvailable`], and read it with [`state`](Self::state).
+    ///
+    /// Call this after every change. A bot signs at most one HEAD per second, for its latest state,
+    /// and none if that is unchanged. Fetching a state takes one round trip per hop, so a distant
+    /// member may see none while it changes faster than that.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`UsageError::InvalidArgument`] if the state and the encoded bot info together
+    /// exceed 2,044 bytes. Empty bot info has 6.
+    pub fn set_state(&mut self, now: Now, state: &[u8]) -> Result<(), UsageError> {
+        self.publish(now, self.info.clone(), Bytes::copy_from_slice(state))
     }
 
     /// Returns this bot's id.
     #[must_use]
     pub const fn id(&self) -> BotId {
-        self.0.local_id
+        self.driver.local_id
     }
 
     /// Returns the newest HEAD of `member`, which may be this bot, or `None` if there is none yet.
     /// Its age is as of the latest input.
     #[must_use]
     pub fn head(&self, member: &BotId) -> Option<HeadEntry> {
-        self.0.machine.get(member)
+        self.driver.machine.get(member)
     }
 
     /// Returns the metadata to which the newest HEAD of `member` refers, or `None` if it publishes
     /// none or it has not arrived.
     #[must_use]
     pub fn info(&self, member: &BotId) -> Option<BotInfo> {
-        self.0.machine.info(member)
+        self.driver.machine.info(member)
+    }
+
+    /// Returns the [state](Self::set_state) to which the newest HEAD of `member` refers, or `None`
+    /// if it announces none or it has not arrived. It is only that member's claim.
+    #[must_use]
+    pub fn state(&self, member: &BotId) -> Option<&[u8]> {
+        BotInfo::state_of(self.driver.machine.info_bytes(member)?)
     }
 
     /// Returns `true` if `member` is linked with this bot, or has a HEAD that is under ten minutes
@@ -144,7 +172,25 @@ impl HeadGossip {
     /// online.
     #[must_use]
     pub fn is_online(&self, member: &BotId) -> bool {
-        self.0.machine.is_online(member)
+        self.driver.machine.is_online(member)
+    }
+
+    fn publish(&mut self, now: Now, info: BotInfo, state: Bytes) -> Result<(), UsageError> {
+        self.driver.ensure_running()?;
+        let encoded = info
+            .to_bytes_with_state(PROTOCOL_VERSION, &state)
+            .map_err(|_| {
+                UsageError::InvalidArgument("the bot info or state exceeds a size limit")
+            })?;
+
+        self.info = info;
+        self.state = state;
+        self.driver.run(now, |driver| {
+            driver.machine.set_info_bytes(driver.now, encoded);
+            // A host may replace its state many times before the next HEAD is due.
+            driver.machine.evict_unreferenced_info();
+        });
+        Ok(())
     }
 }
 

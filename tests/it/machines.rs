@@ -2,6 +2,7 @@
 //!
 //! `examples/mechanisms.rs` tests what they achieve among honest bots.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -21,6 +22,13 @@ const NOW: Now = Now {
 };
 const LINK: LinkId = LinkId(1);
 const UNKNOWN_MEMBER: CloseReason = CloseReason::Local(CloseCode::UnknownMember);
+
+fn at(second: u64) -> Now {
+    Now {
+        instant: T0 + Duration::from_secs(second),
+        wall: UnixMillis(WALL_T0.0 + 1_000 * second),
+    }
+}
 
 fn drain<A>(mut poll: impl FnMut() -> Output<A>) -> Vec<A> {
     let mut actions = Vec::new();
@@ -154,6 +162,89 @@ fn lost_link_takes_its_messages_along_and_shows_peer_offline() {
     assert!(!bot.is_online(&id(1)));
 }
 
+/// Two bots with a link, whose first writes are durable.
+fn linked_heads() -> [HeadGossip; 2] {
+    [(1, 2), (2, 1)].map(|(seed, peer)| {
+        let mut bot = heads(seed);
+        assert_eq!(bot.handle(NOW, link_up(peer, LinkKind::Member)), Ok(()));
+        assert_eq!(
+            bot.handle(NOW, GossipInput::Persisted(PersistId(1))),
+            Ok(())
+        );
+        bot
+    })
+}
+
+/// Runs two linked bots during `seconds`. Returns the events of the second bot.
+fn gossip(bots: &mut [HeadGossip; 2], seconds: Range<u64>) -> Vec<HeadEvent> {
+    let mut events = Vec::new();
+    for now in seconds.map(at) {
+        for (local, remote) in [(0, 1), (1, 0)] {
+            assert_eq!(bots[local].handle(now, GossipInput::Timeout), Ok(()));
+            for action in drain(|| bots[local].poll()) {
+                match action {
+                    GossipAction::Send { message, .. } => {
+                        let input = GossipInput::Message(LINK, message);
+                        assert_eq!(bots[remote].handle(now, input), Ok(()));
+                    }
+                    GossipAction::Notify(event) if local == 1 => events.push(event),
+                    GossipAction::CloseLink { reason, .. } => panic!("{reason}"),
+                    _ => {}
+                }
+            }
+        }
+    }
+    events
+}
+
+#[test]
+fn state_and_info_reach_the_peer_and_change_independently() {
+    let (ann, bob) = (0, 1);
+    let mut bots = linked_heads();
+    let info = BotInfo::new("ann", []);
+    assert_eq!(bots[ann].set_info(at(0), &info), Ok(()));
+    gossip(&mut bots, 0..10);
+    assert_eq!(bots[bob].state(&id(1)), None);
+
+    for state in [b"superseded".as_slice(), b"root"] {
+        assert_eq!(bots[ann].set_state(at(10), state), Ok(()));
+    }
+    let events = gossip(&mut bots, 10..20);
+    assert_eq!(
+        events.last(),
+        Some(&HeadEvent::InfoAvailable { member: id(1) })
+    );
+    assert_eq!(bots[bob].state(&id(1)), Some(b"root".as_slice()));
+    assert_eq!(bots[bob].info(&id(1)), Some(info));
+
+    assert_eq!(bots[ann].set_info(at(20), &BotInfo::new("new", [])), Ok(()));
+    gossip(&mut bots, 20..30);
+    assert_eq!(bots[bob].state(&id(1)), Some(b"root".as_slice()));
+
+    assert_eq!(bots[ann].set_state(at(30), b"root"), Ok(()));
+    assert_eq!(drain(|| bots[ann].poll()), [], "nothing has changed");
+    assert_eq!(bots[ann].set_state(at(30), b""), Ok(()));
+    gossip(&mut bots, 30..40);
+    assert_eq!(bots[bob].state(&id(1)), None);
+}
+
+#[test]
+fn longest_state_arrives_and_a_longer_one_changes_nothing() {
+    let (ann, bob) = (0, 1);
+    let mut bots = linked_heads();
+    assert_eq!(bots[ann].set_state(NOW, &[7; 2_038]), Ok(()));
+    for result in [
+        bots[ann].set_state(NOW, &[8; 2_039]),
+        bots[ann].set_state(NOW, &[8; 70_000]),
+        bots[ann].set_info(NOW, &BotInfo::new("x", [])),
+    ] {
+        assert!(matches!(result, Err(UsageError::InvalidArgument(_))));
+    }
+    gossip(&mut bots, 0..10);
+    assert_eq!(bots[bob].state(&id(1)), Some([7; 2_038].as_slice()));
+    assert_eq!(bots[bob].info(&id(1)), Some(BotInfo::default()));
+}
+
 /// Starts the bot `seed` in a community whose founders are 1 and 2.
 fn voter(seed: u8, items: Vec<StorageItem>) -> Result<Voting, UsageError> {
     let founders = [(&identity(1), "ann"), (&identity(2), "bob")];
@@ -206,10 +297,6 @@ fn bot_that_is_no_voter_cannot_propose() {
 
 #[test]
 fn link_of_a_silent_member_closes_after_its_removal() {
-    let at = |second: u64| Now {
-        instant: T0 + Duration::from_secs(second),
-        wall: UnixMillis(WALL_T0.0 + 1_000 * second),
-    };
     let genesis = Genesis::create(
         Rules::default(),
         [0; 16],

@@ -44,8 +44,9 @@ pub enum HeadEvent {
         /// The author of the HEAD.
         member: BotId,
     },
-    /// A member's new [`BotInfo`](super::BotInfo) has arrived. Read it with
-    /// [`HeadGossip::info`](crate::heads::HeadGossip::info).
+    /// A member's new [`BotInfo`](super::BotInfo) or state has arrived. Read them with
+    /// [`HeadGossip::info`](crate::heads::HeadGossip::info) and
+    /// [`HeadGossip::state`](crate::heads::HeadGossip::state).
     InfoAvailable {
         /// The member that published the bot info.
         member: BotId,

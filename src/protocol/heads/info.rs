@@ -18,6 +18,8 @@ pub(crate) const MAX_INFO_LEN: usize = 2_048;
 pub(crate) const MAX_LIST_LEN: usize = 32;
 /// Maximum length in bytes of each string in bot info.
 const MAX_TEXT_LEN: usize = 255;
+/// The length of the protocol version that may follow the lists of bot info (M-69.4).
+const VERSION_LEN: usize = 2;
 
 hash_id! {
     /// Identifies encoded bot info: its SHA-256 hash, truncated to 16 bytes.
@@ -117,6 +119,44 @@ impl BotInfo {
         }
     }
 
+    /// Returns the encoding of the bot info, followed by the `state` of a host and by the protocol
+    /// `version` that must precede it (H-5.3). Nothing is appended for an empty state.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`to_bytes`](Self::to_bytes), with the state counted towards the whole encoding.
+    pub(crate) fn to_bytes_with_state(
+        &self,
+        version: u16,
+        state: &[u8],
+    ) -> Result<Bytes, BotInfoError> {
+        let info = self.to_bytes()?;
+        if state.is_empty() {
+            return Ok(info);
+        }
+
+        let state_len = u16::try_from(state.len()).unwrap_or(u16::MAX);
+        let out = [
+            &info[..],
+            &version.to_be_bytes(),
+            &state_len.to_be_bytes(),
+            state,
+        ]
+        .concat();
+        if out.len() > MAX_INFO_LEN {
+            return Err(BotInfoError::TooLarge(out.len()));
+        }
+        Ok(out.into())
+    }
+
+    /// Returns the host's state in encoded bot info, or `None` if it has none (H-5.3).
+    pub(crate) fn state_of(bytes: &[u8]) -> Option<&[u8]> {
+        let (_, extension) = Self::decode_prefix(bytes).ok()?;
+        let (state_len, rest) = extension.get(VERSION_LEN..)?.split_first_chunk()?;
+        let state = rest.get(..usize::from(u16::from_be_bytes(*state_len)))?;
+        (!state.is_empty()).then_some(state)
+    }
+
     /// Decodes bot info, ignoring trailing bytes so that later versions can add fields (H-5).
     ///
     /// # Errors
@@ -141,6 +181,26 @@ impl BotInfo {
         match texts.find(|text| text.len() > MAX_TEXT_LEN) {
             Some(text) => Err(BotInfoError::TextTooLong(text.len())),
             None => Ok(()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn state_follows_the_version_and_is_absent_if_truncated() {
+        let info = BotInfo::new("a", []);
+        let bytes = info.to_bytes_with_state(1, b"xy").expect("it is short");
+        assert_eq!(bytes[..], *b"\0\x01a\0\0\0\0\0\x01\0\x02xy");
+        assert_eq!(info.to_bytes_with_state(1, b""), info.to_bytes());
+
+        let extended = [&bytes[..], b"later"].concat();
+        assert_eq!(BotInfo::state_of(&extended), Some(&b"xy"[..]));
+        assert_eq!(BotInfo::from_bytes(&extended), Ok(info));
+        for len in 0..bytes.len() {
+            assert_eq!(BotInfo::state_of(&bytes[..len]), None);
         }
     }
 }

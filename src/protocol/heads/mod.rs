@@ -334,8 +334,13 @@ impl Heads {
     /// metadata has not arrived or cannot be decoded.
     #[must_use]
     pub fn info(&self, member: &BotId) -> Option<BotInfo> {
+        BotInfo::from_bytes(self.info_bytes(member)?).ok()
+    }
+
+    /// Returns the encoded bot info to which the newest HEAD of `member` refers, if it has arrived.
+    pub(crate) fn info_bytes(&self, member: &BotId) -> Option<&Bytes> {
         let entry = self.table.get(self.table.index_of(member)?)?;
-        BotInfo::from_bytes(self.info_cache.get(&entry.head.state().info_hash)?).ok()
+        self.info_cache.get(&entry.head.state().info_hash)
     }
 
     /// Returns the version of this bot's latest HEAD. The sequence number is 0 until the first HEAD
@@ -395,7 +400,7 @@ impl Heads {
     }
 
     /// Evicts the bot info whose hash appears neither in a stored HEAD nor in this bot's own state.
-    fn evict_unreferenced_info(&mut self) {
+    pub(crate) fn evict_unreferenced_info(&mut self) {
         let mut referenced: BTreeSet<BotInfoHash> = self
             .table
             .iter()
