@@ -61,10 +61,7 @@ impl Network {
         if self.links.contains_key(&(a, b)) {
             return;
         }
-        let kind = match self.bots[a].link_kind(&self.bots[b].id()) {
-            LinkKind::Member => self.bots[b].link_kind(&self.bots[a].id()),
-            restricted => restricted,
-        };
+        let kind = LinkKind::Member;
         for (local, remote) in [(a, b), (b, a)] {
             let (link, peer) = (LinkId(remote as u64), self.bots[remote].id());
             self.links.insert((local, remote), VecDeque::new());

@@ -21,8 +21,8 @@ use crate::wire::MessageKind;
 pub(super) trait Standalone: StateMachine + Sized {
     type Event;
 
-    /// Returns `false`, and does nothing, if the bot may not have such a link.
-    fn open_link(&mut self, now: Now, id: LinkId, link: PeerLink) -> bool;
+    /// Starts to use a link, as far as its peer and kind allow. May set its deadline.
+    fn open_link(&mut self, now: Now, id: LinkId, link: &mut PeerLink);
 
     fn receive(
         &mut self,
@@ -32,7 +32,7 @@ pub(super) trait Standalone: StateMachine + Sized {
         bytes: &Bytes,
     ) -> Result<(), PeerError>;
 
-    /// Notes that the host has lost a link with `peer`.
+    /// Notes that the host has lost its last member link with `peer`.
     fn lose_peer(&mut self, _peer: BotId) {}
 
     /// Notes that the wall clock was expected to show another time than it does `now`.
@@ -55,7 +55,7 @@ pub(super) fn clamp(now: Now) -> Now {
 pub(super) struct PeerLink {
     pub(super) peer: BotId,
     pub(super) kind: LinkKind,
-    /// When a member link closes, if one of its ends has since been removed (M-48).
+    /// When the link closes, if it may carry nothing but blocks (M-47, M-48).
     pub(super) closes_at: Option<Instant>,
 }
 
@@ -176,19 +176,22 @@ impl<M: Standalone> Driver<M> {
         }
     }
 
+    fn has_member_link(&self, peer: BotId) -> bool {
+        let mut links = self.links.values();
+        links.any(|link| link.peer == peer && link.kind == LinkKind::Member)
+    }
+
     fn apply(&mut self, input: GossipInput) {
         let now = self.now;
         match input {
             GossipInput::LinkUp { link, peer, kind } => {
-                let state = PeerLink {
+                let mut state = PeerLink {
                     peer,
                     kind,
                     closes_at: None,
                 };
+                self.machine.open_link(now, link, &mut state);
                 self.links.insert(link, state);
-                if !self.machine.open_link(now, link, state) {
-                    self.close(link, CloseReason::Local(CloseCode::UnknownMember));
-                }
             }
             GossipInput::LinkDown(id) => {
                 self.actions.retain(|action| match action {
@@ -198,7 +201,9 @@ impl<M: Standalone> Driver<M> {
                     _ => true,
                 });
                 if let Some(link) = self.links.remove(&id) {
-                    self.machine.lose_peer(link.peer);
+                    if link.kind == LinkKind::Member && !self.has_member_link(link.peer) {
+                        self.machine.lose_peer(link.peer);
+                    }
                     self.machine.handle_link_down(now, id);
                 }
             }

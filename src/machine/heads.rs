@@ -15,10 +15,11 @@ use crate::macros::redacted_debug;
 use crate::protocol::heads::{
     BotInfo, Epoch, HeadAction, HeadEntry, HeadEvent, HeadMessage, Heads,
 };
-use crate::protocol::link::{CloseCode, CloseReason, LinkKind, PeerError};
+use crate::protocol::link::{LinkKind, PeerError};
 use crate::protocol::membership::{MAX_MEMBERS, PROTOCOL_VERSION};
 use crate::storage::{StorageItem, StoredState};
 use crate::time::{Now, UnixMillis};
+use crate::wire::MessageKind;
 
 /// One bot's part in HEAD gossip, as a sans-IO [state machine](crate::machine).
 ///
@@ -64,7 +65,9 @@ impl HeadGossip {
 
     /// Processes an input at once. [Poll](Self::poll) the state machine afterwards.
     ///
-    /// It closes a link that is restricted, or whose peer is no member.
+    /// It uses only member links whose peer is on the [member list](Self::set_members). On any
+    /// other it neither sends nor accepts anything, but leaves it open. It ignores the messages of
+    /// [`Voting`](crate::membership::Voting), so that both can share a link.
     ///
     /// # Errors
     ///
@@ -80,10 +83,11 @@ impl HeadGossip {
         self.driver.poll()
     }
 
-    /// Replaces the member list, to which this bot is added, and closes the links with others.
+    /// Replaces the member list, to which this bot is added.
     ///
-    /// Only the HEADs of members are stored and relayed. A member with another list causes
-    /// [`HeadEvent::MembershipMismatch`].
+    /// Only the HEADs of members are stored and relayed. Gossip starts on the open links with new
+    /// members, and stops on those with former ones, which stay open. A member with another list
+    /// causes [`HeadEvent::MembershipMismatch`], so expect that event while a change spreads.
     ///
     /// # Errors
     ///
@@ -99,11 +103,18 @@ impl HeadGossip {
             return Err(UsageError::InvalidArgument("there are too many members"));
         }
         self.driver.run(now, |driver| {
-            for (id, link) in driver.links.clone() {
-                if !members.contains(&link.peer) {
-                    driver.close(id, CloseReason::Local(CloseCode::UnknownMember));
+            // The links come first, because the new list makes the bot ask on each of them for the
+            // HEADs that it has dropped so far.
+            for (&id, link) in &driver.links {
+                let was_used = is_used(link, driver.machine.members());
+                let will_be_used = link.kind == LinkKind::Member && members.contains(&link.peer);
+                match (was_used, will_be_used) {
+                    (false, true) => driver.machine.handle_link_up(driver.now, id, link.peer),
+                    (true, false) => driver.machine.handle_link_down(driver.now, id),
+                    _ => {}
                 }
             }
+
             let epoch = Epoch::of_list(&members);
             driver
                 .machine
@@ -194,15 +205,18 @@ impl HeadGossip {
     }
 }
 
+/// Returns `true` if HEADs are exchanged on `link`.
+fn is_used(link: &PeerLink, members: &[BotId]) -> bool {
+    link.kind == LinkKind::Member && members.contains(&link.peer)
+}
+
 impl Standalone for Heads {
     type Event = HeadEvent;
 
-    fn open_link(&mut self, now: Now, id: LinkId, link: PeerLink) -> bool {
-        let is_allowed = link.kind == LinkKind::Member && self.members().contains(&link.peer);
-        if is_allowed {
+    fn open_link(&mut self, now: Now, id: LinkId, link: &mut PeerLink) {
+        if is_used(link, self.members()) {
             self.handle_link_up(now, id, link.peer);
         }
-        is_allowed
     }
 
     fn receive(
@@ -212,6 +226,11 @@ impl Standalone for Heads {
         _: PeerLink,
         bytes: &Bytes,
     ) -> Result<(), PeerError> {
+        // Another state machine may share the link.
+        if MessageKind::of(bytes).is_some_and(|kind| kind != MessageKind::Head) {
+            return Ok(());
+        }
+
         let message = HeadMessage::decode(bytes).map_err(|_| PeerError::BadMessage)?;
         let result = self.handle_message(now, id, message);
         result.map(drop).map_err(|_| PeerError::BadSignature)

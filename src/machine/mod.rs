@@ -19,11 +19,88 @@
 //! # Errors
 //!
 //! - A host's mistake, such as a command in the wrong state, returns an error and changes nothing.
+//!   That is a [`UsageError`] for every state machine but the node.
 //! - A peer's protocol violation is no error of the call. It results in an action that ends the
 //!   link or the session.
 //! - An input for a link or session that has ended is ignored, because a host cannot rule it out.
+//!   So is a command to a closed `Link`.
 //!
-//! The [manual](crate::manual::mechanisms) has an example of each mechanism.
+//! The only error that other bots can cause is [`UsageError::Refused`], from a command of `Voting`.
+//!
+//! # Joining the six mechanisms
+//!
+//! The [manual](crate::manual::mechanisms) has an example of each mechanism. A bot that uses all of
+//! them has one [`Voting`], one [`HeadGossip`] and one [`ChallengeCache`]. For each stream it has a
+//! [`Link`], a [`LinkId`] that it never reuses, and at most one [`SyncInitiator`]. The id of its
+//! community is that of the [genesis](crate::Genesis::community), of which every bot needs a copy.
+//!
+//! These are all the rules for its host. `examples/six_mechanisms` in the repository follows them
+//! over TCP.
+//!
+//! **Dialling and admitting**
+//!
+//! 1. Dial every member in the [ledger] with which there is no link, also while this bot is no
+//!    member itself. A bot that is new or was offline may know none that is still there, so its
+//!    owner must be able to name another. Finding addresses is up to the host, which can publish
+//!    its own with [`set_info`].
+//! 2. Dial again after a link has closed, for whatever reason. Wait a second or more, longer after
+//!    each failure, and at least for the `retry_after` of the [`CloseReason`]. A bot that has been
+//!    removed can stop.
+//! 3. Admit every peer, because the ledger may be out of date. `Voting` tells a stranger nothing,
+//!    and closes its link. Limit the number of streams with peers that are not known as members.
+//! 4. Two bots that dial each other at once get two links. That does no harm.
+//!
+//! **Sharing a link**
+//!
+//! 5. Pass [`LinkAction::Open`] to both `Voting` and `HeadGossip` as [`GossipInput::LinkUp`], and
+//!    [`LinkAction::Closed`] to both as [`GossipInput::LinkDown`].
+//! 6. Every message of these two starts with a byte of 0x80 or more. Pass such a message to both:
+//!    each ignores those of the other.
+//! 7. Start the messages of your own protocols with a byte below 0x80, and pass them to neither.
+//!    Sync needs two such tags, one for requests and one for responses.
+//! 8. Execute a [`GossipAction::CloseLink`] of either with [`Link::close`]. When a link has closed,
+//!    write its remaining bytes before closing the stream, because they may tell the peer of its
+//!    removal.
+//! 9. An action of one state machine is often an input of another. Poll them all until none has an
+//!    action, and then wait for the earliest of their deadlines.
+//!
+//! **Members and storage**
+//!
+//! 10. Pass the members in the ledger to [`set_members`] at the start, and after each
+//!     [`VotingEvent::MemberChanged`].
+//! 11. Send and accept messages of your own only while [`Voting::may_share_with`] the peer. Drop
+//!     others without closing the link, on which one of the two may still be catching up.
+//! 12. The two state machines use different storage keys, so they can share one store and be
+//!     opened with all its items. Each numbers its own writes: confirm a write only to the one that
+//!     has requested it.
+//!
+//! **Syncing**
+//!
+//! 13. Give the [`Tree`](crate::merkle::Tree) of every bot the same seed, such as the community id.
+//!     Pass its root to [`set_state`] at the start, and after each change.
+//! 14. Start a session on a link that has none if the peer's [`state`] differs from the local root.
+//!     Check that when the link opens, on [`HeadEvent::InfoAvailable`] and after a session, or
+//!     simply at intervals. A state can be a second or two old, so pause between sessions.
+//! 15. Both ends may run a session at once, and either session updates both. Drop one when its link
+//!     closes, or when it has taken too long.
+//! 16. Poll a session after each response, so that its entries are merged before the next.
+//!
+//! [`ChallengeCache`]: crate::link::ChallengeCache
+//! [`HeadEvent::InfoAvailable`]: crate::heads::HeadEvent::InfoAvailable
+//! [`HeadGossip`]: crate::heads::HeadGossip
+//! [`Link`]: crate::link::Link
+//! [`Link::close`]: crate::link::Link::close
+//! [`LinkAction::Closed`]: crate::link::LinkAction::Closed
+//! [`LinkAction::Open`]: crate::link::LinkAction::Open
+//! [`SyncInitiator`]: crate::merkle::SyncInitiator
+//! [`Voting`]: crate::membership::Voting
+//! [`Voting::may_share_with`]: crate::membership::Voting::may_share_with
+//! [`VotingEvent::MemberChanged`]: crate::membership::VotingEvent::MemberChanged
+//! [ledger]: crate::membership::Voting::ledger
+//! [`set_info`]: crate::heads::HeadGossip::set_info
+//! [`set_members`]: crate::heads::HeadGossip::set_members
+//! [`set_state`]: crate::heads::HeadGossip::set_state
+//! [`state`]: crate::heads::HeadGossip::state
 
 mod driver;
 pub(crate) mod heads;
@@ -32,7 +109,7 @@ pub(crate) mod voting;
 use bytes::Bytes;
 
 #[cfg(doc)]
-use crate::convention::Output;
+use crate::convention::{Output, UsageError};
 use crate::identity::BotId;
 use crate::ids::LinkId;
 use crate::protocol::link::{CloseReason, LinkKind};
@@ -46,7 +123,7 @@ use crate::storage::{PersistId, StorageItem};
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum GossipInput {
-    /// A link has opened. The state machine closes it if it may not have such a link with the peer.
+    /// A link has opened. The peer need not be a member.
     LinkUp {
         /// An id of the host's choice, which no other open link of this bot has.
         link: LinkId,
@@ -55,7 +132,7 @@ pub enum GossipInput {
         /// The kind of the link, which must be the same at both ends.
         kind: LinkKind,
     },
-    /// A link was lost, or the peer has closed it. Its unpolled actions are discarded.
+    /// A link was lost or closed. Its unpolled actions are discarded. An unknown id is ignored.
     LinkDown(LinkId),
     /// This message was received on a link.
     Message(LinkId, Bytes),
@@ -85,7 +162,7 @@ pub enum GossipAction<E> {
         /// The link to close.
         link: LinkId,
         /// [`CloseReason::PeerError`] if the peer has violated the protocol, and otherwise
-        /// [`CloseReason::Local`].
+        /// [`CloseReason::Local`]. [`Link::close`](crate::link::Link::close) takes either.
         reason: CloseReason,
     },
     /// Write a storage item, and pass [`GossipInput::Persisted`] once it is durable.

@@ -27,6 +27,9 @@ use crate::wire::MessageKind;
 
 /// How long the link of a removed member stays open, so that it can fetch the block of its removal.
 const REVOKED_LINK_LIFETIME: Duration = Duration::from_secs(5);
+/// How long a link stays open that has carried only blocks from the start. It allows for several
+/// round trips on a slow path. A longer download continues on the next link.
+const CATCH_UP_LINK_LIFETIME: Duration = Duration::from_secs(30);
 
 /// An event of [`Voting`]. A bot that catches up emits those of the missed blocks, in order.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -78,20 +81,26 @@ pub enum VotingEvent {
 ///
 /// # Links
 ///
-/// Two members use a [member link](LinkKind::Member). If either end's ledger does not list both,
-/// they use a [restricted](LinkKind::Restricted) one, which carries only blocks. That is how a bot
-/// learns that it was admitted or removed. The state machine closes such a link when it has served
-/// its purpose, and the host then opens a member link if [`link_kind`](Self::link_kind) allows it.
-/// A stranger gets no blocks, and the host decides how long its link may stay open. After a close
-/// with [`CloseCode::UnknownMember`], as a removed bot gets, the host should not reopen the link at
-/// once.
+/// Dial [member links](LinkKind::Member), and pass on every link that opens, whoever the peer is.
+/// Either end's ledger may be out of date, so the host cannot tell who is a member by now.
+///
+/// If this bot's ledger does not list both ends, or the link is [restricted](LinkKind::Restricted),
+/// the link carries only blocks. That is how a bot learns that it or its peer was admitted or
+/// removed. A former member gets the blocks up to its removal, and a stranger gets none. The state
+/// machine closes such a link once both ends have the same blocks, and at the latest 30 s after it
+/// has opened or 5 s after a removal. The host then dials again, as after any other close.
+///
+/// The module [`machine`](crate::machine#joining-the-six-mechanisms) says whom to dial, and how to
+/// share the links with the other state machines.
 ///
 /// # Limits
 ///
 /// - Invitations and recovery need a [`Node`](crate::Node). Here a new member starts from the
 ///   genesis, so it trusts that a quorum of former voters does not sign another history for it.
-/// - Without HEAD gossip, a bot knows only its neighbours to be online. Voting periods run only
-///   while it is linked with a quorum, so link all voters with each other.
+/// - A bot knows only its neighbours to be online. Voting periods run only while it is linked with
+///   a quorum, so link all voters with each other.
+/// - Voting periods do not count the time during which the host was suspended, or passed no
+///   `Timeout`. A test must advance its clock from deadline to deadline.
 pub struct Voting(Driver<Membership>);
 
 redacted_debug!(Voting: id());
@@ -222,16 +231,14 @@ impl Voting {
         self.0.machine.is_outdated()
     }
 
-    /// Returns [`LinkKind::Member`] if this bot's ledger lists both it and `peer`, and it is not
-    /// [outdated](Self::is_outdated). Otherwise returns [`LinkKind::Restricted`]. A member link
-    /// needs the first answer from both ends.
+    /// Returns `true` if this bot's ledger lists both it and `peer` as members, and it is not
+    /// [outdated](Self::is_outdated).
+    ///
+    /// An open link does not imply this. Check it before each message of a protocol of your own,
+    /// sent or received. It is also `true` for a [reader](crate::membership::MemberRole::Reader).
     #[must_use]
-    pub fn link_kind(&self, peer: &BotId) -> LinkKind {
-        if may_share(&self.0.machine, [self.id(), *peer]) {
-            LinkKind::Member
-        } else {
-            LinkKind::Restricted
-        }
+    pub fn may_share_with(&self, peer: &BotId) -> bool {
+        may_share(&self.0.machine, [self.id(), *peer])
     }
 
     fn submit(
@@ -270,14 +277,17 @@ fn may_share(membership: &Membership, bots: [BotId; 2]) -> bool {
 impl Standalone for Membership {
     type Event = VotingEvent;
 
-    fn open_link(&mut self, now: Now, id: LinkId, link: PeerLink) -> bool {
-        let access = match link.kind {
-            LinkKind::Member if !may_share(self, [self.local_id(), link.peer]) => return false,
-            LinkKind::Member => LinkAccess::Member,
-            LinkKind::Restricted => LinkAccess::Restricted,
-        };
+    fn open_link(&mut self, now: Now, id: LinkId, link: &mut PeerLink) {
+        // M-47: a peer that asks for a member link may know of an admission that this bot has
+        // missed, or may have missed its own removal. Closing the link would leave it that way.
+        let access =
+            if link.kind == LinkKind::Member && may_share(self, [self.local_id(), link.peer]) {
+                LinkAccess::Member
+            } else {
+                link.closes_at = Some(now.instant + CATCH_UP_LINK_LIFETIME);
+                LinkAccess::Restricted
+            };
         self.handle_link_up(now, id, link.peer, access);
-        true
     }
 
     fn receive(
@@ -287,11 +297,19 @@ impl Standalone for Membership {
         link: PeerLink,
         bytes: &Bytes,
     ) -> Result<(), PeerError> {
-        // M-48: the peer may not know of the removal yet.
-        if link.closes_at.is_some() && MessageKind::of(bytes) == Some(MessageKind::MembershipGossip)
-        {
-            return Ok(());
+        if link.kind == LinkKind::Member {
+            let is_dropped = match MessageKind::of(bytes) {
+                None | Some(MessageKind::BlockSync | MessageKind::Join) => false,
+                // M-48: the peer may still take this for a link between members.
+                Some(MessageKind::MembershipGossip) => link.closes_at.is_some(),
+                // Another state machine shares the link.
+                Some(_) => true,
+            };
+            if is_dropped {
+                return Ok(());
+            }
         }
+
         let message = MembershipMessage::decode(bytes).map_err(|_| PeerError::BadMessage)?;
         self.handle_message(now, id, message)
             .map_err(|violation| match violation {

@@ -98,9 +98,11 @@ fn mistakes_of_host_fail_without_effect() {
 
 #[test]
 fn bot_that_is_never_polled_refuses_messages_until_it_is() {
-    let (mut bot, stranger) = (heads(2), link_up(3, LinkKind::Member));
+    let mut bot = heads(2);
     for _ in 0..65_536 {
-        assert_eq!(bot.handle(NOW, stranger.clone()), Ok(()));
+        assert_eq!(bot.handle(NOW, link_up(3, LinkKind::Member)), Ok(()));
+        let garbage = GossipInput::Message(LINK, Bytes::new());
+        assert_eq!(bot.handle(NOW, garbage), Ok(()));
     }
     assert_eq!(bot.handle(NOW, link_up(1, LinkKind::Member)), Ok(()));
     let head = GossipInput::Message(LINK, first_head());
@@ -112,17 +114,52 @@ fn bot_that_is_never_polled_refuses_messages_until_it_is() {
 }
 
 #[test]
-fn head_gossip_closes_links_that_are_not_between_members() {
-    let mut bot = heads(1);
+fn head_gossip_leaves_links_that_are_not_between_members_open_and_unused() {
     for link in [
         link_up(3, LinkKind::Member),
-        link_up(2, LinkKind::Restricted),
+        link_up(1, LinkKind::Restricted),
     ] {
-        assert_eq!(input(&mut bot, link), [close(UNKNOWN_MEMBER)]);
+        let mut bot = heads(2);
+        input(&mut bot, GossipInput::Persisted(PersistId(1)));
+        assert_eq!(input(&mut bot, link), []);
+        assert_eq!(
+            input(&mut bot, GossipInput::Message(LINK, first_head())),
+            []
+        );
+        assert_eq!(bot.head(&id(1)), None);
     }
-    input(&mut bot, link_up(2, LinkKind::Member));
-    assert_eq!(bot.set_members(NOW, []), Ok(()));
-    assert_eq!(drain(|| bot.poll()), [close(UNKNOWN_MEMBER)]);
+}
+
+#[test]
+fn gossip_on_an_open_link_stops_and_resumes_with_the_membership_of_its_peer() {
+    let (ann, bob) = (0, 1);
+    let mut bots = linked_heads();
+    gossip(&mut bots, 0..10);
+
+    assert_eq!(bots[ann].set_members(at(10), []), Ok(()));
+    assert_eq!(bots[ann].set_state(at(10), b"ann's"), Ok(()));
+    assert_eq!(bots[bob].set_state(at(10), b"bob's"), Ok(()));
+    gossip(&mut bots, 10..20);
+    assert_eq!(bots[bob].state(&id(1)), None);
+    assert!(!bots[ann].is_online(&id(2)));
+
+    assert_eq!(bots[ann].set_members(at(20), [id(2)]), Ok(()));
+    gossip(&mut bots, 20..30);
+    assert_eq!(bots[bob].state(&id(1)), Some(b"ann's".as_slice()));
+    assert_eq!(bots[ann].state(&id(2)), Some(b"bob's".as_slice()));
+}
+
+#[test]
+fn loss_of_one_of_two_links_does_not_report_the_peer_as_lost() {
+    let mut bot = heads(2);
+    input(&mut bot, link_up(1, LinkKind::Member));
+    input(&mut bot, GossipInput::Message(LINK, first_head()));
+    let before = bot.head(&id(1));
+
+    let (link, peer, kind) = (LinkId(2), id(1), LinkKind::Member);
+    input(&mut bot, GossipInput::LinkUp { link, peer, kind });
+    input(&mut bot, GossipInput::LinkDown(link));
+    assert_eq!(bot.head(&id(1)), before);
 }
 
 #[test]
@@ -261,11 +298,41 @@ fn voting_tells_stranger_nothing_and_closes_link_on_garbage() {
         assert_eq!(bot.handle(NOW, input), Ok(()));
         drain(|| bot.poll())
     };
-    assert_eq!(input(link_up(3, LinkKind::Member)), [close(UNKNOWN_MEMBER)]);
     assert_eq!(input(link_up(3, LinkKind::Restricted)), []);
     let actions = input(GossipInput::Message(LINK, first_head()));
     assert_eq!(actions, [close(PeerError::BadMessage.into())]);
     assert!(!messages(input(link_up(2, LinkKind::Member))).is_empty());
+}
+
+#[test]
+fn link_with_a_stranger_carries_nothing_and_closes_after_30_seconds() {
+    for kind in [LinkKind::Member, LinkKind::Restricted] {
+        let mut bot = voter(1, Vec::new()).expect("there are no items");
+        assert_eq!(bot.handle(NOW, link_up(3, kind)), Ok(()));
+        assert!(!bot.may_share_with(&id(3)));
+        for (second, expected) in [(29, vec![]), (30, vec![close(UNKNOWN_MEMBER)])] {
+            assert_eq!(bot.handle(at(second), GossipInput::Timeout), Ok(()));
+            let mut actions = drain(|| bot.poll());
+            actions.retain(|action| !matches!(action, GossipAction::Persist { .. }));
+            assert_eq!(actions, expected);
+        }
+    }
+}
+
+#[test]
+fn voting_and_head_gossip_ignore_each_others_messages() {
+    let mut voting = voter(2, Vec::new()).expect("there are no items");
+    assert_eq!(voting.handle(NOW, link_up(1, LinkKind::Member)), Ok(()));
+    let status = messages(drain(|| voting.poll())).remove(0);
+    assert!(status[0] >= 0x80 && first_head()[0] >= 0x80);
+
+    let head = GossipInput::Message(LINK, first_head());
+    assert_eq!(voting.handle(NOW, head), Ok(()));
+    assert_eq!(drain(|| voting.poll()), []);
+
+    let mut heads = heads(1);
+    input(&mut heads, link_up(2, LinkKind::Member));
+    assert_eq!(input(&mut heads, GossipInput::Message(LINK, status)), []);
 }
 
 #[test]
@@ -295,43 +362,115 @@ fn bot_that_is_no_voter_cannot_propose() {
     assert!(matches!(bot.resume(NOW), Err(UsageError::WrongState(_))));
 }
 
-#[test]
-fn link_of_a_silent_member_closes_after_its_removal() {
-    let genesis = Genesis::create(
-        Rules::default(),
-        [0; 16],
-        "",
-        &[(&identity(1), "ann")],
-        &RustCrypto,
-    );
+/// Starts the bot `seed` in a community whose only founder is 1.
+fn with_sole_founder(seed: u8) -> Voting {
+    let founders = [(&identity(1), "ann")];
+    let genesis = Genesis::create(Rules::default(), [0; 16], "", &founders, &RustCrypto);
     let genesis = genesis.expect("the genesis is valid");
-    let bot = Voting::open(Arc::new(RustCrypto), &identity(1), genesis, NOW, []);
-    let mut bot = bot.expect("there are no items");
-    // Returns the closes in the minute after a proposal.
-    let decide = |bot: &mut Voting, start: u64, change: Change| {
-        bot.propose(at(start), change, "").expect("it is valid");
-        let mut closes = Vec::new();
-        for now in (start..start + 60).map(at) {
-            assert_eq!(bot.handle(now, GossipInput::Timeout), Ok(()));
-            while let Output::Do(action) = bot.poll() {
-                match action {
-                    GossipAction::Persist { id, .. } => {
-                        assert_eq!(bot.handle(now, GossipInput::Persisted(id)), Ok(()));
-                    }
-                    GossipAction::CloseLink { .. } => closes.push(action),
-                    _ => {}
+    let bot = Voting::open(Arc::new(RustCrypto), &identity(seed), genesis, NOW, []);
+    bot.expect("there are no items")
+}
+
+/// Fires the timers of `bot`, and confirms its writes. Returns its messages and closes.
+fn tick(bot: &mut Voting, now: Now) -> Vec<GossipAction<VotingEvent>> {
+    assert_eq!(bot.handle(now, GossipInput::Timeout), Ok(()));
+    let mut actions = Vec::new();
+    while let Output::Do(action) = bot.poll() {
+        match action {
+            GossipAction::Persist { id, .. } => {
+                assert_eq!(bot.handle(now, GossipInput::Persisted(id)), Ok(()));
+            }
+            GossipAction::Notify(_) => {}
+            _ => actions.push(action),
+        }
+    }
+    actions
+}
+
+/// Lets a sole voter decide `change`. Returns its closes in the minute from the second `start`.
+fn decide(bot: &mut Voting, start: u64, change: Change) -> Vec<GossipAction<VotingEvent>> {
+    bot.propose(at(start), change, "").expect("it is valid");
+    let actions = (start..start + 60).flat_map(|second| tick(bot, at(second)));
+    actions
+        .filter(|action| matches!(action, GossipAction::CloseLink { .. }))
+        .collect()
+}
+
+fn admission_of_bob() -> Change {
+    Change::SetRole {
+        key: id(2),
+        role: MemberRole::Learner,
+        name: "bob".into(),
+    }
+}
+
+fn removal_of_bob() -> Change {
+    Change::Remove {
+        key: id(2),
+        cutoff: UnixMillis(0),
+    }
+}
+
+/// Runs a member link between the bots 1 and 2 from the second `start` until one of them closes it.
+/// Returns the reason.
+fn run_link(bots: [&mut Voting; 2], start: u64) -> CloseReason {
+    let [mut sender, mut receiver] = bots;
+    assert_eq!(
+        sender.handle(at(start), link_up(2, LinkKind::Member)),
+        Ok(())
+    );
+    assert_eq!(
+        receiver.handle(at(start), link_up(1, LinkKind::Member)),
+        Ok(())
+    );
+    for now in (start..start + 20).map(at) {
+        for action in tick(sender, now) {
+            match action {
+                GossipAction::Send { message, .. } => {
+                    assert_eq!(
+                        receiver.handle(now, GossipInput::Message(LINK, message)),
+                        Ok(())
+                    );
                 }
+                GossipAction::CloseLink { reason, .. } => {
+                    assert_eq!(receiver.handle(now, GossipInput::LinkDown(LINK)), Ok(()));
+                    return reason;
+                }
+                _ => {}
             }
         }
-        closes
-    };
-    let (key, role, name) = (id(2), MemberRole::Learner, "bob".into());
-    assert_eq!(decide(&mut bot, 0, Change::SetRole { key, role, name }), []);
-    assert_eq!(bot.link_kind(&key), LinkKind::Member);
+        std::mem::swap(&mut sender, &mut receiver);
+    }
+    panic!("the link has stayed open");
+}
+
+#[test]
+fn bot_learns_of_its_admission_and_its_removal_on_a_member_link() {
+    let mut ann = with_sole_founder(1);
+    let mut bob = with_sole_founder(2);
+
+    decide(&mut ann, 0, admission_of_bob());
+    assert_eq!(
+        run_link([&mut ann, &mut bob], 60),
+        CloseCode::Replaced.into()
+    );
+    assert!(bob.may_share_with(&ann.id()));
+
+    decide(&mut ann, 100, removal_of_bob());
+    assert_eq!(run_link([&mut ann, &mut bob], 160), UNKNOWN_MEMBER);
+    assert!(!bob.may_share_with(&ann.id()));
+}
+
+#[test]
+fn link_of_a_silent_member_closes_after_its_removal() {
+    let mut bot = with_sole_founder(1);
+    assert_eq!(decide(&mut bot, 0, admission_of_bob()), []);
+    assert!(bot.may_share_with(&id(2)));
     assert_eq!(bot.handle(at(60), link_up(2, LinkKind::Member)), Ok(()));
-    let cutoff = UnixMillis(0);
-    let closes = decide(&mut bot, 60, Change::Remove { key, cutoff });
-    assert_eq!(closes, [close(UNKNOWN_MEMBER)]);
+    assert_eq!(
+        decide(&mut bot, 60, removal_of_bob()),
+        [close(UNKNOWN_MEMBER)]
+    );
 }
 
 #[test]
