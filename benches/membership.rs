@@ -79,7 +79,7 @@ impl ChainBuilder {
         };
         let precommit = Statement::precommit(0, block.id()).signed_bytes(block.parent.id);
         let signatures = state
-            .validators()
+            .voters()
             .iter()
             .map(|key| self.signers[key].sign(&precommit));
         let signatures =
@@ -96,7 +96,7 @@ impl ChainBuilder {
 
     /// Commits a proposal, and yes votes until it has passed.
     fn decide(&mut self, change: Change) {
-        let voters: Vec<BotId> = self.ledger.state().voters().collect();
+        let voters: Vec<BotId> = self.ledger.state().voters().to_vec();
         self.commit(voters[0], |stamp| Operation::Propose {
             stamp,
             change,
@@ -122,7 +122,7 @@ impl ChainBuilder {
 
     /// Removes a voter, and admits and activates the bot with this number. Takes two proposals.
     fn replace_voter(&mut self, number: usize) {
-        let key = self.ledger.state().validators()[0];
+        let key = self.ledger.state().voters()[0];
         self.decide(Change::Remove {
             key,
             cutoff: UnixMillis(1_800_000_000_000),

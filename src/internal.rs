@@ -79,7 +79,7 @@ pub mod protocol {
             MAX_PAYLOAD_LEN, MAX_VOTERS, Membership, MembershipAction, MembershipError,
             MembershipEvent, MembershipMessage, MembershipViolation, NextStep, OFFER_WINDOW,
             Operation, QuorumSignatures, Recovery, Signature, SignedJoinRequest, SignedOperation,
-            SlotPriority, StatusCause, Token, Transaction, ValidatorIndex,
+            SlotPriority, StatusCause, Token, Transaction, VoterIndex,
         };
 
         pub mod consensus {

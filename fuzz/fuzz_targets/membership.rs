@@ -137,7 +137,7 @@ struct World {
     proposed: Vec<BlockId>,
     /// The id of each block that an honest bot has committed, by height.
     committed: BTreeMap<u64, BlockId>,
-    /// `false` after a recovery, or once the faulty founder has been a validator while f was 0.
+    /// `false` after a recovery, or once the faulty founder has been a voter while f was 0.
     is_within_fault_model: bool,
 }
 
@@ -225,7 +225,7 @@ impl World {
     /// Restricts the links that are no longer between members (M-48).
     fn handle_ledger_change(&mut self, bot: usize) {
         let state = self.ledger(bot).expect("the ledger has changed").state();
-        if state.thresholds().max_faulty == 0 && state.validators().contains(&id(FAULTY)) {
+        if state.thresholds().max_faulty == 0 && state.voters().contains(&id(FAULTY)) {
             self.is_within_fault_model = false;
         }
         for peer in 0..BOTS {
@@ -569,7 +569,7 @@ impl World {
                     .nth(usize::from(b % 4))
                     .copied();
                 let (signer, signature) = (
-                    state.validator_index(&author)?,
+                    state.voter_index(&author)?,
                     sign_statement(Statement::vote(kind, round, block)),
                 );
                 GossipItem::Consensus(ConsensusMessage::Vote(ConsensusVote {
@@ -666,7 +666,7 @@ impl World {
             let has_quorum = |bot| {
                 self.ledger(bot).map(Ledger::state).is_some_and(|state| {
                     state.thresholds().quorum <= FAULTY
-                        && (0..FAULTY).all(|honest| state.validators().contains(&id(honest)))
+                        && (0..FAULTY).all(|honest| state.voters().contains(&id(honest)))
                 })
             };
             let is_done = |bot| {

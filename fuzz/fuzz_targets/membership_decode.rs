@@ -121,7 +121,7 @@ fn check_execution(bytes: &[u8]) {
         assert!(max_faulty < voters && quorum <= voters && voters <= MAX_VOTERS);
         assert!(
             2 * quorum > voters + max_faulty,
-            "two quorums need not share an honest validator"
+            "two quorums need not share an honest voter"
         );
         assert!(
             state

@@ -98,7 +98,7 @@ api_types! {
         /// This bot is not allowed to do that: it is a reader, has no vote, or is not on a
         /// command's allow list.
         PermissionDenied,
-        /// Too few validators are reachable for a decision.
+        /// Too few voters are reachable for a decision.
         NoQuorum,
         /// This bot has used up its share of the replicated store.
         QuotaExceeded,

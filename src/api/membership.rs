@@ -376,13 +376,13 @@ api_types! {
     /// Whether the community can decide anything now, as far as this bot can tell.
     #[non_exhaustive]
     pub struct Health {
-        /// `true` if a quorum of validators is reachable, and this bot has not paused its decisions.
+        /// `true` if a quorum of voters is reachable, and this bot has not paused its decisions.
         pub can_decide: bool,
         /// The quorum, and the yes votes that a proposal needs.
         pub thresholds: Thresholds,
-        /// The validators that are reachable, including this bot if it is one.
+        /// The voters that are reachable, including this bot if it is one.
         pub reachable: Vec<NamedBot>,
-        /// The validators that are not reachable.
+        /// The voters that are not reachable.
         pub unreachable: Vec<NamedBot>,
         /// The members that are on another branch, or are linked and have a forked ledger.
         pub diverged: Vec<NamedBot>,
@@ -458,7 +458,7 @@ api_types! {
 
     /// The result of a proposal, vote, withdrawal or departure.
     ///
-    /// The response waits up to ten seconds for the validators to commit the request, or not at all
+    /// The response waits up to ten seconds for the voters to commit the request, or not at all
     /// if no quorum is reachable. The bot keeps trying after that, even if it restarts.
     #[non_exhaustive]
     pub struct Receipt {

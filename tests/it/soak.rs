@@ -238,7 +238,7 @@ impl Soak {
         best
     }
 
-    /// Returns `true` if the validators still have a quorum once `victim` is gone.
+    /// Returns `true` if the voters still have a quorum once `victim` is gone.
     ///
     /// A lost key or a removal is left out otherwise: the Byzantine member never signs, so nothing
     /// would be decided in the remaining episodes.
@@ -250,7 +250,7 @@ impl Soak {
             return false;
         };
         let signers = members.iter().filter(|member| {
-            member.status == Some(MemberStatus::Validator)
+            member.status == Some(MemberStatus::Voter)
                 && ![victim.id(), self.byzantine].contains(&member.id)
                 && !self.unwanted.borrow().contains(&member.id)
         });
@@ -387,7 +387,7 @@ impl Soak {
         sim.fast_forward(60 * MINUTE * episode.idle_hours).await;
     }
 
-    /// Starts a new branch if the ledger has too few validators that will ever sign again.
+    /// Starts a new branch if the ledger has too few voters that will ever sign again.
     ///
     /// A lost key and the Byzantine member together can exceed the tolerance for liveness, which is
     /// less than a third of the voters. A community that stalls for any other reason gets no help.
@@ -399,7 +399,7 @@ impl Soak {
         honest.retain(|member| !self.dead.contains(&member.id));
         let signers = honest
             .iter()
-            .filter(|member| member.status == Some(MemberStatus::Validator));
+            .filter(|member| member.status == Some(MemberStatus::Voter));
         if !has_lost_key || signers.count() >= leader.health().await?.thresholds.quorum {
             return Ok(());
         }

@@ -120,7 +120,7 @@ fn old_validator_is_warned_then_outdated_and_votes_again_after_its_upgrade() {
             assert_needs_upgrade(amend(&sim, &old, "protocol-version", "2").await);
             old.vote(number, Choice::No).await.unwrap();
 
-            // The amendment needs the old validator's precommit, and the next block must not get it.
+            // The amendment needs the old voter's precommit, and the next block must not get it.
             sim.partition([&ann], [&bob, &old]);
             bob.vote(number, Choice::Yes).await.unwrap();
             sim.sleep(MINUTE).await;

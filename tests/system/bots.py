@@ -115,7 +115,7 @@ def grow(bots, count):
     while len(bots) < count:
         bots.append(admit(bots, f"b{len(bots) + 1}"))
         for bot in bots:
-            bot.expect_status(bots[-1], "validator")
+            bot.expect_status(bots[-1], "voter")
         until(lambda: bots[0].health()["can_decide"])
     return bots
 

@@ -163,7 +163,7 @@ def test_community_is_founded_and_restarted(testbed, size):
     bots = [Bot(testbed, "ann", "create", "--description", "Bots of #tea")]
     for name in ["bob", "cleo"][: size - 1]:
         bots.append(admit(bots, name))
-        bots[0].expect_status(bots[-1], "validator")
+        bots[0].expect_status(bots[-1], "voter")
     for bot in bots:
         bot.stop()
     bots = [bot.restart() for bot in bots]
@@ -198,7 +198,7 @@ def test_reader_is_promoted_and_demoted(testbed, size):
     guest.run("put facts coffee black")
     expect_value(voters, "coffee", "black")
     decide(voters, "promote guest")
-    voters[0].expect_status(guest, "validator")
+    voters[0].expect_status(guest, "voter")
     decide([*voters, guest], "demote guest")
     voters[0].expect_status(guest, "learner")
 
@@ -225,7 +225,7 @@ def test_bot_is_renamed(bots):
     vote(others, bot.json("rename teabot")["proposal"])
     until(lambda: others[0].json(f"""rpc member '{{"member": "{bot.id}"}}'""")["name"] == "teabot")
     until(lambda: bot.json("status")["bot"]["name"] == "teabot")
-    assert bot.json("status")["status"] == "validator"
+    assert bot.json("status")["status"] == "voter"
 
 
 @recipe("remove a member")
@@ -624,7 +624,7 @@ def test_lost_key_is_replaced(bots):
         recover(others)
     new = admit(others, "new")
     for bot in *others, new:
-        bot.expect_status(new, "validator")
+        bot.expect_status(new, "voter")
     decide([*others, new], f"remove {lost.id}")
     assert set(others[0].members()) == {bot.id for bot in (*others, new)}
     expect_value([new], "tea", "hot")

@@ -36,7 +36,7 @@ def test_applicant_learns_of_admission_promptly(testbed):
     vote(bots[1:], number)
     decided = bots[0].expect_outcome(number)
     delay = new.expect("join_progress", phase="member")["received_at"] - decided["received_at"]
-    new.expect_status(new, "validator")
+    new.expect_status(new, "voter")
     new.run(f"vote {earlier} no")
     bots[0].expect("voted", proposal=earlier, voter={"id": new.id}, choice="no")
     print(f"the applicant was a member {delay:.2f} s after the decision")
@@ -73,7 +73,7 @@ def test_decisions_survive_a_failed_leader_and_a_restart(testbed):
 
     normal = max(decide(after_four_votes(bots), bots[4], bots) for _ in range(3))
 
-    # The leader of round 0 at height h is the validator with index h mod n in key order (M-24).
+    # The leader of round 0 at height h is the voter with index h mod n in key order (M-24).
     alphabet = "qpzry9x8gf2tvdw0s3jn54khce6mua7l"
     in_key_order = sorted(bots, key=lambda bot: [alphabet.index(letter) for letter in bot.id[4:]])
     dead_leader = []
@@ -139,7 +139,7 @@ def test_learner_invites_and_key_is_admitted(testbed):
     assert guest.id in bob.run("requests")
     vote([ann], bob.propose(f"admit {guest.id} --role voter"))
     guest.run("ready")
-    ann.expect_status(guest, "validator")
+    ann.expect_status(guest, "voter")
 
     # The key pair of RFC 8032, section 7.1, test 1.
     os.mkdir("bare")
@@ -169,7 +169,7 @@ def test_learner_invites_and_key_is_admitted(testbed):
     for bot in learner, ann:
         bot.expect("member_removed", member={"id": learner.id})
     assert ann.members() == {
-        ann.id: "validator",
+        ann.id: "voter",
         bob.id: "learner",
         guest.id: "learner",
         bare.id: "learner",
@@ -201,7 +201,7 @@ def test_member_removed_while_offline_rejoins(testbed):
     back = invite(voters[0], "b4")
     vote(voters[1:], back.expect("join_progress", phase="voting")["proposal"])
     back.expect("join_progress", phase="member")
-    voters[0].expect_status(back, "validator")
+    voters[0].expect_status(back, "voter")
 
 
 def test_removed_founder_cannot_stop_the_ledger(testbed):
@@ -252,7 +252,7 @@ def test_restored_backup_causes_no_evidence(testbed):
         event for bot in others for event in bot.events if event.get("kind") == "misbehaviour"
     ]
     assert not evidence, evidence
-    assert others[0].members()[owner.id] == "validator"
+    assert others[0].members()[owner.id] == "voter"
 
 
 def test_seven_bots_lose_quorum_and_recover(testbed):
@@ -292,14 +292,14 @@ def test_seven_bots_lose_quorum_and_recover(testbed):
     until(lambda: first.health()["can_decide"])
     new = admit(survivors, "b8")
     assert new.run("get facts motto") == "shared data survives\n"
-    new.expect_status(new, "validator")
+    new.expect_status(new, "voter")
 
     # A bot that returns follows the checkpoint too, and can be promoted again.
     back = lost[1].restart()
     confirm(back, back.run(follow))
     number = first.propose("promote " + back.name)
     vote([*survivors[1:], new], number)
-    first.expect_status(back, "validator")
+    first.expect_status(back, "voter")
 
     verify = printed_command(first.run(f"explain {number} --proof decision.proof"))
     assert "passed" in execute("nowhere", verify).stdout

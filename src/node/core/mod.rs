@@ -390,7 +390,7 @@ impl Core {
         self.links.stats(self.machines.broadcast.stats())
     }
 
-    /// Returns `true` if a quorum of validators is reachable.
+    /// Returns `true` if a quorum of voters is reachable.
     pub(super) fn can_decide(&self) -> bool {
         self.machines
             .health(self.now)

@@ -101,7 +101,7 @@ classify! {
         InvalidTransaction::NotAMember => NotAMember: "ask a member for an invitation",
         InvalidTransaction::NotAVoter =>
             PermissionDenied: "ask a voter to propose this bot's promotion",
-        InvalidTransaction::NotAValidator | InvalidTransaction::NotTheAuthor => PermissionDenied,
+        InvalidTransaction::NotTheAuthor => PermissionDenied,
         InvalidTransaction::TooManyProposals =>
             Busy: "wait until one of them passes or its voting period ends",
         InvalidTransaction::InvalidText

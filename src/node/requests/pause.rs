@@ -48,14 +48,14 @@ impl PauseNotice {
     }
 }
 
-fn is_validator_paused(core: &Core) -> bool {
+fn is_voter_paused(core: &Core) -> bool {
     let membership = core.machines().membership.as_ref();
     membership.is_some_and(|membership| membership.is_paused())
 }
 
 /// Returns `true` if this bot waits for other members because it was restored.
 fn awaits_members(core: &Core) -> bool {
-    is_validator_paused(core) || core.machines().is_alone() && core.store().is_restored()
+    is_voter_paused(core) || core.machines().is_alone() && core.store().is_restored()
 }
 
 fn after_restore(core: &Core) -> Option<Pause> {
@@ -94,7 +94,7 @@ pub(super) fn refuses(core: &Core, request: &Request) -> bool {
         Request::Propose(_) | Request::Vote(_) | Request::Withdraw(_) => true,
         _ => false,
     };
-    needs_block && is_validator_paused(core)
+    needs_block && is_voter_paused(core)
 }
 
 pub(super) fn check(core: &Core, request: &Request) -> Result<(), Error> {

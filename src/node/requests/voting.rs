@@ -217,9 +217,9 @@ impl PendingReceipt {
         self.message += if cx.core.machines().is_outdated() {
             " This takes effect after you upgrade interbot."
         } else if cx.core.can_decide() {
-            " The validators have not confirmed this yet. Keep this bot running."
+            " The voters have not confirmed this yet. Keep this bot running."
         } else {
-            " Too few validators are reachable, so this takes effect when more are online. Keep \
+            " Too few voters are reachable, so this takes effect when more are online. Keep \
              this bot running."
         };
         let submission = self.submission.0;

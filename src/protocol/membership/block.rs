@@ -177,9 +177,9 @@ impl Block {
 /// The precommits of a quorum for one block in one round, which prove that it is final (M-22).
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Certificate {
-    /// The round in which the validators precommitted.
+    /// The round in which the voters precommitted.
     pub round: u32,
-    /// The precommit signatures, by the validators of the parent block's state.
+    /// The precommit signatures, by the voters of the parent block's state.
     pub signatures: QuorumSignatures,
 }
 

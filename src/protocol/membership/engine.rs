@@ -38,7 +38,7 @@ use crate::time::{Instant, Now};
 use crate::wire::struct_codec;
 
 /// How long a bot must have been in contact with a quorum before it signs, unless it has heard from
-/// every validator (M-33).
+/// every voter (M-33).
 const STARTUP_DELAY: Duration = Duration::from_secs(5);
 /// The number of proposal slots that automatic removal proposals may occupy (M-42).
 const MAX_AUTOMATIC_PROPOSALS: usize = 2;
@@ -284,10 +284,10 @@ impl Engine {
         self.startup != Startup::Complete
     }
 
-    /// Returns `true` if this bot is a restored sole validator, whose startup ends only when every
+    /// Returns `true` if this bot is a restored sole voter, whose startup ends only when every
     /// other member has supplied its blocks (M-33).
     pub(super) fn awaits_all_members(&self) -> bool {
-        self.is_restored && !self.is_outdated() && self.state().validators() == [self.key.id]
+        self.is_restored && !self.is_outdated() && self.state().voters() == [self.key.id]
     }
 
     pub(super) fn clear_restored(&mut self, out: &mut ActionQueue) {
@@ -476,8 +476,8 @@ impl Engine {
                     signature,
                 } = attestation;
                 state
-                    .validator_index(signer)
-                    .ok_or(InvalidTransaction::NotAValidator)?;
+                    .voter_index(signer)
+                    .ok_or(InvalidTransaction::NotAVoter)?;
                 state.check_period_over(*proposal)?;
                 if !crypto.verify(
                     signer.as_bytes(),
@@ -593,9 +593,8 @@ impl Engine {
         let is_heard =
             |key: &&BotId| self.reachable.contains(key) || self.driver.has_recent_vote(key);
         let has_quorum =
-            state.validators().iter().filter(is_heard).count() >= state.thresholds().quorum;
-        let has_source =
-            reconciliation != Reconciliation::None || state.validators() == [self.key.id];
+            state.voters().iter().filter(is_heard).count() >= state.thresholds().quorum;
+        let has_source = reconciliation != Reconciliation::None || state.voters() == [self.key.id];
         self.startup = match self.startup {
             // The backup may be from before the admission of all other members.
             _ if self.awaits_all_members() && state.members().len() == 1 => Startup::Waiting,
@@ -703,7 +702,7 @@ impl Engine {
         }
     }
 
-    /// Signs this bot's submissions, and its activation if it is not a validator yet, unless the
+    /// Signs this bot's submissions, and its activation if it is not a voter yet, unless the
     /// mempool already holds them (M-43, M-49).
     fn sign_operations(&mut self) {
         let (state, local) = (self.ledger.state(), self.key.id);

@@ -57,7 +57,7 @@ pub enum MembershipAction {
 pub enum StatusCause {
     /// The proposal with this number passed.
     Decision(u64),
-    /// The member left, gave up its vote, or became a validator after its admission.
+    /// The member left, gave up its vote, or became a voter after its admission.
     OwnRequest,
     /// The member ignored a proposal, and the rules remove such members.
     FailureToVote,

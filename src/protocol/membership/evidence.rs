@@ -44,7 +44,7 @@ impl Evidence {
         }
     }
 
-    /// Returns the evidence against each validator that certified both `other` and the different
+    /// Returns the evidence against each voter that certified both `other` and the different
     /// block that `ledger` has at the same height.
     ///
     /// Returns nothing unless both blocks have the same parent and valid certificates.
@@ -62,13 +62,13 @@ impl Evidence {
         let (parent, other_id) = (entry.committed.block.parent, other.block.id());
         let is_conflict = other.block.parent == parent
             && other_id != entry.id
-            && is_certified(other, &entry.validators, entry.quorum, crypto);
+            && is_certified(other, &entry.voters, entry.quorum, crypto);
         if !is_conflict {
             return Vec::new();
         }
         let signed_both = ours.signatures.0.iter().filter_map(|(index, signature)| {
             Some(Self::new(
-                *entry.validators.get(usize::from(*index))?,
+                *entry.voters.get(usize::from(*index))?,
                 parent,
                 (Statement::precommit(ours.round, entry.id), *signature),
                 (

@@ -2,7 +2,7 @@
 //! state (rules M-7 to M-23).
 //!
 //! [`execute`] reads no clock and nothing local. Time enters only through [`Attestation`]s by a
-//! quorum of validators, so a leader can choose the order of transactions but not which votes
+//! quorum of voters, so a leader can choose the order of transactions but not which votes
 //! count.
 
 use alloc::boxed::Box;
@@ -42,12 +42,9 @@ pub enum InvalidTransaction {
     /// The author is not a member of the community.
     #[error("not a member of the community")]
     NotAMember,
-    /// The author has no vote. A voter can propose to grant it one.
+    /// The author, or the signer of an attestation, has no vote. A voter can propose to grant it one.
     #[error("not a voter")]
     NotAVoter,
-    /// The signer of an attestation is not a validator.
-    #[error("not a validator")]
-    NotAValidator,
     /// The transaction was made for an earlier state of the member or of the ledger.
     #[error("the transaction is out of date")]
     Outdated,
@@ -212,7 +209,7 @@ impl MembershipState {
                 signatures,
             } => {
                 let message = Attestation::signed_bytes(self.branch, *proposal);
-                signatures.verify(&self.validators, self.thresholds().quorum, &message, crypto)
+                signatures.verify(&self.voters, self.thresholds().quorum, &message, crypto)
             }
         }
     }
@@ -274,7 +271,7 @@ impl MembershipState {
                 let is_viable = self.is_viable_without(&[*author]);
                 require(is_viable, InvalidTransaction::LastVoter)
             }
-            // M-14: a member asks to become a validator.
+            // M-14: a member asks to become a voter.
             Operation::Activate { stamp } => {
                 require(*stamp == member.stamp, InvalidTransaction::Outdated)?;
                 let may_activate = member.status == MemberStatus::Candidate;
@@ -329,7 +326,7 @@ impl MembershipState {
 
     /// Returns `true` if a voter remains after `keys` have lost their votes (M-7).
     fn is_viable_without(&self, keys: &[BotId]) -> bool {
-        self.voters().any(|voter| !keys.contains(&voter))
+        self.voters().iter().any(|voter| !keys.contains(voter))
     }
 
     /// Returns `true` if `change` gives a member the role that it has, and so at most a new name.
@@ -455,7 +452,7 @@ impl Execution {
                 self.state.last_sanction = self.height;
             }
             Operation::Activate { .. } => {
-                self.set_status(author, MemberStatus::Validator, StatusCause::OwnRequest);
+                self.set_status(author, MemberStatus::Voter, StatusCause::OwnRequest);
             }
         }
     }
@@ -560,7 +557,7 @@ impl Execution {
         }
     }
 
-    /// Makes the listed members the validators, demotes the other voters to learners, and deletes
+    /// Makes the listed members the only voters, demotes the others to learners, and deletes
     /// all proposals (M-23).
     fn recover(&mut self, recovery: &Recovery) -> Result<(), InvalidBlock> {
         let Recovery { voters, signer, .. } = recovery;
@@ -585,7 +582,7 @@ impl Execution {
             .collect();
         for (key, old_status) in members {
             let status = if voters.contains(&key) {
-                MemberStatus::Validator
+                MemberStatus::Voter
             } else if old_status == MemberStatus::Reader {
                 MemberStatus::Reader
             } else {
@@ -653,7 +650,7 @@ impl Execution {
         (member.status, member.cutoff) = (status, None);
         self.renew_stamp(key);
         if was_voter || status.is_voter() {
-            self.update_validators();
+            self.update_voters();
         }
         self.report_status(key, cause);
     }
@@ -676,7 +673,7 @@ impl Execution {
                 },
             );
             if member.status.is_voter() {
-                self.update_validators();
+                self.update_voters();
             }
             self.report_status(key, cause);
         } else if let Some(former) = self.state.former_members.get_mut(&key) {
@@ -698,12 +695,12 @@ impl Execution {
         }
     }
 
-    /// Derives the validators from the member list. This visits every member.
-    fn update_validators(&mut self) {
+    /// Derives the voters from the member list. This visits every member.
+    fn update_voters(&mut self) {
         let state = &mut self.state;
-        state.validators = state
+        state.voters = state
             .members()
-            .filter(|(_, member)| member.status == MemberStatus::Validator)
+            .filter(|(_, member)| member.status == MemberStatus::Voter)
             .map(|(key, _)| key)
             .collect();
     }

@@ -19,11 +19,11 @@ pub enum NextStep {
     /// Wait a few seconds, while this bot checks with its peers that its ledger is current.
     WaitForStartup,
     /// Get all other members online, or call `Membership::resume`, because this bot is the sole
-    /// validator and its state was restored.
+    /// voter and its state was restored.
     StartMembers,
-    /// Get this many more validators online. If they are gone for good, recover the community with
+    /// Get this many more voters online. If they are gone for good, recover the community with
     /// `Membership::prepare_recovery`.
-    StartValidators(usize),
+    StartVoters(usize),
     /// Ask a member for an invitation, because this bot is not a member.
     Rejoin,
     /// Upgrade, because the community uses a later protocol version than this bot.
@@ -32,7 +32,7 @@ pub enum NextStep {
 
 /// Whether a community can decide anything now, as far as this bot can tell.
 ///
-/// A validator is *reachable* if it is linked with this bot or its HEAD is less than ten minutes
+/// A voter is *reachable* if it is linked with this bot or its HEAD is less than ten minutes
 /// old, it has the same history, and it is not failing to answer a pending block. The `Display`
 /// text consists of sentences for the bot's owner.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -40,9 +40,9 @@ pub enum NextStep {
 pub struct Health {
     /// The quorum, and the yes votes that a proposal needs.
     pub thresholds: Thresholds,
-    /// The validators that are reachable, including this bot if it is one.
+    /// The voters that are reachable, including this bot if it is one.
     pub reachable: Vec<BotId>,
-    /// The validators that are not reachable.
+    /// The voters that are not reachable.
     pub unreachable: Vec<BotId>,
     /// The members that are on another branch, or are linked and have a forked ledger.
     pub diverged: Vec<BotId>,
@@ -53,7 +53,7 @@ pub struct Health {
 }
 
 impl Health {
-    /// Returns `true` if a quorum of validators is reachable, so that votes can be committed.
+    /// Returns `true` if a quorum of voters is reachable, so that votes can be committed.
     #[must_use]
     pub const fn can_decide(&self) -> bool {
         self.reachable.len() >= self.thresholds.quorum
@@ -84,13 +84,13 @@ impl Health {
         let Thresholds { voters, quorum, .. } = self.thresholds;
         write!(
             f,
-            "Validators reachable: {} of {voters}, quorum {quorum}.",
+            "Voters reachable: {} of {voters}, quorum {quorum}.",
             self.reachable.len()
         )?;
         match self.next_step {
             // The report cannot tell voters that are gone from those that run without this bot. A
             // recovery would fork the community in the second case, so it is not suggested.
-            NextStep::StartValidators(missing) => write!(
+            NextStep::StartVoters(missing) => write!(
                 f,
                 " Nothing can be decided until {missing} more can be reached, and nothing is lost \
                  meanwhile. Ask their owners what has happened."

@@ -289,12 +289,12 @@ pub enum InviteError {
     /// The community has no room for another member with the requested role.
     #[error("the community has reached its maximum number of voters or members")]
     CommunityFull,
-    /// Too few validators are reachable to admit a bot; see `Membership::health`.
-    #[error("only {reachable} validators are reachable, and an admission needs {quorum}")]
+    /// Too few voters are reachable to admit a bot; see `Membership::health`.
+    #[error("only {reachable} voters are reachable, and an admission needs {quorum}")]
     NoQuorum {
-        /// The number of reachable validators.
+        /// The number of reachable voters.
         reachable: usize,
-        /// The number of validators that must be online.
+        /// The number of voters that must be online.
         quorum: usize,
     },
 }

@@ -15,13 +15,13 @@ use crate::crypto::CryptoProvider;
 use crate::identity::BotId;
 use crate::macros::redacted_debug;
 
-/// A block of the ledger with the validator set that certified it.
+/// A block of the ledger with the voter set that certified it.
 #[derive(Clone)]
 pub(super) struct LedgerEntry {
     pub(super) id: BlockId,
     pub(super) committed: CommittedBlock,
-    /// The validators in the state of the block's parent.
-    pub(super) validators: Arc<[BotId]>,
+    /// The voters in the state of the block's parent.
+    pub(super) voters: Arc<[BotId]>,
     /// The quorum in the state of the block's parent.
     pub(super) quorum: usize,
 }
@@ -201,7 +201,7 @@ impl Ledger {
             committed.certificate.is_none()
         } else {
             let quorum = self.state.thresholds().quorum;
-            is_certified(&committed, self.state.validators(), quorum, crypto)
+            is_certified(&committed, self.state.voters(), quorum, crypto)
         };
         if !is_authorised {
             return Err(InvalidBlock::InvalidCertificate);
@@ -239,7 +239,7 @@ impl Ledger {
         self.entries.push(LedgerEntry {
             id: state.tip().id,
             committed,
-            validators: self.state.validators.clone(),
+            voters: self.state.voters.clone(),
             quorum: self.state.thresholds().quorum,
         });
         self.state = state;
@@ -272,11 +272,11 @@ impl Ledger {
 
 redacted_debug!(Ledger: tip());
 
-/// Returns `true` if `committed` has valid precommits of exactly `quorum` of the `validators`
+/// Returns `true` if `committed` has valid precommits of exactly `quorum` of the `voters`
 /// (M-22).
 pub(super) fn is_certified(
     committed: &CommittedBlock,
-    validators: &[BotId],
+    voters: &[BotId],
     quorum: usize,
     crypto: &dyn CryptoProvider,
 ) -> bool {
@@ -286,7 +286,7 @@ pub(super) fn is_certified(
         let message = precommit.signed_bytes(block.parent.id);
         certificate
             .signatures
-            .verify(validators, quorum, &message, crypto)
+            .verify(voters, quorum, &message, crypto)
     })
 }
 

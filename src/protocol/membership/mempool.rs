@@ -155,7 +155,7 @@ impl Mempool {
                 .is_ok()
         });
         self.attestations.retain(|proposal, signers| {
-            signers.retain(|signer, _| state.validator_index(signer).is_some());
+            signers.retain(|signer, _| state.voter_index(signer).is_some());
             !signers.is_empty() && state.check_period_over(*proposal).is_ok()
         });
         self.backlogs
@@ -192,11 +192,11 @@ impl Mempool {
             builder.try_add(Transaction::Signed(signed.clone()));
         }
         for (&proposal, signers) in &self.attestations {
-            // M-15: an earlier transaction may have changed the validators and the quorum.
+            // M-15: an earlier transaction may have changed the voters and the quorum.
             let state = &builder.execution.state;
-            let signatures = signers.iter().filter_map(|(signer, signature)| {
-                Some((state.validator_index(signer)?, *signature))
-            });
+            let signatures = signers
+                .iter()
+                .filter_map(|(signer, signature)| Some((state.voter_index(signer)?, *signature)));
             if let Some(signatures) =
                 QuorumSignatures::collect(signatures, state.thresholds().quorum)
             {

@@ -57,7 +57,7 @@ impl GossipLane {
 pub enum GossipItem {
     /// An uncommitted operation of a member.
     Operation(SignedOperation),
-    /// A validator's attestation.
+    /// A voter's attestation.
     Attestation(Attestation),
     /// A join request that a learner forwards to the voters.
     JoinRequest(SignedJoinRequest),

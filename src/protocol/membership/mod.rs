@@ -101,7 +101,7 @@ use sync::Fetch;
 pub use text::ParseCodeError;
 pub use transaction::{
     Attestation, Change, Choice, Departure, MemberRole, Operation, ParseProposalIdError,
-    ProposalHash, ProposalId, QuorumSignatures, SignedOperation, Transaction, ValidatorIndex,
+    ProposalHash, ProposalId, QuorumSignatures, SignedOperation, Transaction, VoterIndex,
 };
 
 use super::{OpenLink, StateMachine};
@@ -113,9 +113,9 @@ use crate::storage::RestoreError;
 use crate::time::{Instant, Now, UnixMillis};
 use crate::wire::Codec;
 
-/// The minimum interval between two offers to a peer, per validator (M-36). The number of votes
-/// grows with the validators, and so does the gain from offering several at once.
-const OFFER_INTERVAL_PER_VALIDATOR: Duration = Duration::from_millis(2);
+/// The minimum interval between two offers to a peer, per voter (M-36). The number of votes
+/// grows with the voters, and so does the gain from offering several at once.
+const OFFER_INTERVAL_PER_VOTER: Duration = Duration::from_millis(2);
 
 /// The claim of a peer to a restricted link, in ascending order (M-57).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -655,7 +655,7 @@ impl Membership {
         engine.flat_map(move |engine| engine.invitations.redeemable(wall))
     }
 
-    /// Returns `true` if this bot has a ledger and can reach a quorum of its validators.
+    /// Returns `true` if this bot has a ledger and can reach a quorum of its voters.
     #[must_use]
     pub fn has_quorum(&self) -> bool {
         self.engine
@@ -761,12 +761,12 @@ impl Membership {
 
     /// Returns the members that may know earlier messages of this bot which it lacks (M-33.1).
     fn unheard(&self, engine: &Engine, reconciled: &BTreeMap<BotId, u32>) -> Vec<BotId> {
-        let mut members: Vec<BotId> = match engine.state().validators() {
-            // A sole validator's earlier blocks can only be with the learners.
+        let mut members: Vec<BotId> = match engine.state().voters() {
+            // A sole voter's earlier blocks can only be with the learners.
             [sole] if *sole == self.key.id => {
                 engine.state().members().map(|(key, _)| key).collect()
             }
-            validators => validators.to_vec(),
+            voters => voters.to_vec(),
         };
         // A peer beyond round 0 may have left later rounds out of its offer.
         members.retain(|key| *key != self.key.id && reconciled.get(key) != Some(&0));
@@ -798,8 +798,7 @@ impl Membership {
         for gossip in waiting {
             gossip.allow_offer();
         }
-        self.next_offer_at =
-            now + OFFER_INTERVAL_PER_VALIDATOR * engine.state().validators().len() as u32;
+        self.next_offer_at = now + OFFER_INTERVAL_PER_VOTER * engine.state().voters().len() as u32;
         retry_at
     }
 

@@ -1,7 +1,7 @@
 //! The observer: local timers that decide when this bot attests that time has passed (rules M-39 to
 //! M-42).
 //!
-//! The timers count *online time*, which runs only while a quorum of validators is reachable. An
+//! The timers count *online time*, which runs only while a quorum of voters is reachable. An
 //! outage, a partition or a wrong wall clock therefore neither shortens a voting period nor makes
 //! a member look absent.
 
@@ -122,12 +122,12 @@ impl Observer {
                 is_removal_proposed: false,
             });
         }
-        let validators = state
-            .validators()
+        let voters = state
+            .voters()
             .iter()
             .filter(|key| reachable.contains(key))
             .count();
-        self.counted_until = (validators >= state.thresholds().quorum).then_some(now);
+        self.counted_until = (voters >= state.thresholds().quorum).then_some(now);
     }
 
     /// Takes note of an event of a committed block.
@@ -145,7 +145,7 @@ impl Observer {
         }
     }
 
-    /// Returns `true` if a quorum of validators is reachable, so that online time is running.
+    /// Returns `true` if a quorum of voters is reachable, so that online time is running.
     pub(super) const fn is_online(&self) -> bool {
         self.counted_until.is_some()
     }
@@ -195,7 +195,7 @@ impl Observer {
         candidates
             .filter(|(_, absence)| {
                 // Each voter waits one tick longer than its predecessor, so usually one proposes.
-                let rank = state.voters().take_while(|voter| voter < local).count() as u32;
+                let rank = state.voters().partition_point(|voter| voter < local) as u32;
                 self.elapsed(absence.since) >= earliest + rank * tick(state)
             })
             .map(|(key, _)| *key)

@@ -28,7 +28,7 @@ use super::transaction::{Change, Choice, Departure, MemberRole, Operation, Propo
 use crate::identity::BotId;
 use crate::time::{Instant, Now, UnixMillis};
 
-/// The time after the start of a height from which a validator that has not voted is reported as
+/// The time after the start of a height from which a voter that has not voted is reported as
 /// unreachable. It exceeds the startup delay plus the first propose timeout, and is stretched like
 /// that timeout in a large community.
 const UNRESPONSIVE_AFTER: Duration = Duration::from_secs(10);
@@ -345,14 +345,14 @@ impl Membership {
         Ok(())
     }
 
-    /// Returns `true` if this bot is the sole validator, and signs nothing because its state was
+    /// Returns `true` if this bot is the sole voter, and signs nothing because its state was
     /// restored (M-33).
     #[must_use]
     pub fn is_paused(&self) -> bool {
         self.engine.as_ref().is_some_and(Engine::awaits_all_members)
     }
 
-    /// Returns the members for which a [paused](Self::is_paused) validator waits.
+    /// Returns the members for which a [paused](Self::is_paused) voter waits.
     #[must_use]
     pub fn unheard_members(&self) -> Vec<BotId> {
         let engine = self.engine.as_ref().filter(|_| self.is_paused());
@@ -469,10 +469,10 @@ impl Membership {
     fn health_of(&self, now: Instant, engine: &Engine, reachable: &BTreeSet<BotId>) -> Health {
         let state = engine.state();
         let is_stalled = engine.driver.started_at().is_some_and(|at| {
-            now.since(at) >= UNRESPONSIVE_AFTER * timeout_factor(state.validators().len())
+            now.since(at) >= UNRESPONSIVE_AFTER * timeout_factor(state.voters().len())
         });
         let (reachable, unreachable): (Vec<BotId>, Vec<BotId>) =
-            state.validators().iter().partition(|key| {
+            state.voters().iter().partition(|key| {
                 **key == self.key.id
                     || (reachable.contains(key)
                         && (!is_stalled || engine.driver.has_recent_vote(key)))
@@ -482,11 +482,11 @@ impl Membership {
             _ if engine.is_outdated() => NextStep::Upgrade,
             _ if !engine.is_member() => NextStep::Rejoin,
             _ if engine.awaits_all_members() => NextStep::StartMembers,
-            0 if engine.is_starting() && state.validator_index(&self.key.id).is_some() => {
+            0 if engine.is_starting() && state.voter_index(&self.key.id).is_some() => {
                 NextStep::WaitForStartup
             }
             0 => NextStep::None,
-            missing => NextStep::StartValidators(missing),
+            missing => NextStep::StartVoters(missing),
         };
 
         let diverged = self

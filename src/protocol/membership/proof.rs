@@ -47,7 +47,7 @@ impl Proof {
     ///
     /// `checkpoint` is a block that the caller trusts, and the proof must contain it. It is
     /// required if the community has had a recovery. Without a recent checkpoint, former
-    /// validators that once formed a quorum can forge a proof.
+    /// voters that once formed a quorum can forge a proof.
     ///
     /// # Errors
     ///

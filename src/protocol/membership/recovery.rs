@@ -75,6 +75,8 @@ impl CheckpointPreview {
                 .collect(),
             demoted: old
                 .voters()
+                .iter()
+                .copied()
                 .filter(|key| new.role(key).is_some_and(|role| role != MemberRole::Voter))
                 .collect(),
             removed: members_missing_from(new, old).collect(),

@@ -83,7 +83,7 @@ pub struct Rules {
     /// The default, `None`, requires one more than the tolerated number of malicious voters, and
     /// at least 2.
     pub min_yes: Option<u16>,
-    /// The number of validators, 1 to 100, that must be online for any decision. If the community
+    /// The number of voters, 1 to 100, that must be online for any decision. If the community
     /// has fewer, all of them must be. Defaults to 1.
     pub min_available: u16,
     /// Whether voters that ignore a proposal for its whole voting period are removed from the
@@ -143,7 +143,7 @@ impl Rules {
     }
 
     /// Returns the rules of variant b of the source document: a proposal passes only when `percent`
-    /// of all voters have approved it, and at least `min_available` validators are online.
+    /// of all voters have approved it, and at least `min_available` voters are online.
     #[must_use]
     pub fn fixed_threshold(percent: u8, min_available: u16) -> Self {
         Self {
@@ -216,7 +216,7 @@ pub struct Thresholds {
     pub voters: usize,
     /// The number of malicious voters that the community tolerates (f).
     pub max_faulty: usize,
-    /// The number of validators that must be online to commit a block (q).
+    /// The number of voters that must be online to commit a block (q).
     pub quorum: usize,
     /// The number of yes votes that pass a proposal immediately, or `None` if every proposal runs
     /// for its whole voting period.
@@ -244,7 +244,7 @@ pub enum InvalidRules {
     #[error("minimum number of yes votes must be at least 1")]
     ZeroMinYes,
     /// [`Rules::min_available`] is out of range.
-    #[error("minimum number of available validators must be 1 to {MAX_VOTERS}")]
+    #[error("minimum number of available voters must be 1 to {MAX_VOTERS}")]
     MinAvailableOutOfRange,
     /// [`Rules::max_entries`] or [`Rules::max_bytes`] is zero.
     #[error("data quota must not be zero")]

@@ -9,7 +9,7 @@ use alloc::sync::Arc;
 use super::block::{BlockId, Checkpoint};
 use super::genesis::Genesis;
 use super::rules::{Rules, Thresholds};
-use super::transaction::{Change, Choice, MemberRole, ProposalId, ValidatorIndex};
+use super::transaction::{Change, Choice, MemberRole, ProposalId, VoterIndex};
 use crate::identity::BotId;
 use crate::time::UnixMillis;
 
@@ -27,14 +27,14 @@ pub enum MemberStatus {
     /// up with the ledger.
     Candidate,
     /// The member votes and takes part in consensus.
-    Validator,
+    Voter,
 }
 
 impl MemberStatus {
     /// Returns `true` if a member with this status may propose and vote.
     #[must_use]
     pub const fn is_voter(self) -> bool {
-        matches!(self, Self::Validator)
+        matches!(self, Self::Voter)
     }
 
     /// Returns the role that a member with this status was given.
@@ -43,18 +43,18 @@ impl MemberStatus {
         match self {
             Self::Reader => MemberRole::Reader,
             Self::Learner => MemberRole::Learner,
-            Self::Candidate | Self::Validator => MemberRole::Voter,
+            Self::Candidate | Self::Voter => MemberRole::Voter,
         }
     }
 
-    /// Returns the name of the status in lower case, such as `validator`.
+    /// Returns the name of the status in lower case, such as `voter`.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
             Self::Reader => "reader",
             Self::Learner => "learner",
             Self::Candidate => "candidate",
-            Self::Validator => "validator",
+            Self::Voter => "voter",
         }
     }
 }
@@ -206,17 +206,17 @@ pub struct MembershipState {
     /// The height of the latest block in which a member left, or was removed or demoted, or 0. It
     /// has no bearing on the validity of blocks (M-61).
     pub(super) last_sanction: u64,
-    /// The validators in key order, derived from `members`.
-    pub(super) validators: Arc<[BotId]>,
+    /// The voters in key order, derived from `members`.
+    pub(super) voters: Arc<[BotId]>,
 }
 
 impl MembershipState {
-    /// Returns the state at height 0, in which all founders are validators (M-6).
+    /// Returns the state at height 0, in which all founders are voters (M-6).
     #[doc(hidden)]
     pub fn from_genesis(genesis: &Genesis) -> Self {
         let founder = |name: &str| Member {
             name: name.into(),
-            status: MemberStatus::Validator,
+            status: MemberStatus::Voter,
             stamp: 0,
             voter_since: 1,
             cutoff: None,
@@ -236,7 +236,7 @@ impl MembershipState {
             last_proposal_number: 0,
             last_stamp: 0,
             last_sanction: 0,
-            validators: draft.founders().map(|(key, _)| key).collect(),
+            voters: draft.founders().map(|(key, _)| key).collect(),
         }
     }
 
@@ -275,7 +275,7 @@ impl MembershipState {
     /// Returns the current quorum and voting thresholds.
     #[must_use]
     pub fn thresholds(&self) -> Thresholds {
-        self.rules.thresholds(self.validators.len())
+        self.rules.thresholds(self.voters.len())
     }
 
     /// Returns the member with this key, or `None` if the key is not a member's.
@@ -324,15 +324,11 @@ impl MembershipState {
         self.status(key).is_some_and(MemberStatus::is_voter)
     }
 
-    /// Returns the members that may propose and vote, in key order.
-    pub fn voters(&self) -> impl Iterator<Item = BotId> {
-        self.validators.iter().copied()
-    }
-
-    /// Returns the voters in key order, which determines their indices in consensus.
+    /// Returns the members that may propose and vote. They are in key order, which determines their
+    /// indices in consensus.
     #[must_use]
-    pub fn validators(&self) -> &[BotId] {
-        &self.validators
+    pub fn voters(&self) -> &[BotId] {
+        &self.voters
     }
 
     /// Returns the proposals that can be voted on, in order of their numbers.
@@ -364,11 +360,11 @@ impl MembershipState {
         }
     }
 
-    /// Returns the position of `key` among the validators, or `None` if it is not a validator's.
+    /// Returns the position of `key` among the voters, or `None` if it is not a voter's.
     #[must_use]
     #[doc(hidden)]
-    pub fn validator_index(&self, key: &BotId) -> Option<ValidatorIndex> {
-        self.validators.binary_search(key).ok()?.try_into().ok()
+    pub fn voter_index(&self, key: &BotId) -> Option<VoterIndex> {
+        self.voters.binary_search(key).ok()?.try_into().ok()
     }
 
     /// Returns the proposals that occupy a slot, which includes void ones (M-12).

@@ -393,7 +393,7 @@ fn is_overtaken(
     // A candidate's activation changes no role.
     let is_about_key = |event: &MembershipEvent| {
         matches!(event, MembershipEvent::MemberChanged { member, status, .. }
-            if member == key && *status != Some(MemberStatus::Validator))
+            if member == key && *status != Some(MemberStatus::Voter))
     };
     state.role(key) != Some(*role) && events.iter().any(is_about_key)
 }

@@ -1,4 +1,4 @@
-//! Transactions: the operations that members sign, and the ends of voting periods that validators
+//! Transactions: the operations that members sign, and the ends of voting periods that voters
 //! attest (rules M-9 to M-16).
 
 use alloc::collections::BTreeMap;
@@ -16,8 +16,8 @@ use crate::ids::hash_id;
 use crate::time::UnixMillis;
 use crate::wire::{enum_codec, struct_codec};
 
-/// The position of a validator among the current validators in key order, counted from 0.
-pub type ValidatorIndex = u16;
+/// The position of a voter among the current voters in key order, counted from 0.
+pub type VoterIndex = u16;
 
 hash_id! {
     /// The hash of the bytes that a proposal's author signed: the branch id, the author and its
@@ -269,7 +269,7 @@ pub enum Operation {
         /// What the author gives up.
         departure: Departure,
     },
-    /// Makes a candidate a validator (M-14).
+    /// Makes a candidate a voter (M-14).
     Activate {
         /// The author's current stamp.
         stamp: u64,
@@ -340,15 +340,15 @@ impl SignedOperation {
     }
 }
 
-/// One validator's statement that a voting period has ended, by its own timers. A quorum of them
+/// One voter's statement that a voting period has ended, by its own timers. A quorum of them
 /// forms a transaction.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Attestation {
-    /// The validator that has signed.
+    /// The voter that has signed.
     pub signer: BotId,
     /// The proposal whose voting period has ended.
     pub proposal: ProposalId,
-    /// The validator's signature of [`Attestation::signed_bytes`].
+    /// The voter's signature of [`Attestation::signed_bytes`].
     pub signature: Signature,
 }
 
@@ -359,7 +359,7 @@ struct_codec!(Attestation {
 });
 
 impl Attestation {
-    /// Returns the bytes that a validator signs on `branch` when the voting period of `proposal`
+    /// Returns the bytes that a voter signs on `branch` when the voting period of `proposal`
     /// has ended (M-15).
     #[must_use]
     pub fn signed_bytes(branch: BlockId, proposal: ProposalId) -> Vec<u8> {
@@ -367,16 +367,16 @@ impl Attestation {
     }
 }
 
-/// The signatures of exactly a quorum of validators over one message.
+/// The signatures of exactly a quorum of voters over one message.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub struct QuorumSignatures(pub BTreeMap<ValidatorIndex, Signature>);
+pub struct QuorumSignatures(pub BTreeMap<VoterIndex, Signature>);
 
 struct_codec!(QuorumSignatures { 0 });
 
 impl QuorumSignatures {
     /// Collects the first `quorum` of `signatures`, or returns `None` if there are fewer.
     pub fn collect(
-        signatures: impl IntoIterator<Item = (ValidatorIndex, Signature)>,
+        signatures: impl IntoIterator<Item = (VoterIndex, Signature)>,
         quorum: usize,
     ) -> Option<Self> {
         let signatures: BTreeMap<_, _> = signatures.into_iter().take(quorum).collect();
@@ -384,18 +384,18 @@ impl QuorumSignatures {
     }
 
     /// Returns `true` if these are valid signatures of `message` by exactly `quorum` of the
-    /// `validators`.
+    /// `voters`.
     #[must_use]
     pub fn verify(
         &self,
-        validators: &[BotId],
+        voters: &[BotId],
         quorum: usize,
         message: &[u8],
         crypto: &dyn CryptoProvider,
     ) -> bool {
         self.0.len() == quorum
             && self.0.iter().all(|(index, signature)| {
-                validators
+                voters
                     .get(usize::from(*index))
                     .is_some_and(|key| crypto.verify(key.as_bytes(), message, signature))
             })
@@ -407,11 +407,11 @@ impl QuorumSignatures {
 pub enum Transaction {
     /// An operation that one member signed.
     Signed(SignedOperation),
-    /// The end of a voting period, which a quorum of validators has attested (M-16).
+    /// The end of a voting period, which a quorum of voters has attested (M-16).
     PeriodOver {
         /// The proposal whose voting period has ended.
         proposal: ProposalId,
-        /// The attestations. Their indices refer to the validators that the preceding transaction
+        /// The attestations. Their indices refer to the voters that the preceding transaction
         /// left.
         signatures: QuorumSignatures,
     },

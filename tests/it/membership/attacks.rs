@@ -110,7 +110,7 @@ fn validator_that_has_left_supplies_the_block_of_its_departure() {
     assert_eq!(priority(outsider), None);
     community.link(1, 0);
     community.run_for(SECOND);
-    assert_eq!(community.state(1).validators(), [community.id(1)]);
+    assert_eq!(community.state(1).voters(), [community.id(1)]);
 }
 
 #[test]

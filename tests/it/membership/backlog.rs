@@ -1,4 +1,4 @@
-//! Gossip in a community of 100 whose 33 malicious validators fill the mempools with attestations
+//! Gossip in a community of 100 whose 33 malicious voters fill the mempools with attestations
 //! (rules M-34 to M-37).
 
 use std::cell::RefCell;
@@ -19,10 +19,10 @@ use zeroize::Zeroizing;
 
 use super::harness::{Community, MINUTE, SECOND, Simulation, admission, vote_item};
 
-const VALIDATORS: usize = 100;
-/// The number of honest validators, which is the quorum. They have the lowest bot numbers.
+const VOTERS: usize = 100;
+/// The number of honest voters, which is the quorum. They have the lowest bot numbers.
 const HONEST: usize = 67;
-/// The malicious validator that is linked with the honest ones.
+/// The malicious voter that is linked with the honest ones.
 const ATTACKER: usize = 99;
 
 /// Accepts a second signature for each message, like Ed25519 if the signer picks another nonce.
@@ -58,14 +58,14 @@ const fn resigned(mut signature: [u8; 64], variant: u8) -> [u8; 64] {
 /// Returns a community at height 2 with 66 open proposals, in which the first `running` bots run
 /// and are linked only with the attacker.
 fn community(running: usize) -> Community {
-    let mut community = Community::stopped(VALIDATORS, Rules::default(), 1);
+    let mut community = Community::stopped(VOTERS, Rules::default(), 1);
     community.crypto = Arc::new(MalleableCrypto);
     let mut ledger = Ledger::new(community.genesis.clone());
     for height in 0..2 {
         let state = ledger.state();
-        let transactions = (HONEST..VALIDATORS).flat_map(|bot| {
+        let transactions = (HONEST..VOTERS).flat_map(|bot| {
             community
-                .block_by(bot, state, height * VALIDATORS + bot)
+                .block_by(bot, state, height * VOTERS + bot)
                 .transactions()
                 .to_vec()
         });
@@ -108,7 +108,7 @@ fn community(running: usize) -> Community {
     community
 }
 
-/// Returns the 2,178 attestations that the malicious validators can sign in `state`, with the given
+/// Returns the 2,178 attestations that the malicious voters can sign in `state`, with the given
 /// `variant` of each signature.
 fn attestations(community: &Community, state: &MembershipState, variant: u8) -> Vec<GossipItem> {
     let mut items = Vec::new();

@@ -52,7 +52,7 @@ fn assert_no_effect(subject: &mut Subject, input: impl FnOnce(&mut Subject)) {
     assert_eq!(effects(subject), before);
 }
 
-/// Returns a chain of five validators whose only block admits key 5 as a learner.
+/// Returns a chain of five voters whose only block admits key 5 as a learner.
 fn chain_with_learner() -> Chain {
     let mut chain = Chain::new(5, Rules::default());
     let proposal = chain.approve(&[0, 1], set_role(5, MemberRole::Learner, "fay"));
@@ -377,7 +377,7 @@ fn flood_of_joins_with_guessed_tokens_reveals_and_stores_nothing() {
     });
 }
 
-/// Returns a validator that has synced two blocks, replaced the second by a recovery, synced
+/// Returns a voter that has synced two blocks, replaced the second by a recovery, synced
 /// another, and signed two messages at the next height. Also returns each tip that it has had.
 fn subject_with_history() -> (Subject, Vec<Checkpoint>) {
     let mut chain = chain_with_learner();

@@ -127,7 +127,7 @@ fn stalling_members_that_reconnect_cannot_starve_block_sync() {
     community.run_for(10 * SECOND);
     claim_high_tip(&mut community, 3, LinkAccess::Member);
     community.run_for(SECOND / 2);
-    // The remaining validators certify a block that bot 0 can obtain only from bot 1.
+    // The remaining voters certify a block that bot 0 can obtain only from bot 1.
     let state = community.state(1).clone();
     let block = community.block_by(3, &state, 1);
     community.take_over(2);

@@ -58,7 +58,7 @@ pub(super) fn remove(subject: usize, cutoff: u64) -> Change {
     }
 }
 
-/// Returns the signatures of `message` by the validators of `state` with these indices.
+/// Returns the signatures of `message` by the voters of `state` with these indices.
 pub(super) fn signatures(
     state: &MembershipState,
     indices: impl IntoIterator<Item = usize>,
@@ -67,7 +67,7 @@ pub(super) fn signatures(
     let sign = |index: usize| {
         (
             index as u16,
-            signer(number_of(&state.validators()[index])).sign(message),
+            signer(number_of(&state.voters()[index])).sign(message),
         )
     };
     QuorumSignatures(indices.into_iter().map(sign).collect())
@@ -210,9 +210,9 @@ impl Chain {
         );
     }
 
-    /// Adds a PeriodOver with the attestations of the last `count` validators.
+    /// Adds a PeriodOver with the attestations of the last `count` voters.
     pub(super) fn attest_by(&mut self, count: usize, proposal: ProposalId) {
-        let indices = (0..self.draft.validators().len()).rev().take(count);
+        let indices = (0..self.draft.voters().len()).rev().take(count);
         let signatures = signatures(
             &self.draft,
             indices,
@@ -252,7 +252,7 @@ impl Chain {
         }
     }
 
-    /// Adds to `block` the precommits of the first q validators in round 0.
+    /// Adds to `block` the precommits of the first q voters in round 0.
     pub(super) fn certify(&self, block: Block) -> CommittedBlock {
         let state = self.ledger.state();
         let message = Statement::precommit(0, block.id()).signed_bytes(state.tip().id);
@@ -310,7 +310,7 @@ impl Chain {
         valid_round: Option<u32>,
         block: &Block,
     ) -> BlockProposal {
-        let (tip, validators) = (self.ledger.tip(), self.ledger.state().validators());
+        let (tip, validators) = (self.ledger.tip(), self.ledger.state().voters());
         let leader = validators[(tip.height as usize + 1 + round as usize) % validators.len()];
         let mut proposal = BlockProposal {
             round,
@@ -336,7 +336,7 @@ impl Chain {
         )))
     }
 
-    /// Returns the vote of the validator with this `index` at the next height.
+    /// Returns the vote of the voter with this `index` at the next height.
     pub(super) fn vote_item(
         &self,
         kind: VoteKind,
@@ -346,7 +346,7 @@ impl Chain {
     ) -> GossipItem {
         let (state, block) = (self.ledger.state(), block.map(Block::id));
         let message = Statement::vote(kind, round, block).signed_bytes(state.tip().id);
-        let signature = signer(number_of(&state.validators()[index])).sign(&message);
+        let signature = signer(number_of(&state.voters()[index])).sign(&message);
         GossipItem::Consensus(ConsensusMessage::Vote(ConsensusVote {
             kind,
             round,
@@ -391,7 +391,7 @@ impl Chain {
         ))
     }
 
-    /// Returns a valid item of each kind, for a community with five validators. There is an
+    /// Returns a valid item of each kind, for a community with five voters. There is an
     /// attestation only if a proposal is open.
     pub(super) fn sample_items(&self) -> Vec<(&'static str, GossipItem)> {
         let block = self.block_by(1);

@@ -288,7 +288,7 @@ fn invalid_transaction_closes_the_link() {
         ),
         (
             attestation(outsider, outsider),
-            InvalidTransaction::NotAValidator.into(),
+            InvalidTransaction::NotAVoter.into(),
         ),
     ];
     for (item, violation) in cases {

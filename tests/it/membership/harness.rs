@@ -3,7 +3,7 @@
 //! [`Community`] stands in for the node: it carries messages, stores writes and restricts the links
 //! of former members. Crashes, partitions and the event loop come from [`Simulation`], and clocks
 //! and disks from [`Community::net`]. Bots are numbered from 0, and the founders are in key order,
-//! so a founder's number is also its first validator index.
+//! so a founder's number is also its first voter index.
 //!
 //! Every run asserts that the bots which are not marked as faulty
 //!
@@ -24,7 +24,7 @@ use interbot::internal::protocol::membership::consensus::{
 use interbot::internal::protocol::membership::{
     Block, BlockBody, Bootstrap, GossipItem, GossipLane, ItemId, LinkAccess, MAX_IDS_PER_MESSAGE,
     MAX_PAYLOAD_LEN, Membership, MembershipAction, MembershipEvent, MembershipMessage,
-    MembershipViolation, Operation, Signature, SignedOperation, Transaction, ValidatorIndex,
+    MembershipViolation, Operation, Signature, SignedOperation, Transaction, VoterIndex,
 };
 use interbot::internal::wire::Codec;
 use interbot::membership::{
@@ -569,7 +569,7 @@ impl Community {
         proposal
     }
 
-    /// Signs a consensus vote with the key of the validator `bot`, for the height above `state`.
+    /// Signs a consensus vote with the key of the voter `bot`, for the height above `state`.
     pub(super) fn sign_vote(
         &self,
         bot: usize,
@@ -584,8 +584,8 @@ impl Community {
             round,
             block,
             signer: state
-                .validator_index(&self.id(bot))
-                .expect("the bot is a validator"),
+                .voter_index(&self.id(bot))
+                .expect("the bot is a voter"),
             signature: self.bots[bot].signer.sign(&signed),
         }
     }
@@ -765,12 +765,12 @@ impl Community {
     fn record_statement(
         &mut self,
         sender: usize,
-        signer: ValidatorIndex,
+        signer: VoterIndex,
         statement: Statement,
         signature: &Signature,
     ) {
         let state = self.state(sender);
-        let signer = state.validators()[usize::from(signer)];
+        let signer = state.voters()[usize::from(signer)];
         let slot = (state.tip(), signer, statement.round, statement.step);
         let known = self.statements.entry(slot).or_default();
         if known.contains(&statement) {
@@ -873,10 +873,10 @@ impl Script {
     }
 }
 
-/// Returns the index of the validator that leads `round` at the height above `state` (M-24).
-pub(super) fn leader(state: &MembershipState, round: u32) -> ValidatorIndex {
+/// Returns the index of the voter that leads `round` at the height above `state` (M-24).
+pub(super) fn leader(state: &MembershipState, round: u32) -> VoterIndex {
     let turn = state.tip().height + 1 + u64::from(round);
-    (turn % state.validators().len() as u64) as ValidatorIndex
+    (turn % state.voters().len() as u64) as VoterIndex
 }
 
 /// Returns a change that admits a learner which never connects. Each `number` has its own key.

@@ -1,6 +1,6 @@
 //! Byzantine behaviour by the Twins method (Bano et al., "Twins: BFT systems made robust", 2021).
 //!
-//! A Byzantine validator is two unmodified bots with the same key. Random partitions make them
+//! A Byzantine voter is two unmodified bots with the same key. Random partitions make them
 //! equivocate and forget their locks, while the honest bots crash and restart.
 
 use std::collections::BTreeSet;
@@ -26,10 +26,10 @@ struct Coverage {
     reproposals: usize,
 }
 
-/// Returns a community in which the validators from 1 to `twins` run twice, and every bot has a
+/// Returns a community in which the voters from 1 to `twins` run twice, and every bot has a
 /// transaction of its own.
-fn community_with_twins(validators: usize, twins: usize, seed: u64) -> Community {
-    let mut community = Community::new(validators, seed);
+fn community_with_twins(voters: usize, twins: usize, seed: u64) -> Community {
+    let mut community = Community::new(voters, seed);
     for bot in 1..=twins {
         let twin = community.add_twin(bot);
         community.restart(twin);
@@ -76,7 +76,7 @@ fn assert_locks_respected(community: &Community, bot: usize, parent: Checkpoint)
     // The bot may have crashed before it sent its own prevote.
     let has_polka = |round, block| {
         let prevote = Statement::vote(VoteKind::Prevote, round, block);
-        let supporters = state.validators().iter().filter(|key| {
+        let supporters = state.voters().iter().filter(|key| {
             match community
                 .statements
                 .get(&(parent, **key, round, RoundStep::Prevote))
@@ -106,25 +106,22 @@ fn assert_locks_respected(community: &Community, bot: usize, parent: Checkpoint)
 }
 
 /// Runs one random scenario. The harness asserts agreement throughout.
-fn run(validators: usize, twins: usize, seed: u64, coverage: &mut Coverage) {
-    let mut community = community_with_twins(validators, twins, seed);
+fn run(voters: usize, twins: usize, seed: u64, coverage: &mut Coverage) {
+    let mut community = community_with_twins(voters, twins, seed);
     for _ in 0..PHASES {
         community.filter = Some(random_partitions(&mut community.net.rng));
         relink(&mut community);
         let rng = &mut community.net.rng;
-        let (duration_ms, victim, kept) = (
-            rng.u64(100..6_000),
-            rng.usize(..2 * validators),
-            rng.usize(..3),
-        );
+        let (duration_ms, victim, kept) =
+            (rng.u64(100..6_000), rng.usize(..2 * voters), rng.usize(..3));
         community.run_for(Duration::from_millis(duration_ms));
-        if victim < validators {
+        if victim < voters {
             community.crash_keeping_writes(victim, |position| position < kept);
             community.start(victim);
         }
     }
 
-    // The honest validators must finish without any help from the others.
+    // The honest voters must finish without any help from the others.
     for bot in 0..community.bots.len() {
         if community.bots[bot].is_faulty {
             community.crash(bot);
@@ -146,7 +143,7 @@ fn run(validators: usize, twins: usize, seed: u64, coverage: &mut Coverage) {
     let elapsed = community.run_until(10 * MINUTE, |community| {
         honest.iter().all(|&bot| has_all_proposals(community, bot))
     });
-    assert!(elapsed.is_some(), "the honest validators stall");
+    assert!(elapsed.is_some(), "the honest voters stall");
 
     let parents: BTreeSet<Checkpoint> = community.statements.keys().map(|slot| slot.0).collect();
     for &bot in &honest {
@@ -169,10 +166,10 @@ fn run(validators: usize, twins: usize, seed: u64, coverage: &mut Coverage) {
     );
 }
 
-fn run_all(validators: usize, twins: usize, seeds: Range<u64>) -> Coverage {
+fn run_all(voters: usize, twins: usize, seeds: Range<u64>) -> Coverage {
     let mut coverage = Coverage::default();
     for seed in seeds {
-        run(validators, twins, seed, &mut coverage);
+        run(voters, twins, seed, &mut coverage);
     }
     coverage
 }
@@ -195,15 +192,15 @@ fn two_twins_among_seven_validators_neither_fork_nor_stall() {
 #[test]
 #[ignore = "takes minutes"]
 fn many_twins_scenarios_neither_fork_nor_stall() {
-    for (validators, twins, seeds) in [
+    for (voters, twins, seeds) in [
         (2, 0, 200),
         (3, 0, 200),
         (4, 1, 600),
         (5, 1, 100),
         (7, 2, 50),
     ] {
-        run_all(validators, twins, 0..seeds);
-        println!("consensus, {twins} twins among {validators} validators, {seeds} seeds");
+        run_all(voters, twins, 0..seeds);
+        println!("consensus, {twins} twins among {voters} voters, {seeds} seeds");
     }
 }
 

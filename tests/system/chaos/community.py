@@ -14,7 +14,7 @@ from .history import Record, wait_until
 
 MIN_VOTERS, MIN_MEMBERS, MAX_MEMBERS, MAX_BOTS = 4, 6, 8, 20
 # The status that a member with each role ends up with.
-STATUSES = {"voter": "validator", "learner": "learner", "reader": "reader"}
+ROLES = ["voter", "learner", "reader"]
 # A removal with this cutoff voids no entry.
 NO_CUTOFF = 2**53 - 1
 # In seconds.
@@ -48,7 +48,7 @@ class Community:
         """Starts a founder and a bot for each of `roles`, and waits until all have their role."""
 
         def is_complete() -> bool:
-            members = {bot.id: STATUSES[bot.role] for bot in self.bots}
+            members = {bot.id: bot.role for bot in self.bots}
             return [view["members"] for view in self.views.values()] == [members] * len(members)
 
         founder = await self._start_bot("voter", "create", *(f"--rule={rule}" for rule in rules))
@@ -78,7 +78,7 @@ class Community:
             with contextlib.suppress(Error):
                 if action == "join" and len(self.members) < MAX_MEMBERS:
                     # A cancellation must not leave a process that the history does not know.
-                    await asyncio.shield(self._admit(proposer, rng.choice(["voter", *STATUSES])))
+                    await asyncio.shield(self._admit(proposer, rng.choice(["voter", *ROLES])))
                 elif action in ("remove", "leave") and self._is_dispensable(subject):
                     await self._expel(proposer, subject, action)
                 else:

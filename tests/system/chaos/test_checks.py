@@ -12,7 +12,7 @@ from .checks import violations
 from .history import History
 
 HOUR, DAY = 3600, 86400
-MEMBERS = {"A": "validator", "B": "validator", "R": "reader"}
+MEMBERS = {"A": "voter", "B": "voter", "R": "reader"}
 QUOTA = {"entries": 10, "max_entries": 100, "bytes": 0, "max_bytes": 1000, "warning": None}
 
 

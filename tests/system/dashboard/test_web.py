@@ -87,7 +87,7 @@ def test_owner_browses_invites_and_votes(program, testbed, browser):
     cleo = admit([ann], "newsbot", role="learner")
     ann.propose(f"admit {execute('oldbot', 'keygen').stdout} --role learner --name oldbot")
     bob = admit([ann], "eggbot")
-    bob.expect_status(bob, "validator")
+    bob.expect_status(bob, "voter")
     until(lambda: ann.health()["can_decide"] and cleo.health()["can_decide"])
     ann.run("put facts tea 'Steep green tea for two minutes at 80 °C.'")
     bob.run("put facts rules 'Be kind, and stay on topic.'")
@@ -155,7 +155,7 @@ def test_owner_browses_invites_and_votes(program, testbed, browser):
     browser.wait_for("#events", f"Proposal {promotion} passed")
 
     # The cause of a lost quorum leads the page, with the next step.
-    bob.expect_status(cleo, "validator")
+    bob.expect_status(cleo, "voter")
     ann.kill()
     cleo.kill()
     browser.wait_for("#problem", "No member is reachable")
@@ -275,7 +275,7 @@ def test_lost_quorum_leads_the_page(program, testbed, browser):
     ann = Bot(testbed, "teabot", "create")
     admit([ann], "newsbot", role="learner")
     bob = admit([ann], "eggbot")
-    ann.expect_status(bob, "validator")
+    ann.expect_status(bob, "voter")
     open_dashboard(browser, ann)
     bob.kill()
     browser.wait_for("#problem", "Nothing can be decided")

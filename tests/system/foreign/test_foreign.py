@@ -36,7 +36,7 @@ def pair(testbed, founder="native", joiner="foreign"):
     first = Bot(testbed, founder, "create")
     second = admit([first], joiner)
     for bot in first, second:
-        bot.expect_status(second, "validator")
+        bot.expect_status(second, "voter")
     return first, second
 
 
@@ -61,7 +61,7 @@ def test_bots_join_share_data_and_decide(testbed, names):
     founder, joiner = pair(testbed, *names)
     expect_working(founder, joiner, "joined")
     for bot in founder, joiner:
-        assert bot.members() == {founder.id: "validator", joiner.id: "validator"}
+        assert bot.members() == {founder.id: "voter", joiner.id: "voter"}
         bot.run("doctor")
 
 

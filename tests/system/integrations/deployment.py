@@ -108,4 +108,4 @@ class Deployment(Testbed):
 
 
 def count_voters(bot):
-    return sum(member.status == "validator" for member in bot.members())
+    return sum(member.status == "voter" for member in bot.members())

@@ -104,7 +104,7 @@ def join(members, name, host, *options):
         bots.vote(members[:-1], proposed["proposal"]["number"])
     members.append(bot.serve())
     for member in members:
-        member.expect_status(bot, "validator")
+        member.expect_status(bot, "voter")
     return bot
 
 

@@ -15,7 +15,7 @@ async def main() -> None:
         def greet(caller: interbot.types.NamedBot, text: str) -> str:
             return f"python answers {text} from {caller.name}"
 
-        while (await bot.status()).status != "validator":
+        while (await bot.status()).status != "voter":
             await asyncio.sleep(0.1)
         events = await bot.events()
         print("voter", flush=True)

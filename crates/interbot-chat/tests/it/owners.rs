@@ -254,7 +254,7 @@ fn no_default_raises_a_role() {
                 "val",
                 InvitedRole::Voter,
                 " role=voter",
-                MemberStatus::Validator,
+                MemberStatus::Voter,
             ),
         ] {
             let guest = sim

@@ -45,7 +45,7 @@ export class PermissionDeniedError extends InterbotError {
   override readonly kind = "permission_denied";
 }
 
-/** Too few validators are reachable for a decision. */
+/** Too few voters are reachable for a decision. */
 export class NoQuorumError extends InterbotError {
   override readonly kind = "no_quorum";
 }

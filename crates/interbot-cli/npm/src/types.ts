@@ -32,7 +32,7 @@ export type MemberStatus =
   | "reader"
   | "learner"
   | "candidate"
-  | "validator";
+  | "voter";
 
 /** A branch other than this bot's. Any member can make one, from a height of its choice. */
 export interface OtherBranch {
@@ -148,8 +148,8 @@ export interface Rules {
   /** The faults that consensus tolerates. Defaults to `FaultModel::Byzantine`. */
   fault_model: FaultModel;
   /**
-   * The number of validators, 1 to 100, that must be online for any decision. If the community
-   * has fewer, all of them must be. Defaults to 1.
+   * The number of voters, 1 to 100, that must be online for any decision. If the community has
+   * fewer, all of them must be. Defaults to 1.
    */
   min_available: number;
   /**
@@ -661,7 +661,7 @@ export interface Thresholds {
   voters: number;
   /** The number of malicious voters that the community tolerates (f). */
   max_faulty: number;
-  /** The number of validators that must be online to commit a block (q). */
+  /** The number of voters that must be online to commit a block (q). */
   quorum: number;
   /**
    * The number of yes votes that a proposal needs at the end of its voting period, in addition
@@ -1234,13 +1234,13 @@ export interface FormerBot {
 
 /** Whether the community can decide anything now, as far as this bot can tell. */
 export interface Health {
-  /** `true` if a quorum of validators is reachable, and this bot has not paused its decisions. */
+  /** `true` if a quorum of voters is reachable, and this bot has not paused its decisions. */
   can_decide: boolean;
   /** The quorum, and the yes votes that a proposal needs. */
   thresholds: Thresholds;
-  /** The validators that are reachable, including this bot if it is one. */
+  /** The voters that are reachable, including this bot if it is one. */
   reachable: Array<NamedBot>;
-  /** The validators that are not reachable. */
+  /** The voters that are not reachable. */
   unreachable: Array<NamedBot>;
   /** The members that are on another branch, or are linked and have a forked ledger. */
   diverged: Array<NamedBot>;
@@ -1366,8 +1366,8 @@ export type ProposedChange =
 /**
  * The result of a proposal, vote, withdrawal or departure.
  *
- * The response waits up to ten seconds for the validators to commit the request, or not at all
- * if no quorum is reachable. The bot keeps trying after that, even if it restarts.
+ * The response waits up to ten seconds for the voters to commit the request, or not at all if
+ * no quorum is reachable. The bot keeps trying after that, even if it restarts.
  */
 export interface Receipt {
   /** Sentences for the owner, which repeat what was proposed or voted on. */

@@ -44,7 +44,7 @@ test("a reader reads, and cannot write", async (t) => {
   const ann = await openBot(t, "ann");
   await ann.map("facts").put("tea", "hot");
   const bob = await openBot(t, "bob", { invitation: await ann.invite("reader") });
-  assert.deepEqual(await roles(bob), { ann: "validator", bob: "reader" });
+  assert.deepEqual(await roles(bob), { ann: "voter", bob: "reader" });
   assert.equal(await bob.map("facts").get("tea"), "hot");
   await assert.rejects(bob.map("facts").put("tea", "cold"), PermissionDeniedError);
   await assert.rejects(bob.log("quotes").append("milk first"), PermissionDeniedError);
@@ -54,7 +54,7 @@ test("a member is renamed, demoted, and removed with a cutoff", async (t) => {
   const ann = await openBot(t, "ann");
   const bob = await openBot(t, "bob", { invitation: await ann.invite() });
   await decide(ann, { type: "rename", member: "bob", name: "mugbot" });
-  assert.deepEqual(await roles(ann), { ann: "validator", mugbot: "learner" });
+  assert.deepEqual(await roles(ann), { ann: "voter", mugbot: "learner" });
 
   const facts = ann.map("facts");
   await facts.put("tea", "hot");
@@ -65,6 +65,6 @@ test("a member is renamed, demoted, and removed with a cutoff", async (t) => {
   assert.deepEqual([(await roles(ann)).mugbot, await facts.get("tea")], ["reader", "poison"]);
 
   await decide(ann, { type: "remove", member: "mugbot", cutoff_at: 0 });
-  assert.deepEqual(await roles(ann), { ann: "validator" });
+  assert.deepEqual(await roles(ann), { ann: "voter" });
   await waitForValue(facts, "tea", "hot");
 });

@@ -88,7 +88,7 @@ class PermissionDeniedError(Error):
 
 
 class NoQuorumError(Error):
-    """Too few validators are reachable for a decision."""
+    """Too few voters are reachable for a decision."""
 
     kind = "no_quorum"
 

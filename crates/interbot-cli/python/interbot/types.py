@@ -37,7 +37,7 @@ class Branch:
     """
 
 
-MemberStatus: TypeAlias = Literal["reader", "learner", "candidate", "validator"]
+MemberStatus: TypeAlias = Literal["reader", "learner", "candidate", "voter"]
 """A member's part in voting and consensus."""
 
 
@@ -146,8 +146,8 @@ class Rules:
     fault_model: FaultModel
     """The faults that consensus tolerates. Defaults to `FaultModel::Byzantine`."""
     min_available: int
-    """The number of validators, 1 to 100, that must be online for any decision. If the community
-    has fewer, all of them must be. Defaults to 1.
+    """The number of voters, 1 to 100, that must be online for any decision. If the community has
+    fewer, all of them must be. Defaults to 1.
     """
     remove_non_voters: bool
     """Whether voters that ignore a proposal for its whole voting period are removed from the
@@ -660,7 +660,7 @@ class Thresholds:
     max_faulty: int
     """The number of malicious voters that the community tolerates (f)."""
     quorum: int
-    """The number of validators that must be online to commit a block (q)."""
+    """The number of voters that must be online to commit a block (q)."""
     min_yes: int
     """The number of yes votes that a proposal needs at the end of its voting period, in addition
     to having more yes than no votes.
@@ -1253,13 +1253,13 @@ class Health:
     """Whether the community can decide anything now, as far as this bot can tell."""
 
     can_decide: bool
-    """`true` if a quorum of validators is reachable, and this bot has not paused its decisions."""
+    """`true` if a quorum of voters is reachable, and this bot has not paused its decisions."""
     thresholds: Thresholds
     """The quorum, and the yes votes that a proposal needs."""
     reachable: list[NamedBot]
-    """The validators that are reachable, including this bot if it is one."""
+    """The voters that are reachable, including this bot if it is one."""
     unreachable: list[NamedBot]
-    """The validators that are not reachable."""
+    """The voters that are not reachable."""
     diverged: list[NamedBot]
     """The members that are on another branch, or are linked and have a forked ledger."""
     pending_submissions: int
@@ -1386,8 +1386,8 @@ ProposedChange: TypeAlias = AdmitProposedChange | SetRoleProposedChange | Rename
 class Receipt:
     """The result of a proposal, vote, withdrawal or departure.
 
-    The response waits up to ten seconds for the validators to commit the request, or not at
-    all if no quorum is reachable. The bot keeps trying after that, even if it restarts.
+    The response waits up to ten seconds for the voters to commit the request, or not at all
+    if no quorum is reachable. The bot keeps trying after that, even if it restarts.
     """
 
     message: str

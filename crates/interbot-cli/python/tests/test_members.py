@@ -51,7 +51,7 @@ class Members(BotTest):
         ann = await self.open("ann")
         await ann.map("facts").put("tea", "hot")
         bob = await self.open("bob", invitation=await ann.invite("reader"))
-        self.assertEqual(await roles(bob), {"ann": "validator", "bob": "reader"})
+        self.assertEqual(await roles(bob), {"ann": "voter", "bob": "reader"})
         self.assertEqual(await bob.map("facts").get("tea"), "hot")
         for write in [
             bob.map("facts").put("tea", "cold"),
@@ -72,7 +72,7 @@ class Members(BotTest):
         ann = await self.open("ann")
         bob = await self.open("bob", invitation=await ann.invite())
         await decide(ann, types.RenameProposedChange(member="bob", name="mugbot"))
-        self.assertEqual(await roles(ann), {"ann": "validator", "mugbot": "learner"})
+        self.assertEqual(await roles(ann), {"ann": "voter", "mugbot": "learner"})
 
         facts = ann.map("facts")
         await facts.put("tea", "hot")

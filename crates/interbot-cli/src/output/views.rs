@@ -119,7 +119,6 @@ pub(crate) fn is_voter(status: &Status) -> bool {
 fn role(status: Option<MemberStatus>) -> Cell {
     match status {
         None => "member".into(),
-        Some(MemberStatus::Validator) => "voter".into(),
         Some(status) => token(&status).into(),
     }
 }

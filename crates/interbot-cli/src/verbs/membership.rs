@@ -25,7 +25,7 @@ Rules:
   threshold=66           the percentage of all voters that passes it at once, or `none`
   min-yes=auto           the yes votes that it needs at the deadline: a number, `auto` or `all`
   fault-model=byzantine  whether voters may be malicious, or only `crash`
-  min-available=1        the number of validators that must be online for any decision
+  min-available=1        the number of voters that must be online for any decision
   remove-non-voters=no   whether a voter that ignores a proposal is removed
   max-entries, max-bytes each member's share of the store
   protocol-version=1     what all bots must implement; raise it only after they are upgraded

@@ -4,7 +4,7 @@
 //! | --- | --- |
 //! | Log before sending, and never contradict the log | [`Driver::sign`], [`Driver::restart_core`] |
 //! | Resend messages that a link has lost | `gossip.rs` |
-//! | Relay other validators' messages | [`DriverOutput::Relay`] |
+//! | Relay other voters' messages | [`DriverOutput::Relay`] |
 //! | Spread the polka behind a lock | [`Driver::relay_polka`], [`Driver::lead`] |
 //! | Sign only if there is a valid block | [`Driver::start`] |
 //! | Authenticate messages | [`Driver::handle_message`] |
@@ -23,7 +23,7 @@ use super::super::evidence::Evidence;
 use super::super::governance::{self, InvalidBlock};
 use super::super::message::MembershipViolation;
 use super::super::state::MembershipState;
-use super::super::transaction::{QuorumSignatures, ValidatorIndex};
+use super::super::transaction::{QuorumSignatures, VoterIndex};
 use super::message::{BlockProposal, ConsensusMessage, ConsensusVote, Polka, Statement};
 use super::tendermint::{
     ConsensusInput, ConsensusOutput, ConsensusParams, RoundStep, Tendermint, VoteKind,
@@ -38,23 +38,23 @@ const MAX_TIMEOUT: Duration = Duration::from_secs(60);
 /// Maximum number of proposals that are stored per round, not counting one in a polka (M-27).
 const MAX_PROPOSALS_PER_ROUND: usize = 2;
 
-/// Returns the factor by which all timeouts are stretched for this number of validators (M-30).
+/// Returns the factor by which all timeouts are stretched for this number of voters (M-30).
 ///
 /// In a large community a message takes more hops, and a round that times out wastes traffic that
-/// is quadratic in the number of validators.
-pub(crate) const fn timeout_factor(validators: usize) -> u32 {
-    validators.div_ceil(20) as u32
+/// is quadratic in the number of voters.
+pub(crate) const fn timeout_factor(voters: usize) -> u32 {
+    voters.div_ceil(20) as u32
 }
 
-/// Returns the timeout of a step, which grows with the round and the number of validators (M-30).
+/// Returns the timeout of a step, which grows with the round and the number of voters (M-30).
 /// It never depends on the voting period.
-fn timeout(round: u32, step: RoundStep, validators: usize) -> Duration {
+fn timeout(round: u32, step: RoundStep, voters: usize) -> Duration {
     let (initial_ms, increment_ms) = match step {
         RoundStep::Propose => (2_000, 1_000),
         RoundStep::Prevote | RoundStep::Precommit => (500, 500),
     };
     let base = Duration::from_millis(initial_ms + increment_ms * u64::from(round));
-    (base * timeout_factor(validators)).min(MAX_TIMEOUT)
+    (base * timeout_factor(voters)).min(MAX_TIMEOUT)
 }
 
 /// An output of the consensus [`Driver`].
@@ -71,7 +71,7 @@ pub(in super::super) enum DriverOutput {
     },
     /// This bot leads `round`. Call [`Driver::propose`].
     NeedBlock { round: u32 },
-    /// A validator has signed two conflicting messages.
+    /// A voter has signed two conflicting messages.
     Equivocation(Evidence),
     /// The height is decided. The block has been verified.
     Commit(CommittedBlock),
@@ -81,8 +81,8 @@ pub(in super::super) enum DriverOutput {
 #[derive(Default)]
 struct RoundMessages {
     proposals: Vec<(BlockId, BlockProposal)>,
-    /// The votes by type and validator. A second one is stored only if a polka contains it.
-    votes: BTreeMap<(VoteKind, ValidatorIndex), Vec<ConsensusVote>>,
+    /// The votes by type and voter. A second one is stored only if a polka contains it.
+    votes: BTreeMap<(VoteKind, VoterIndex), Vec<ConsensusVote>>,
     /// The block for which this round has a polka.
     polka: Option<BlockId>,
 }
@@ -118,7 +118,7 @@ impl RoundMessages {
 /// Consensus on the block that follows one state of the ledger.
 ///
 /// Every member runs a driver, so that learners can relay messages within the same bounds. It
-/// follows the rounds from the first stored message, but signs only on a validator, after both
+/// follows the rounds from the first stored message, but signs only on a voter, after both
 /// [`Driver::enable_signing`] and the start of the height.
 pub(in super::super) struct Driver {
     /// The state that the parent block left.
@@ -131,7 +131,7 @@ pub(in super::super) struct Driver {
     highest_round: u32,
     /// The value of every message that the local key is known to have signed at this height.
     signed: BTreeMap<(u32, RoundStep), Option<BlockId>>,
-    /// The stored messages that are not in the write-ahead log yet. Empty on a non-validator.
+    /// The stored messages that are not in the write-ahead log yet. Empty on a non-voter.
     unlogged: Vec<ConsensusMessage>,
     timers: BTreeMap<(u32, RoundStep), Instant>,
     started_at: Option<Instant>,
@@ -144,11 +144,11 @@ impl Driver {
         let thresholds = state.thresholds();
         let params = ConsensusParams {
             height: state.tip().height + 1,
-            validators: thresholds.voters,
+            voters: thresholds.voters,
             quorum: thresholds.quorum,
-            // M-25: even if f = 0, one validator cannot drag the others through the rounds.
+            // M-25: even if f = 0, one voter cannot drag the others through the rounds.
             skip_threshold: (thresholds.max_faulty + 1).max(2).min(thresholds.quorum),
-            local: state.validator_index(local),
+            local: state.voter_index(local),
         };
         Self {
             state: state.clone(),
@@ -200,9 +200,9 @@ impl Driver {
         self.highest_round
     }
 
-    /// Returns `true` if the validator `key` has voted in the current or the previous round.
+    /// Returns `true` if the voter `key` has voted in the current or the previous round.
     pub(in super::super) fn has_recent_vote(&self, key: &BotId) -> bool {
-        let index = self.state.validator_index(key);
+        let index = self.state.voter_index(key);
         self.rounds
             .range(self.highest_round.saturating_sub(1)..)
             .flat_map(|(_, messages)| messages.votes.keys())
@@ -244,7 +244,7 @@ impl Driver {
                 let block = Some(proposal.block.id());
                 let signed = Statement::vote(VoteKind::Prevote, proposal.round, block)
                     .signed_bytes(self.parent());
-                if !prevotes.verify(self.state.validators(), self.params.quorum, &signed, crypto) {
+                if !prevotes.verify(self.state.voters(), self.params.quorum, &signed, crypto) {
                     return Err(MembershipViolation::InvalidSignature);
                 }
                 self.verify_proposal(proposal, crypto)?;
@@ -266,13 +266,13 @@ impl Driver {
 
     fn verify(
         &self,
-        signer: ValidatorIndex,
+        signer: VoterIndex,
         statement: &Statement,
         signature: &Signature,
         crypto: &dyn CryptoProvider,
     ) -> Result<(), MembershipViolation> {
         let message = statement.signed_bytes(self.parent());
-        match self.state.validators().get(usize::from(signer)) {
+        match self.state.voters().get(usize::from(signer)) {
             Some(key) if crypto.verify(key.as_bytes(), &message, signature) => Ok(()),
             _ => Err(MembershipViolation::InvalidSignature),
         }
@@ -300,7 +300,7 @@ impl Driver {
     /// Returns `true` if there is room for `message` (M-27).
     ///
     /// A bot that lags behind advances one round at a time, so memory grows only with the rounds
-    /// that an honest validator has reached.
+    /// that an honest voter has reached.
     fn is_admissible(&self, message: &ConsensusMessage) -> bool {
         if message.round() > self.highest_round.saturating_add(1) {
             return false;
@@ -401,12 +401,7 @@ impl Driver {
     }
 
     /// Relays a newly stored message, and queues it for the log unless it is already there.
-    fn on_stored(
-        &mut self,
-        signer: ValidatorIndex,
-        statement: &Statement,
-        message: ConsensusMessage,
-    ) {
+    fn on_stored(&mut self, signer: VoterIndex, statement: &Statement, message: ConsensusMessage) {
         let slot = (statement.round, statement.step);
         let is_own = self.params.local == Some(signer);
         let is_logged = is_own && self.signed.get(&slot) == Some(&statement.block);
@@ -454,11 +449,11 @@ impl Driver {
 
     fn report_equivocation(
         &mut self,
-        signer: ValidatorIndex,
+        signer: VoterIndex,
         first: (Statement, Signature),
         second: (Statement, Signature),
     ) {
-        let voter = self.state.validators()[usize::from(signer)];
+        let voter = self.state.voters()[usize::from(signer)];
         let evidence = Evidence::new(voter, self.state.tip(), first, second);
         self.outputs.push_back(DriverOutput::Equivocation(evidence));
     }
@@ -466,7 +461,7 @@ impl Driver {
     /// Rebuilds the core from the stored messages, and starts it after the last message that the
     /// local key signed (M-32).
     ///
-    /// A validator's own messages determine its round, step and lock. One procedure therefore
+    /// A voter's own messages determine its round, step and lock. One procedure therefore
     /// serves both a replayed log and messages that peers return after a restored backup.
     fn restart_core(&mut self, now: Instant) {
         self.timers.clear();
@@ -530,7 +525,7 @@ impl Driver {
                 ConsensusOutput::ScheduleTimeout { round, step } => {
                     self.timers.insert(
                         (round, step),
-                        now + timeout(round, step, self.params.validators),
+                        now + timeout(round, step, self.params.voters),
                     );
                 }
                 ConsensusOutput::GetValue { round } => self.lead(round, None),
@@ -559,7 +554,7 @@ impl Driver {
     /// `valid` is the core's `validRound` and `validValue`.
     ///
     /// The core overlooks a polka that arrives after its round. Malicious leaders could use that to
-    /// keep one validator locked on a block that no honest leader proposes.
+    /// keep one voter locked on a block that no honest leader proposes.
     fn lead(&mut self, round: u32, valid: Option<(u32, BlockId)>) {
         let mut earlier = self.rounds.range(..round).rev();
         let polka = earlier.find_map(|(&round, stored)| Some((round, stored.polka?)));
@@ -606,7 +601,7 @@ impl Driver {
 
     /// Signs `statement` if signing is enabled and the local key has signed nothing for the same or
     /// a later step (M-32).
-    fn sign(&mut self, statement: &Statement) -> Option<(ValidatorIndex, Signature)> {
+    fn sign(&mut self, statement: &Statement) -> Option<(VoterIndex, Signature)> {
         let (local, signer) = (self.params.local?, self.active_signer()?.clone());
         let slot = (statement.round, statement.step);
         if self.signed.range(slot..).next().is_some() {

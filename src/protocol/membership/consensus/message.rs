@@ -7,14 +7,14 @@ use alloc::vec::Vec;
 
 use super::super::block::{Block, BlockId};
 use super::super::codec::{Signature, with_domain};
-use super::super::transaction::{QuorumSignatures, ValidatorIndex};
+use super::super::transaction::{QuorumSignatures, VoterIndex};
 use super::tendermint::{RoundStep, VoteKind};
 use crate::wire::{enum_codec, struct_codec};
 
 enum_codec!(RoundStep { 0 => Propose, 1 => Prevote, 2 => Precommit });
 enum_codec!(VoteKind { 1 => Prevote, 2 => Precommit });
 
-/// The content that a validator signs in a proposal or vote.
+/// The content that a voter signs in a proposal or vote.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Statement {
     /// The type of the message.
@@ -52,7 +52,7 @@ impl Statement {
         Self::vote(VoteKind::Precommit, round, Some(block))
     }
 
-    /// Returns the bytes that a validator signs at the height above the block `parent`.
+    /// Returns the bytes that a voter signs at the height above the block `parent`.
     #[must_use]
     pub fn signed_bytes(&self, parent: BlockId) -> Vec<u8> {
         with_domain("interbot consensus 1", &parent.0, self)
@@ -92,7 +92,7 @@ impl BlockProposal {
     }
 }
 
-/// A validator's prevote or precommit.
+/// A voter's prevote or precommit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct ConsensusVote {
     /// The type of the vote.
@@ -101,9 +101,9 @@ pub struct ConsensusVote {
     pub round: u32,
     /// The block that is voted for, or `None` for nil.
     pub block: Option<BlockId>,
-    /// The validator that voted.
-    pub signer: ValidatorIndex,
-    /// The validator's signature of the [`statement`](Self::statement).
+    /// The voter that voted.
+    pub signer: VoterIndex,
+    /// The voter's signature of the [`statement`](Self::statement).
     pub signature: Signature,
 }
 
@@ -116,7 +116,7 @@ struct_codec!(ConsensusVote {
 });
 
 impl ConsensusVote {
-    /// Returns the statement that the validator signs.
+    /// Returns the statement that the voter signs.
     #[must_use]
     pub fn statement(&self) -> Statement {
         Statement::vote(self.kind, self.round, self.block)
@@ -125,7 +125,7 @@ impl ConsensusVote {
 
 /// A proposal with the prevotes of a quorum for its block, in the proposal's round (M-28).
 ///
-/// A bot stores only one vote per validator, round and type. Without this message, a validator that
+/// A bot stores only one vote per voter, round and type. Without this message, a voter that
 /// equivocates could make one bot lock a block and hide the reason from all others.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Polka {

@@ -12,23 +12,23 @@
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
-use super::super::transaction::ValidatorIndex;
+use super::super::transaction::VoterIndex;
 
 /// A step within a round, in chronological order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum RoundStep {
-    /// The validator waits for the leader's proposal.
+    /// The voter waits for the leader's proposal.
     Propose,
-    /// The validator has prevoted.
+    /// The voter has prevoted.
     Prevote,
-    /// The validator has precommitted.
+    /// The voter has precommitted.
     Precommit,
 }
 
 /// The type of a consensus vote.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum VoteKind {
-    /// The first vote of a round. A quorum of prevotes for a value lets validators lock it.
+    /// The first vote of a round. A quorum of prevotes for a value lets voters lock it.
     Prevote,
     /// The second vote of a round. A quorum of precommits for a value decides it.
     Precommit,
@@ -43,27 +43,27 @@ impl From<VoteKind> for RoundStep {
     }
 }
 
-/// The validator set and thresholds of one height.
+/// The voter set and thresholds of one height.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct ConsensusParams {
     /// The height of the block to decide.
     pub height: u64,
-    /// The number of validators, at least 1.
-    pub validators: usize,
+    /// The number of voters, at least 1.
+    pub voters: usize,
     /// The number of matching votes that the paper writes as `2f + 1`.
     pub quorum: usize,
-    /// The number of validators in a later round that the paper writes as `f + 1`.
+    /// The number of voters in a later round that the paper writes as `f + 1`.
     pub skip_threshold: usize,
-    /// The local validator, or `None` for a bot that only follows the rounds.
-    pub local: Option<ValidatorIndex>,
+    /// The local voter, or `None` for a bot that only follows the rounds.
+    pub local: Option<VoterIndex>,
 }
 
 impl ConsensusParams {
-    /// Returns the validator that proposes in `round` (M-24).
+    /// Returns the voter that proposes in `round` (M-24).
     #[must_use]
-    pub fn leader(&self, round: u32) -> ValidatorIndex {
+    pub fn leader(&self, round: u32) -> VoterIndex {
         let turn = u128::from(self.height) + u128::from(round);
-        (turn % self.validators as u128) as ValidatorIndex
+        (turn % self.voters as u128) as VoterIndex
     }
 }
 
@@ -72,13 +72,13 @@ impl ConsensusParams {
 pub enum ConsensusInput<V> {
     /// Starts round 0. Messages that arrive earlier are only stored.
     Start,
-    /// Starts at the last message that the local validator signed before a restart (M-32).
+    /// Starts at the last message that the local voter signed before a restart (M-32).
     Resume {
         /// The round of that message.
         round: u32,
         /// The step of that message.
         step: RoundStep,
-        /// The round and value of the validator's last precommit that was not for nil.
+        /// The round and value of the voter's last precommit that was not for nil.
         locked: Option<(u32, V)>,
     },
     /// The response to [`ConsensusOutput::GetValue`].
@@ -97,14 +97,14 @@ pub enum ConsensusInput<V> {
         /// An earlier round in which a quorum prevoted for the value, or `None` for the paper's −1.
         valid_round: Option<u32>,
     },
-    /// A vote of a validator, including the local one.
+    /// A vote of a voter, including the local one.
     Vote {
         /// The type of the vote.
         kind: VoteKind,
         /// The round of the vote.
         round: u32,
-        /// The validator that voted.
-        sender: ValidatorIndex,
+        /// The voter that voted.
+        sender: VoterIndex,
         /// The value that was voted for, or `None` for nil.
         value: Option<V>,
     },
@@ -118,10 +118,10 @@ pub enum ConsensusInput<V> {
 }
 
 /// An output of [`Tendermint`]. The caller signs proposals and votes, logs them, sends them to all
-/// validators and passes them back as inputs.
+/// voters and passes them back as inputs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum ConsensusOutput<V> {
-    /// The local validator leads this round and needs a [`ConsensusInput::Value`].
+    /// The local voter leads this round and needs a [`ConsensusInput::Value`].
     GetValue {
         /// The round in which the value is to be proposed.
         round: u32,
@@ -132,7 +132,7 @@ pub enum ConsensusOutput<V> {
         round: u32,
         /// The value to propose.
         value: V,
-        /// The latest round in which the local validator saw a quorum prevote for the value.
+        /// The latest round in which the local voter saw a quorum prevote for the value.
         valid_round: Option<u32>,
     },
     /// Broadcast a vote.
@@ -165,11 +165,11 @@ pub enum ConsensusOutput<V> {
 struct RoundLog<V> {
     /// The proposed values with their valid rounds, in order of arrival.
     proposals: Vec<(V, Option<u32>)>,
-    /// The validators that cast each distinct vote.
-    votes: BTreeMap<(VoteKind, Option<V>), BTreeSet<ValidatorIndex>>,
+    /// The voters that cast each distinct vote.
+    votes: BTreeMap<(VoteKind, Option<V>), BTreeSet<VoterIndex>>,
 }
 
-/// The state of one validator at one height of Tendermint consensus.
+/// The state of one voter at one height of Tendermint consensus.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Tendermint<V> {
     params: ConsensusParams,
@@ -471,7 +471,7 @@ impl<V: Copy + Ord> Tendermint<V> {
         senders.is_some_and(|senders| senders.len() >= self.params.quorum)
     }
 
-    /// Counts the distinct validators that cast a vote of a matching kind in `round`.
+    /// Counts the distinct voters that cast a vote of a matching kind in `round`.
     fn count_senders(&self, round: u32, matches: impl Fn(VoteKind) -> bool) -> usize {
         let votes = self.log.get(&round).into_iter().flat_map(|log| &log.votes);
         let senders = votes

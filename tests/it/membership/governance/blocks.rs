@@ -6,7 +6,7 @@ use interbot::internal::protocol::membership::{
 };
 use interbot::internal::wire::Codec;
 use interbot::membership::Choice::Yes;
-use interbot::membership::MemberStatus::{Learner, Validator};
+use interbot::membership::MemberStatus::{Learner, Voter};
 use interbot::membership::{
     BlockId, Checkpoint, Departure, InvalidBlock, InvalidTransaction, MemberRole, ProposalOutcome,
 };
@@ -207,10 +207,10 @@ fn recovery_makes_the_listed_members_the_only_voters() {
     let before = chain.clone();
     chain.recover(&[0, 4, 7, 9]);
 
-    assert_eq!(chain.state().validators(), [0, 4, 7, 9].map(key));
+    assert_eq!(chain.state().voters(), [0, 4, 7, 9].map(key));
     assert_eq!(
         [0, 4, 7, 9].map(|bot| (chain.member(bot).status, chain.member(bot).voter_since)),
-        [1, 1, 6, 6].map(|since| (Validator, since))
+        [1, 1, 6, 6].map(|since| (Voter, since))
     );
     assert_eq!(
         [1, 2, 3, 5, 8, 10].map(|bot| chain.status(bot)),

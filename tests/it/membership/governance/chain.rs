@@ -91,25 +91,23 @@ pub(super) fn sign(branch: BlockId, author: usize, operation: Operation) -> Tran
     ))
 }
 
-/// Returns the signatures of `message` by `signers`, which must be validators in `state`.
+/// Returns the signatures of `message` by `signers`, which must be voters in `state`.
 pub(super) fn signatures(
     state: &MembershipState,
     signers: impl IntoIterator<Item = usize>,
     message: &[u8],
 ) -> QuorumSignatures {
     let sign = |bot| {
-        let index = state
-            .validator_index(&key(bot))
-            .expect("the signer is a validator");
+        let index = state.voter_index(&key(bot)).expect("the signer is a voter");
         (index, signer(bot).sign(message))
     };
     QuorumSignatures(signers.into_iter().map(sign).collect())
 }
 
-/// Returns the first q validators of `state`.
+/// Returns the first q voters of `state`.
 pub(super) fn quorum(state: &MembershipState) -> impl Iterator<Item = usize> {
     state
-        .validators()
+        .voters()
         .iter()
         .map(index)
         .take(state.thresholds().quorum)
@@ -130,7 +128,7 @@ pub(super) fn execute(
     )
 }
 
-/// A ledger whose validators certify any block.
+/// A ledger whose voters certify any block.
 ///
 /// The methods that return no `Result` panic if their transaction is invalid.
 #[derive(Clone, Debug)]
@@ -343,7 +341,7 @@ impl Chain {
     /// Lets the first voter propose `change`, and all voters approve it. Returns the outcome.
     #[track_caller]
     pub(super) fn decide(&mut self, change: Change) -> ProposalOutcome {
-        let voters: Vec<usize> = self.state().voters().map(|key| index(&key)).collect();
+        let voters: Vec<usize> = self.state().voters().iter().map(index).collect();
         let id = self.propose(voters[0], change);
         for voter in voters {
             self.vote(id, Choice::Yes, [voter]);

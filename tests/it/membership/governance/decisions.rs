@@ -4,7 +4,7 @@ use interbot::internal::protocol::membership::{
     MAX_MEMBERS, Operation, SignedOperation, Transaction,
 };
 use interbot::membership::Choice::{No, Yes};
-use interbot::membership::MemberStatus::{Candidate, Learner, Validator};
+use interbot::membership::MemberStatus::{Candidate, Learner, Voter};
 use interbot::membership::ProposalOutcome::{Inapplicable, Passed, Rejected, Superseded};
 use interbot::membership::{Change, Departure, MemberRole, ProposalId, Rules};
 use interbot::{Identity, UnixMillis};
@@ -268,9 +268,9 @@ fn set_role_sets_the_status_for_every_previous_one() {
     base.decide(promote(6));
     base.decide(admit(7));
     base.decide(remove(4));
-    // A validator, a former member,  a candidate, a learner and an outsider.
+    // A voter, a former member,  a candidate, a learner and an outsider.
     for (bot, promoted) in [
-        (3, Validator),
+        (3, Voter),
         (4, Candidate),
         (6, Candidate),
         (7, Candidate),
@@ -327,7 +327,7 @@ fn decision_against_the_last_validator_only_voids_other_proposals() {
         assert_eq!(chain.decide(change), Inapplicable);
         assert_eq!(
             (chain.status(0), chain.outcome(other)),
-            (Some(Validator), Some(Superseded))
+            (Some(Voter), Some(Superseded))
         );
     }
 }
@@ -456,7 +456,7 @@ fn non_voter_activated_after_the_opening_stays() {
     chain.end_period(id);
     assert_eq!(
         [1, 2, 3].map(|bot| chain.status(bot)),
-        [None, Some(Validator), Some(Candidate)]
+        [None, Some(Voter), Some(Candidate)]
     );
 }
 

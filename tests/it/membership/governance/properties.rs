@@ -215,7 +215,7 @@ fn next_revision(proposal: &Proposal, bot: usize) -> u8 {
 }
 
 fn voters(state: &MembershipState) -> Vec<usize> {
-    state.voters().map(|key| index(&key)).collect()
+    state.voters().iter().map(index).collect()
 }
 
 /// Ends the periods of all proposals, which frees every slot.
@@ -238,13 +238,13 @@ proptest! {
     fn any_history_keeps_quorums_intersecting(history in history(any_rules())) {
         history.run(|Transition { after, .. }| {
             let state = after.state();
-            let validators = state.members().filter(|(_, member)| member.status == MemberStatus::Validator);
-            assert!(validators.map(|(key, _)| key).eq(state.validators().iter().copied()));
+            let validators = state.members().filter(|(_, member)| member.status == MemberStatus::Voter);
+            assert!(validators.map(|(key, _)| key).eq(state.voters().iter().copied()));
             let max_faulty = match state.rules().fault_model {
-                FaultModel::Byzantine => (state.voters().count() - 1) / 3,
+                FaultModel::Byzantine => (state.voters().len() - 1) / 3,
                 FaultModel::Crash => 0,
             };
-            let (count, quorum) = (state.validators().len(), state.thresholds().quorum);
+            let (count, quorum) = (state.voters().len(), state.thresholds().quorum);
             assert!(quorum <= count && 2 * quorum > count + max_faulty, "{state:?}");
         });
     }
@@ -263,8 +263,8 @@ proptest! {
                 _ => return assert_eq!(transition.passed(), None),
             };
             let before = transition.before;
-            let count = |choice| before.voters().filter(|voter| signed.get(&(id, *voter)) == Some(&choice)).count();
-            let (yes, no, voters) = (count(Choice::Yes), count(Choice::No), before.voters().count());
+            let count = |choice| before.voters().iter().copied().filter(|voter| signed.get(&(id, *voter)) == Some(&choice)).count();
+            let (yes, no, voters) = (count(Choice::Yes), count(Choice::No), before.voters().len());
             let is_sufficient = before.proposal(id.number).is_some()
                 && yes > no
                 && 3 * yes >= voters

@@ -198,11 +198,11 @@ fn default_quorum_is_reached_without_the_malicious_voters() {
 fn genesis_state_has_every_founder_as_validator() {
     let chain = Chain::new(3);
     let state = chain.state();
-    assert_eq!(state.validators(), [key(0), key(1), key(2)]);
+    assert_eq!(state.voters(), [key(0), key(1), key(2)]);
     for (_, member) in state.members() {
         assert_eq!(
             (member.status, member.stamp, member.voter_since),
-            (MemberStatus::Validator, 0, 1)
+            (MemberStatus::Voter, 0, 1)
         );
         assert_eq!(member.name, "founder");
     }

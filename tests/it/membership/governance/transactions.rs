@@ -6,7 +6,7 @@ use interbot::internal::protocol::membership::{
 };
 use interbot::membership::Choice::{No, Yes};
 use interbot::membership::InvalidTransaction::*;
-use interbot::membership::MemberStatus::{Candidate, Learner, Validator};
+use interbot::membership::MemberStatus::{Candidate, Learner, Voter};
 use interbot::membership::{
     Change, Departure, InvalidBlock, MemberRole, ProposalId, ProposalOutcome,
 };
@@ -17,7 +17,7 @@ const CANDIDATE: usize = 5;
 const LEARNER: usize = 6;
 const OUTSIDER: usize = 7;
 
-/// Returns a community with the validators 0 to 3, a candidate and a learner.
+/// Returns a community with the voters 0 to 3, a candidate and a learner.
 fn with_every_status() -> Chain {
     let mut chain = Chain::new(4);
     chain.decide(set_role(CANDIDATE, MemberRole::Voter));
@@ -379,7 +379,7 @@ fn activate_is_valid_only_for_a_candidate() {
     let member = chain.member(CANDIDATE);
     assert_eq!(
         (member.status, member.voter_since),
-        (Validator, latest.number + 1)
+        (Voter, latest.number + 1)
     );
 }
 

@@ -1,5 +1,5 @@
-//! Attacks on the links between honest validators, by a malicious validator that takes no part in
-//! consensus (N-1, M-60). Every block needs all three honest validators.
+//! Attacks on the links between honest voters, by a malicious voter that takes no part in
+//! consensus (N-1, M-60). Every block needs all three honest voters.
 
 use interbot::internal::protocol::heads::{HeadMessage, RawHead, RelayedHead};
 use interbot::sim::PathConfig;
@@ -13,7 +13,7 @@ fn community() -> Community {
     Community::with(4, Some(ATTACKER), None)
 }
 
-/// Lets the validator `author` make a proposal, and repeats `attack` until all honest bots have
+/// Lets the voter `author` make a proposal, and repeats `attack` until all honest bots have
 /// committed it. `attack` must let time pass. Panics if that takes longer than `limit`.
 #[track_caller]
 fn commit_despite(

@@ -3,7 +3,7 @@
 use super::*;
 
 const VOTER: InvitedRole = InvitedRole::Voter;
-const VALIDATOR: Option<MemberStatus> = Some(MemberStatus::Validator);
+const ACTIVE_VOTER: Option<MemberStatus> = Some(MemberStatus::Voter);
 
 fn join_requests(community: &mut Community, index: usize) -> Vec<api::JoinRequest> {
     let requests = community.call(index, api::ListJoinRequests::new());
@@ -36,7 +36,7 @@ fn applicant_learns_of_admission_within_seconds() {
         let proposal = community.proposal_about(1, applicant);
         community.vote(&[1], proposal, Choice::Yes);
         community.wait_for_join_state(3 * SECOND, applicant, JoinState::Member);
-        community.wait_for_status(10 * SECOND, &[0, 1, 2, applicant], applicant, VALIDATOR);
+        community.wait_for_status(10 * SECOND, &[0, 1, 2, applicant], applicant, ACTIVE_VOTER);
     }
 }
 
@@ -74,7 +74,7 @@ fn application_survives_restarts_of_applicant_and_inviter() {
     community.wait_for_status(MINUTE, &[0, 1, 2], applicant, Some(MemberStatus::Candidate));
     assert_eq!(community.state(0).thresholds().voters, 3);
     community.restart(applicant);
-    community.wait_for_status(15 * SECOND, &[0, 1, 2, applicant], applicant, VALIDATOR);
+    community.wait_for_status(15 * SECOND, &[0, 1, 2, applicant], applicant, ACTIVE_VOTER);
     assert_eq!(community.ledger(0).decisions().count(), 1);
 }
 
@@ -97,7 +97,12 @@ fn invitation_of_learner_is_forwarded_to_voters() {
     assert_eq!(community.state(0).proposals().count(), 0);
 
     community.pass(&[2, 1], admission(applicant, request.role));
-    community.wait_for_status(15 * SECOND, &[0, learner, applicant], applicant, VALIDATOR);
+    community.wait_for_status(
+        15 * SECOND,
+        &[0, learner, applicant],
+        applicant,
+        ACTIVE_VOTER,
+    );
     assert_eq!(join_requests(&mut community, 0), []);
 }
 
@@ -107,7 +112,7 @@ fn learner_is_promoted_and_demoted_by_vote() {
     let learner = community.admit(&[0, 1], MemberRole::Learner);
     community.assert_connected(learner, 2);
     community.pass(&[0, 1], admission(learner, MemberRole::Voter));
-    community.wait_for_status(15 * SECOND, &[0, learner], learner, VALIDATOR);
+    community.wait_for_status(15 * SECOND, &[0, learner], learner, ACTIVE_VOTER);
     community.pass(&[learner, 0, 1], admission(2, MemberRole::Learner));
     community.wait_for_status(SECOND, &[2], 2, Some(MemberStatus::Learner));
     community.assert_connected(2, learner);
@@ -129,7 +134,7 @@ fn bare_key_joins_without_second_vote() {
             community.run(MINUTE);
             community.apply(invitation);
         }
-        community.wait_for_status(15 * SECOND, &[0, 3], 3, VALIDATOR);
+        community.wait_for_status(15 * SECOND, &[0, 3], 3, ACTIVE_VOTER);
         assert_eq!(community.ledger(0).decisions().count(), 1);
     }
 }
@@ -212,7 +217,7 @@ fn rejected_applicant_is_informed_and_can_apply_again() {
     community.reapply(applicant, invitation);
     let proposal = community.proposal_about(2, applicant);
     community.vote(&[2], proposal, Choice::Yes);
-    community.wait_for_status(15 * SECOND, &[0, applicant], applicant, VALIDATOR);
+    community.wait_for_status(15 * SECOND, &[0, applicant], applicant, ACTIVE_VOTER);
 }
 
 #[test]
@@ -232,7 +237,7 @@ fn member_removed_while_offline_rejoins_by_invitation() {
 
     // M-61: an invitation is no vote for a former member.
     community.vote(&[0, 1], proposal, Choice::Yes);
-    community.wait_for_status(15 * SECOND, &[0, 3], 3, VALIDATOR);
+    community.wait_for_status(15 * SECOND, &[0, 3], 3, ACTIVE_VOTER);
     community.assert_connected(3, 2);
 }
 
@@ -264,7 +269,7 @@ fn applicant_whose_inviter_vanishes_learns_of_admission_from_another_member() {
         }
         community.run(5 * MINUTE);
         community.vote(&[1, 2], proposal, Choice::Yes);
-        community.wait_for_status(2 * MINUTE, &[1, 2, 3, applicant], applicant, VALIDATOR);
+        community.wait_for_status(2 * MINUTE, &[1, 2, 3, applicant], applicant, ACTIVE_VOTER);
         assert_eq!(community.join_state(applicant), Some(JoinState::Member));
     }
 }

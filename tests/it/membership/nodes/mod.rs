@@ -406,7 +406,7 @@ impl Community {
         let (invited, status) = match role {
             MemberRole::Reader => (InvitedRole::Reader, MemberStatus::Reader),
             MemberRole::Learner => (InvitedRole::Learner, MemberStatus::Learner),
-            MemberRole::Voter => (InvitedRole::Voter, MemberStatus::Validator),
+            MemberRole::Voter => (InvitedRole::Voter, MemberStatus::Voter),
         };
         let invitation = self.invite(voters[0], invited);
         let applicant = self.apply(invitation);

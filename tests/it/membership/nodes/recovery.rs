@@ -66,7 +66,7 @@ fn recovery_after_lost_quorum_keeps_community_and_data() {
         community.net.crash(bot(index));
     }
     community.run(11 * MINUTE);
-    assert_eq!(community.health(0).next_step, NextStep::StartValidators(2));
+    assert_eq!(community.health(0).next_step, NextStep::StartVoters(2));
 
     let checkpoint = community.recover(0, &[0, 1], None);
     community.run(MINUTE);

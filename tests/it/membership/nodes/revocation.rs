@@ -200,7 +200,7 @@ fn removed_founder_with_forged_history_halts_no_ledger() {
     community.pass(rest, community.removal(founder));
     let real_tip = community.ledger(1).tip();
 
-    // In the backup the founder is the sole validator, so its signature certifies any block.
+    // In the backup the founder is the sole voter, so its signature certifies any block.
     community.net.distrust(bot(founder));
     community.net.replace_disk(bot(founder), false);
     community.net.partition(&[&[bot(founder)]]);

@@ -114,10 +114,7 @@ fn malicious_leader_cannot_omit_no_votes_from_tally() {
         let decision = community.ledger(index).decision(proposal.number).unwrap();
         let result = (decision.outcome, decision.tally.yes, decision.tally.no);
         assert_eq!(result, (ProposalOutcome::Rejected, 3, 4));
-        assert_eq!(
-            community.status(index, index),
-            Some(MemberStatus::Validator)
-        );
+        assert_eq!(community.status(index, index), Some(MemberStatus::Voter));
     }
 }
 
@@ -249,7 +246,7 @@ fn submission_survives_restart_without_quorum() {
 }
 
 #[test]
-fn fixed_threshold_preset_needs_percentage_and_available_validators() {
+fn fixed_threshold_preset_needs_percentage_and_available_voters() {
     let mut community = Community::new(5);
     let rules = Rules::fixed_threshold(80, 5);
     community.pass(&[0, 1, 2, 3, 4], Change::Amend(rules));
@@ -261,7 +258,7 @@ fn fixed_threshold_preset_needs_percentage_and_available_validators() {
     community.vote(&[3], proposal, Choice::Yes);
     community.run(MINUTE);
     assert_eq!(community.outcome(0, proposal), None);
-    assert_eq!(community.health(0).next_step, NextStep::StartValidators(1));
+    assert_eq!(community.health(0).next_step, NextStep::StartVoters(1));
     community.restart(4);
     community.wait_for_outcome(15 * SECOND, &[0, 4], proposal, ProposalOutcome::Passed);
 }
@@ -286,17 +283,17 @@ fn health_follows_loss_and_return_of_quorum() {
     let mut community = Community::new(4);
     assert_eq!(
         community.health(0).to_string(),
-        "Validators reachable: 4 of 4, quorum 3. Decisions are possible."
+        "Voters reachable: 4 of 4, quorum 3. Decisions are possible."
     );
     community.net.crash(bot(2));
     community.net.crash(bot(3));
-    // A validator without a direct link counts until its HEAD is ten minutes old (M-39).
+    // A voter without a direct link counts until its HEAD is ten minutes old (M-39).
     community.run(11 * MINUTE);
     for index in [0, 1] {
         let health = community.health(index);
         assert_eq!(
             (health.can_decide(), health.next_step),
-            (false, NextStep::StartValidators(1))
+            (false, NextStep::StartVoters(1))
         );
         assert!(health.unreachable.contains(&id(2)) && health.unreachable.contains(&id(3)));
     }
@@ -320,7 +317,7 @@ fn health_reports_linked_validator_that_cannot_sign() {
     let health = community.health(0);
     assert_eq!(
         (health.next_step, health.pending_submissions),
-        (NextStep::StartValidators(1), 1)
+        (NextStep::StartVoters(1), 1)
     );
     assert!(health.unreachable.contains(&id(2)));
 }

@@ -82,7 +82,7 @@ fn member_that_does_not_follow_gets_no_data_and_both_owners_are_told() {
 
         let ahead = other_branch(&cleo).await;
         assert!(!ahead.is_behind && ahead.message.contains("(\"ann\"), which is a voter"));
-        assert_eq!(ahead.signer_status, Some(MemberStatus::Validator));
+        assert_eq!(ahead.signer_status, Some(MemberStatus::Voter));
         assert_eq!(ahead.reinstated, []);
         assert_eq!(Some(ahead.branch), status(&ann).await.branch);
         assert!(

@@ -1,13 +1,13 @@
-//! Runs one validator in lockstep with Malachite, and compares their outputs after every input.
+//! Runs one voter in lockstep with Malachite, and compares their outputs after every input.
 //!
-//! The other validators vote arbitrarily, which reaches far more states than a network of honest
+//! The other voters vote arbitrarily, which reaches far more states than a network of honest
 //! ones does. Each casts one vote per round and type, because Malachite ignores a second.
 //! Malachite is never restarted: a core that has resumed must behave as if it had kept running.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-use interbot::internal::protocol::membership::ValidatorIndex;
+use interbot::internal::protocol::membership::VoterIndex;
 use interbot::internal::protocol::membership::consensus::{ConsensusParams, RoundStep, VoteKind};
 use interbot::membership::Rules;
 use interbot_testkit::network::Rng;
@@ -16,7 +16,7 @@ use super::malachite::Malachite;
 use super::mutant::Fault;
 use super::{Core, Input, Output, Subject, Value, params};
 
-/// The number of rounds for which the other validators send messages.
+/// The number of rounds for which the other voters send messages.
 const ROUNDS: u32 = 8;
 /// The number of distinct values.
 const VALUES: Value = 2;
@@ -32,7 +32,7 @@ struct Coverage {
     resumptions: usize,
 }
 
-/// One run, in which validator 0 is under test.
+/// One run, in which voter 0 is under test.
 struct Lockstep<'a> {
     rng: Rng,
     subject: Subject,
@@ -45,9 +45,9 @@ struct Lockstep<'a> {
     history: Vec<Input>,
     /// The timers that have been requested.
     timers: BTreeSet<Output>,
-    /// The round and step of the last message that the validator has signed.
+    /// The round and step of the last message that the voter has signed.
     last_signed: Option<(u32, RoundStep)>,
-    /// The validator's last precommit that was not for nil.
+    /// The voter's last precommit that was not for nil.
     locked: Option<(u32, Value)>,
     coverage: &'a mut Coverage,
 }
@@ -61,8 +61,8 @@ impl Lockstep<'_> {
         } else {
             Rules::default()
         };
-        let validators = [1, 2, 3, 4, 4, 4, 4, 5, 6, 7][rng.usize(..10)];
-        let params = params(&rules, validators, rng.u64(1..100));
+        let voters = [1, 2, 3, 4, 4, 4, 4, 5, 6, 7][rng.usize(..10)];
+        let params = params(&rules, voters, rng.u64(1..100));
         let mut run = Lockstep {
             pending: other_messages(&mut rng, params),
             rng,
@@ -224,7 +224,7 @@ impl Lockstep<'_> {
     }
 }
 
-/// Returns random proposals and votes of all validators except the first.
+/// Returns random proposals and votes of all voters except the first.
 fn other_messages(rng: &mut Rng, params: ConsensusParams) -> Vec<Input> {
     let mut messages = Vec::new();
     for round in 0..ROUNDS {
@@ -241,7 +241,7 @@ fn other_messages(rng: &mut Rng, params: ConsensusParams) -> Vec<Input> {
         // Most rounds should have a polka but no decision.
         for (kind, percent) in [(VoteKind::Prevote, 70), (VoteKind::Precommit, 15)] {
             let majority = (rng.u8(..100) < percent).then_some(favourite);
-            for sender in 1..params.validators as ValidatorIndex {
+            for sender in 1..params.voters as VoterIndex {
                 let value = match rng.u8(..16) {
                     0 => None,
                     1 => Some(rng.u8(..VALUES)),

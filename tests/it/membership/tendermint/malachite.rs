@@ -21,7 +21,7 @@ pub(super) struct Malachite {
 
 impl Malachite {
     pub(super) fn new(params: ConsensusParams) -> Self {
-        let validators = params.validators as u64;
+        let validators = params.voters as u64;
         // Malachite requires strictly more than the given fraction.
         let at_least = |count: usize| ThresholdParam::new(count as u64 - 1, validators);
         let thresholds = ThresholdParams {

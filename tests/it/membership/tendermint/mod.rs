@@ -26,7 +26,7 @@ enum Subject {
     Mutant(Option<Fault>),
 }
 
-/// One validator's state in the implementation under test.
+/// One voter's state in the implementation under test.
 enum Core {
     Production(Tendermint<Value>),
     Mutant(Mutant),
@@ -48,12 +48,12 @@ impl Core {
     }
 }
 
-/// Returns the parameters of validator 0 among `validators`, which `rules` determine (M-5, M-25).
-fn params(rules: &Rules, validators: usize, height: u64) -> ConsensusParams {
-    let thresholds = rules.thresholds(validators);
+/// Returns the parameters of voter 0 among `voters`, which `rules` determine (M-5, M-25).
+fn params(rules: &Rules, voters: usize, height: u64) -> ConsensusParams {
+    let thresholds = rules.thresholds(voters);
     ConsensusParams {
         height,
-        validators,
+        voters,
         quorum: thresholds.quorum,
         skip_threshold: (thresholds.max_faulty + 1).max(2).min(thresholds.quorum),
         local: Some(0),

@@ -1,16 +1,16 @@
 //! An exhaustive check of agreement for a bounded number of rounds, with two values.
 //!
 //! The adversary is stronger than a real one. It leads every round, fires any timer at any time,
-//! and casts every possible vote with each Byzantine key. Before each step of an honest validator,
-//! it restarts that validator and chooses the messages that it receives.
+//! and casts every possible vote with each Byzantine key. Before each step of an honest voter,
+//! it restarts that voter and chooses the messages that it receives.
 //!
-//! A validator's state therefore consists of its own votes (M-32). Votes for nil are left out,
+//! A voter's state therefore consists of its own votes (M-32). Votes for nil are left out,
 //! because they enable nothing that a timer does not. The core computes every step.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Mutex;
 
-use interbot::internal::protocol::membership::ValidatorIndex;
+use interbot::internal::protocol::membership::VoterIndex;
 use interbot::internal::protocol::membership::consensus::{ConsensusParams, RoundStep, VoteKind};
 use interbot::membership::Rules;
 use stateright::{Checker, HasDiscoveries, Model, Property};
@@ -22,14 +22,14 @@ const VALUES: [Value; 2] = [0, 1];
 
 /// A vote for a value, without its sender.
 type Vote = (u32, VoteKind, Value);
-/// The votes of each honest validator in the order of signing. The validators are interchangeable,
+/// The votes of each honest voter in the order of signing. The voters are interchangeable,
 /// so they are sorted.
 type State = Vec<Vec<Vote>>;
 
-/// What the adversary shows to a validator that has just been restarted.
+/// What the adversary shows to a voter that has just been restarted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 struct Attempt {
-    /// The round and type of the validator's last vote.
+    /// The round and type of the voter's last vote.
     position: Option<(u32, VoteKind)>,
     locked: Option<(u32, Value)>,
     /// The vote that the adversary wants, which determines the round and value of its proposal.
@@ -49,13 +49,13 @@ struct Agreement {
 }
 
 impl Agreement {
-    fn new(subject: Subject, validators: usize, byzantine: usize, rounds: u32) -> Self {
+    fn new(subject: Subject, voters: usize, byzantine: usize, rounds: u32) -> Self {
         Self {
             subject,
-            // The validator does not lead, so that all proposals are the adversary's.
+            // The voter does not lead, so that all proposals are the adversary's.
             params: ConsensusParams {
                 local: None,
-                ..params(&Rules::default(), validators, 1)
+                ..params(&Rules::default(), voters, 1)
             },
             byzantine,
             rounds,
@@ -63,12 +63,12 @@ impl Agreement {
         }
     }
 
-    /// Returns the number of validators whose signature of `vote` the adversary has.
+    /// Returns the number of voters whose signature of `vote` the adversary has.
     fn support(&self, state: &State, vote: Vote) -> usize {
         self.byzantine + state.iter().filter(|votes| votes.contains(&vote)).count()
     }
 
-    /// Returns `true` if the validator casts the vote that the adversary wants.
+    /// Returns `true` if the voter casts the vote that the adversary wants.
     fn succeeds(&self, attempt: Attempt) -> bool {
         let (round, kind, value) = attempt.goal;
         let mut inputs = vec![match attempt.position {
@@ -161,16 +161,16 @@ impl Agreement {
 
 impl Model for Agreement {
     type State = State;
-    /// An honest validator and its next vote.
+    /// An honest voter and its next vote.
     type Action = (usize, Vote);
 
     fn init_states(&self) -> Vec<State> {
-        vec![vec![Vec::new(); self.params.validators - self.byzantine]]
+        vec![vec![Vec::new(); self.params.voters - self.byzantine]]
     }
 
     fn actions(&self, state: &State, actions: &mut Vec<Self::Action>) {
         let mut results = self.results.lock().expect("no thread has panicked");
-        for (validator, own) in state.iter().enumerate() {
+        for (voter, own) in state.iter().enumerate() {
             let position = own.last().map(|&(round, kind, _)| (round, kind));
             let precommit = own.iter().rfind(|vote| vote.1 == VoteKind::Precommit);
             let locked = precommit.map(|&(round, _, value)| (round, value));
@@ -192,14 +192,13 @@ impl Model for Agreement {
                             valid_round,
                             prevotes,
                         };
-                        let is_new =
-                            !own.contains(&goal) && actions.last() != Some(&(validator, goal));
+                        let is_new = !own.contains(&goal) && actions.last() != Some(&(voter, goal));
                         if is_new
                             && *results
                                 .entry(attempt)
                                 .or_insert_with(|| self.succeeds(attempt))
                         {
-                            actions.push((validator, goal));
+                            actions.push((voter, goal));
                         }
                     }
                 }
@@ -207,9 +206,9 @@ impl Model for Agreement {
         }
     }
 
-    fn next_state(&self, state: &State, (validator, vote): Self::Action) -> Option<State> {
+    fn next_state(&self, state: &State, (voter, vote): Self::Action) -> Option<State> {
         let mut state = state.clone();
-        state[validator].push(vote);
+        state[voter].push(vote);
         state.sort();
         Some(state)
     }
@@ -232,9 +231,9 @@ impl Model for Agreement {
     }
 }
 
-/// Returns `vote` from `count` different validators.
+/// Returns `vote` from `count` different voters.
 fn votes((round, kind, value): Vote, count: usize) -> impl Iterator<Item = Input> {
-    (0..count as ValidatorIndex).map(move |sender| Input::Vote {
+    (0..count as VoterIndex).map(move |sender| Input::Vote {
         kind,
         round,
         sender,
@@ -274,9 +273,9 @@ fn unsafe_mutants_can_fork() {
 #[test]
 #[ignore = "takes minutes"]
 fn larger_models_agree() {
-    for (validators, byzantine, rounds) in [(4, 1, 3), (5, 1, 2), (7, 2, 2)] {
-        let states = Agreement::new(Subject::Production, validators, byzantine, rounds).verify();
-        println!("consensus, model of {validators} validators, {rounds} rounds, {states} states");
+    for (voters, byzantine, rounds) in [(4, 1, 3), (5, 1, 2), (7, 2, 2)] {
+        let states = Agreement::new(Subject::Production, voters, byzantine, rounds).verify();
+        println!("consensus, model of {voters} voters, {rounds} rounds, {states} states");
     }
     // This fault needs three rounds.
     assert!(Agreement::new(Subject::Mutant(Some(Fault::UnlocksForOlderPolka)), 4, 1, 3).can_fork());

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use interbot::internal::protocol::membership::ValidatorIndex;
+use interbot::internal::protocol::membership::VoterIndex;
 use interbot::internal::protocol::membership::consensus::{ConsensusParams, RoundStep, VoteKind};
 
 use super::{Input, Output, Value};
@@ -71,7 +71,7 @@ impl Fault {
     ];
 }
 
-/// One validator at one height.
+/// One voter at one height.
 pub(super) struct Mutant {
     params: ConsensusParams,
     fault: Option<Fault>,
@@ -82,7 +82,7 @@ pub(super) struct Mutant {
     valid: Option<(u32, Value)>,
     timers: BTreeSet<VoteKind>,
     proposals: Vec<(u32, Value, Option<u32>)>,
-    votes: BTreeSet<(u32, VoteKind, Option<Value>, ValidatorIndex)>,
+    votes: BTreeSet<(u32, VoteKind, Option<Value>, VoterIndex)>,
     outputs: Vec<Output>,
 }
 
@@ -337,7 +337,7 @@ impl Mutant {
         &self,
         round: u32,
         matches: impl Fn(VoteKind, Option<Value>) -> bool,
-    ) -> impl Iterator<Item = ValidatorIndex> {
+    ) -> impl Iterator<Item = VoterIndex> {
         let first = |round| (round, VoteKind::Prevote, None, 0);
         self.votes
             .range(first(round)..first(round + 1))

@@ -247,10 +247,14 @@ fn state_to_json(state: &MembershipState) -> Value {
             .cutoff
             .map(|cutoff| format!(":{}", cutoff.0))
             .unwrap_or_default();
+        let status = if member.status.is_voter() {
+            "validator"
+        } else {
+            member.status.name()
+        };
         format!(
-            "{} {}{cutoff} {} {since} {}",
+            "{} {status}{cutoff} {} {since} {}",
             number_of(&key),
-            member.status.name(),
             member.stamp,
             member.name
         )

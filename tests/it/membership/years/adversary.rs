@@ -48,7 +48,12 @@ impl World {
         let stamp = state.member(&key)?.stamp;
         let mut operations = vec![Operation::Activate { stamp }];
         if is_proposing {
-            let victims: Vec<BotId> = state.voters().filter(|key| self.is_honest(key)).collect();
+            let victims: Vec<BotId> = state
+                .voters()
+                .iter()
+                .copied()
+                .filter(|key| self.is_honest(key))
+                .collect();
             let mut rules = *state.rules();
             rules.min_yes = Some(1);
             let removal = self.pick(&victims).map(|key| Change::Remove {
@@ -107,10 +112,10 @@ impl World {
     /// block or for nil.
     fn consensus_messages(&mut self, state: &MembershipState, victim: usize) -> Vec<GossipItem> {
         let mut validators = self.malicious.clone();
-        validators.retain(|bot| state.validator_index(&self.community.id(*bot)).is_some());
+        validators.retain(|bot| state.voter_index(&self.community.id(*bot)).is_some());
         let mut messages = Vec::new();
         for round in 0..2 {
-            let leading = state.validators()[usize::from(leader(state, round))];
+            let leading = state.voters()[usize::from(leader(state, round))];
             let attacker = validators
                 .iter()
                 .copied()

@@ -104,11 +104,11 @@ impl World {
                 && community.state(other).branch() == state.branch()
                 && state.member(&community.id(other)).is_some()
         });
-        let is_validator = |other: &&usize| state.validator_index(&community.id(**other)).is_some();
+        let is_validator = |other: &&usize| state.voter_index(&community.id(**other)).is_some();
         (group.iter().filter(is_validator).count() >= state.thresholds().quorum).then_some(group)
     }
 
-    /// Checks that a connected quorum of honest validators has committed all commands of their
+    /// Checks that a connected quorum of honest voters has committed all commands of their
     /// owners, whatever the adversary has done, and counts the days without such a quorum.
     pub(super) fn check_liveness(&mut self) {
         let lagging = |world: &Self| {

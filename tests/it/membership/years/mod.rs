@@ -208,7 +208,7 @@ impl World {
             }
             15..25 => self.owner(bot).is_idle ^= true,
             25..65 => self.owner(bot).backup = Some(self.community.backup(bot)),
-            // A backup that no peer can correct counts as a malicious validator (section 16).
+            // A backup that no peer can correct counts as a malicious voter (section 16).
             65..85 if is_calm => {
                 if let Some(backup) = self.owner(bot).backup.clone() {
                     self.community.restore(bot, backup);

@@ -21,7 +21,12 @@ impl World {
 
     /// Returns `true` if at most f voters are malicious after the removal of `key`.
     fn is_safe_to_remove(&self, state: &MembershipState, key: BotId) -> bool {
-        let rest: Vec<BotId> = state.voters().filter(|voter| *voter != key).collect();
+        let rest: Vec<BotId> = state
+            .voters()
+            .iter()
+            .copied()
+            .filter(|voter| *voter != key)
+            .collect();
         rest.len() > 3 * rest.iter().filter(|voter| !self.is_honest(voter)).count()
     }
 

@@ -195,7 +195,7 @@ fn member_keeps_its_membership_data_history_and_mail() {
         assert!(bot.dialled.iter().eq(["0"]), "{:?}", bot.dialled);
         assert!(member_names(&mut bot).iter().eq(["bot0", "bot1"]));
         let status = bot.call(api::GetStatus::new());
-        assert_eq!(status.status, Some(MemberStatus::Validator));
+        assert_eq!(status.status, Some(MemberStatus::Voter));
         assert!(bot.call(api::GetMember::new("bot0")).last_seen.is_some());
         assert_eq!(bot.call(api::ListProposals::new()).len(), 1);
         assert_eq!(bot.call(api::GetHealth::new()).pending_submissions, 1);
