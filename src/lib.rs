@@ -292,10 +292,10 @@ pub mod membership {
     pub use crate::protocol::membership::{
         BlockId, Change, Checkpoint, Choice, Decision, Departure, FaultModel, FormerMember,
         Genesis, GenesisDraft, InvalidBlock, InvalidGenesis, InvalidProof, InvalidRules,
-        InvalidTransaction, Invitation, Ledger, MAX_NAME_LEN, MAX_REASON_LEN, Member, MemberRole,
-        MemberStatus, MembershipState, PROTOCOL_VERSION, ParseCodeError, ParseProposalIdError,
-        Proof, Proposal, ProposalHash, ProposalId, ProposalOutcome, RecordedVote, Rules,
-        SubmissionId, Tally, Thresholds,
+        InvalidTransaction, Invitation, Ledger, MAX_NAME_LEN, MAX_REASON_LEN, MemberRecord,
+        MemberRole, MemberStatus, MembershipState, PROTOCOL_VERSION, ParseCodeError,
+        ParseProposalIdError, Proof, ProposalHash, ProposalId, ProposalOutcome, ProposalRecord,
+        RecordedVote, Rules, SubmissionId, Tally, Thresholds,
     };
 }
 

@@ -6,8 +6,8 @@ use alloc::vec::Vec;
 use core::fmt;
 
 use super::{
-    Checkpoint, Choice, Error, ErrorKind, MemberRole, MemberStatus, NamedBot, ProposalId,
-    ProposalOutcome, Rules, Thresholds,
+    Checkpoint, Choice, CommandInfo, Error, ErrorKind, MemberRole, MemberStatus, NamedBot,
+    ProposalId, ProposalOutcome, Rules, Thresholds,
 };
 use crate::identity::BotId;
 use crate::time::UnixMillis;
@@ -347,15 +347,6 @@ api_types! {
         pub addresses: Vec<String>,
         /// The commands that the member has registered.
         pub commands: Vec<CommandInfo>,
-    }
-
-    /// A command that a member has registered.
-    #[non_exhaustive]
-    pub struct CommandInfo {
-        /// The name of the command.
-        pub name: String,
-        /// One line that describes it.
-        pub help: String,
     }
 
     /// Whether a member is online.

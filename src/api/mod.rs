@@ -31,6 +31,10 @@
 //!   wall-clock time in Unix milliseconds.
 //! - A request identifies a member by a string: its id, its name, or a prefix of its id. The
 //!   request fails with [`ErrorKind::Ambiguous`] if several members match.
+//! - A name that is also in [`membership`](crate::membership) or [`heads`](crate::heads), such as
+//!   [`Rules`], is the same type. [`Member`] and [`Proposal`] combine the ledger's
+//!   [`MemberRecord`](crate::membership::MemberRecord) and
+//!   [`ProposalRecord`](crate::membership::ProposalRecord) with what else this bot knows.
 //! - With the features `serde` and `schemars`, all types have a JSON form and a JSON Schema.
 //!   Enumerations are `snake_case` tokens. English text for people is only in fields named
 //!   `message`, `hint`, `summary`, `warning` and `warnings`.
@@ -89,6 +93,10 @@ pub use status::*;
 
 pub use crate::protocol::data::MergeKind;
 pub use crate::protocol::data::store::ChangeCause;
+// Requests and results contain these types of the mechanisms, which are documented there.
+#[doc(no_inline)]
+pub use crate::protocol::heads::CommandInfo;
+#[doc(no_inline)]
 pub use crate::protocol::membership::{
     Checkpoint, Choice, FaultModel, MemberRole, MemberStatus, ProposalId, ProposalOutcome, Rules,
     Thresholds,

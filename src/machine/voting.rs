@@ -19,7 +19,8 @@ use crate::protocol::link::{CloseCode, CloseReason, LinkKind, PeerError};
 use crate::protocol::membership::{
     Bootstrap, Change, Checkpoint, Choice, Decision, Departure, Genesis, InvalidTransaction,
     Ledger, LinkAccess, MemberStatus, Membership, MembershipAction, MembershipError,
-    MembershipEvent, MembershipMessage, MembershipViolation, Proposal, ProposalId, SubmissionId,
+    MembershipEvent, MembershipMessage, MembershipViolation, ProposalId, ProposalRecord,
+    SubmissionId,
 };
 use crate::storage::{RestoreError, StorageItem, StoredState};
 use crate::time::Now;
@@ -37,7 +38,7 @@ const CATCH_UP_LINK_LIFETIME: Duration = Duration::from_secs(30);
 pub enum VotingEvent {
     /// A proposal was opened. A voter answers it with [`Voting::vote`], unless it is the author,
     /// which votes by itself. A bot that catches up also gets proposals that have been closed since.
-    Proposed(Box<Proposal>),
+    Proposed(Box<ProposalRecord>),
     /// A vote was committed.
     Voted {
         /// The proposal that was voted on.

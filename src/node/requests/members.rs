@@ -68,10 +68,11 @@ pub(super) fn describe(core: &Core, id: BotId) -> api::Member {
     } else {
         machines.heads.info(&id).unwrap_or_default()
     };
-    let commands = info
-        .commands
-        .into_iter()
-        .filter(|_| !machines.is_reader(&id));
+    let commands = if machines.is_reader(&id) {
+        Vec::new()
+    } else {
+        info.commands
+    };
     api::Member {
         id,
         name: members.named(id).name,
@@ -86,12 +87,7 @@ pub(super) fn describe(core: &Core, id: BotId) -> api::Member {
             .map(|entry| entry.head.state().epoch.height.into()),
         software: info.software,
         addresses: info.endpoints,
-        commands: commands
-            .map(|command| api::CommandInfo {
-                name: command.name,
-                help: command.help,
-            })
-            .collect(),
+        commands,
     }
 }
 

@@ -7,12 +7,12 @@ use alloc::vec::Vec;
 use super::{Reply, RequestContext, invalid_argument, millis};
 use crate::api::{self, Error, ErrorKind, ProposalId, Response};
 use crate::node::core::Core;
-use crate::protocol::membership::{Decision, Ledger, Proposal};
+use crate::protocol::membership::{Decision, Ledger, ProposalRecord};
 
 /// The proposal that an owner has referred to.
 pub(super) struct FoundProposal<'a> {
     pub(super) ledger: &'a Ledger,
-    pub(super) proposal: &'a Proposal,
+    pub(super) proposal: &'a ProposalRecord,
     /// `None` if the proposal is open.
     pub(super) decision: Option<&'a Decision>,
     /// `true` if the owner has given the full id, and not only the number.
@@ -53,7 +53,7 @@ fn parse_proposal(text: &str) -> Result<(u64, Option<ProposalId>), Error> {
 pub(super) fn describe(
     core: &Core,
     ledger: &Ledger,
-    proposal: &Proposal,
+    proposal: &ProposalRecord,
     decision: Option<&Decision>,
 ) -> api::Proposal {
     let membership = core.machines().membership.as_ref();

@@ -42,12 +42,14 @@ impl BotInfoHash {
     }
 }
 
-/// Name and help text of a command that a member has registered for other members to call.
+/// A command that a member has registered.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 pub struct CommandInfo {
-    /// The name by which the command is called.
+    /// The name of the command.
     pub name: String,
-    /// One line of text that describes the command.
+    /// One line that describes it.
     pub help: String,
 }
 

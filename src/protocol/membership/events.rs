@@ -12,7 +12,7 @@ use super::block::Checkpoint;
 use super::evidence::Evidence;
 use super::governance::{InvalidBlock, InvalidTransaction};
 use super::recovery::CheckpointPreview;
-use super::state::{Decision, MemberStatus, Proposal};
+use super::state::{Decision, MemberStatus, ProposalRecord};
 use super::submissions::SubmissionId;
 use super::transaction::{Choice, ProposalId};
 use crate::identity::BotId;
@@ -74,11 +74,11 @@ pub enum StatusCause {
 pub enum MembershipEvent {
     /// A proposal was opened. Show it to the owner, who can answer with
     /// `Membership::vote`.
-    Proposed(Box<Proposal>),
+    Proposed(Box<ProposalRecord>),
     /// Only a seventh of a proposal's voting period remains, and this bot's owner has not voted.
     ///
     /// The reminder may be repeated after a restart.
-    Reminder(Box<Proposal>),
+    Reminder(Box<ProposalRecord>),
     /// A vote was committed to the ledger.
     Voted {
         /// The proposal that was voted on.

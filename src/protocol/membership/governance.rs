@@ -15,8 +15,8 @@ use super::codec::{MAX_NAME_LEN, MAX_REASON_LEN, is_valid_key, is_valid_text};
 use super::events::{MembershipEvent, StatusCause};
 use super::rules::{InvalidRules, MAX_MEMBERS, MAX_VOTERS};
 use super::state::{
-    Decision, FormerMember, Member, MemberStatus, MembershipState, Proposal, ProposalOutcome,
-    RecordedVote, Tally,
+    Decision, FormerMember, MemberRecord, MemberStatus, MembershipState, ProposalOutcome,
+    ProposalRecord, RecordedVote, Tally,
 };
 use super::transaction::{
     Attestation, Change, Departure, MemberRole, Operation, ProposalId, SignedOperation, Transaction,
@@ -318,7 +318,7 @@ impl MembershipState {
     }
 
     /// Returns the open proposal that has both the number and the hash of `id`.
-    fn open_proposal(&self, id: &ProposalId) -> Result<&Proposal, InvalidTransaction> {
+    fn open_proposal(&self, id: &ProposalId) -> Result<&ProposalRecord, InvalidTransaction> {
         self.proposal(id.number)
             .filter(|proposal| proposal.id == *id)
             .ok_or(InvalidTransaction::ProposalNotOpen(id.number))
@@ -403,7 +403,7 @@ impl Execution {
             Operation::Propose { change, reason, .. } => {
                 self.state.last_proposal_number += 1;
                 let number = self.state.last_proposal_number;
-                let proposal = Proposal {
+                let proposal = ProposalRecord {
                     id: ProposalId {
                         number,
                         hash: signed.hash(self.state.branch),
@@ -505,7 +505,7 @@ impl Execution {
     }
 
     /// Applies the change of a proposal that has passed and has been deleted from the state (M-19).
-    fn enact(&mut self, proposal: &Proposal) {
+    fn enact(&mut self, proposal: &ProposalRecord) {
         let is_applicable = self.state.is_applicable(&proposal.change);
         let outcome = if is_applicable {
             ProposalOutcome::Passed
@@ -605,7 +605,11 @@ impl Execution {
     }
 
     /// Voids the open proposals that match `predicate`. They keep their slots.
-    fn void_where(&mut self, outcome: ProposalOutcome, predicate: impl Fn(&Proposal) -> bool) {
+    fn void_where(
+        &mut self,
+        outcome: ProposalOutcome,
+        predicate: impl Fn(&ProposalRecord) -> bool,
+    ) {
         let mut voided = Vec::new();
         for proposal in self.state.proposals.values_mut() {
             if !proposal.is_void && predicate(proposal) {
@@ -619,7 +623,7 @@ impl Execution {
     }
 
     /// Emits the event for a proposal that has been closed.
-    fn report(&mut self, proposal: &Proposal, outcome: ProposalOutcome) {
+    fn report(&mut self, proposal: &ProposalRecord, outcome: ProposalOutcome) {
         let mut proposal = proposal.clone();
         proposal.votes.retain(|key, _| self.state.is_voter(key));
         let tally = self.state.tally(&proposal);
@@ -636,7 +640,7 @@ impl Execution {
     /// Sets the status of `key`, and admits it if it is not a member.
     fn set_status(&mut self, key: BotId, status: MemberStatus, cause: StatusCause) {
         self.state.former_members.remove(&key);
-        let member = self.state.members.entry(key).or_insert(Member {
+        let member = self.state.members.entry(key).or_insert(MemberRecord {
             name: String::new(),
             status: MemberStatus::Learner,
             stamp: 0,

@@ -91,8 +91,8 @@ pub use rules::{
     FaultModel, InvalidRules, MAX_MEMBERS, MAX_VOTERS, PROTOCOL_VERSION, Rules, Thresholds,
 };
 pub use state::{
-    Decision, FormerMember, Member, MemberStatus, MembershipState, Proposal, ProposalOutcome,
-    RecordedVote, Tally,
+    Decision, FormerMember, MemberRecord, MemberStatus, MembershipState, ProposalOutcome,
+    ProposalRecord, RecordedVote, Tally,
 };
 pub(crate) use store::StoredCommunity;
 use store::{ActionQueue, StoredMembership};

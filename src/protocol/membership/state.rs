@@ -62,7 +62,7 @@ impl MemberStatus {
 /// The ledger's record of a current member.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
-pub struct Member {
+pub struct MemberRecord {
     /// The member's display name, at most 32 bytes. It may be empty and need not be unique, so show
     /// it together with the key.
     pub name: String,
@@ -100,11 +100,11 @@ pub struct RecordedVote {
     pub revision: u8,
 }
 
-/// A change that has been put to the vote.
+/// The ledger's record of a change that has been put to the vote.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
-pub struct Proposal {
+pub struct ProposalRecord {
     /// The proposal's number and hash.
     pub id: ProposalId,
     /// The voter that made the proposal.
@@ -178,7 +178,7 @@ impl ProposalOutcome {
 #[non_exhaustive]
 pub struct Decision {
     /// The proposal, with the votes that counted when it was closed.
-    pub proposal: Proposal,
+    pub proposal: ProposalRecord,
     /// The way in which the proposal was closed.
     pub outcome: ProposalOutcome,
     /// The final count of the votes.
@@ -197,10 +197,10 @@ pub struct MembershipState {
     pub(super) rules: Rules,
     /// The greatest `max_entries` and `max_bytes` of all rules so far.
     pub(super) highest_quota: (u64, u64),
-    pub(super) members: BTreeMap<BotId, Member>,
+    pub(super) members: BTreeMap<BotId, MemberRecord>,
     pub(super) former_members: BTreeMap<BotId, FormerMember>,
     /// The open proposals by number, and the void ones whose voting period has not ended.
-    pub(super) proposals: BTreeMap<u64, Proposal>,
+    pub(super) proposals: BTreeMap<u64, ProposalRecord>,
     pub(super) last_proposal_number: u64,
     pub(super) last_stamp: u64,
     /// The height of the latest block in which a member left, or was removed or demoted, or 0. It
@@ -214,7 +214,7 @@ impl MembershipState {
     /// Returns the state at height 0, in which all founders are voters (M-6).
     #[doc(hidden)]
     pub fn from_genesis(genesis: &Genesis) -> Self {
-        let founder = |name: &str| Member {
+        let founder = |name: &str| MemberRecord {
             name: name.into(),
             status: MemberStatus::Voter,
             stamp: 0,
@@ -280,12 +280,12 @@ impl MembershipState {
 
     /// Returns the member with this key, or `None` if the key is not a member's.
     #[must_use]
-    pub fn member(&self, key: &BotId) -> Option<&Member> {
+    pub fn member(&self, key: &BotId) -> Option<&MemberRecord> {
         self.members.get(key)
     }
 
     /// Returns all members in key order.
-    pub fn members(&self) -> impl ExactSizeIterator<Item = (BotId, &Member)> {
+    pub fn members(&self) -> impl ExactSizeIterator<Item = (BotId, &MemberRecord)> {
         self.members.iter().map(|(key, member)| (*key, member))
     }
 
@@ -332,13 +332,13 @@ impl MembershipState {
     }
 
     /// Returns the proposals that can be voted on, in order of their numbers.
-    pub fn proposals(&self) -> impl Iterator<Item = &Proposal> {
+    pub fn proposals(&self) -> impl Iterator<Item = &ProposalRecord> {
         self.proposals.values().filter(|proposal| !proposal.is_void)
     }
 
     /// Returns the proposal with this number if it can be voted on.
     #[must_use]
-    pub fn proposal(&self, number: u64) -> Option<&Proposal> {
+    pub fn proposal(&self, number: u64) -> Option<&ProposalRecord> {
         self.proposals
             .get(&number)
             .filter(|proposal| !proposal.is_void)
@@ -346,7 +346,7 @@ impl MembershipState {
 
     /// Counts the votes of the current voters on `proposal` (M-18).
     #[must_use]
-    pub fn tally(&self, proposal: &Proposal) -> Tally {
+    pub fn tally(&self, proposal: &ProposalRecord) -> Tally {
         let count = |choice| {
             let votes = proposal.votes.iter();
             votes
@@ -369,7 +369,7 @@ impl MembershipState {
 
     /// Returns the proposals that occupy a slot, which includes void ones (M-12).
     #[doc(hidden)]
-    pub fn proposal_slots(&self) -> impl Iterator<Item = &Proposal> {
+    pub fn proposal_slots(&self) -> impl Iterator<Item = &ProposalRecord> {
         self.proposals.values()
     }
 
@@ -393,7 +393,7 @@ impl MembershipState {
     }
 
     /// Returns the open proposals that would give `key` a role.
-    pub(super) fn admissions_of(&self, key: BotId) -> impl Iterator<Item = &Proposal> {
+    pub(super) fn admissions_of(&self, key: BotId) -> impl Iterator<Item = &ProposalRecord> {
         self.proposals().filter(move |proposal| {
             matches!(proposal.change, Change::SetRole { key: subject, .. } if subject == key)
         })

@@ -10,7 +10,8 @@ use interbot::internal::protocol::membership::{
 };
 use interbot::membership::{
     BlockId, Change, Choice, Departure, Genesis, GenesisDraft, InvalidBlock, InvalidTransaction,
-    Ledger, Member, MemberRole, MemberStatus, MembershipState, ProposalId, ProposalOutcome, Rules,
+    Ledger, MemberRecord, MemberRole, MemberStatus, MembershipState, ProposalId, ProposalOutcome,
+    Rules,
 };
 use interbot::sim::InsecureCrypto;
 use interbot::{BotId, Identity, UnixMillis};
@@ -151,7 +152,7 @@ impl Chain {
         self.ledger.state()
     }
 
-    pub(super) fn member(&self, bot: usize) -> &Member {
+    pub(super) fn member(&self, bot: usize) -> &MemberRecord {
         self.state().member(&key(bot)).expect("the bot is a member")
     }
 

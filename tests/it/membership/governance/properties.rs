@@ -6,7 +6,7 @@ use interbot::BotId;
 use interbot::internal::protocol::membership::{MembershipEvent, Operation, Transaction};
 use interbot::membership::{
     Change, Choice, Departure, FaultModel, MemberRole, MemberStatus, MembershipState, Proof,
-    Proposal, ProposalId, ProposalOutcome, Rules,
+    ProposalId, ProposalOutcome, ProposalRecord, Rules,
 };
 use interbot::sim::InsecureCrypto;
 use proptest::prelude::*;
@@ -109,7 +109,7 @@ struct Transition<'a> {
 
 impl Transition<'_> {
     /// Returns the proposal that the block has passed, with or without effect.
-    fn passed(&self) -> Option<&Proposal> {
+    fn passed(&self) -> Option<&ProposalRecord> {
         self.events.iter().find_map(|event| match event {
             MembershipEvent::Decided(decision)
                 if matches!(
@@ -139,7 +139,7 @@ impl Step {
             .members()
             .map(|(key, _)| index(&key))
             .collect();
-        let proposals: Vec<&Proposal> = chain.state().proposal_slots().collect();
+        let proposals: Vec<&ProposalRecord> = chain.state().proposal_slots().collect();
         match self {
             Self::Propose(author, change) => {
                 vec![chain.proposal(*author.get(&members), change.clone())]
@@ -207,7 +207,7 @@ impl History {
     }
 }
 
-fn next_revision(proposal: &Proposal, bot: usize) -> u8 {
+fn next_revision(proposal: &ProposalRecord, bot: usize) -> u8 {
     proposal
         .votes
         .get(&key(bot))

@@ -1,7 +1,7 @@
 //! What the honest owners do: propose, vote, invite, recover and follow checkpoints.
 
 use interbot::internal::protocol::membership::{Bootstrap, InvitationOptions, Token};
-use interbot::membership::{Change, Choice, MembershipState, Proposal};
+use interbot::membership::{Change, Choice, MembershipState, ProposalRecord};
 
 use super::*;
 
@@ -30,7 +30,7 @@ impl World {
         rest.len() > 3 * rest.iter().filter(|voter| !self.is_honest(voter)).count()
     }
 
-    fn approves(&self, state: &MembershipState, proposal: &Proposal) -> bool {
+    fn approves(&self, state: &MembershipState, proposal: &ProposalRecord) -> bool {
         match proposal.change {
             _ if proposal.reason == HOSTILE_REASON => false,
             Change::Remove { key, .. } => {
