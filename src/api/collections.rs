@@ -15,7 +15,6 @@ request_types! {
     ///
     /// A log is a view of the last-writer-wins namespace with its name. The key of a record is its
     /// id, or `SCOPE/ID` if the log has a scope.
-    #[derive(Default)]
     pub struct Append {
         /// The namespace: 1 to 32 characters of `a-z 0-9 - _ . :`, the first not `_`.
         pub namespace: String,
@@ -30,7 +29,6 @@ request_types! {
     }
 
     /// Reads a record of a log. The result is `None` if no record has the id, or it was removed.
-    #[derive(Default)]
     pub struct GetRecord {
         /// The namespace: 1 to 32 characters of `a-z 0-9 - _ . :`, the first not `_`.
         pub namespace: String,
@@ -44,7 +42,6 @@ request_types! {
 
     /// Removes any member's record from a log, and responds when that is durable. The result is
     /// `false` if no record has the id.
-    #[derive(Default)]
     pub struct RemoveRecord {
         /// The namespace: 1 to 32 characters of `a-z 0-9 - _ . :`, the first not `_`.
         pub namespace: String,
@@ -61,7 +58,6 @@ request_types! {
     /// Members with the same records see the same order. A record comes after those that its author
     /// had received, unless a clock is wrong by more than 5 minutes. Records from the other side
     /// of a partition take their places between the others.
-    #[derive(Default)]
     pub struct ScanRecords {
         /// The namespace: 1 to 32 characters of `a-z 0-9 - _ . :`, the first not `_`.
         pub namespace: String,
@@ -81,7 +77,6 @@ request_types! {
 
     /// Reads a record of a log that is chosen uniformly at random. The result is `None` if the log
     /// is empty.
-    #[derive(Default)]
     pub struct RandomRecord {
         /// The namespace: 1 to 32 characters of `a-z 0-9 - _ . :`, the first not `_`.
         pub namespace: String,
@@ -92,7 +87,6 @@ request_types! {
     }
 
     /// Returns the number of records in a log.
-    #[derive(Default)]
     pub struct CountRecords {
         /// The namespace: 1 to 32 characters of `a-z 0-9 - _ . :`, the first not `_`.
         pub namespace: String,
@@ -104,7 +98,6 @@ request_types! {
 
     /// Returns the number of values or counters whose keys start with a prefix, which is the number
     /// of items that a scan would return.
-    #[derive(Default)]
     pub struct Count {
         /// The namespace: 1 to 32 characters of `a-z 0-9 - _ . :`, the first not `_`.
         pub namespace: String,
@@ -117,7 +110,6 @@ request_types! {
     }
 
     /// Returns the counters with the highest totals, highest first. Equal totals are ordered by key.
-    #[derive(Default)]
     pub struct TopCounters {
         /// The namespace: 1 to 32 characters of `a-z 0-9 - _ . :`, the first not `_`.
         pub namespace: String,

@@ -9,7 +9,6 @@ use crate::time::UnixMillis;
 
 request_types! {
     /// Reads the value of a key from the local replica. The result is `None` if it has no value.
-    #[derive(Default)]
     pub struct Get {
         /// The namespace: 1 to 32 characters of `a-z 0-9 - _ . :`, the first not `_`.
         pub namespace: String,
@@ -24,7 +23,6 @@ request_types! {
 
     /// Writes a value, and responds when it is durable on this bot. The other members receive it a
     /// moment later, or when they are next connected.
-    #[derive(Default)]
     pub struct Put {
         /// The namespace: 1 to 32 characters of `a-z 0-9 - _ . :`, the first not `_`.
         pub namespace: String,
@@ -48,7 +46,6 @@ request_types! {
     ///
     /// In a namespace of counters, each value is a 64-bit integer, and the bot adds what the total
     /// that it sees lacks of that. Increments that it has not received yet count in addition.
-    #[derive(Default)]
     pub struct PutBatch {
         /// The namespace: 1 to 32 characters of `a-z 0-9 - _ . :`, the first not `_`.
         pub namespace: String,
@@ -67,7 +64,6 @@ request_types! {
     }
 
     /// One value in a [`PutBatch`].
-    #[derive(Default)]
     pub struct BatchEntry {
         /// The key: 1 to 512 bytes without control characters.
         pub key: String,
@@ -95,7 +91,6 @@ request_types! {
     ///
     /// Deleting a counter or another member's value uses one entry of this bot's quota, until the
     /// authors have dropped what it hides. That takes them at least 30 days of running time.
-    #[derive(Default)]
     pub struct Delete {
         /// The namespace: 1 to 32 characters of `a-z 0-9 - _ . :`, the first not `_`.
         pub namespace: String,
@@ -107,7 +102,6 @@ request_types! {
     }
 
     /// Reads one page of values, ordered by key and, in a per-author namespace, then by author.
-    #[derive(Default)]
     pub struct Scan {
         /// The namespace: 1 to 32 characters of `a-z 0-9 - _ . :`, the first not `_`.
         pub namespace: String,
@@ -127,7 +121,6 @@ request_types! {
     /// Reads the writes and deletions of a key that this bot knows, most recent first. Overwritten
     /// values are kept for 30 days, within a size limit. At most 64 of them, or 1 MiB, are returned
     /// for each member: its latest, and those that stood for the longest time.
-    #[derive(Default)]
     pub struct History {
         /// The namespace: 1 to 32 characters of `a-z 0-9 - _ . :`, the first not `_`.
         pub namespace: String,
@@ -146,7 +139,6 @@ request_types! {
     /// What counts is when an entry arrived at this bot, not the date that its author gave it. A
     /// page can be empty although another follows. A value, or a member's share of a counter, is
     /// missing if the history has dropped it, which can happen after 64 further writes to its key.
-    #[derive(Default)]
     pub struct ScanPast {
         /// The namespace: 1 to 32 characters of `a-z 0-9 - _ . :`, the first not `_`.
         pub namespace: String,
@@ -184,7 +176,6 @@ request_types! {
     /// Subscribes to changes of values, including this bot's own writes and expiry.
     ///
     /// The events are `changed`, or `counter_changed` in a namespace of counters.
-    #[derive(Default)]
     pub struct Watch {
         /// The namespace: 1 to 32 characters of `a-z 0-9 - _ . :`, the first not `_`.
         pub namespace: String,
@@ -198,7 +189,6 @@ request_types! {
 
     /// Adds to a counter, and responds with the total that this bot sees, once the increment is
     /// durable. Concurrent increments by different members all count.
-    #[derive(Default)]
     pub struct Increment {
         /// The namespace: 1 to 32 characters of `a-z 0-9 - _ . :`, the first not `_`.
         pub namespace: String,
@@ -209,7 +199,6 @@ request_types! {
     }
 
     /// Reads the total of a counter, which is 0 if it does not exist.
-    #[derive(Default)]
     pub struct GetCounter {
         /// The namespace: 1 to 32 characters of `a-z 0-9 - _ . :`, the first not `_`.
         pub namespace: String,
@@ -218,7 +207,6 @@ request_types! {
     }
 
     /// Reads one page of counters, ordered by key.
-    #[derive(Default)]
     pub struct ScanCounters {
         /// The namespace: 1 to 32 characters of `a-z 0-9 - _ . :`, the first not `_`.
         pub namespace: String,
@@ -234,7 +222,6 @@ request_types! {
 
     /// Reads the value that enough voters have written under a key of a per-author namespace. If
     /// several values qualify, the one with the most voters wins.
-    #[derive(Default)]
     pub struct GetEndorsed {
         /// The namespace: 1 to 32 characters of `a-z 0-9 - _ . :`, the first not `_`.
         pub namespace: String,
@@ -245,7 +232,6 @@ request_types! {
     }
 
     /// Reads one page of the endorsed values in a per-author namespace, ordered by key.
-    #[derive(Default)]
     pub struct ScanEndorsed {
         /// The namespace: 1 to 32 characters of `a-z 0-9 - _ . :`, the first not `_`.
         pub namespace: String,
@@ -263,7 +249,6 @@ request_types! {
 
     /// Subscribes to changes of the endorsed values in a per-author namespace, including those that
     /// result from a change of the voters. The events are `endorsement_changed`.
-    #[derive(Default)]
     pub struct WatchEndorsed {
         /// The namespace: 1 to 32 characters of `a-z 0-9 - _ . :`, the first not `_`.
         pub namespace: String,

@@ -27,7 +27,6 @@ request_types! {
     ///
     /// The request fails, and changes nothing, if the shared data has entries of a bot that is in
     /// neither list.
-    #[derive(Default)]
     pub struct SetMembers {
         /// All members.
         pub members: Vec<NamedBot>,
@@ -147,7 +146,6 @@ request_types! {
 
     /// Prepares a recovery from a lost quorum, and responds with what it would change. Nothing
     /// changes until `confirm_checkpoint`.
-    #[derive(Default)]
     pub struct PrepareRecovery {
         /// The members that are to be the only voters: ids, names, or prefixes of ids.
         pub voters: Vec<String>,

@@ -13,7 +13,6 @@ request_types! {
     /// Delivery is at most once and FIFO per author. The request waits while no link keeps up with
     /// the posts, and after 5,000 posts in 10 seconds, where each KiB counts as one more post. This
     /// bot's own subscriptions do not receive the post.
-    #[derive(Default)]
     pub struct Publish {
         /// The topic, at most 64 bytes.
         pub topic: String,
@@ -27,7 +26,6 @@ request_types! {
     /// gaps since the bot's start, except those that an ended subscription has received. They
     /// include what the bot missed while it was down. A bot whose stored state was lost or restored
     /// from a backup can receive posts again.
-    #[derive(Default)]
     pub struct Subscribe {
         /// The topic. If it ends in `*`, it matches every topic that starts with the rest.
         pub topic: String,
@@ -38,7 +36,6 @@ request_types! {
     ///
     /// The message waits in the replicated store until the recipient acknowledges it or it expires.
     /// If this bot's clock is slow, the lifetime is counted by the other members' clocks.
-    #[derive(Default)]
     pub struct SendMessage {
         /// The recipient: an id, a name, or a prefix of an id.
         pub to: String,
@@ -58,7 +55,6 @@ request_types! {
     pub struct Inbox {}
 
     /// Confirms that a direct message was processed, so that it is deleted and not delivered again.
-    #[derive(Default)]
     pub struct Acknowledge {
         /// The id of the message.
         pub message: String,
@@ -69,7 +65,6 @@ request_types! {
     ///
     /// The registration lasts as long as the subscription. It replaces an earlier one with the same
     /// name, whose subscription then ends.
-    #[derive(Default)]
     pub struct RegisterCommand {
         /// The name of the command.
         pub name: String,
@@ -82,14 +77,12 @@ request_types! {
     }
 
     /// Removes a command, and ends its subscription. An unknown name is ignored.
-    #[derive(Default)]
     pub struct UnregisterCommand {
         /// The name of the command.
         pub name: String,
     }
 
     /// Returns the result of an invocation to its caller.
-    #[derive(Default)]
     pub struct Respond {
         /// The id from the `invocation` event.
         pub invocation: u64,
@@ -105,7 +98,6 @@ request_types! {
     /// The command runs at most once. Arguments and result are encrypted end to end. If the callee
     /// is offline and stays silent for 3 seconds, the call fails with `unavailable` and has not
     /// run.
-    #[derive(Default)]
     pub struct Call {
         /// The name of the command.
         pub command: String,
@@ -129,7 +121,6 @@ request_types! {
     /// first 5 seconds, it waits for the others to connect before it makes the call.
     ///
     /// All members can read the arguments. The results are encrypted end to end.
-    #[derive(Default)]
     pub struct CallAll {
         /// The name of the command.
         pub command: String,
@@ -153,7 +144,6 @@ request_types! {
     ///
     /// The holder's node renews the lease for as long as the subscription lasts, and ending the
     /// subscription releases the claim. During a partition each side may have a holder.
-    #[derive(Default)]
     pub struct Claim {
         /// The kind of task, such as a network and channel. Any text.
         pub group: String,
@@ -173,7 +163,6 @@ request_types! {
     ///
     /// Send it after each third of the lease. The result is `false` if this bot holds no such
     /// claim.
-    #[derive(Default)]
     pub struct RenewClaim {
         /// The group of the claim.
         pub group: String,
@@ -183,7 +172,6 @@ request_types! {
 
     /// Reports that the task of a claim which this bot holds is done, so that no other member takes
     /// it over. The claim's subscription ends. This also works for a claim that was lost.
-    #[derive(Default)]
     pub struct CompleteClaim {
         /// The group of the claim.
         pub group: String,
@@ -197,7 +185,6 @@ request_types! {
 
     /// Reads which member holds a task or has completed it, as far as this bot knows. It shows for
     /// whom a claim is waiting.
-    #[derive(Default)]
     pub struct GetClaimWinner {
         /// The group of the claim.
         pub group: String,

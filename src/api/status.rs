@@ -50,7 +50,6 @@ request_types! {
     }
 
     /// Replaces the addresses that this bot advertises and puts into new invitations.
-    #[derive(Default)]
     pub struct SetAddresses {
         /// At most 8 addresses with 768 characters in total, in order of preference.
         pub addresses: Vec<String>,
@@ -71,7 +70,6 @@ request_types! {
     pub struct GetTime {}
 
     /// Responds after a delay on the bot's monotonic clock.
-    #[derive(Default)]
     pub struct Sleep {
         /// The delay.
         pub duration_ms: u64,

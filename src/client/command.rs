@@ -197,11 +197,8 @@ impl Bot {
     /// command may or may not have run. If the callee is offline and stays silent for 3 seconds,
     /// the error is [`ErrorKind::Unavailable`], and the command has not run.
     pub fn call<A: Serialize, R>(&self, command: Command<A, R>, arguments: A) -> CallBuilder<R> {
-        let request = Json::encode(&arguments).map(|arguments| api::Call {
-            command: command.name.into(),
-            arguments,
-            ..api::Call::default()
-        });
+        let request = Json::encode(&arguments)
+            .map(|arguments| api::Call::new(command.name).with_arguments(arguments));
         CallBuilder {
             bot: self.clone(),
             request,

@@ -153,7 +153,7 @@ fn torn_write_of_any_kind_does_not_prevent_restart() {
         sim.settle().await;
         for request in [
             api::Request::from(api::Invite::default()),
-            api::Publish::default().into(),
+            api::Publish::new("", api::Json::NULL).into(),
         ] {
             sim.crash_at(&ann, FaultPoint::TornWrite);
             let _ = sim.bot("ann").send_request(request).await;

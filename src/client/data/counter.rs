@@ -61,12 +61,7 @@ impl Counter {
 
     /// Returns the counters whose keys start with `prefix`, ordered by key.
     pub fn scan(&self, prefix: &str) -> ScanStream<CounterEntry> {
-        let (namespace, prefix) = (self.name.clone(), prefix.into());
-        let first = api::ScanCounters {
-            namespace,
-            prefix,
-            ..api::ScanCounters::default()
-        };
+        let first = api::ScanCounters::new(&self.name).with_prefix(prefix);
         ScanStream::new(
             &self.bot,
             move |cursor| api::ScanCounters {

@@ -79,12 +79,7 @@ impl<T: DeserializeOwned + 'static> Endorsements<T> {
 
     /// Returns the endorsed values whose keys start with `prefix`, ordered by key.
     pub fn scan(&self, prefix: &str) -> ScanStream<EndorsedEntry<T>> {
-        let first = api::ScanEndorsed {
-            namespace: self.values.name.clone(),
-            threshold: self.threshold,
-            prefix: prefix.into(),
-            ..api::ScanEndorsed::default()
-        };
+        let first = api::ScanEndorsed::new(&self.values.name, self.threshold).with_prefix(prefix);
         let request = move |cursor| api::ScanEndorsed {
             cursor,
             ..first.clone()

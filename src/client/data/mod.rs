@@ -87,12 +87,9 @@ impl<T> Values<T> {
     }
 
     fn raw_scan(&self, prefix: &str) -> BoxStream<'static, Result<Entry, Error>> {
-        let first = api::Scan {
-            namespace: self.name.clone(),
-            kind: self.kind,
-            prefix: prefix.into(),
-            ..api::Scan::default()
-        };
+        let first = api::Scan::new(&self.name)
+            .with_kind(self.kind)
+            .with_prefix(prefix);
         scan::pages(&self.bot, move |cursor| api::Scan {
             cursor,
             ..first.clone()
@@ -102,13 +99,8 @@ impl<T> Values<T> {
 
 impl<T: Serialize> Values<T> {
     fn put(&self, key: &str, value: &T) -> PutBuilder {
-        let request = Json::encode(value).map(|value| api::Put {
-            namespace: self.name.clone(),
-            kind: self.kind,
-            key: key.into(),
-            value,
-            ..api::Put::default()
-        });
+        let request = Json::encode(value)
+            .map(|value| api::Put::new(&self.name, key, value).with_kind(self.kind));
         PutBuilder {
             bot: self.bot.clone(),
             request,
@@ -121,12 +113,7 @@ impl<T: Serialize> Values<T> {
     ) -> Result<BatchReport, Error> {
         let (mut entries, mut report) = (entries.into_iter().peekable(), BatchReport::default());
         while entries.peek().is_some() {
-            let (namespace, kind) = (self.name.clone(), self.kind);
-            let mut batch = api::PutBatch {
-                namespace,
-                kind,
-                ..api::PutBatch::default()
-            };
+            let mut batch = api::PutBatch::new(&self.name, Vec::new()).with_kind(self.kind);
             for (key, value) in entries.by_ref().take(BATCH_LEN) {
                 let key = key.into();
                 match Json::encode(&value) {

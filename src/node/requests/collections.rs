@@ -138,13 +138,8 @@ fn is_record_id(rest: &str) -> bool {
 pub(super) fn append(cx: &mut RequestContext<'_>, params: api::Append) -> Result<Reply, Error> {
     let log = LogView::new(&params.namespace, &params.scope)?;
     let id = log.new_id(cx.core);
-    let put = api::Put {
-        key: format!("{}{id}", log.prefix),
-        namespace: params.namespace,
-        value: params.value,
-        ttl_ms: params.ttl_ms,
-        ..api::Put::default()
-    };
+    let key = format!("{}{id}", log.prefix);
+    let put = api::Put::new(params.namespace, key, params.value).with_ttl_ms(params.ttl_ms);
     write::put(cx, put)?;
     Ok(Reply::Durable(Response::Append(id)))
 }

@@ -14,9 +14,9 @@ fn invalid_requests() -> Vec<(Request, ErrorKind)> {
     let huge = || Json::from_raw(vec![b'1'; 70_000]);
     let scan = || api::Scan::new("facts");
     let connect = |member: &str, address: &str| api::Connect::new(member, address);
-    let entries = vec![api::BatchEntry::default(); 1_001];
+    let entries = vec![api::BatchEntry::new("", Json::NULL); 1_001];
     vec![
-        (api::Get::default().into(), InvalidArgument),
+        (api::Get::new("", "").into(), InvalidArgument),
         (get("").into(), InvalidArgument),
         (
             get("a").with_kind(MergeKind::Counter).into(),
@@ -53,7 +53,7 @@ fn invalid_requests() -> Vec<(Request, ErrorKind)> {
         (publish("", huge()).into(), TooLarge),
         (publish(&"t".repeat(65), Json::NULL).into(), InvalidArgument),
         (api::Subscribe::new("t".repeat(65)).into(), InvalidArgument),
-        (api::RegisterCommand::default().into(), InvalidArgument),
+        (api::RegisterCommand::new("").into(), InvalidArgument),
         (api::Respond::new(u64::MAX).into(), NotFound),
         (call(Some("ann")).with_arguments(huge()).into(), TooLarge),
         (
@@ -74,7 +74,10 @@ fn invalid_requests() -> Vec<(Request, ErrorKind)> {
         ),
         (api::GetProposal::new("1:é").into(), InvalidArgument),
         (api::GetProof::new(u64::MAX.to_string()).into(), NotFound),
-        (api::PrepareRecovery::default().into(), InvalidArgument),
+        (
+            api::PrepareRecovery::new(Vec::new()).into(),
+            InvalidArgument,
+        ),
         (
             api::PrepareRecovery::new(vec!["ann".into()])
                 .with_height(u64::MAX)
@@ -98,7 +101,7 @@ fn valid_requests() -> Vec<Request> {
         api::Watch::new("facts").into(),
         api::Increment::new("karma", "a", i64::MIN).into(),
         publish("", Json::from_raw("")).into(),
-        api::Subscribe::default().into(),
+        api::Subscribe::new("").into(),
         api::RegisterCommand::new("echo").into(),
         call(None).into(),
         call(Some("bob")).into(),
@@ -170,7 +173,7 @@ fn flood_of_requests_or_subscriptions_is_limited() {
     let sleep = api::Sleep::new(1_000_000);
     for (request, limit) in [
         (Request::from(sleep), 65_536),
-        (api::Subscribe::default().into(), 16_384),
+        (api::Subscribe::new("").into(), 16_384),
     ] {
         let mut hosts = Hosts::founder();
         let first = hosts.send(ANN, request.clone());

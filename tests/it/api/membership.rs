@@ -328,7 +328,9 @@ fn fixed_member_list_is_stored_and_does_not_vote() {
     assert_eq!(names, ["ann", "bob"]);
     assert_eq!(hosts.error(ANN, amendment()).kind, ErrorKind::InvalidState);
     assert_eq!(
-        Hosts::founder().error(ANN, api::SetMembers::default()).kind,
+        Hosts::founder()
+            .error(ANN, api::SetMembers::new(Vec::new()))
+            .kind,
         ErrorKind::InvalidState
     );
 }

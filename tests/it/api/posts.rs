@@ -36,7 +36,7 @@ fn subscription_matches_topic_or_prefix() {
 #[test]
 fn posts_wait_under_backpressure_in_order_and_can_be_cancelled() {
     let mut hosts = Hosts::fixed(2);
-    let subscription = hosts.subscribe(BOB, api::Subscribe::default());
+    let subscription = hosts.subscribe(BOB, api::Subscribe::new(""));
     let body = |index: usize| json(&format!("{index:060000}"));
     // The rate limit allows 85 of these at once.
     let requests: Vec<_> = (0..120)

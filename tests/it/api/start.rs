@@ -268,7 +268,7 @@ fn new_addresses_reach_invitations_and_other_members() {
         addresses
     );
 
-    hosts.ok(ANN, api::SetAddresses::default());
+    hosts.ok(ANN, api::SetAddresses::new(Vec::new()));
     assert_eq!(
         hosts.error(ANN, super::invite_voter()).kind,
         ErrorKind::InvalidState
@@ -344,7 +344,7 @@ fn fixed_list_must_name_every_author_and_keeps_the_data_of_former_members() {
     // Ann stores the value after 30 s.
     hosts.run(31 * SECOND);
     hosts.crash(BOB);
-    let refusal = hosts.error(ANN, api::SetMembers::default());
+    let refusal = hosts.error(ANN, api::SetMembers::new(Vec::new()));
     assert!(refusal.message.contains(&id(BOB).to_string()), "{refusal}");
     assert_eq!(hosts.ok(ANN, api::ListMembers::new()).len(), 2);
     assert_eq!(

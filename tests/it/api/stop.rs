@@ -10,7 +10,7 @@ use super::posts::{bodies, publish};
 #[test]
 fn stop_answers_every_request_and_ends_every_subscription() {
     let mut hosts = Hosts::fixed(2);
-    let watch = hosts.subscribe(ANN, api::Subscribe::default());
+    let watch = hosts.subscribe(ANN, api::Subscribe::new(""));
     let sleep = hosts.send(ANN, api::Sleep::new(60_000));
     let write = hosts.send(ANN, put("tea", blob('t')));
     let stops = [(); 2].map(|()| hosts.send(ANN, api::Stop::new()));
@@ -43,7 +43,7 @@ fn stop_answers_every_request_and_ends_every_subscription() {
 #[test]
 fn post_between_start_and_stop_is_delivered() {
     let mut hosts = Hosts::fixed(2);
-    let subscription = hosts.subscribe(ANN, api::Subscribe::default());
+    let subscription = hosts.subscribe(ANN, api::Subscribe::new(""));
     hosts.start(BOB, Start::Resume);
     hosts.send(BOB, publish("", json("bye")));
     hosts.ok(BOB, api::Stop::new());
