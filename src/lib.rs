@@ -53,6 +53,7 @@
 //! A `Bot` is an async handle that depends on no runtime.
 //!
 //! ```
+//! # #[cfg(feature = "sim")] {
 //! use interbot::prelude::*;
 //!
 //! async fn learn(bot: &Bot, topic: &str, fact: String) -> Result<i64, Error> {
@@ -68,6 +69,7 @@
 //!     sim.settle().await;
 //!     assert_eq!(bob.map::<String>("facts").get("tea").await, Ok(Some("hot".into())));
 //! });
+//! # }
 //! ```
 //!
 //! # Writing a host

@@ -28,6 +28,7 @@ jobs:
           - format scripts dependencies
           - clippy docs
           - tests privileged
+          - library
           - program system
     steps:
       - uses: actions/checkout@v4

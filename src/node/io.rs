@@ -90,6 +90,7 @@ pub enum Input {
 /// action.
 ///
 /// ```
+/// # #[cfg(feature = "client")] {
 /// use interbot::client::Driver;
 /// use interbot::{Action, ChannelBinding, DialAddress, Input, LinkId, StorageItem};
 ///
@@ -134,6 +135,7 @@ pub enum Input {
 ///     }
 ///     None
 /// }
+/// # }
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
