@@ -5,17 +5,20 @@
 //! compiler reports all other unused code.
 
 pub mod crypto {
+    #[cfg(feature = "node")]
     pub use crate::crypto::end_to_end::{HPKE_OVERHEAD, HpkeSealer, SealPurpose};
     pub use crate::crypto::hash::{expand, extract, sha256};
     pub use crate::crypto::keys::is_wire_key;
     pub use crate::crypto::random::Random;
 }
 
+#[cfg(feature = "node")]
 pub mod node {
     pub use crate::node::{Event, Stats};
 }
 
 pub mod protocol {
+    #[cfg(feature = "node")]
     pub mod broadcast {
         pub use crate::protocol::broadcast::{
             DeliveryCursors, Envelope, EnvelopeSeq, MessageId, Plumtree, PlumtreeAction,
@@ -23,12 +26,14 @@ pub mod protocol {
         };
     }
 
+    #[cfg(feature = "node")]
     pub mod claims {
         pub use crate::protocol::claims::{
             Agreement, ClaimAction, ClaimMessage, ClaimUpdate, Claims, TaskId, TaskState, Ticket,
         };
     }
 
+    #[cfg(feature = "node")]
     pub mod commands {
         pub use crate::protocol::commands::{
             CallId, CallRequest, CallTarget, CommandAction, CommandEvent, CommandMessage,
@@ -36,6 +41,7 @@ pub mod protocol {
         };
     }
 
+    #[cfg(feature = "node")]
     pub mod data {
         pub use crate::protocol::data::{
             DataAction, DataMessage, DataPolicy, MergeKind, Namespace, Replica, SignedEntry,
@@ -63,6 +69,7 @@ pub mod protocol {
         pub use crate::protocol::link::KEY_LIFETIME;
     }
 
+    #[cfg(feature = "node")]
     pub mod link_table {
         pub mod limits {
             pub use crate::protocol::link_table::limits::{
@@ -94,12 +101,14 @@ pub mod protocol {
         }
     }
 
+    #[cfg(feature = "node")]
     pub mod overlay {
         pub use crate::protocol::overlay::{Contact, Contacts};
     }
 }
 
 pub mod storage {
+    #[cfg(feature = "node")]
     pub use crate::api::format::check_format;
     pub use crate::storage::{ItemError, RestoreError, decode_item, encode_item, item_key};
 }

@@ -36,8 +36,9 @@
 //!
 //! # The six mechanisms
 //!
-//! Each runs alone as it does in a node, and all follow one [convention](machine). In the
-//! repository, the property tests are in `examples/mechanisms.rs` and the fuzz targets in `fuzz/`.
+//! Each runs alone as it does in a node, and all follow one [convention](machine). They need no
+//! feature, so `default-features = false` builds only them. In the repository, the property tests
+//! are in `examples/mechanisms.rs` and the fuzz targets in `fuzz/`.
 //!
 //! | mechanism | type | example | property test | fuzz target |
 //! | --- | --- | --- | --- | --- |
@@ -89,6 +90,7 @@
 //! `examples/mio_host.rs` in the repository is a complete host with TLS and storage.
 //!
 //! ```
+//! # #[cfg(feature = "node")] {
 //! use interbot::api::{self, Json};
 //! use interbot::{
 //!     Action, ChannelBinding, Identity, Input, Instant, Node, Now, Options, Output, Start, UnixMillis,
@@ -138,17 +140,19 @@
 //!     }
 //! }
 //! assert_eq!(received, [(ann.id(), "42".into())]);
-//! # Ok::<(), api::Error>(())
+//! # }
+//! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
 //! # Features
 //!
 //! | feature | effect |
 //! | --- | --- |
+//! | `node` (default) | Adds [`Node`], the module [`api`], and what only they need: broadcast, the overlay, the shared data, commands, claims and HPKE. Without it the crate is [the six mechanisms](#the-six-mechanisms). |
 //! | `std` (default) | Adds conversions from `std` types. Without it the crate needs only `alloc`. |
 //! | `serde` | Implements `Serialize` and `Deserialize` for configuration, inputs, outputs and storage items. |
-//! | `schemars` | Implements `JsonSchema` for the types of the `api` module. |
-//! | `client` | Adds the modules `client` and `prelude`: an async handle to a node that depends on no runtime. |
+//! | `schemars` | Implements `JsonSchema` for the types of the `api` module. Implies `node` and `serde`. |
+//! | `client` | Adds the modules `client` and `prelude`: an async handle to a node that depends on no runtime. Implies `node`, `serde` and `std`. |
 //! | `tracing` | Logs dropped messages and closed links through the `tracing` crate. |
 //! | `sim` | Adds the module `sim`, a deterministic network simulator with fault injection. Implies `client`. |
 //! | `proptest` | Adds strategies that generate and shrink scripts of operations and faults. Implies `sim`. |
@@ -157,6 +161,17 @@
 #![cfg_attr(docsrs, feature(doc_cfg))]
 // Every type in a stable signature must have a stable path.
 #![warn(unnameable_types)]
+// The modules of the mechanisms also have parts that only a node calls, and their documentation
+// refers to it. A build with the feature reports what is really unused or broken.
+#![cfg_attr(
+    not(feature = "node"),
+    allow(
+        dead_code,
+        unreachable_pub,
+        unused_imports,
+        rustdoc::broken_intra_doc_links
+    )
+)]
 
 extern crate alloc;
 
@@ -170,6 +185,7 @@ macro_rules! invariant {
     };
 }
 
+#[cfg(feature = "node")]
 pub mod api;
 #[cfg(feature = "client")]
 pub mod client;
@@ -183,6 +199,7 @@ pub mod machine;
 #[doc(hidden)]
 pub mod macros;
 pub mod manual;
+#[cfg(feature = "node")]
 mod node;
 #[allow(unnameable_types, reason = "`internal` names only what its users name")]
 mod protocol;
@@ -198,9 +215,11 @@ pub use bytes;
 pub use convention::{Output, UsageError};
 pub use identity::{BotId, CommunityId, IdError, Identity};
 pub use ids::LinkId;
+#[cfg(feature = "node")]
 pub use node::{
     Action, DialAddress, Direction, Input, Limits, LinkPath, Monitor, Node, Options, Roster, Start,
 };
+#[cfg(feature = "node")]
 pub use protocol::broadcast::{MAX_POST_BODY, MAX_TOPIC_LEN};
 pub use storage::{PersistId, StorageItem};
 pub use time::{Instant, Now, UnixMillis};
@@ -237,6 +256,7 @@ pub mod address {
 ///
 /// A bot offers a command with [`api::RegisterCommand`], and other members invoke it with
 /// [`api::Call`]. Rules K-n of the [specification](manual::network) define the protocol.
+#[cfg(feature = "node")]
 pub mod commands {
     pub use crate::protocol::commands::CommandLimits;
 }
@@ -245,6 +265,7 @@ pub mod commands {
 ///
 /// Applications use it through requests such as [`api::Put`], [`api::Scan`] and [`api::Watch`]. The
 /// [specification](manual::data) defines the protocol.
+#[cfg(feature = "node")]
 pub mod data {
     pub use crate::protocol::data::{MAX_KEY_LEN, MAX_VALUE_LEN, Quota};
 }

@@ -6,6 +6,7 @@ use alloc::vec::Vec;
 use ed25519_dalek::SigningKey;
 use zeroize::Zeroizing;
 
+#[cfg(feature = "node")]
 use super::end_to_end::ENCAPSULATED_KEY_LEN;
 use super::{Aead, CipherSuite, CryptoProvider, Ephemeral, Signer, TAG_LEN};
 
@@ -35,6 +36,7 @@ impl CryptoProvider for InsecureCrypto {
         Box::new(InsecureAead(mix(0, key)))
     }
 
+    #[cfg(feature = "node")]
     fn hpke_seal(
         &self,
         recipient: &[u8; 32],
@@ -47,6 +49,7 @@ impl CryptoProvider for InsecureCrypto {
         Some([recipient, plaintext, &tag].concat())
     }
 
+    #[cfg(feature = "node")]
     fn hpke_open(&self, _: &[u8; 32], info: &[u8], sealed: &[u8]) -> Option<Vec<u8>> {
         let (recipient, rest) = sealed.split_at_checked(ENCAPSULATED_KEY_LEN)?;
         let cipher = InsecureAead(mix(2, recipient));

@@ -4,9 +4,10 @@
 //! configuration; there is no global provider. [`RustCrypto`] is a pure-Rust implementation. A
 //! node uses it by default, wrapped in `CachingRustCrypto` if the feature `std` is enabled.
 //!
-//! HPKE has a default implementation that a provider may replace. SHA-256 and HKDF-SHA-256 are not
-//! pluggable.
+//! HPKE, which exists only with the feature `node`, has a default implementation that a provider
+//! may replace. SHA-256 and HKDF-SHA-256 are not pluggable.
 
+#[cfg(feature = "node")]
 pub(crate) mod end_to_end;
 pub(crate) mod hash;
 #[cfg(any(test, feature = "sim"))]
@@ -23,6 +24,7 @@ use core::fmt;
 
 use zeroize::Zeroizing;
 
+#[cfg(feature = "node")]
 pub(crate) use end_to_end::{HPKE_OVERHEAD, HpkeSealer, SealPurpose};
 pub(crate) use hash::{expand, extract, sha256};
 #[cfg(any(test, feature = "sim"))]
@@ -103,6 +105,7 @@ pub trait CryptoProvider: fmt::Debug + Send + Sync {
     /// Returns the encapsulated key followed by the ciphertext, 48 bytes more than `plaintext`, or
     /// `None` if the key is invalid. The ephemeral key must be derived from `secret` alone. The
     /// default uses the `hpke` crate.
+    #[cfg(feature = "node")]
     fn hpke_seal(
         &self,
         recipient: &[u8; 32],
@@ -115,6 +118,7 @@ pub trait CryptoProvider: fmt::Debug + Send + Sync {
     /// Decrypts the output of [`hpke_seal`](Self::hpke_seal) with the recipient's Ed25519 seed.
     ///
     /// Returns `None` if decryption fails. The default uses the `hpke` crate.
+    #[cfg(feature = "node")]
     fn hpke_open(&self, seed: &[u8; 32], info: &[u8], sealed: &[u8]) -> Option<Vec<u8>> {
         end_to_end::open(seed, info, sealed)
     }

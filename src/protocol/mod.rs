@@ -27,14 +27,19 @@
 //! There are exceptions. A [`link`] is driven by `step`, and the [`overlay`] by `update`.
 //! [`broadcast`] batches its writes, so `release_posts` must be called after each input.
 
+#[cfg(feature = "node")]
 pub(crate) mod broadcast;
+#[cfg(feature = "node")]
 pub(crate) mod claims;
+#[cfg(feature = "node")]
 pub(crate) mod commands;
 pub(crate) mod data;
 pub(crate) mod heads;
 pub(crate) mod link;
+#[cfg(feature = "node")]
 pub(crate) mod link_table;
 pub(crate) mod membership;
+#[cfg(feature = "node")]
 pub(crate) mod overlay;
 pub(crate) mod writes;
 

@@ -14,28 +14,37 @@
 //! - `replica`: the state machine that pushes entries and schedules sync sessions.
 //!
 //! [`tree`] and [`sync`] know nothing about signatures or communities, and can be used alone. The
-//! [specification](crate::manual::data) defines the formats and the rules E-1 to R-21.
+//! other layers need the feature `node`. The [specification](crate::manual::data) defines the
+//! formats and the rules E-1 to R-21.
 
+#[cfg(feature = "node")]
 mod clock;
+#[cfg(feature = "node")]
 mod entry;
 mod ids;
+#[cfg(feature = "node")]
 pub(crate) mod mailbox;
+#[cfg(feature = "node")]
 mod namespace;
+#[cfg(feature = "node")]
 mod policy;
+#[cfg(feature = "node")]
 pub(crate) mod replica;
+#[cfg(feature = "node")]
 pub(crate) mod store;
 pub(crate) mod sync;
 pub(crate) mod tree;
 
-pub(crate) use clock::MAX_AHEAD_MS;
-pub(crate) use entry::is_valid_key;
-pub use entry::{MAX_KEY_LEN, MAX_VALUE_LEN, SignedEntry, TreeKeyHasher, Value};
-pub(crate) use ids::ValueHash;
 pub use ids::{EntryHash, EntryVersion, TreeKey};
-pub(crate) use namespace::InvalidNamespace;
-pub use namespace::{MergeKind, Namespace};
-pub use policy::{DataPolicy, Quota};
-pub(crate) use replica::DataEvent;
-pub use replica::{DataAction, DataMessage, Replica};
-pub(crate) use store::EntryStore;
-pub(crate) use tree::Root;
+#[cfg(feature = "node")]
+pub(crate) use {
+    clock::MAX_AHEAD_MS, entry::is_valid_key, ids::ValueHash, namespace::InvalidNamespace,
+    replica::DataEvent, store::EntryStore, tree::Root,
+};
+#[cfg(feature = "node")]
+pub use {
+    entry::{MAX_KEY_LEN, MAX_VALUE_LEN, SignedEntry, TreeKeyHasher, Value},
+    namespace::{MergeKind, Namespace},
+    policy::{DataPolicy, Quota},
+    replica::{DataAction, DataMessage, Replica},
+};
