@@ -150,13 +150,44 @@
 //! | --- | --- |
 //! | `node` (default) | Adds [`Node`], the module [`api`], and what only they need: broadcast, the overlay, the shared data, commands, claims and HPKE. Without it the crate is [the six mechanisms](#the-six-mechanisms). |
 //! | `std` (default) | Adds conversions from `std` types. Without it the crate needs only `alloc`. |
-//! | `serde` | Implements `Serialize` and `Deserialize` for configuration, inputs, outputs and storage items. |
+//! | `serde` | Implements `Serialize` and `Deserialize` for [inputs, actions and events](#serialisation). |
 //! | `schemars` | Implements `JsonSchema` for the types of the `api` module. Implies `node` and `serde`. |
 //! | `client` | Adds the modules `client` and `prelude`: an async handle to a node that depends on no runtime. Implies `node`, `serde` and `std`. |
 //! | `tracing` | Logs dropped messages and closed links through the `tracing` crate. |
 //! | `sim` | Adds the module `sim`, a deterministic network simulator with fault injection. Implies `client`. |
 //! | `proptest` | Adds strategies that generate and shrink scripts of operations and faults. Implies `sim`. |
 //! | `arbitrary` | Adds `Arbitrary` for inputs and requests, and a harness for fuzzing a bot's handlers. Implies `sim`. |
+//!
+//! # Serialisation
+//!
+//! With the feature `serde`, these types and everything in them survive a round trip through CBOR
+//! (`ciborium`) and through JSON (`serde_json`):
+//!
+//! - [`Now`], [`Output`] and [`StorageItem`].
+//! - [`Input`] and [`Action`], with all requests, responses, events and errors of [`api`].
+//! - [`GossipInput`](machine::GossipInput) and [`GossipAction`](machine::GossipAction), with
+//!   [`HeadEvent`](heads::HeadEvent) and [`VotingEvent`](membership::VotingEvent).
+//! - [`LinkAction`](link::LinkAction), [`SyncAction`](merkle::SyncAction) and
+//!   [`SyncReply`](merkle::SyncReply).
+//! - The arguments of commands: [`BotInfo`](heads::BotInfo), [`Change`](membership::Change) and
+//!   [`Departure`](membership::Departure).
+//! - [`Genesis`], [`Invitation`] and [`Limits`].
+//!
+//! `examples/record_replay.rs` in the repository records a session as CBOR, and replays it.
+//!
+//! [`LinkInput`](link::LinkInput) borrows its bytes and is not covered, so record the bytes. Nor are
+//! the state machines themselves, or [`Options`] and [`LinkConfig`](link::LinkConfig), which hold a
+//! crypto provider.
+//!
+//! The types of [`api`] have two further limits. They need a self-describing format, and the only
+//! human-readable one that they support is `serde_json`. And there, an invalid
+//! [`Json`](api::Json) value does not come back unchanged.
+//!
+//! The voting period in [`Rules`](membership::Rules) is written in whole milliseconds, as valid
+//! rules have it.
+//!
+//! The JSON forms of [`api`] are stable. All other serialised forms may change in any release, and
+//! none is used on the wire.
 #![cfg_attr(not(feature = "std"), no_std)]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 // Every type in a stable signature must have a stable path.

@@ -121,6 +121,7 @@ use crate::storage::{PersistId, StorageItem};
 /// reliably and in order, as a [`Link`](crate::link::Link) does. The host must also limit the rate
 /// of a peer's messages, and close a link whose peer does not read.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
 pub enum GossipInput {
     /// A link has opened. The peer need not be a member.
@@ -149,6 +150,7 @@ pub enum GossipInput {
 ///
 /// The enum is exhaustive because the host must handle every case.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub enum GossipAction<E> {
     /// Send a message on a link, after all earlier ones.
     Send {

@@ -34,6 +34,7 @@ const CATCH_UP_LINK_LIFETIME: Duration = Duration::from_secs(30);
 
 /// An event of [`Voting`]. A bot that catches up emits those of the missed blocks, in order.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
 pub enum VotingEvent {
     /// A proposal was opened. A voter answers it with [`Voting::vote`], unless it is the author,

@@ -3,6 +3,7 @@
 /// An error from decoding a binary layout: the input is too short, is too long or has an invalid
 /// field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[error("malformed binary encoding")]
 pub struct DecodeError;
 

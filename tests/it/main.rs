@@ -27,6 +27,7 @@ mod overlay;
 mod postponed_writes;
 mod posts;
 mod presence;
+mod serialisation;
 mod sim;
 mod sim_app;
 mod sim_faults;

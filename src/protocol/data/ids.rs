@@ -28,6 +28,7 @@ hash_id! {
 ///
 /// The high 48 bits are Unix time in milliseconds, and the low 16 bits are a logical counter.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct EntryVersion(pub u64);
 
 struct_codec!(EntryVersion { 0 });

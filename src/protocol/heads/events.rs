@@ -37,6 +37,7 @@ pub enum HeadAction {
 
 /// An event derived from the members' HEADs.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
 pub enum HeadEvent {
     /// A new HEAD shows that a member has come online, has restarted or has stopped.

@@ -58,6 +58,7 @@ pub struct CommandInfo {
 /// Each string may have at most 255 bytes, each list at most 32 entries, and the whole encoding at
 /// most 2,048 bytes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
 pub struct BotInfo {
     /// Name and version of the program that the member runs.

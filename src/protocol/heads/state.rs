@@ -22,6 +22,7 @@ const STOPPED: u8 = 1;
 /// Version of a HEAD, which alone decides which of an author's HEADs is newer: first by
 /// `incarnation`, then by `seq` (H-1).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct HeadVersion {
     /// The number that identifies the author's current run, and increases with each restart (H-2).
     /// The upper 42 bits are normally the start time in Unix milliseconds, and the rest is random.
@@ -32,6 +33,7 @@ pub struct HeadVersion {
 
 /// Identifies the member list that a HEAD's author is using.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct Epoch {
     /// Block height of the membership ledger of the HEAD's author, or 0 if it has no ledger.
     pub height: u32,
@@ -190,6 +192,25 @@ impl Head {
 
     fn decode_body(&self) -> HeadBody {
         HeadBody::decode_exact(self.body()).expect("any body of the fixed length decodes")
+    }
+}
+
+/// Writes the [wire encoding](Head::as_bytes) as a byte string.
+#[cfg(feature = "serde")]
+impl serde::Serialize for Head {
+    fn serialize<S: serde::Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        to.serialize_bytes(&self.bytes)
+    }
+}
+
+/// Checks the length, and that the author is a valid id. It cannot check the signature, which
+/// depends on the community.
+#[cfg(feature = "serde")]
+impl<'de> serde::Deserialize<'de> for Head {
+    fn deserialize<D: serde::Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        let head = RawHead(crate::ids::as_bytes::deserialize(from)?);
+        BotId::from_bytes(*head.author().as_bytes()).map_err(serde::de::Error::custom)?;
+        Ok(head.into_head())
     }
 }
 

@@ -27,6 +27,7 @@ pub enum LinkInput<'a> {
 
 /// What the host of a link must do. The enum is exhaustive because it must handle every case.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub enum LinkAction {
     /// Write these bytes to the stream. They precede all other pending actions.
     Send(Bytes),

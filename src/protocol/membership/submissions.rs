@@ -81,6 +81,7 @@ impl Consent {
 /// [`VotingEvent::SubmissionEnded`](crate::membership::VotingEvent::SubmissionEnded) reports its
 /// result, even after a restart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct SubmissionId(pub u64);
 
 struct_codec!(SubmissionId { 0 });

@@ -224,6 +224,7 @@ enum_codec!(Choice { 0 => No, 1 => Yes });
 
 /// What a member gives up by its own decision (M-13).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub enum Departure {
     /// The member gives up its vote and becomes a learner.
     Resign,

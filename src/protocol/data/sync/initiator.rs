@@ -38,6 +38,7 @@ pub(crate) struct SyncProgress {
 
 /// How a sync session ended. Entries received before the end are valid in every case.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
 pub enum SyncOutcome {
     /// The sync session succeeded: the two Merkle trees are equal once the caller has merged all

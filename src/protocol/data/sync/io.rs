@@ -13,6 +13,7 @@ use crate::wire::DecodeError;
 /// What the host of a sync session must do. The enum is exhaustive because it must handle every
 /// case.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub enum SyncAction {
     /// Send this request to the responder, after all earlier ones.
     Send(Bytes),

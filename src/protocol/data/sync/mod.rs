@@ -73,6 +73,7 @@ pub trait SyncStore {
 
 /// An entry received in a sync session, as decoded by [`SyncStore::decode_entry`].
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct ReceivedEntry {
     /// The Merkle tree key, version and hash that were computed from the received bytes.
     pub entry: TreeEntry,

@@ -21,6 +21,7 @@ const SMALL_COUNT_GAP: core::ops::RangeInclusive<u32> = 1..=16;
 
 /// What the responder's host must do about one request.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[must_use = "the host must execute the reply"]
 pub enum SyncReply {
     /// Send this response, of at most [`MAX_SYNC_MESSAGE_LEN`] bytes, to the initiator.

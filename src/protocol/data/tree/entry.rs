@@ -9,6 +9,7 @@ use super::super::{EntryHash, EntryVersion, TreeKey};
 /// The tree does not store the content itself. Of two entries with the same key, the one with the
 /// greater `(version, hash)` wins (T-1).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct TreeEntry {
     /// The entry's key, which determines its position in the tree.
     pub key: TreeKey,
