@@ -188,7 +188,7 @@
 //!
 //! The JSON forms of [`api`] are stable. All other serialised forms may change in any release, and
 //! none is used on the wire.
-#![cfg_attr(not(feature = "std"), no_std)]
+#![cfg_attr(not(any(feature = "std", test)), no_std)]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 // Every type in a stable signature must have a stable path.
 #![warn(unnameable_types)]
