@@ -58,12 +58,18 @@ impl SyncStore for InitiatorStore<'_> {
         self.store.tree()
     }
 
-    fn encode_entry(&self, entry: &TreeEntry) -> Option<Bytes> {
-        let signed = self.store.index.find(&entry.key)?;
+    fn encode_entry(&self, entry: &TreeEntry) -> Bytes {
+        self.store.encode_entry(entry)
+    }
+
+    fn should_upload(&self, entry: &TreeEntry) -> bool {
+        let Some(signed) = self.store.index.find(&entry.key) else {
+            return false;
+        };
         let would_be_refused = self
             .their_time
             .is_some_and(|time| is_future(time, signed.since()));
-        (!would_be_refused).then(|| signed.bytes().clone())
+        !would_be_refused
     }
 
     fn decode_entry(&self, bytes: &[u8]) -> Option<ReceivedEntry> {

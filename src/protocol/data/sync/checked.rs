@@ -49,6 +49,10 @@ impl<S: SyncStore> SyncStore for CheckedStore<'_, S> {
         payload
     }
 
+    fn should_upload(&self, entry: &TreeEntry) -> bool {
+        self.store.should_upload(entry)
+    }
+
     fn decode_entry(&self, bytes: &[u8]) -> Option<ReceivedEntry> {
         self.store.decode_entry(bytes)
     }

@@ -59,6 +59,14 @@ pub trait SyncStore {
     /// received, return the payload with which it arrived.
     fn encode_entry(&self, entry: &TreeEntry) -> Bytes;
 
+    /// Returns `false` if an initiator should not upload `entry`, because the responder would refuse
+    /// it. The trees then stay different. By default, every entry is uploaded.
+    ///
+    /// This saves traffic, and hides nothing: a responder sends all its entries.
+    fn should_upload(&self, _entry: &TreeEntry) -> bool {
+        true
+    }
+
     /// Decodes the first of the entries that are serialised back to back in `bytes`. Returns `None`
     /// if it is malformed.
     ///

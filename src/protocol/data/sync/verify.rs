@@ -245,6 +245,7 @@ impl Initiator {
                 (None, None) => {}
             }
         }
+        to_upload.retain(|entry| store.should_upload(entry));
         encoding::upload(store, &to_upload, out);
         Some(received)
     }
