@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use interbot::api::{self, ErrorKind, Json};
+use interbot::api::{self, Json};
 use interbot::crypto::{CryptoProvider, RustCrypto};
 use interbot::internal::protocol::data::DataMessage;
 use interbot::internal::protocol::membership::*;
@@ -11,7 +11,7 @@ use interbot::internal::wire::{Codec, MessageKind};
 use interbot::link::{Link, LinkAction, LinkConfig, LinkKind};
 use interbot::machine::GossipInput;
 use interbot::membership::*;
-use interbot::{ChannelBinding, LinkId, Now, Options, Start};
+use interbot::{ChannelBinding, LinkId, Now, Options, Start, UsageError};
 
 use super::fixture::{Chain, KEYS, key};
 use crate::host::{Host, T0, WALL_T0};
@@ -92,9 +92,10 @@ fn voting_alone_stops_at_the_amendment() {
             .unwrap();
     }
     assert!(bot.is_outdated());
-    assert_eq!(bot.link_kind(&peer), LinkKind::Restricted);
+    assert!(!bot.may_share_with(&peer));
     let error = bot.leave(NOW, Departure::Exit).unwrap_err();
-    assert_eq!(error.kind, ErrorKind::UnsupportedVersion);
+    let reason = MembershipError::UnsupportedVersion(2).to_string();
+    assert_eq!(error, UsageError::Refused(reason));
 }
 
 /// Returns the messages that `peer` has yet to receive from `node`.
