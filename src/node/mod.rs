@@ -58,7 +58,7 @@ pub(crate) use crate::ids::LinkId;
 use crate::macros::redacted_debug;
 use crate::protocol::link::ChannelBinding;
 pub use crate::protocol::link_table::{Limits, LinkPath};
-pub(crate) use crate::storage::{PersistId, StorageItem};
+pub(crate) use crate::storage::PersistId;
 use crate::time::Now;
 
 /// Maximum number of steps for one input or message. It is never reached normally, and guards

@@ -104,7 +104,7 @@ mod tests {
 
     use super::*;
     use crate::api::{self, Error, Request, Response};
-    use crate::node::StorageItem;
+    use crate::storage::StorageItem;
     use crate::time::{Instant, UnixMillis};
 
     const ID: RequestId = RequestId(1);

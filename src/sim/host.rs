@@ -17,7 +17,8 @@ use super::contract::NodeContract;
 use super::routes::PendingDial;
 use crate::api::{Error, Request, RequestId, Response};
 use crate::identity::Identity;
-use crate::node::{DialAddress, Event, LinkId, Node, PersistId, StorageItem};
+use crate::node::{DialAddress, Event, LinkId, Node, PersistId};
+use crate::storage::StorageItem;
 use crate::time::Instant;
 
 /// When an injected crash happens, relative to the simulated node's next disk write.

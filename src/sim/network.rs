@@ -22,8 +22,9 @@ use super::stream::Stream;
 use crate::api::{self, Json, RequestId};
 use crate::crypto::{CryptoProvider, InsecureCrypto, Random};
 use crate::identity::{BotId, Identity};
-use crate::node::{Event, Input, LinkId, Node, StorageItem};
+use crate::node::{Event, Input, LinkId, Node};
 use crate::protocol::broadcast::{Post, PostDelivery};
+use crate::storage::StorageItem;
 use crate::time::{Instant, Now, UnixMillis};
 
 /// The virtual time at which every simulation starts.
