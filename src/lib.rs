@@ -36,9 +36,10 @@
 //!
 //! # The six mechanisms
 //!
-//! Each runs alone as it does in a node, and all follow one [convention](machine). They need no
-//! feature, so `default-features = false` builds only them. In the repository, the property tests
-//! are in `examples/mechanisms.rs` and the fuzz targets in `fuzz/`.
+//! Each runs alone as it does in a node, and all follow one [convention](machine), whose page also
+//! has the rules for [joining them](machine#joining-the-six-mechanisms). They need no feature, so
+//! `default-features = false` builds only them. In the repository, the property tests are in
+//! `examples/mechanisms.rs` and the fuzz targets in `fuzz/`.
 //!
 //! | mechanism | type | example | property test | fuzz target |
 //! | --- | --- | --- | --- | --- |
