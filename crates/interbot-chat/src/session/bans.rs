@@ -10,7 +10,7 @@ use futures_util::stream::{self, Stream, StreamExt};
 use interbot::UnixMillis;
 use interbot::api::{self, Error, ErrorKind, Event, MergeKind};
 
-use super::claim::{RETENTION, Stage};
+use super::claim::{COMMAND_CLAIM_TIMEOUT, Outcome, RETENTION, Stage};
 use super::notices::Topic;
 use super::{Chat, Signal};
 use crate::bans::{self, Ban, Objection};
@@ -243,7 +243,8 @@ impl Chat {
                     self.clone(),
                 );
                 self.spawn(async move {
-                    if let Some(claim) = task.claim(Stage::Answer).await? {
+                    let outcome = task.claim(Stage::Answer, COMMAND_CLAIM_TIMEOUT).await?;
+                    if let Outcome::Won(claim) = outcome {
                         chat.queue_announcement(&channel, &chat.qualify(&text), Some(claim));
                     }
                     Ok(())

@@ -40,6 +40,12 @@ const UNDECODED_DELAY: Duration = Duration::from_secs(3);
 const FAST_CLAIM_TIME: Duration = Duration::from_millis(800);
 /// The longest bidding window, and the way of the winner's announcement over the slowest path.
 const SLOWEST_CLAIM_TIME: Duration = Duration::from_millis(4_500);
+/// On slow links, a timeout grows by the delay of this many claims: those of two holders that fail,
+/// and this bot's.
+const SLOW_CLAIMS: u32 = 3;
+/// How long the session's own answers and announcements wait for a holder. The holder may have a
+/// queue of them, which is paced.
+pub(super) const COMMAND_CLAIM_TIMEOUT: Duration = Duration::from_secs(20);
 
 type Occurrence = ([u8; 32], u32);
 
@@ -111,6 +117,16 @@ pub(super) struct Claim {
     stage: Stage,
 }
 
+/// How the wait for a claim has ended.
+#[expect(clippy::large_enum_variant, reason = "only ever a return value")]
+pub(super) enum Outcome {
+    Won(Claim),
+    /// Another bot has carried out the stage.
+    Done,
+    /// Another bot still holds the claim.
+    TimedOut,
+}
+
 /// The tasks under which the bots claim one message.
 #[derive(Clone)]
 pub(super) struct MessageTask {
@@ -123,7 +139,7 @@ pub(super) struct MessageTask {
 impl Chat {
     /// Returns how much longer than on fast links it takes until a claim's winner is known. That
     /// takes a window of three round trips, and less than a fourth for the announcement.
-    pub(super) async fn claim_delay(&self) -> Result<Duration, Error> {
+    async fn claim_delay(&self) -> Result<Duration, Error> {
         let peers = self.bot().peers().await?;
         let slowest_ms = peers.iter().filter_map(|peer| peer.round_trip_ms).max();
         let time = Duration::from_millis(slowest_ms.unwrap_or(0)).saturating_mul(4);
@@ -212,39 +228,71 @@ impl Chat {
 }
 
 impl MessageTask {
-    /// Like [`Task::claim`]. An error also yields to any other bot that deals with the message.
-    pub(super) async fn claim(&self, stage: Stage) -> Result<Option<Claim>, Error> {
-        let bot = self.task.bot();
+    /// Gives the bots that can deal with the message better the time to claim it. Call this before
+    /// [`claim`](Self::claim).
+    pub(super) async fn yield_to_others(&self, stage: Stage) -> Result<(), Error> {
         if !self.is_decoded {
             self.task.chat.yield_for(UNDECODED_DELAY).await?;
         }
         if stage == Stage::Error {
             self.task.chat.yield_for(ERROR_DELAY).await?;
-            let winners = self.task.winners(&[Stage::Run, Stage::Answer]).await?;
-            if winners.iter().any(|winner| winner.id != bot.id()) {
-                return Ok(None);
+        }
+        Ok(())
+    }
+
+    /// Like [`Task::claim`]. An error counts as done if any other bot deals with the message.
+    pub(super) async fn claim(&self, stage: Stage, timeout: Duration) -> Result<Outcome, Error> {
+        if stage == Stage::Error {
+            let answering = self.task.other_winner(&[Stage::Run, Stage::Answer]).await?;
+            if answering.is_some() {
+                return Ok(Outcome::Done);
             }
         }
+
+        // This tells the bots that could not decode the message that they need not deal with it.
         if let Some(lossy) = self.lossy.clone() {
             self.task.chat.spawn(async move {
-                if let Some(claim) = lossy.claim(stage).await? {
+                if let Outcome::Won(claim) = lossy.claim(stage, timeout).await? {
                     claim.complete();
                 }
                 Ok(())
             });
         }
-        self.task.claim(stage).await
+
+        self.task.claim(stage, timeout).await
     }
 }
 
 impl Task {
-    /// Waits until this bot may carry out `stage`, or returns `None` when another bot has. A bot
-    /// that cannot claim, such as a former member, may always act.
-    pub(super) async fn claim(&self, stage: Stage) -> Result<Option<Claim>, Error> {
+    /// Waits until this bot may carry out `stage`, or another bot has. A bot that cannot claim,
+    /// such as a former member, may always act.
+    ///
+    /// A member can hold a claim for ever, so the wait ends after `timeout`, or somewhat later on
+    /// slow links. The log names the bot that has won.
+    pub(super) async fn claim(&self, stage: Stage, timeout: Duration) -> Result<Outcome, Error> {
+        let timeout = timeout + SLOW_CLAIMS * self.chat.claim_delay().await?;
+        if let Ok(outcome) = self.bot().timeout(timeout, self.bid(stage)).await {
+            return outcome;
+        }
+
+        let holder = self.other_winner(&[stage]).await?;
+        let text = format!(
+            "stopped waiting for {}, which has held an answer in {} for {} seconds",
+            holder.as_ref().map_or("another bot".into(), describe::bot),
+            self.channel,
+            timeout.as_secs()
+        );
+        self.chat.state().emit(Event::Log { text });
+        Ok(Outcome::TimedOut)
+    }
+
+    /// Like [`claim`](Self::claim), without a timeout.
+    async fn bid(&self, stage: Stage) -> Result<Outcome, Error> {
         let mut claim = Claim::new(self.clone(), stage);
         if self.chat.state().delivery.has_failed_in(&self.channel) {
             self.bot().sleep(HEAD_START).await?;
         }
+
         let winner = match self.bot().claim(&self.group, &self.key(stage), LEASE).await {
             Ok(ClaimOutcome::Won(guard)) => {
                 claim.guard = Some(guard);
@@ -266,15 +314,16 @@ impl Task {
             }
         };
         let Some(winner) = winner else {
-            return Ok(Some(claim));
+            return Ok(Outcome::Won(claim));
         };
+
         let text = format!(
             "left an answer in {} to {}",
             self.channel,
             describe::bot(&winner)
         );
         self.chat.state().emit(Event::Log { text });
-        Ok(None)
+        Ok(Outcome::Done)
     }
 
     /// Returns the member that carries out `stage`, for a reader, which sees claims but cannot make
@@ -291,6 +340,12 @@ impl Task {
             self.bot().sleep(WATCH_INTERVAL).await?;
             watched += WATCH_INTERVAL;
         }
+    }
+
+    /// Returns another member that holds or has completed any of `stages`.
+    async fn other_winner(&self, stages: &[Stage]) -> Result<Option<NamedBot>, Error> {
+        let mut winners = self.winners(stages).await?.into_iter();
+        Ok(winners.find(|winner| winner.id != self.bot().id()))
     }
 
     /// Returns the members that hold or have completed any of `stages`.

@@ -7,7 +7,7 @@ use std::time::Duration;
 use interbot::api::{Error, ErrorKind};
 
 use super::Chat;
-use super::claim::{Claim, MessageTask, Stage};
+use super::claim::{COMMAND_CLAIM_TIMEOUT, Claim, MessageTask, Outcome, RETENTION, Stage};
 use super::nicks::is_own_or_marked;
 use super::outbox::{Item, Priority};
 use super::visitors::{Cost, VisitorId};
@@ -97,9 +97,10 @@ impl Chat {
     /// question to a language model. All bots must pass the same text, or an id.
     ///
     /// One bot gets `Some`, and may take as long as it needs. The others get `None` when it has
-    /// replied. If it drops the responder, another bot takes over at once, and if it dies, after
-    /// three seconds. A private message needs no claim. A reader gets `Some` if no other bot
-    /// holds the message after a second, or drops it soon after. A former member always does.
+    /// replied, or after two minutes. Until then, another bot takes over at once if it drops the
+    /// responder, and after three seconds if it dies. A private message needs no claim. A reader
+    /// gets `Some` if no other bot holds the message after a second, or drops it soon after. A
+    /// former member always does.
     ///
     /// Each repetition of a line is a new task, so call this once for each, on every bot. A message
     /// from a bot of the community always yields `None`, which prevents loops. So does one from a
@@ -117,7 +118,7 @@ impl Chat {
         if is_own_or_marked(&message, &self.config()) || self.is_ignored(now, &message).await {
             return Ok(None);
         }
-        let mut responder = Responder::new(self, message);
+        let mut responder = Responder::new(self, message, RETENTION);
         Ok(responder
             .claim(task.as_ref(), Stage::Run)
             .await?
@@ -137,7 +138,7 @@ impl Chat {
             return Ok(());
         }
         let command = self.admit(now, &invocation, &message).await;
-        let mut responder = Responder::new(self, message.clone());
+        let mut responder = Responder::new(self, message.clone(), COMMAND_CLAIM_TIMEOUT);
         let has_effect = command.as_ref().is_ok_and(Command::has_effect);
         if has_effect && !responder.claim(task.as_ref(), Stage::Run).await? {
             return Ok(());
@@ -286,6 +287,8 @@ pub struct Responder {
     chat: Chat,
     message: Message,
     claims: Vec<Claim>,
+    /// How long to wait for another bot that holds a claim.
+    timeout: Duration,
 }
 
 impl Responder {
@@ -299,18 +302,21 @@ impl Responder {
         self.send(text.to_owned().into());
     }
 
-    fn new(chat: &Chat, message: Message) -> Self {
+    fn new(chat: &Chat, message: Message, timeout: Duration) -> Self {
         Self {
             chat: chat.clone(),
             message,
             claims: Vec::new(),
+            timeout,
         }
     }
 
-    /// Returns `false` if another bot has carried out `stage`.
+    /// Returns `false` if another bot has carried out `stage`, or still holds it at the timeout. That
+    /// bot may be slow and not dead, and a command must not have its effect twice.
     async fn claim(&mut self, task: Option<&MessageTask>, stage: Stage) -> Result<bool, Error> {
         let Some(task) = task else { return Ok(true) };
-        let Some(claim) = task.claim(stage).await? else {
+        task.yield_to_others(stage).await?;
+        let Outcome::Won(claim) = task.claim(stage, self.timeout).await? else {
             return Ok(false);
         };
         self.claims.push(claim);
@@ -326,6 +332,7 @@ impl Responder {
             chat,
             message,
             claims,
+            ..
         } = self;
         let channel = message
             .channel

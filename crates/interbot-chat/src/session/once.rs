@@ -10,10 +10,10 @@ use std::time::Duration;
 use futures_channel::mpsc::{self, Receiver, Sender};
 use futures_util::StreamExt;
 use futures_util::future::{BoxFuture, FutureExt, Shared};
-use interbot::api::Error;
+use interbot::api::{Error, ErrorKind};
 
 use super::Chat;
-use super::claim::{Claim, MessageTask, Stage};
+use super::claim::{MessageTask, Outcome, Stage};
 use super::fingerprint::redecode;
 use crate::message::{Event, Message, Output, Role};
 use crate::text;
@@ -26,8 +26,8 @@ const MAX_CAUSE_AGE: Duration = Duration::from_secs(45);
 const ANNOUNCEMENT_RETENTION: Duration = Duration::from_secs(59 * 60 + 25);
 /// Output that has no decision after this time is sent. It allows for two holders that fail.
 const DECISION_TIMEOUT: Duration = Duration::from_secs(8);
-/// On slow links, the timeout grows by the delay of this many claims: theirs, and this bot's.
-const SLOW_CLAIMS: usize = 3;
+/// While a line is held back, the session has an event in each period of this length.
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(4);
 const MAX_CAUSES: usize = 1_024;
 /// The number of lines that can wait for one cause, or without one. Further lines are sent.
 const MAX_WAITING: usize = 256;
@@ -170,7 +170,13 @@ impl Chat {
                     output: output.id,
                     send,
                 }),
-                None => *verdict = Some(self.decide(output.id, task.claim(stage)).await),
+                None => {
+                    let claim = async {
+                        task.yield_to_others(stage).await?;
+                        task.claim(stage, DECISION_TIMEOUT).await
+                    };
+                    *verdict = Some(self.decide(output.id, claim).await);
+                }
             }
         }
         Ok(())
@@ -187,7 +193,7 @@ impl Chat {
                 let task = self
                     .task(&output.target, &content, ANNOUNCEMENT_RETENTION)
                     .await?;
-                task.claim(Stage::Answer).await
+                task.claim(Stage::Answer, DECISION_TIMEOUT).await
             };
             self.decide(output.id, claim).await;
         }
@@ -198,26 +204,38 @@ impl Chat {
     async fn decide(
         &self,
         output: u64,
-        claim: impl Future<Output = Result<Option<Claim>, Error>>,
+        claim: impl Future<Output = Result<Outcome, Error>>,
     ) -> bool {
-        let mut claim = pin!(claim);
-        let mut outcome = self.bot().timeout(DECISION_TIMEOUT, &mut claim).await;
-        for _ in 0..SLOW_CLAIMS {
-            if outcome.is_err()
-                && let Ok(delay) = self.claim_delay().await
-                && !delay.is_zero()
-            {
-                // An integration takes a longer silence for a hung program, and sends the line.
-                self.state().emit(Event::Log {
-                    text: "holding a line back for longer, because a link is slow".into(),
-                });
-                outcome = self.bot().timeout(delay, &mut claim).await;
+        let (send, claim) = match self.with_keepalive(claim).await {
+            Ok(Outcome::Won(claim)) => (true, Some(claim)),
+            Ok(Outcome::Done) => (false, None),
+            Ok(Outcome::TimedOut) | Err(_) => (true, None),
+        };
+        let state = &mut *self.state();
+        state.emit(Event::Verdict { output, send });
+        self.confirm(state, claim);
+        send
+    }
+
+    /// Runs `work`, and emits a log line whenever the session is otherwise silent. An integration
+    /// takes a long silence for a hung program, and then sends all lines that it holds back.
+    async fn with_keepalive<T>(
+        &self,
+        work: impl Future<Output = Result<T, Error>>,
+    ) -> Result<T, Error> {
+        let mut work = pin!(work);
+        loop {
+            let earlier_events = self.state().outbox.emitted();
+            match self.bot().timeout(KEEPALIVE_INTERVAL, &mut work).await {
+                Err(error) if error.kind == ErrorKind::Timeout => {}
+                result => return result?,
+            }
+
+            let mut state = self.state();
+            if state.outbox.emitted() == earlier_events {
+                let text = "still holding a line back".into();
+                state.emit(Event::Log { text });
             }
         }
-        let outcome = outcome.flatten();
-        let (state, send) = (&mut *self.state(), !matches!(outcome, Ok(None)));
-        state.emit(Event::Verdict { output, send });
-        self.confirm(state, outcome.ok().flatten());
-        send
     }
 }

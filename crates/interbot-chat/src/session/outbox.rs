@@ -59,6 +59,8 @@ pub(super) struct Outbox {
     queues: [VecDeque<Item>; 5],
     /// Events that cause no chat traffic, or whose lines the integration has paced.
     unpaced: VecDeque<Event>,
+    /// The number of unpaced events so far.
+    emitted: u64,
     /// The claims whose last line the integration is sending.
     sending: Vec<Claim>,
     pace: Limiter,
@@ -70,6 +72,10 @@ pub(super) struct Outbox {
 impl Outbox {
     pub(super) fn len(&self, priority: Priority) -> usize {
         self.queues[priority as usize].len()
+    }
+
+    pub(super) fn emitted(&self) -> u64 {
+        self.emitted
     }
 
     /// Returns the number of lines that are queued for a visitor.
@@ -126,6 +132,7 @@ impl State {
     pub(super) fn emit(&mut self, event: Event) {
         if !self.outbox.is_closed {
             self.outbox.unpaced.push_back(event);
+            self.outbox.emitted += 1;
             self.wake_output.raise();
         }
     }

@@ -1,11 +1,12 @@
 //! One bot sends what the plugins of several want to say.
 
 use interbot::api::InvitedRole;
+use interbot::client::ClaimOutcome;
 use interbot::sim::Sim;
-use interbot_chat::{Event, Karma};
+use interbot_chat::{Event, Karma, Message};
 
 use crate::plugin::{Connection, IrcBot, irc_bots, said};
-use crate::support::{CHANNEL, seconds};
+use crate::support::{CHANNEL, DAY, seconds};
 
 #[test]
 fn each_line_gets_the_whole_answer_of_one_bot_whatever_their_clocks() {
@@ -164,8 +165,7 @@ fn plugins_do_not_answer_another_member() {
         let bots = irc_bots(&sim, ["teabot", "mugbot"]).await;
         bots[0].output(bots[0].hear("mugbot", "https://tea.example"), "Title: Tea");
         assert_eq!(said(&bots, 10).await, [""; 0]);
-        let names_member = |event: &Event| matches!(event, Event::Log { text } if text.contains(&bots[1].bot.id().short()));
-        assert!(bots[0].events.borrow().iter().any(names_member));
+        assert!(bots[0].has_logged(&bots[1]));
     });
 }
 
@@ -237,9 +237,11 @@ fn session_is_not_silent_while_a_verdict_takes_long() {
         bots[0].events.take();
         // The error waits for a bot that could decode the line, and then for one with an answer.
         bots[0].answer("!caf\u{fffd}", "Error: unknown");
-        assert_eq!(said(&bots, 9).await, [""; 0]);
-        assert!(matches!(bots[0].events.take()[..], [Event::Log { .. }]));
-        assert_eq!(said(&bots, 11).await, ["Error: unknown"]);
+        for _ in 0..2 {
+            assert_eq!(said(&bots, 5).await, [""; 0]);
+            assert!(matches!(bots[0].events.take()[..], [Event::Log { .. }]));
+        }
+        assert_eq!(said(&bots, 10).await, ["Error: unknown"]);
     });
 }
 
@@ -293,23 +295,56 @@ fn bot_with_a_new_session_does_not_double_a_repeated_line() {
     });
 }
 
+/// Lets `member` hold a stage of the first occurrence of a line, as a modified client could.
+async fn hold(member: &IrcBot, stage: &str, kind_nick_and_text: &str) -> ClaimOutcome {
+    let group = format!("chat testnet {CHANNEL}");
+    let hash = blake3::hash(format!("{group}\n{kind_nick_and_text}").as_bytes());
+    let key = format!("{stage} {hash} 0");
+    member.bot.claim(&group, &key, DAY).await.unwrap()
+}
+
 #[test]
 fn member_that_never_releases_a_line_delays_its_answer_by_eight_seconds() {
     Sim::run(1, async |sim| {
         let bots = irc_bots(&sim, ["teabot", "mugbot"]).await;
-        let group = format!("chat testnet {CHANNEL}");
-        let key = format!(
-            "answer {} 0",
-            blake3::hash(format!("{group}\nline ann !dice").as_bytes())
-        );
-        let _held = bots[1]
-            .bot
-            .claim(&group, &key, seconds(3_600))
-            .await
-            .unwrap();
+        let _held = hold(&bots[1], "answer", "line ann !dice").await;
         bots[0].answer("!dice", "4");
         assert_eq!(said(&bots, 7).await, [""; 0]);
         assert_eq!(said(&bots, 2).await, ["4"]);
+        assert!(bots[0].has_logged(&bots[1]));
+    });
+}
+
+#[test]
+fn commands_that_a_member_never_releases_do_not_block_later_ones() {
+    Sim::run(1, async |sim| {
+        let bots = irc_bots(&sim, ["teabot", "mugbot"]).await;
+        let mut held = Vec::new();
+        for number in 0..70 {
+            let text = format!("tea{number}++");
+            held.push(hold(&bots[1], "run", &format!("line ann {text}")).await);
+            bots[0].hear("ann", &text);
+        }
+        assert_eq!(said(&bots, 21).await, [""; 0]);
+        assert!(bots[0].has_logged(&bots[1]));
+
+        bots[0].hear("ann", "!karma tea0");
+        assert_eq!(said(&bots, 2).await, ["`tea0` has karma 0."]);
+    });
+}
+
+#[test]
+fn custom_claim_waits_for_a_holder_for_two_minutes() {
+    Sim::run(1, async |sim| {
+        let bots = irc_bots(&sim, ["teabot", "mugbot"]).await;
+        let _held = hold(&bots[1], "run", "custom ann why?").await;
+        let start = sim.now();
+        let question = Message::in_channel(CHANNEL, "ann", "why?");
+        assert!(bots[0].chat.claim(question).await.unwrap().is_none());
+        assert_eq!(sim.now().since(start).as_secs(), 120);
+
+        sim.sleep(seconds(1)).await;
+        assert!(bots[0].has_logged(&bots[1]));
     });
 }
 

@@ -114,6 +114,14 @@ impl IrcBot {
         self.output(self.hear("ann", question), answer);
     }
 
+    /// Returns `true` if the session has named `member` in its log.
+    pub(crate) fn has_logged(&self, member: &Self) -> bool {
+        let id = member.bot.id().short();
+        let names_member =
+            |event: &Event| matches!(event, Event::Log { text } if text.contains(&id));
+        self.events.borrow().iter().any(names_member)
+    }
+
     fn handle_event(&self, event: Event) {
         match event {
             Event::Say(line) => self.send(visible(line)),
