@@ -78,8 +78,9 @@ json_types! {
     /// Something that the integration must do. Its JSON form names the variant in the member
     /// `type`.
     ///
-    /// The events that cause chat traffic are already paced and ordered by priority. Carry them out
-    /// at once.
+    /// The session's own output is paced, and ordered by priority. If the bot also sends other
+    /// lines, pass all of them through one flood control. A line with a `receipt` goes to the front
+    /// of that queue, because other bots are waiting for it.
     #[serde(tag = "type")]
     #[non_exhaustive]
     pub enum Event {
@@ -92,11 +93,14 @@ json_types! {
         Verdict {
             /// The `id` of the output.
             output: u64,
-            /// `true` if this bot must send the line now, and `false` if it must discard it.
+            /// `true` if this bot must send the line, and `false` if it must discard it.
             send: bool,
+            /// The number to report when the line has been sent. It is given only with the setting
+            /// `ping`.
+            receipt: Option<u64>,
         },
-        /// Send `PING` to the IRC server, behind the lines of all earlier events, and report its
-        /// `PONG`. It occurs only with the setting `ping`.
+        /// Send `PING` to the IRC server, and report its `PONG`. It occurs only after a join, and
+        /// with the setting `ping`.
         Ping {
             /// The argument of `PING`: letters, digits and hyphens.
             token: String,
@@ -176,6 +180,9 @@ json_types! {
         pub addressee: Option<String>,
         /// The `id` of the message that the line answers.
         pub in_reply_to: Option<String>,
+        /// The number to report when the line has been sent. It is given only with the setting
+        /// `ping`.
+        pub receipt: Option<u64>,
     }
 
     "ChatChannelBan":
@@ -257,6 +264,7 @@ impl Line {
             action: false,
             addressee: None,
             in_reply_to: None,
+            receipt: None,
         }
     }
 }

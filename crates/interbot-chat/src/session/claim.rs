@@ -31,6 +31,8 @@ const MAX_REMEMBERED: usize = 4_096;
 const HEAD_START: Duration = Duration::from_secs(1);
 /// How often a reader checks whether the holder of a task has failed.
 const WATCH_INTERVAL: Duration = Duration::from_millis(500);
+/// How often a bidder checks whether another bot has won. A claim has no event for that.
+const WINNER_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// An error waits this long for a bot that has an answer.
 const ERROR_DELAY: Duration = Duration::from_secs(2);
 /// A bot that could not decode a message waits this long for one that could, even if that one first
@@ -228,6 +230,11 @@ impl Chat {
 }
 
 impl MessageTask {
+    /// Returns the task that decides which bot deals with the message.
+    pub(super) fn main_task(&self) -> &Task {
+        &self.task
+    }
+
     /// Gives the bots that can deal with the message better the time to claim it. Call this before
     /// [`claim`](Self::claim).
     pub(super) async fn yield_to_others(&self, stage: Stage) -> Result<(), Error> {
@@ -286,10 +293,19 @@ impl Task {
         Ok(Outcome::TimedOut)
     }
 
+    /// Waits until another member holds or has completed `stage`.
+    pub(super) async fn taken(&self, stage: Stage) -> Result<(), Error> {
+        while self.other_winner(&[stage]).await?.is_none() {
+            self.bot().sleep(WINNER_POLL_INTERVAL).await?;
+        }
+        Ok(())
+    }
+
     /// Like [`claim`](Self::claim), without a timeout.
     async fn bid(&self, stage: Stage) -> Result<Outcome, Error> {
         let mut claim = Claim::new(self.clone(), stage);
-        if self.chat.state().delivery.has_failed_in(&self.channel) {
+        let has_failed = self.chat.state().delivery.has_failed_in(&self.channel);
+        if has_failed && self.other_winner(&[stage]).await?.is_none() {
             self.bot().sleep(HEAD_START).await?;
         }
 

@@ -1,135 +1,244 @@
-//! Learns from an IRC server whether a line has arrived, and where a channel's history ends.
+//! Follows each line through the integration's flood control, and ends its claims.
 //!
-//! A server handles the commands of one client in order. Its `PONG` therefore follows the refusal
-//! of any earlier line, and the history that an earlier `JOIN` has caused. Only one `PING` is
-//! outstanding at a time, because each counts towards the server's flood limit.
+//! IRC does not acknowledge a line, and asking the server with a `PING` would double the commands
+//! that count towards its flood limit. So a line counts as delivered if the server has not refused
+//! it a second after the integration has sent it. Until then the bot keeps the line's claims, and
+//! releasing them lets another bot give the answer.
+//!
+//! The other bots wait for a claim only briefly, so a bot must not win more lines than it can send
+//! at once. Its held lines therefore take [turns](Turn) to bid.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use futures_channel::mpsc::Receiver;
+use futures_channel::oneshot;
+use futures_util::StreamExt;
+use interbot::api::{Error, ErrorKind};
+
 use super::claim::Claim;
-use super::{Chat, State};
-use crate::message::{Event, Message};
+use super::{Chat, Signal, State};
+use crate::message::Event;
 use crate::text::fold_channel;
 
-const PONG_TIMEOUT: Duration = Duration::from_secs(3);
-/// After this many unanswered pings, the history of a channel is assumed to have ended.
-const MAX_PINGS_AFTER_JOIN: u64 = 10;
-const TOKEN_PREFIX: &str = "interbot-";
+/// How long the server's refusal of a line may take.
+const REFUSAL_TIMEOUT: Duration = Duration::from_secs(1);
+/// An integration that has lines, and sends none for this long, counts as stalled. That is twice
+/// the slowest default pace, which is eggdrop's.
+const STALL_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// Channels are case-folded, and pings are numbered from 1.
-#[derive(Default)]
+/// The lines that the integration must report. Their receipts are numbered from 1.
 pub(super) struct Delivery {
-    last_ping: u64,
-    is_ping_outstanding: bool,
-    /// The claims whose lines were sent, each with the first ping that follows them.
-    unconfirmed: Vec<(u64, Claim)>,
-    /// The channels that may be replaying history, each with the first ping after the join.
-    joining: BTreeMap<String, u64>,
-    /// The channels in which this bot's last line was refused or not confirmed.
+    last_receipt: u64,
+    /// The lines that are in the integration's queue, by receipt.
+    queued: BTreeMap<u64, QueuedLine>,
+    /// The claims of the lines that the server can still refuse, by receipt.
+    unconfirmed: BTreeMap<u64, Vec<Claim>>,
+    /// The case-folded channels in which this bot's last line was refused or not sent.
     failed: BTreeSet<String>,
+    /// Resolves when the turn that was requested last has ended.
+    last_turn: Option<oneshot::Receiver<()>>,
+    /// Dropping this starts the turn that is waiting for the plugins' queued lines.
+    next_turn: Option<oneshot::Sender<()>>,
+    /// Raised when the time without progress starts anew.
+    progress: Signal,
+}
+
+struct QueuedLine {
+    source: Source,
+    claims: Vec<Claim>,
+}
+
+/// Who has produced a line.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Source {
+    Session,
+    Plugin,
+}
+
+/// The right to bid for a plugin's line. Dropping it passes that to the next line.
+pub(super) struct Turn {
+    _end: oneshot::Sender<()>,
 }
 
 impl Delivery {
+    /// Also returns the argument of [`Chat::watch_queue`].
+    pub(super) fn new() -> (Self, Receiver<()>) {
+        let (progress, signals) = Signal::new();
+        let delivery = Self {
+            last_receipt: 0,
+            queued: BTreeMap::new(),
+            unconfirmed: BTreeMap::new(),
+            failed: BTreeSet::new(),
+            last_turn: None,
+            next_turn: None,
+            progress,
+        };
+        (delivery, signals)
+    }
+
     pub(super) fn has_failed_in(&self, channel: &str) -> bool {
         self.failed.contains(channel)
     }
 
-    pub(super) fn is_history(&self, message: &Message) -> bool {
-        let channel = message.channel.as_deref();
-        channel.is_some_and(|channel| self.joining.contains_key(&fold_channel(channel)))
+    pub(super) fn has_queued(&self, source: Source) -> bool {
+        self.queued.values().any(|line| line.source == source)
     }
 
-    /// Passes the unconfirmed lines of the selected channels to the other bots.
-    fn release(&mut self, is_selected: impl Fn(&str) -> bool) {
-        for (_, claim) in self
-            .unconfirmed
-            .extract_if(.., |(_, claim)| is_selected(claim.channel()))
-        {
-            self.failed.insert(claim.channel().into());
+    /// Records a line that the integration is about to get, and returns its receipt.
+    pub(super) fn track(&mut self, source: Source, claims: Vec<Claim>) -> u64 {
+        if self.queued.is_empty() {
+            self.progress.raise();
+        }
+        self.last_receipt += 1;
+        self.queued
+            .insert(self.last_receipt, QueuedLine { source, claims });
+        self.last_receipt
+    }
+
+    /// Returns a channel that resolves when no plugin's line is queued, or `None` if none is.
+    fn watch_plugin_lines(&mut self) -> Option<oneshot::Receiver<()>> {
+        if !self.has_queued(Source::Plugin) {
+            return None;
+        }
+        let (sender, receiver) = oneshot::channel();
+        self.next_turn = Some(sender);
+        Some(receiver)
+    }
+
+    /// Releases all claims.
+    pub(super) fn close(&mut self) {
+        self.queued.clear();
+        self.unconfirmed.clear();
+    }
+}
+
+impl State {
+    /// Passes the answers in the selected channels to the other bots, unless they are confirmed.
+    ///
+    /// This bot still sends the lines, because there may be no other bot.
+    fn release_claims(&mut self, is_selected: impl Fn(&str) -> bool) {
+        let Delivery {
+            queued,
+            unconfirmed,
+            failed,
+            ..
+        } = &mut self.delivery;
+        let in_queue = queued.values_mut().map(|line| &mut line.claims);
+        let lists = in_queue
+            .chain(unconfirmed.values_mut())
+            .chain(self.outbox.claims_mut());
+
+        for claims in lists {
+            for claim in claims.extract_if(.., |claim| is_selected(claim.channel())) {
+                failed.insert(claim.channel().into());
+            }
+        }
+    }
+
+    /// Releases all claims, and stops waiting for the lines in the integration's queue.
+    fn abandon_queue(&mut self) {
+        self.release_claims(|_| true);
+        self.delivery.queued.clear();
+        self.continue_output();
+    }
+
+    /// Wakes the output that was waiting for a line in the integration's queue.
+    fn continue_output(&mut self) {
+        self.wake_output.raise();
+        if !self.delivery.has_queued(Source::Plugin) {
+            self.delivery.next_turn = None;
         }
     }
 }
 
 impl Chat {
-    /// Reports that the bot has just joined a channel. Some servers then replay its last lines, so
-    /// its messages are ignored until the server has answered an [`Event::Ping`], or for at most 30
-    /// seconds. Does nothing unless [`Config::ping`](crate::Config::ping) is set.
-    pub fn handle_join(&self, channel: &str) {
+    /// Reports that the line with this `receipt` has passed the bot's flood control, and is being
+    /// written to the server. It counts as delivered unless it is refused within a second.
+    ///
+    /// The session releases few further lines before this report. If none comes for 4 seconds, it
+    /// passes its answers to the other bots.
+    pub fn handle_sent(&self, receipt: u64) {
         let state = &mut *self.state();
-        if state.config.ping {
-            let next = state.delivery.last_ping + 1;
-            state.delivery.joining.insert(fold_channel(channel), next);
-            self.ping_if_needed(state);
-        }
-    }
-
-    /// Reports the last argument of a `PONG`. It is ignored unless it is from an [`Event::Ping`].
-    pub fn handle_pong(&self, token: &str) {
-        let state = &mut *self.state();
-        let delivery = &mut state.delivery;
-        let number = token
-            .strip_prefix(TOKEN_PREFIX)
-            .and_then(|number| number.parse::<u64>().ok());
-        let Some(number) = number.filter(|number| *number <= delivery.last_ping) else {
+        state.delivery.progress.raise();
+        let Some(line) = state.delivery.queued.remove(&receipt) else {
             return;
         };
-        for (_, claim) in delivery
-            .unconfirmed
-            .extract_if(.., |(ping, _)| *ping <= number)
-        {
-            delivery.failed.remove(claim.channel());
-            claim.complete();
-        }
-        delivery.joining.retain(|_, ping| *ping > number);
-        delivery.is_ping_outstanding &= number < delivery.last_ping;
-        self.ping_if_needed(state);
-    }
+        state.continue_output();
 
-    /// Reports that the server has refused a line to `channel`, as with `ERR_CANNOTSENDTOCHAN`.
-    /// The other bots then give the answers that it has not confirmed.
-    pub fn handle_refusal(&self, channel: &str) {
-        let channel = fold_channel(channel);
-        self.state().delivery.release(|other| other == channel);
-    }
-
-    /// Completes `claims` when the server has confirmed the lines that were just sent for them.
-    pub(super) fn confirm(&self, state: &mut State, claims: impl IntoIterator<Item = Claim>) {
-        for claim in claims {
-            if state.config.ping {
-                let next = state.delivery.last_ping + 1;
-                state.delivery.unconfirmed.push((next, claim));
-            } else {
-                claim.complete();
-            }
-        }
-        self.ping_if_needed(state);
-    }
-
-    fn ping_if_needed(&self, state: &mut State) {
-        let delivery = &mut state.delivery;
-        let is_needed = !delivery.unconfirmed.is_empty() || !delivery.joining.is_empty();
-        if !is_needed || delivery.is_ping_outstanding {
-            return;
-        }
-        let (chat, number) = (self.clone(), delivery.last_ping + 1);
-        (delivery.last_ping, delivery.is_ping_outstanding) = (number, true);
-        state.emit(Event::Ping {
-            token: format!("{TOKEN_PREFIX}{number}"),
-        });
+        state.delivery.unconfirmed.insert(receipt, line.claims);
+        let chat = self.clone();
         self.spawn(async move {
-            chat.bot().sleep(PONG_TIMEOUT).await?;
-            let state = &mut *chat.state();
-            let delivery = &mut state.delivery;
-            if delivery.is_ping_outstanding && delivery.last_ping == number {
-                delivery.is_ping_outstanding = false;
-                delivery.release(|_| true);
-                delivery
-                    .joining
-                    .retain(|_, first| number + 1 < *first + MAX_PINGS_AFTER_JOIN);
-                chat.ping_if_needed(state);
+            chat.bot().sleep(REFUSAL_TIMEOUT).await?;
+            let delivery = &mut chat.state().delivery;
+            for claim in delivery.unconfirmed.remove(&receipt).unwrap_or_default() {
+                delivery.failed.remove(claim.channel());
+                claim.complete();
             }
             Ok(())
         });
+    }
+
+    /// Reports that the server has refused a line to `channel`, as with `ERR_CANNOTSENDTOCHAN`.
+    /// The other bots then give this bot's answers there that do not count as delivered yet.
+    pub fn handle_refusal(&self, channel: &str) {
+        let state = &mut *self.state();
+        let refused = fold_channel(channel);
+        state.release_claims(|other| other == refused);
+
+        // A server that lags refuses a line after it has counted as delivered. That answer is lost,
+        // but the other bots must get the next ones.
+        let key = state.config.case_mapping.fold(channel);
+        if state.channels.contains_key(&key) {
+            state.delivery.failed.insert(refused);
+        }
+    }
+
+    /// Reports that the connection to the server has ended, or that a line was dropped because
+    /// there is none. The other bots then give all answers that do not count as delivered yet.
+    pub fn handle_disconnection(&self) {
+        let mut state = self.state();
+        state.abandon_queue();
+        state.history.forget_joins();
+    }
+
+    /// Waits until all earlier turns have ended, and the integration has sent the plugins' lines
+    /// that were released. A line that is won then waits for at most one interval of flood control.
+    pub(super) async fn take_turn(&self) -> Turn {
+        let (end, ended) = oneshot::channel();
+        let previous = self.state().delivery.last_turn.replace(ended);
+        // These channels carry no value: they resolve when their sender is dropped.
+        if let Some(previous) = previous {
+            let _ = previous.await;
+        }
+
+        let queue_drained = self.state().delivery.watch_plugin_lines();
+        if let Some(queue_drained) = queue_drained {
+            let _ = queue_drained.await;
+        }
+
+        Turn { _end: end }
+    }
+
+    /// Passes the answers to the other bots whenever the integration stalls. It can freeze while
+    /// this session runs on, and renews the claims.
+    pub(super) async fn watch_queue(self, mut progress: Receiver<()>) -> Result<(), Error> {
+        loop {
+            if self.state().delivery.queued.is_empty() {
+                progress.next().await.ok_or_else(Error::stopped)?;
+                continue;
+            }
+
+            match self.bot().timeout(STALL_TIMEOUT, progress.next()).await {
+                Ok(_) => {}
+                Err(error) if error.kind == ErrorKind::Timeout => {
+                    let mut state = self.state();
+                    state.abandon_queue();
+                    let text = "the bot's queue has stalled, so other bots may give its answers";
+                    state.emit(Event::Log { text: text.into() });
+                }
+                Err(error) => return Err(error),
+            }
+        }
     }
 }

@@ -43,7 +43,7 @@ impl Chat {
         let is_built_in = invocation.shared_name().is_none();
         // In a channel, another bot may grant this user the role.
         let is_for_others = message.role < invocation.role() && message.channel.is_some();
-        if is_for_others || state.delivery.is_history(&message) {
+        if is_for_others || state.history.contains(&message) {
             return is_built_in;
         }
         let role = message.role;
@@ -110,7 +110,7 @@ impl Chat {
     ///
     /// Returns an error if the bot has stopped.
     pub async fn claim(&self, message: Message) -> Result<Option<Responder>, Error> {
-        if self.state().delivery.is_history(&message) {
+        if self.state().history.contains(&message) {
             return Ok(None);
         }
         let task = self.message_task("custom", &message).await?;

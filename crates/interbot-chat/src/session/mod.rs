@@ -8,6 +8,7 @@ mod claim;
 mod delivery;
 mod dispatch;
 mod fingerprint;
+mod history;
 mod nicks;
 mod notices;
 mod offers;
@@ -62,6 +63,7 @@ struct State {
     outbox: outbox::Outbox,
     occurrences: claim::Occurrences,
     delivery: delivery::Delivery,
+    history: history::History,
     held: once::HeldOutput,
     calls: offers::Calls,
     visitors: visitors::Visitors,
@@ -99,17 +101,19 @@ impl Chat {
     pub fn open(bot: &Bot, config: Config) -> Result<(Self, Events), Error> {
         config.validate()?;
         let (tasks, spawned) = mpsc::unbounded();
-        let ((wake_output, output_signals), (wake_bans, ban_signals)) =
-            (Signal::new(), Signal::new());
+        let (wake_output, output_signals) = Signal::new();
+        let (wake_bans, ban_signals) = Signal::new();
         let (wake_offers, offer_signals) = Signal::new();
         let (held, announcements) = once::HeldOutput::new();
+        let (delivery, queue_progress) = delivery::Delivery::new();
         let state = Mutex::new(State {
             config: Arc::new(config),
             channels: BTreeMap::new(),
             bans: None,
             outbox: outbox::Outbox::default(),
             occurrences: claim::Occurrences::default(),
-            delivery: delivery::Delivery::default(),
+            delivery,
+            history: history::History::default(),
             held,
             calls: offers::Calls::default(),
             visitors: visitors::Visitors::default(),
@@ -130,6 +134,7 @@ impl Chat {
         chat.spawn(chat.clone().publish_nick());
         chat.spawn(chat.clone().serve_offers(offer_signals));
         chat.spawn(chat.clone().decide_announcements(announcements));
+        chat.spawn(chat.clone().watch_queue(queue_progress));
 
         let work = spawned
             .for_each_concurrent(None, |task| task)
@@ -357,9 +362,9 @@ impl fmt::Debug for Chat {
 /// The [`Stream`] of a session's [`Event`]s. It ends when the bot stops.
 ///
 /// The session makes progress only while the stream is polled. An answer counts as given when the
-/// event after its last line is requested or, with [`Config::ping`], when the server has confirmed
-/// it. Dropping the stream ends the session, and passes the messages that this bot has not answered
-/// yet to the other bots.
+/// event after its last line is requested or, with [`Config::ping`], a second after
+/// [`Chat::handle_sent`]. Dropping the stream ends the session, and passes the messages that this
+/// bot has not answered yet to the other bots.
 #[must_use = "the session does nothing unless its events are read"]
 pub struct Events {
     chat: Chat,
@@ -390,7 +395,7 @@ impl Drop for Events {
         let mut state = self.chat.state();
         state.outbox.close();
         state.held.close();
-        state.delivery = delivery::Delivery::default();
+        state.delivery.close();
     }
 }
 

@@ -9,12 +9,13 @@ use std::time::Duration;
 
 use futures_channel::mpsc::{self, Receiver, Sender};
 use futures_util::StreamExt;
-use futures_util::future::{BoxFuture, FutureExt, Shared};
+use futures_util::future::{BoxFuture, Either, FutureExt, Shared, select};
 use interbot::api::{Error, ErrorKind};
 
-use super::Chat;
-use super::claim::{MessageTask, Outcome, Stage};
+use super::claim::{Claim, MessageTask, Outcome, Stage, Task};
+use super::delivery::Source;
 use super::fingerprint::redecode;
+use super::{Chat, State};
 use crate::message::{Event, Message, Output, Role};
 use crate::text;
 
@@ -24,7 +25,7 @@ const MAX_CAUSE_AGE: Duration = Duration::from_secs(45);
 /// About an hour, because feeds are commonly polled every 30 minutes. It ends between two whole
 /// minutes, so that no timer repeats its text while the bots are forgetting it.
 const ANNOUNCEMENT_RETENTION: Duration = Duration::from_secs(59 * 60 + 25);
-/// Output that has no decision after this time is sent. It allows for two holders that fail.
+/// A line is sent if its bid has no outcome after this time. It allows for two holders that fail.
 const DECISION_TIMEOUT: Duration = Duration::from_secs(8);
 /// While a line is held back, the session has an event in each period of this length.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(4);
@@ -63,6 +64,31 @@ impl HeldOutput {
     }
 }
 
+impl State {
+    /// Tells the integration to send a line that it holds back.
+    fn release_line(&mut self, output: u64, claim: Option<Claim>) {
+        let mut receipt = None;
+        if self.config.ping {
+            receipt = Some(self.delivery.track(Source::Plugin, Vec::from_iter(claim)));
+        } else if let Some(claim) = claim {
+            claim.complete();
+        }
+        self.emit(Event::Verdict {
+            output,
+            send: true,
+            receipt,
+        });
+    }
+
+    fn discard_line(&mut self, output: u64) {
+        self.emit(Event::Verdict {
+            output,
+            send: false,
+            receipt: None,
+        });
+    }
+}
+
 impl Chat {
     /// Notes a message of a channel in which only one bot should answer, so that
     /// [output](Self::handle_output) can name it as its cause. Pass in every message of that
@@ -74,7 +100,7 @@ impl Chat {
         let (chat, line) = (self.clone(), message.clone());
         let (outputs, receiver) = mpsc::channel(MAX_WAITING);
         let state = &mut *self.state();
-        let is_history = state.delivery.is_history(&message);
+        let is_history = state.history.contains(&message);
         let task = async move {
             // The other bots do not see the history, so it must use no occurrence numbers.
             if is_history {
@@ -94,12 +120,12 @@ impl Chat {
     }
 
     /// Asks whether this bot should send a line that one of its own plugins has produced. Hold the
-    /// line back until its [`Event::Verdict`], which comes at most 8 seconds after the previous one.
-    /// On slow links it can take 20 seconds, but the session is then never without an event for more
-    /// than 8. If the session ends first, send the line.
+    /// line back until its [`Event::Verdict`]. Meanwhile the session is never without an event for
+    /// more than 8 seconds. If it ends first, send the line.
     ///
-    /// Call this after the bot's flood control, because a line that takes more than 3 seconds to
-    /// arrive is passed on to another bot.
+    /// Do not charge the line to the bot's flood control yet. With
+    /// [`Config::ping`](crate::Config::ping), the session bids for one line at a time, when the
+    /// previous one has been [sent](Self::handle_sent).
     pub fn handle_output(&self, output: Output) {
         let (state, id) = (&mut *self.state(), output.id);
         let cause = output
@@ -107,10 +133,7 @@ impl Chat {
             .and_then(|serial| state.held.causes.get_mut(&serial));
         let queue = cause.map_or(&mut state.held.announcements, |cause| &mut cause.outputs);
         if queue.try_send(output).is_err() {
-            state.emit(Event::Verdict {
-                output: id,
-                send: true,
-            });
+            state.release_line(id, None);
         }
     }
 
@@ -136,16 +159,18 @@ impl Chat {
         is_history: bool,
         mut outputs: Receiver<Output>,
     ) -> Result<(), Error> {
-        let (task, received_at) = (task.await?, self.now().await?);
-        let (mut verdict, mut error_verdict) = (None, None);
+        let task = task.await?;
+        let received_at = self.now().await?;
+        let mut answer_verdict = None;
+        let mut error_verdict = None;
+
         while let Some(output) = outputs.next().await {
             if is_history {
-                self.state().emit(Event::Verdict {
-                    output: output.id,
-                    send: false,
-                });
+                self.state().discard_line(output.id);
                 continue;
             }
+
+            // Output for other places, and late output, is matched by its text.
             let target = text::fold_channel(&output.target);
             let mut places = cause.channel.iter().chain([&cause.nick]);
             let is_answer = places.any(|place| text::fold_channel(place) == target);
@@ -158,24 +183,29 @@ impl Chat {
                 continue;
             };
             // A single bot would not react to its own output either.
-            if verdict.is_none() && cause.role < Role::Owner && self.is_from_member(&cause).await {
-                verdict = Some(false);
+            if answer_verdict.is_none()
+                && cause.role < Role::Owner
+                && self.is_from_member(&cause).await
+            {
+                answer_verdict = Some(false);
             }
-            let (stage, verdict) = match verdict {
-                None if output.is_error => (Stage::Error, &mut error_verdict),
-                _ => (Stage::Answer, &mut verdict),
+
+            // An error that follows an answer is a part of it.
+            let (stage, verdict) = if output.is_error && answer_verdict.is_none() {
+                (Stage::Error, &mut error_verdict)
+            } else {
+                (Stage::Answer, &mut answer_verdict)
             };
             match *verdict {
-                Some(send) => self.state().emit(Event::Verdict {
-                    output: output.id,
-                    send,
-                }),
+                Some(true) => self.state().release_line(output.id, None),
+                Some(false) => self.state().discard_line(output.id),
                 None => {
-                    let claim = async {
+                    let decision = async {
                         task.yield_to_others(stage).await?;
-                        task.claim(stage, DECISION_TIMEOUT).await
+                        let claim = task.claim(stage, DECISION_TIMEOUT);
+                        self.decide(output.id, task.main_task(), stage, claim).await
                     };
-                    *verdict = Some(self.decide(output.id, claim).await);
+                    *verdict = Some(self.with_keepalive(decision).await?);
                 }
             }
         }
@@ -189,32 +219,46 @@ impl Chat {
     ) -> Result<(), Error> {
         while let Some(output) = outputs.next().await {
             let content = format!("output {}", text::plain(&redecode(&output.text)));
-            let claim = async {
-                let task = self
-                    .task(&output.target, &content, ANNOUNCEMENT_RETENTION)
-                    .await?;
-                task.claim(Stage::Answer, DECISION_TIMEOUT).await
-            };
-            self.decide(output.id, claim).await;
+            let task = self
+                .task(&output.target, &content, ANNOUNCEMENT_RETENTION)
+                .await?;
+            let claim = task.claim(Stage::Answer, DECISION_TIMEOUT);
+            let decision = self.decide(output.id, &task, Stage::Answer, claim);
+            self.with_keepalive(decision).await?;
         }
         Ok(())
     }
 
-    /// Emits and returns the verdict. In doubt, the line is sent.
+    /// Runs `claim` for a `stage` of `task` when it is this line's turn. Emits the verdict, and
+    /// returns `true` if the line is sent. In doubt, it is.
     async fn decide(
         &self,
         output: u64,
+        task: &Task,
+        stage: Stage,
         claim: impl Future<Output = Result<Outcome, Error>>,
-    ) -> bool {
-        let (send, claim) = match self.with_keepalive(claim).await {
-            Ok(Outcome::Won(claim)) => (true, Some(claim)),
-            Ok(Outcome::Done) => (false, None),
-            Ok(Outcome::TimedOut) | Err(_) => (true, None),
+    ) -> Result<bool, Error> {
+        let turn = self.take_turn().await;
+        let outcome = match select(pin!(claim), pin!(task.taken(stage))).await {
+            Either::Left((outcome, _)) => outcome,
+            // Another bot is about to send its line, and this one only stands by. Meanwhile it can
+            // bid for the next.
+            Either::Right((_, claim)) => {
+                drop(turn);
+                claim.await
+            }
         };
-        let state = &mut *self.state();
-        state.emit(Event::Verdict { output, send });
-        self.confirm(state, claim);
-        send
+
+        let mut state = self.state();
+        match outcome {
+            Ok(Outcome::Won(claim)) => state.release_line(output, Some(claim)),
+            Ok(Outcome::TimedOut) | Err(_) => state.release_line(output, None),
+            Ok(Outcome::Done) => {
+                state.discard_line(output);
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 
     /// Runs `work`, and emits a log line whenever the session is otherwise silent. An integration

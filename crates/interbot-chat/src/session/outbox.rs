@@ -8,6 +8,7 @@ use futures_util::stream::{self, Stream, StreamExt};
 use interbot::api::ErrorKind;
 
 use super::claim::Claim;
+use super::delivery::Source;
 use super::dispatch::MAX_CHANNEL_LINES;
 use super::notices::Topic;
 use super::visitors::VisitorId;
@@ -61,7 +62,7 @@ pub(super) struct Outbox {
     unpaced: VecDeque<Event>,
     /// The number of unpaced events so far.
     emitted: u64,
-    /// The claims whose last line the integration is sending.
+    /// The claims of the last event. They are completed when the next one is requested.
     sending: Vec<Claim>,
     pace: Limiter,
     lines_since_ban: u32,
@@ -85,6 +86,12 @@ impl Outbox {
             .filter(|item| item.sender == Some(visitor))
             .map(|item| item.events.len())
             .sum()
+    }
+
+    /// Returns the claims of each queued item.
+    pub(super) fn claims_mut(&mut self) -> impl Iterator<Item = &mut Vec<Claim>> {
+        let items = self.queues.iter_mut().flatten();
+        items.map(|item| &mut item.claims)
     }
 
     /// Releases all claims on unsent output.
@@ -153,6 +160,12 @@ impl State {
         if let Some(event) = self.outbox.unpaced.pop_front() {
             return Next::Event(event);
         }
+
+        // The integration's flood control can be slower than the session's. Output waits here and
+        // not there, so that it keeps its priorities.
+        if self.delivery.has_queued(Source::Session) {
+            return Next::Idle;
+        }
         let has_ban_changes =
             self.bans.is_some() && self.channels.values().any(|list| list.has_changes());
         if !has_ban_changes && self.outbox.queues.iter().all(VecDeque::is_empty) {
@@ -161,6 +174,7 @@ impl State {
         if !self.outbox.pace.try_acquire(now, rate) {
             return Next::Wait(self.outbox.pace.ready_at(rate) - now);
         }
+
         let mut event = None;
         if !has_ban_changes || self.outbox.lines_since_ban < MAX_LINES_BEFORE_BAN {
             let mut urgent = [
@@ -183,9 +197,17 @@ impl State {
                 .values_mut()
                 .find_map(|list| list.take_change(limits.bans_per_line as usize));
         }
-        event
-            .or_else(|| self.outbox.pop(Priority::Announcement))
-            .map_or(Next::Idle, Next::Event)
+        if event.is_none() {
+            event = self.outbox.pop(Priority::Announcement);
+        }
+
+        if self.config.ping
+            && let Some(Event::Say(line)) = &mut event
+        {
+            let claims = std::mem::take(&mut self.outbox.sending);
+            line.receipt = Some(self.delivery.track(Source::Session, claims));
+        }
+        event.map_or(Next::Idle, Next::Event)
     }
 
     /// Returns the channels whose ban lists have just filled up, with the number of bans left out.
@@ -232,11 +254,9 @@ impl Chat {
     /// Returns the paced events. The stream ends when the bot stops.
     pub(super) fn output(self, signals: Receiver<()>) -> impl Stream<Item = Event> + Send {
         stream::unfold((self, signals), |(chat, mut signals)| async move {
-            {
-                let state = &mut *chat.state();
-                let sent = std::mem::take(&mut state.outbox.sending);
-                chat.confirm(state, sent);
-            }
+            let sent = std::mem::take(&mut chat.state().outbox.sending);
+            sent.into_iter().for_each(Claim::complete);
+
             loop {
                 let now = chat.now().await.ok()?;
                 let overflows = chat.state().take_overflows();

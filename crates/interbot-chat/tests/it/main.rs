@@ -4,6 +4,7 @@
 
 mod answers;
 mod bans;
+mod delivery;
 mod facts;
 mod offers;
 mod once;

@@ -50,7 +50,7 @@ fn standby_answers_within_five_seconds_if_the_winner_fails() {
                 }
                 assert!(matches!(
                     bots[0].events.borrow().last(),
-                    Some(Event::Ping { .. })
+                    Some(Event::Say(_) | Event::Verdict { send: true, .. })
                 ));
                 if crashes {
                     sim.crash(&bots[0].bot);

@@ -4,6 +4,7 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
 
+use futures_channel::mpsc::{self, UnboundedSender};
 use futures_util::stream::{AbortHandle, StreamExt, abortable};
 use interbot::api::{self, InvitedRole};
 use interbot::client::Bot;
@@ -18,7 +19,7 @@ const ROUND_TRIP: Duration = Duration::from_millis(50);
 pub(crate) enum Connection {
     Working,
     Muted,
-    /// Nothing that the bot sends arrives, as when it is frozen.
+    /// No line leaves the bot's queue, as when it is frozen.
     Stalled,
 }
 
@@ -29,6 +30,10 @@ pub(crate) struct IrcBot {
     pub(crate) connection: Cell<Connection>,
     pub(crate) session: AbortHandle,
     pub(crate) events: RefCell<Vec<Event>>,
+    /// The time that the bot's flood control leaves between two lines.
+    pub(crate) line_interval: Cell<Duration>,
+    /// The lines that wait for flood control, each with its receipt.
+    queue: UnboundedSender<(String, u64)>,
     last_serial: Cell<u64>,
     outputs: RefCell<Vec<String>>,
     /// The lines that the server has accepted.
@@ -54,6 +59,7 @@ impl IrcBot {
         (config.ping, config.call_offers, config.require_command_word) = (true, true, true);
         let (chat, events) = Chat::open(bot, config).unwrap();
         let (mut events, session) = abortable(events);
+        let (queue, mut queued) = mpsc::unbounded();
         let this = Rc::new(Self {
             sim: sim.clone(),
             bot: bot.clone(),
@@ -61,6 +67,8 @@ impl IrcBot {
             connection: Cell::new(Connection::Working),
             session,
             events: RefCell::default(),
+            line_interval: Cell::default(),
+            queue,
             last_serial: Cell::default(),
             outputs: RefCell::default(),
             said: RefCell::default(),
@@ -70,6 +78,13 @@ impl IrcBot {
             while let Some(event) = events.next().await {
                 handler.events.borrow_mut().push(event.clone());
                 handler.handle_event(event);
+            }
+        });
+        let sender = this.clone();
+        sim.spawn(bot, async move {
+            while let Some((text, receipt)) = queued.next().await {
+                sender.send(text, receipt);
+                sender.sim.sleep(sender.line_interval.get()).await;
             }
         });
         this
@@ -124,10 +139,12 @@ impl IrcBot {
 
     fn handle_event(&self, event: Event) {
         match event {
-            Event::Say(line) => self.send(visible(line)),
-            Event::Verdict { output, send: true } => {
-                self.send(self.outputs.borrow()[output as usize].clone())
-            }
+            Event::Say(line) => self.enqueue(visible(line.clone()), line.receipt),
+            Event::Verdict {
+                output,
+                send: true,
+                receipt,
+            } => self.enqueue(self.outputs.borrow()[output as usize].clone(), receipt),
             Event::Ping { token } => self.respond(move |chat| chat.handle_pong(&token)),
             Event::Run {
                 command,
@@ -143,11 +160,17 @@ impl IrcBot {
         }
     }
 
-    fn send(&self, text: String) {
+    fn enqueue(&self, text: String, receipt: Option<u64>) {
+        self.queue.unbounded_send((text, receipt.unwrap())).unwrap();
+    }
+
+    fn send(&self, text: String, receipt: u64) {
         match self.connection.get() {
             Connection::Working => self.said.borrow_mut().push(text),
-            _ => self.respond(|chat| chat.handle_refusal(CHANNEL)),
+            Connection::Muted => self.respond(|chat| chat.handle_refusal(CHANNEL)),
+            Connection::Stalled => return,
         }
+        self.chat.handle_sent(receipt);
     }
 
     fn respond(&self, response: impl FnOnce(Chat) + 'static) {

@@ -78,6 +78,18 @@ pub(super) fn register(methods: &mut Methods, migrator: Migrator) {
         ready(chat(&session, &network).map(|chat| chat.handle_pong(&token)))
     });
     methods.add(
+        "chat.sent",
+        |session, ChatHandleSent { network, receipt }| {
+            ready(chat(&session, &network).map(|chat| chat.handle_sent(receipt)))
+        },
+    );
+    methods.add(
+        "chat.disconnection",
+        |session, ChatHandleDisconnection { network }| {
+            ready(chat(&session, &network).map(|chat| chat.handle_disconnection()))
+        },
+    );
+    methods.add(
         "chat.refusal",
         |session, ChatHandleRefusal { network, channel }| {
             ready(chat(&session, &network).map(|chat| chat.handle_refusal(&channel)))
@@ -443,7 +455,7 @@ parameters! {
 
     /// Asks whether this bot should send a line that one of its own plugins has produced.
     ///
-    /// Hold the line back, after the bot's flood control, until its `verdict` event. Send it if the
+    /// Hold the line back, before the bot's flood control, until its `verdict` event. Send it if the
     /// session ends, or has no event for 10 seconds.
     ChatHandleOutput in session {
         /// The line.
@@ -472,8 +484,22 @@ parameters! {
         token: String,
     }
 
+    /// Reports that a line has passed the bot's flood control, and is being written to the server.
+    /// It counts as delivered unless it is refused within a second.
+    ///
+    /// The session releases few further lines before this report. If none comes for 4 seconds, it
+    /// passes its answers to the other bots.
+    ChatHandleSent in session {
+        /// The `receipt` of a `say` or `verdict` event.
+        receipt: u64,
+    }
+
+    /// Reports that the connection to the server has ended, or that a line was dropped because
+    /// there is none. The other bots then give all answers that do not count as delivered yet.
+    ChatHandleDisconnection in session {}
+
     /// Reports that the server has refused a line to a channel, as with the numeric 404. The other
-    /// bots then give the answers that it has not confirmed.
+    /// bots then give this bot's answers there that do not count as delivered yet.
     ChatHandleRefusal in session {
         /// The name of the channel.
         channel: String,

@@ -1,0 +1,92 @@
+//! Finds the end of the history that an IRC server replays when the bot joins a channel.
+//!
+//! A server handles the commands of one client in order. Its `PONG` therefore follows the history
+//! that an earlier `JOIN` has caused. Each `PING` counts towards the server's flood limit, so only
+//! one is outstanding at a time, and it serves all joins before it.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::{Chat, State};
+use crate::message::{Event, Message};
+use crate::text::fold_channel;
+
+/// After this time without a `PONG`, the history is assumed to have ended.
+const PONG_TIMEOUT: Duration = Duration::from_secs(30);
+const TOKEN_PREFIX: &str = "interbot-";
+
+/// Pings are numbered from 1.
+#[derive(Default)]
+pub(super) struct History {
+    last_ping: u64,
+    is_ping_outstanding: bool,
+    /// The case-folded channels that may be replaying history, each with the first ping after the
+    /// join.
+    joining: BTreeMap<String, u64>,
+}
+
+impl History {
+    pub(super) fn contains(&self, message: &Message) -> bool {
+        let channel = message.channel.as_deref();
+        channel.is_some_and(|channel| self.joining.contains_key(&fold_channel(channel)))
+    }
+
+    /// Forgets the joins of a connection that has ended. Its `PING` will get no answer, and must
+    /// not delay that of the next connection.
+    pub(super) fn forget_joins(&mut self) {
+        self.is_ping_outstanding = false;
+        self.joining.clear();
+    }
+}
+
+impl Chat {
+    /// Reports that the bot has just joined a channel. Some servers then replay its last lines, so
+    /// its messages are ignored until the server has answered the next [`Event::Ping`], or that is
+    /// 30 seconds old. Does nothing unless [`Config::ping`](crate::Config::ping) is set.
+    pub fn handle_join(&self, channel: &str) {
+        let state = &mut *self.state();
+        if state.config.ping {
+            let next = state.history.last_ping + 1;
+            state.history.joining.insert(fold_channel(channel), next);
+            self.ping_if_needed(state);
+        }
+    }
+
+    /// Reports the last argument of a `PONG`. It is ignored unless it is from an [`Event::Ping`].
+    pub fn handle_pong(&self, token: &str) {
+        let number = token.strip_prefix(TOKEN_PREFIX).map(str::parse);
+        if let Some(Ok(number)) = number {
+            self.end_ping(&mut self.state(), number);
+        }
+    }
+
+    fn end_ping(&self, state: &mut State, number: u64) {
+        let history = &mut state.history;
+        if number == history.last_ping {
+            history.is_ping_outstanding = false;
+            history.joining.retain(|_, ping| *ping > number);
+            self.ping_if_needed(state);
+        }
+    }
+
+    fn ping_if_needed(&self, state: &mut State) {
+        let history = &mut state.history;
+        if history.joining.is_empty() || history.is_ping_outstanding {
+            return;
+        }
+
+        history.last_ping += 1;
+        history.is_ping_outstanding = true;
+        let number = history.last_ping;
+        state.emit(Event::Ping {
+            token: format!("{TOKEN_PREFIX}{number}"),
+        });
+
+        let chat = self.clone();
+        self.spawn(async move {
+            chat.bot().sleep(PONG_TIMEOUT).await?;
+            chat.end_ping(&mut chat.state(), number);
+            Ok(())
+        });
+    }
+}

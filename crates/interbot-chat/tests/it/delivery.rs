@@ -1,0 +1,134 @@
+//! Lines pass the bot's flood control before they count as answers.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use interbot::sim::Sim;
+use interbot_chat::{Channel, Event};
+
+use crate::plugin::{Connection, IrcBot, irc_bots, said};
+use crate::support::{CHANNEL, seconds};
+
+/// Returns two bots that each send one line in `interval`.
+async fn paced_bots(sim: &Sim, interval: Duration) -> [Rc<IrcBot>; 2] {
+    let bots = irc_bots(sim, ["teabot", "mugbot"]).await;
+    for bot in &bots {
+        bot.line_interval.set(interval);
+    }
+    bots
+}
+
+/// Asks for each number below `count`. The first bot always hears the question first.
+async fn ask_for_numbers(sim: &Sim, bots: &[Rc<IrcBot>], count: u32, interval: Duration) {
+    for number in 0..count {
+        for bot in bots {
+            bot.answer(&format!("!echo {number}"), &number.to_string());
+            sim.sleep(interval / 2).await;
+        }
+    }
+}
+
+#[track_caller]
+fn assert_each_number_once(lines: Vec<String>, count: u32) {
+    let mut numbers: Vec<u32> = lines.iter().map(|line| line.parse().unwrap()).collect();
+    numbers.sort_unstable();
+    assert_eq!(numbers, Vec::from_iter(0..count));
+}
+
+#[test]
+fn bots_share_more_questions_than_one_may_answer_and_send_no_ping() {
+    // The questions take 60 s. One bot alone would need 100 or 200.
+    for (interval, wait) in [(1, 2), (2, 42)] {
+        Sim::run(1, async |sim| {
+            let bots = paced_bots(&sim, seconds(interval)).await;
+            ask_for_numbers(&sim, &bots, 100, Duration::from_millis(600)).await;
+            assert_each_number_once(said(&bots, wait).await, 100);
+            assert_eq!(said(&bots, 60).await, [""; 0]);
+
+            let mut events = bots.iter().flat_map(|bot| bot.events.take());
+            assert!(!events.any(|event| matches!(event, Event::Ping { .. })));
+        });
+    }
+}
+
+#[test]
+fn muted_or_stalled_bot_loses_no_line_of_a_burst() {
+    for connection in [Connection::Muted, Connection::Stalled] {
+        Sim::run(1, async |sim| {
+            let bots = paced_bots(&sim, seconds(1)).await;
+            bots[0].connection.set(connection);
+            ask_for_numbers(&sim, &bots, 30, Duration::from_millis(20)).await;
+            assert_each_number_once(said(&bots, 40).await, 30);
+        });
+    }
+}
+
+#[test]
+fn muted_or_stalled_bot_passes_on_all_built_in_answers_that_it_has_queued() {
+    for connection in [Connection::Muted, Connection::Stalled] {
+        Sim::run(1, async |sim| {
+            let bots = paced_bots(&sim, seconds(1)).await;
+            bots[0].connection.set(connection);
+            for bot in &bots {
+                for number in 0..30 {
+                    bot.hear("ann", &format!("!karma tea{number}"));
+                }
+                sim.sleep(seconds(1) / 2).await;
+            }
+            assert_eq!(said(&bots, 90).await.len(), 30, "{connection:?}");
+        });
+    }
+}
+
+#[test]
+fn long_answer_keeps_no_other_question_from_the_other_bot() {
+    Sim::run(1, async |sim| {
+        let bots = paced_bots(&sim, seconds(2)).await;
+        let cause = bots[0].hear("ann", "!help");
+        for _ in 0..10 {
+            bots[0].output(cause, "help");
+        }
+        ask_for_numbers(&sim, &bots, 1, seconds(1)).await;
+        assert_eq!(said(&bots[1..], 1).await, ["0"]);
+        assert_eq!(said(&bots, 60).await, ["help"; 10]);
+    });
+}
+
+#[test]
+fn disconnection_passes_the_answers_on_at_once() {
+    Sim::run(1, async |sim| {
+        let bots = paced_bots(&sim, seconds(1)).await;
+        bots[0].connection.set(Connection::Stalled);
+        ask_for_numbers(&sim, &bots, 1, seconds(1)).await;
+        assert_eq!(said(&bots, 1).await, [""; 0]);
+        bots[0].chat.handle_disconnection();
+        assert_eq!(said(&bots, 1).await, ["0"]);
+    });
+}
+
+#[test]
+fn late_refusal_gives_the_next_answer_to_the_other_bot() {
+    Sim::run(1, async |sim| {
+        let bots = paced_bots(&sim, seconds(1)).await;
+        bots[0].chat.update_channel(Channel::new(CHANNEL));
+        bots[0].chat.handle_refusal(CHANNEL);
+        ask_for_numbers(&sim, &bots, 1, seconds(1)).await;
+        assert_eq!(said(&bots[1..], 1).await, ["0"]);
+    });
+}
+
+#[test]
+fn session_hands_over_one_line_at_a_time() {
+    Sim::run(1, async |sim| {
+        let bots = irc_bots(&sim, ["teabot"]).await;
+        bots[0].line_interval.set(seconds(3));
+        for number in 0..4 {
+            bots[0].hear("ann", &format!("!karma tea{number}"));
+        }
+        assert_eq!(said(&bots, 2).await.len(), 1);
+        let events = bots[0].events.take().into_iter();
+        let handed_over = events.filter(|event| matches!(event, Event::Say(_)));
+        assert_eq!(handed_over.count(), 2);
+        assert_eq!(said(&bots, 10).await.len(), 3);
+    });
+}
