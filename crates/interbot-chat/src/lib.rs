@@ -38,7 +38,7 @@ pub use bans::{
 pub use config::{Channel, Config, Limits, ListedBan, Offer, Protocol};
 pub use facts::{Fact, FactVersion, Facts, ImportOptions, ImportReport, InvalidKey, Key};
 pub use karma::Karma;
-pub use message::{CALLER_PREFIX, ChannelBan, Event, Line, Message, Output, Role};
+pub use message::{CALLER_PREFIX, ChannelBan, Event, Line, Message, Output, Role, Sender};
 pub use migration::{migration_failure, migration_notice};
 pub use session::{Chat, Events, Responder};
 pub use text::MAX_LINE_LEN;

@@ -51,13 +51,27 @@ json_types! {
         pub target: String,
         /// The text, which identifies the line if it has no cause.
         pub text: String,
-        /// The `serial` of the observed message that the line answers. It is ignored if that message
-        /// is older than 45 seconds, or is from another channel.
+        /// The `serial` of the observed message that has caused the line. If a member has sent that
+        /// message, the line is discarded. If it is older than 45 seconds, or is from another
+        /// channel, the line is identified by its text.
         pub cause: Option<u64>,
+        /// In place of `cause`: who has caused the line, if that happened on another network. If it
+        /// was a member, the line is discarded.
+        pub relayed_from: Option<Sender>,
         /// `true` if the line reports an error, such as an unknown command. It then waits 2 seconds
         /// for a bot that has an answer. Defaults to `false`.
         #[serde(default)]
         pub is_error: bool,
+    }
+
+    "ChatSender":
+    /// A user of one chat network.
+    #[serde(deny_unknown_fields)]
+    pub struct Sender {
+        /// The name of the network, as in the settings of its session.
+        pub network: String,
+        /// The user's nickname there.
+        pub nick: String,
     }
 
     "ChatRole":
@@ -242,6 +256,7 @@ impl Output {
             target: target.into(),
             text: text.into(),
             cause: None,
+            relayed_from: None,
             is_error: false,
         }
     }

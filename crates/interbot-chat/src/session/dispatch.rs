@@ -214,8 +214,7 @@ impl Chat {
     /// Returns `true` if the sender is a bot of the community, or a visitor who is flooding.
     /// Otherwise counts the message towards the visitor's rate limit.
     async fn is_ignored(&self, now: Duration, message: &Message) -> bool {
-        // A member must not be able to silence an owner by recording the owner's nickname.
-        if message.role < Role::Owner && self.is_from_member(message).await {
+        if self.is_from_member(message).await {
             return true;
         }
         let (mut state, visitor) = (self.state(), VisitorId::of(message));

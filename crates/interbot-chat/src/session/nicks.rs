@@ -9,7 +9,7 @@ use interbot::client::PerAuthor;
 use super::Chat;
 use crate::commands::describe;
 use crate::config::Config;
-use crate::message::{Event, Message};
+use crate::message::{Event, Message, Role};
 use crate::text;
 
 /// Each member's nickname, under the name of the network in lower case.
@@ -43,16 +43,26 @@ impl Chat {
 
     /// Returns `true` if a current member has the nickname of the message's sender.
     pub(super) async fn is_from_member(&self, message: &Message) -> bool {
+        // A member must not be able to silence an owner by recording the owner's nickname.
+        if message.role == Role::Owner {
+            return false;
+        }
+        let network = self.state().config.network.clone();
+        self.is_member(&network, &message.nick).await
+    }
+
+    /// Returns `true` if a current member has `nick` on `network`.
+    pub(super) async fn is_member(&self, network: &str, nick: &str) -> bool {
         let config = self.state().config.clone();
-        let sender = config.case_mapping.fold(&message.nick);
-        let nicks = self.nicks().get_all(&config.network.to_ascii_lowercase());
+        let sender = config.case_mapping.fold(nick);
+        let nicks = self.nicks().get_all(&network.to_ascii_lowercase());
         for entry in nicks.collect_valid().await.unwrap_or_default() {
             if config.case_mapping.fold(&entry.value) == sender
                 && self.bot().member(entry.author.id).await.is_ok()
             {
                 // A member can also record the nickname of a user.
                 let member = describe::bot(&entry.author);
-                let text = format!("not answering {:?}, the nickname of {member}", message.nick);
+                let text = format!("not answering {nick:?}, the nickname of {member}");
                 self.state().emit(Event::Log { text });
                 return true;
             }

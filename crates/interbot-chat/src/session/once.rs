@@ -16,7 +16,7 @@ use super::claim::{Claim, MessageTask, Outcome, Stage, Task};
 use super::delivery::Source;
 use super::fingerprint::redecode;
 use super::{Chat, State};
-use crate::message::{Event, Message, Output, Role};
+use crate::message::{Event, Message, Output};
 use crate::text;
 
 /// Later output counts as an announcement, so that a reminder does not depend on the bot that has
@@ -165,7 +165,9 @@ impl Chat {
         let mut error_verdict = None;
 
         while let Some(output) = outputs.next().await {
-            if is_history {
+            // A single bot would not react to its own output. Two that react to each other's never
+            // stop, even if each reaction goes to another channel.
+            if is_history || self.is_from_member(&cause).await {
                 self.state().discard_line(output.id);
                 continue;
             }
@@ -182,13 +184,6 @@ impl Chat {
                 });
                 continue;
             };
-            // A single bot would not react to its own output either.
-            if answer_verdict.is_none()
-                && cause.role < Role::Owner
-                && self.is_from_member(&cause).await
-            {
-                answer_verdict = Some(false);
-            }
 
             // An error that follows an answer is a part of it.
             let (stage, verdict) = if output.is_error && answer_verdict.is_none() {
@@ -218,6 +213,13 @@ impl Chat {
         mut outputs: Receiver<Output>,
     ) -> Result<(), Error> {
         while let Some(output) = outputs.next().await {
+            if let Some(sender) = &output.relayed_from
+                && self.is_member(&sender.network, &sender.nick).await
+            {
+                self.state().discard_line(output.id);
+                continue;
+            }
+
             let content = format!("output {}", text::plain(&redecode(&output.text)));
             let task = self
                 .task(&output.target, &content, ANNOUNCEMENT_RETENTION)

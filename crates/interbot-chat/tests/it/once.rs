@@ -3,7 +3,7 @@
 use interbot::api::InvitedRole;
 use interbot::client::ClaimOutcome;
 use interbot::sim::Sim;
-use interbot_chat::{Event, Karma, Message};
+use interbot_chat::{Event, Karma, Message, Sender};
 
 use crate::plugin::{Connection, IrcBot, irc_bots, said};
 use crate::support::{CHANNEL, DAY, seconds};
@@ -166,6 +166,39 @@ fn plugins_do_not_answer_another_member() {
         bots[0].output(bots[0].hear("mugbot", "https://tea.example"), "Title: Tea");
         assert_eq!(said(&bots, 10).await, [""; 0]);
         assert!(bots[0].has_logged(&bots[1]));
+    });
+}
+
+#[test]
+fn members_line_causes_no_output_in_another_channel_or_later() {
+    Sim::run(1, async |sim| {
+        let bots = irc_bots(&sim, ["teabot", "mugbot"]).await;
+        for nick in ["mugbot", "ann"] {
+            let cause = bots[0].hear(nick, "good morning");
+            bots[0].output_with(&format!("<{nick}> relayed"), |output| {
+                output.cause = cause;
+                output.target = "#milk".into();
+            });
+            sim.sleep(seconds(60)).await;
+            bots[0].output(cause, &format!("<{nick}> late"));
+        }
+        assert_eq!(said(&bots, 5).await, ["<ann> relayed", "<ann> late"]);
+    });
+}
+
+#[test]
+fn members_line_is_not_relayed_to_another_network() {
+    Sim::run(1, async |sim| {
+        let bots = irc_bots(&sim, ["teabot", "mugbot"]).await;
+        bots[0].reconfigure(|config| config.network = "othernet".into());
+        for network in ["testnet", "thirdnet"] {
+            let sender = Sender {
+                network: network.into(),
+                nick: "mugbot".into(),
+            };
+            bots[0].output_with(network, |output| output.relayed_from = Some(sender));
+        }
+        assert_eq!(said(&bots, 5).await, ["thirdnet"]);
     });
 }
 

@@ -118,9 +118,15 @@ impl IrcBot {
 
     /// Lets a plugin say `text` in [`CHANNEL`].
     pub(crate) fn output(&self, cause: Option<u64>, text: &str) {
+        self.output_with(text, |output| output.cause = cause);
+    }
+
+    /// Like [`output`](Self::output), after a `change` to the line.
+    pub(crate) fn output_with(&self, text: &str, change: impl FnOnce(&mut Output)) {
         let mut outputs = self.outputs.borrow_mut();
         let mut output = Output::new(outputs.len() as u64, CHANNEL, text);
-        (output.cause, output.is_error) = (cause, text.starts_with("Error"));
+        output.is_error = text.starts_with("Error");
+        change(&mut output);
         outputs.push(text.into());
         self.chat.handle_output(output);
     }
