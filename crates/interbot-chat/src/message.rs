@@ -58,10 +58,14 @@ json_types! {
         /// In place of `cause`: who has caused the line, if that happened on another network. If it
         /// was a member, the line is discarded.
         pub relayed_from: Option<Sender>,
-        /// `true` if the line reports an error, such as an unknown command. It then waits 2 seconds
-        /// for a bot that has an answer. Defaults to `false`.
+        /// `true` if the line reports an error, or replies to a command that no plugin has. It then
+        /// waits 2 seconds for a bot that has an answer. Defaults to `false`.
         #[serde(default)]
         pub is_error: bool,
+        /// `true` if such a line is known to say only that the bot lacks the command. It then waits
+        /// another second, so that the other bots' errors go first. Defaults to `false`.
+        #[serde(default)]
+        pub is_unknown_command: bool,
     }
 
     "ChatSender":
@@ -258,6 +262,7 @@ impl Output {
             cause: None,
             relayed_from: None,
             is_error: false,
+            is_unknown_command: false,
         }
     }
 }

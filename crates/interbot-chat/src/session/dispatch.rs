@@ -27,7 +27,7 @@ const MAX_MESSAGE_LEN: usize = 8_192;
 /// For this long, changing one's own factoid does not count as a removal.
 const OWN_TEXT_PERIOD_MS: u64 = 86_400_000;
 /// The head start of the errors of bots that have a command, which are more useful.
-const UNKNOWN_COMMAND_DELAY: Duration = Duration::from_secs(1);
+pub(super) const UNKNOWN_COMMAND_DELAY: Duration = Duration::from_secs(1);
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
 
 impl Chat {

@@ -14,6 +14,7 @@ use interbot::api::{Error, ErrorKind};
 
 use super::claim::{Claim, MessageTask, Outcome, Stage, Task};
 use super::delivery::Source;
+use super::dispatch::UNKNOWN_COMMAND_DELAY;
 use super::fingerprint::redecode;
 use super::{Chat, State};
 use crate::message::{Event, Message, Output};
@@ -196,6 +197,9 @@ impl Chat {
                 Some(false) => self.state().discard_line(output.id),
                 None => {
                     let decision = async {
+                        if stage == Stage::Error && output.is_unknown_command {
+                            self.bot().sleep(UNKNOWN_COMMAND_DELAY).await?;
+                        }
                         task.yield_to_others(stage).await?;
                         let claim = task.claim(stage, DECISION_TIMEOUT);
                         self.decide(output.id, task.main_task(), stage, claim).await

@@ -97,6 +97,21 @@ fn error_yields_to_an_answer_and_does_not_swallow_a_slow_one() {
 }
 
 #[test]
+fn unknown_command_yields_to_another_bots_error() {
+    Sim::run(1, async |sim| {
+        let bots = irc_bots(&sim, ["teabot", "mugbot"]).await;
+        let cause = bots[0].hear("ann", "!weather");
+        bots[0].output_with("Error: not a valid command", |output| {
+            output.cause = cause;
+            output.is_unknown_command = true;
+        });
+        sim.sleep(seconds(1) / 2).await;
+        bots[1].answer("!weather", "Error: name a city");
+        assert_eq!(said(&bots, 10).await, ["Error: name a city"]);
+    });
+}
+
+#[test]
 fn plugins_answer_replaces_the_reply_of_a_built_in_command_but_not_its_effect() {
     Sim::run(1, async |sim| {
         let bots = irc_bots(&sim, ["teabot", "mugbot"]).await;
