@@ -64,8 +64,9 @@ json_types! {
         /// names, with a space between each two, may have 255 bytes.
         #[serde(default)]
         pub offers: Vec<Offer>,
-        /// If `true`, a command that the session does not know runs at a member that offers it. The
-        /// integration must then leave out the commands that it handles itself. Defaults to `false`.
+        /// If `true`, a command in a channel that the session does not know runs at a member that
+        /// offers it. The integration must then leave out the commands that it handles itself.
+        /// Defaults to `false`.
         #[serde(default)]
         pub call_offers: bool,
         /// `true` if the integration carries out `ping` events, and reports its joins, pongs, sent

@@ -276,8 +276,8 @@ fn recognise(message: &Message, config: &Config) -> Option<Invocation> {
         .or(message.channel.is_none().then_some(&text))
         .and_then(|command| Invocation::command(command, config))
         .or_else(|| Invocation::karma(marked.unwrap_or(&text), config))
-        // A private message without a prefix may be a mistyped login, and must not leave this bot.
-        .or_else(|| Invocation::shared(marked.filter(|command| *command != text)?, config))
+        // A private message can contain a password, so it never leaves this bot.
+        .or_else(|| Invocation::shared(marked.filter(|_| message.channel.is_some())?, config))
 }
 
 /// The right to answer one message. Dropping it passes the message to another bot.

@@ -135,14 +135,20 @@ fn reader_can_call_and_its_owner_learns_that_it_cannot_offer() {
 }
 
 #[test]
-fn disabled_command_and_private_line_without_a_prefix_stay_at_this_bot() {
+fn disabled_command_and_private_line_stay_at_this_bot() {
     Sim::run(1, async |sim| {
         let bots = irc_bots(&sim, ["teabot", "mugbot"]).await;
         offer(&sim, &bots[1], &["identfy", "dice", "echo"]).await;
         bots[0].reconfigure(|config| config.disabled_commands = vec!["Dice".into()]);
-        for text in ["identfy ann secret", "!dice", "!echo hello"] {
+        for text in [
+            "identfy ann secret",
+            "!identfy ann secret",
+            "teabot: identfy ann secret",
+        ] {
             bots[0].chat.handle_message(Message::private("ann", text));
         }
+        bots[0].hear("ann", "!dice");
+        bots[0].hear("ann", "!echo hello");
         assert_eq!(said(&bots, 15).await, ["hello (via mugbot)"]);
         bots[0].reconfigure(|config| config.disabled_commands = vec!["Offers".into()]);
         bots[0].hear("ann", "!echo hello");
@@ -212,7 +218,7 @@ fn one_user_cannot_use_up_the_calls_of_a_bot() {
         offer(&sim, &bots[1], &["echo"]).await;
         bots[0].reconfigure(|config| config.limits.line_interval_ms = 100);
         for second in 0..120 {
-            let flood = Message::private("eve", "!echo flood");
+            let flood = Message::in_channel(CHANNEL, "eve", "!echo flood");
             bots[0].chat.handle_message(flood);
             sim.sleep(seconds(1)).await;
             if second % 10 == 9 {
