@@ -124,7 +124,7 @@ json_types! {
             token: String,
         },
         /// Run an offered command for another bot's user, as if an unknown user had sent it in
-        /// private. Report each line that it sends to `nick` as its result.
+        /// private. Report each line that it sends to `nick` as its result, and then its return.
         Run {
             /// The name of one of the `offers`, in lower case.
             command: String,

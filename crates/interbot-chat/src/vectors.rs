@@ -49,7 +49,10 @@ impl Community {
         sim.spawn(&bot, async move {
             while let Some(event) = events.next().await {
                 match event {
-                    Event::Run { nick, text, .. } => session.handle_result(&nick, &text),
+                    Event::Run { nick, text, .. } => {
+                        session.handle_result(&nick, &text);
+                        session.handle_return(&nick);
+                    }
                     Event::Say(line) => lines.lock().unwrap().push(line.text),
                     _ => {}
                 }

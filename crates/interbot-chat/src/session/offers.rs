@@ -37,8 +37,9 @@ const CALL_RATE: Rate = Rate {
 };
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// Leaves time for the response to reach the caller.
-const FIRST_LINE_TIMEOUT: Duration = Duration::from_secs(8);
-/// No framework reports the end of a command, so a result ends with a pause of this length.
+const RESULT_TIMEOUT: Duration = Duration::from_secs(8);
+/// A command can return first and reply later, from a timer or a callback. No framework reports the
+/// end of that, so such a result ends with a pause of this length.
 const NEXT_LINE_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// The arguments of a call. The result is a list of lines, or `null` if the callee is in `channel`.
@@ -56,8 +57,14 @@ struct Call {
 #[derive(Default)]
 pub(super) struct Calls {
     limits: BTreeMap<BotId, Limiter>,
-    /// Where the lines of each running call go, by its nickname.
-    running: BTreeMap<String, Sender<String>>,
+    /// Where the progress of each running call goes, by its nickname.
+    running: BTreeMap<String, Sender<Progress>>,
+}
+
+/// What the integration reports about a running command.
+enum Progress {
+    Line(String),
+    Returned,
 }
 
 /// Another member's session that has offers.
@@ -109,15 +116,26 @@ fn accepted_offers(config: &Config) -> (Vec<String>, Vec<String>) {
 
 impl Chat {
     /// Passes on a line that a command has sent to the `nick` of an [`Event::Run`]. The result of
-    /// the call is its first three lines, if they are at most 250 ms apart.
+    /// the call is its first three lines within 8 seconds. See also
+    /// [`handle_return`](Self::handle_return).
     pub fn handle_result(&self, nick: &str, text: &str) {
-        if let Some(lines) = self.state().calls.running.get_mut(nick) {
+        if let Some(progress) = self.state().calls.running.get_mut(nick) {
             let text = text.strip_prefix("\x01ACTION ").unwrap_or(text);
             let unaddressed = text
                 .strip_prefix(nick)
                 .and_then(|rest| rest.strip_prefix([':', ',']));
+            let line = text::excerpt(unaddressed.unwrap_or(text), 2 * MAX_TEXT_LEN);
             // Lines beyond the limit are dropped.
-            let _ = lines.try_send(text::excerpt(unaddressed.unwrap_or(text), 2 * MAX_TEXT_LEN));
+            let _ = progress.try_send(Progress::Line(line));
+        }
+    }
+
+    /// Reports that the command for the `nick` of an [`Event::Run`] has returned. The call ends when
+    /// it also has a line, and no further one follows within 250 ms.
+    pub fn handle_return(&self, nick: &str) {
+        if let Some(progress) = self.state().calls.running.get_mut(nick) {
+            // The channel is full only if the result is complete.
+            let _ = progress.try_send(Progress::Returned);
         }
     }
 
@@ -180,7 +198,7 @@ impl Chat {
             blake3::hash(unique.as_bytes()).to_hex().as_str()
         );
         let user = text::excerpt(&call.user, MAX_NICK_LEN);
-        let (sender, mut receiver) = mpsc::channel(MAX_RESULT_LINES);
+        let (sender, progress) = mpsc::channel(MAX_RESULT_LINES);
         {
             let state = &mut *self.state();
             let config = state.config.clone();
@@ -220,15 +238,31 @@ impl Chat {
                 nick: nick.clone(),
             });
         }
-        let (mut lines, mut timeout) = (Vec::new(), FIRST_LINE_TIMEOUT);
-        while lines.len() < MAX_RESULT_LINES
-            && let Ok(Some(line)) = self.bot().timeout(timeout, receiver.next()).await
-        {
-            lines.push(line.replace(&nick, &user));
-            timeout = NEXT_LINE_TIMEOUT;
-        }
+
+        let lines = self.collect_result(progress).await?;
         self.state().calls.running.remove(&nick);
-        Ok(Some(lines))
+        let for_user = lines.iter().map(|line| line.replace(&nick, &user));
+        Ok(Some(for_user.collect()))
+    }
+
+    /// Returns the lines of a command that has just been started.
+    async fn collect_result(&self, mut progress: Receiver<Progress>) -> Result<Vec<String>, Error> {
+        let deadline = self.now().await? + RESULT_TIMEOUT;
+        let mut lines = Vec::new();
+        let mut has_returned = false;
+
+        while lines.len() < MAX_RESULT_LINES {
+            let mut timeout = deadline.saturating_sub(self.now().await?);
+            if has_returned && !lines.is_empty() {
+                timeout = timeout.min(NEXT_LINE_TIMEOUT);
+            }
+            match self.bot().timeout(timeout, progress.next()).await {
+                Ok(Some(Progress::Line(line))) => lines.push(line),
+                Ok(Some(Progress::Returned)) => has_returned = true,
+                Ok(None) | Err(_) => break,
+            }
+        }
+        Ok(lines)
     }
 
     /// Returns the other online members that have offers. Of a member's sessions, the one on this

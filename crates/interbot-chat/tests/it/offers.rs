@@ -74,6 +74,35 @@ fn command_runs_once_for_a_channel_with_two_bots_and_ends_with_its_offer() {
 }
 
 #[test]
+fn call_lasts_until_its_command_has_returned_and_has_a_line() {
+    // The command takes one of these steps each second.
+    for (steps, expected) in [
+        (&["wait", "tea", "return", "late"][..], &["wait", "tea"][..]),
+        (&["return", "tea", "late"], &["tea"]),
+        (&["wait"], &["wait"]),
+    ] {
+        Sim::run(1, async |sim| {
+            let bots = irc_bots(&sim, ["teabot", "mugbot"]).await;
+            offer(&sim, &bots[1], &["lookup"]).await;
+            bots[0].hear("ann", "!lookup");
+            sim.sleep(seconds(1)).await;
+
+            let (nick, _) = runs(&bots[1]).remove(0);
+            for &step in steps {
+                match step {
+                    "return" => bots[1].chat.handle_return(&nick),
+                    line => bots[1].chat.handle_result(&nick, line),
+                }
+                sim.sleep(seconds(1)).await;
+            }
+
+            let expected = expected.iter().map(|line| format!("{line} (via mugbot)"));
+            assert_eq!(said(&bots, 10).await, Vec::from_iter(expected));
+        });
+    }
+}
+
+#[test]
 fn callee_that_is_in_the_channel_declines() {
     Sim::run(1, async |sim| {
         let bots = irc_bots(&sim, ["teabot", "mugbot"]).await;

@@ -161,6 +161,7 @@ impl IrcBot {
                     self.chat
                         .handle_result(&nick, &format!("{nick}: {}", line.replace("$nick", &nick)));
                 }
+                self.chat.handle_return(&nick);
             }
             _ => {}
         }

@@ -69,6 +69,12 @@ pub(super) fn register(methods: &mut Methods, migrator: Migrator) {
         },
     );
     methods.add(
+        "chat.returned",
+        |session, ChatHandleReturn { network, nick }| {
+            ready(chat(&session, &network).map(|chat| chat.handle_return(&nick)))
+        },
+    );
+    methods.add(
         "chat.join",
         |session, ChatHandleJoin { network, channel }| {
             ready(chat(&session, &network).map(|chat| chat.handle_join(&channel)))
@@ -463,12 +469,19 @@ parameters! {
     }
 
     /// Passes on a line that a command has sent to the `nick` of a `run` event. The result of the
-    /// call is its first three lines, if they are at most 250 ms apart.
+    /// call is its first three lines within 8 seconds. See also `chat.returned`.
     ChatHandleResult in session {
         /// The nickname from the event.
         nick: String,
         /// The text of the line.
         text: String,
+    }
+
+    /// Reports that the command of a `run` event has returned. The call ends when it also has a
+    /// line, and no further one follows within 250 ms.
+    ChatHandleReturn in session {
+        /// The nickname from the event.
+        nick: String,
     }
 
     /// Reports that the bot has just joined a channel. With the setting `ping`, the channel's
