@@ -734,7 +734,7 @@ export class Api {
   /**
    * Asks whether this bot should send a line that one of its own plugins has produced.
    *
-   * Hold the line back, after the bot's flood control, until its `verdict` event. Send it if
+   * Hold the line back, before the bot's flood control, until its `verdict` event. Send it if
    * the session ends, or has no event for 10 seconds.
    */
   chatOutput(params: types.ChatOutputParams, options?: RequestOptions): Promise<null> {
@@ -743,10 +743,18 @@ export class Api {
 
   /**
    * Passes on a line that a command has sent to the `nick` of a `run` event. The result of the
-   * call is its first three lines, if they are at most 250 ms apart.
+   * call is its first three lines within 8 seconds. See also `chat.returned`.
    */
   chatResult(params: types.ChatResultParams, options?: RequestOptions): Promise<null> {
     return this.#client.request("chat.result", params, options);
+  }
+
+  /**
+   * Reports that the command of a `run` event has returned. The call ends when it also has a
+   * line, and no further one follows within 250 ms.
+   */
+  chatReturned(params: types.ChatReturnedParams, options?: RequestOptions): Promise<null> {
+    return this.#client.request("chat.returned", params, options);
   }
 
   /**
@@ -763,8 +771,27 @@ export class Api {
   }
 
   /**
+   * Reports that a line has passed the bot's flood control, and is being written to the server.
+   * It counts as delivered unless it is refused within a second.
+   *
+   * The session releases few further lines before this report. If none comes for 4 seconds, it
+   * passes its answers to the other bots.
+   */
+  chatSent(params: types.ChatSentParams, options?: RequestOptions): Promise<null> {
+    return this.#client.request("chat.sent", params, options);
+  }
+
+  /**
+   * Reports that the connection to the server has ended, or that a line was dropped because
+   * there is none. The other bots then give all answers that do not count as delivered yet.
+   */
+  chatDisconnection(params: types.ChatDisconnectionParams, options?: RequestOptions): Promise<null> {
+    return this.#client.request("chat.disconnection", params, options);
+  }
+
+  /**
    * Reports that the server has refused a line to a channel, as with the numeric 404. The other
-   * bots then give the answers that it has not confirmed.
+   * bots then give this bot's answers there that do not count as delivered yet.
    */
   chatRefusal(params: types.ChatRefusalParams, options?: RequestOptions): Promise<null> {
     return this.#client.request("chat.refusal", params, options);

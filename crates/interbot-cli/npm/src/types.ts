@@ -1513,8 +1513,9 @@ export interface ChatConfig {
   /** Whether the commands and notices about shared bans are on. Defaults to `true`. */
   bans?: boolean;
   /**
-   * If `true`, a command that the session does not know runs at a member that offers it. The
-   * integration must then leave out the commands that it handles itself. Defaults to `false`.
+   * If `true`, a command in a channel that the session does not know runs at a member that
+   * offers it. The integration must then leave out the commands that it handles itself.
+   * Defaults to `false`.
    */
   call_offers?: boolean;
   /** The server's `CASEMAPPING`. Defaults to `rfc1459`. */
@@ -1550,9 +1551,9 @@ export interface ChatConfig {
    */
   owners?: Array<Array<string>>;
   /**
-   * `true` if the integration carries out `ping` events, and reports its joins, pongs and
-   * refused lines. Set it on IRC: otherwise a muted bot silences the others, and a channel's
-   * replayed history is executed. Defaults to `false`.
+   * `true` if the integration carries out `ping` events, and reports its joins, pongs, sent and
+   * refused lines, and disconnections. Set it on IRC: otherwise a muted bot silences the
+   * others, and a channel's replayed history is executed. Defaults to `false`.
    */
   ping?: boolean;
   /**
@@ -1604,6 +1605,8 @@ export interface ChatLine {
   addressee: string | null;
   /** The `id` of the message that the line answers. */
   in_reply_to: string | null;
+  /** The number to report when the line has been sent. It is given only with the setting `ping`. */
+  receipt: number | null;
 }
 
 /** Send a line. */
@@ -1616,13 +1619,15 @@ export interface VerdictChatEvent {
   type: "verdict";
   /** The `id` of the output. */
   output: number;
-  /** `true` if this bot must send the line now, and `false` if it must discard it. */
+  /** `true` if this bot must send the line, and `false` if it must discard it. */
   send: boolean;
+  /** The number to report when the line has been sent. It is given only with the setting `ping`. */
+  receipt: number | null;
 }
 
 /**
- * Send `PING` to the IRC server, behind the lines of all earlier events, and report its `PONG`.
- * It occurs only with the setting `ping`.
+ * Send `PING` to the IRC server, and report its `PONG`. It occurs only after a join, and with
+ * the setting `ping`.
  */
 export interface PingChatEvent {
   type: "ping";
@@ -1632,7 +1637,7 @@ export interface PingChatEvent {
 
 /**
  * Run an offered command for another bot's user, as if an unknown user had sent it in private.
- * Report each line that it sends to `nick` as its result.
+ * Report each line that it sends to `nick` as its result, and then its return.
  */
 export interface RunChatEvent {
   type: "run";
@@ -1722,8 +1727,9 @@ export interface MigrateChatEvent {
 /**
  * Something that the integration must do. Its JSON form names the variant in the member `type`.
  *
- * The events that cause chat traffic are already paced and ordered by priority. Carry them out
- * at once.
+ * The session's own output is paced, and ordered by priority. If the bot also sends other
+ * lines, pass all of them through one flood control. A line with a `receipt` goes to the front
+ * of that queue, because other bots are waiting for it.
  */
 export type ChatEvent =
   | OpenedChatEvent
@@ -1778,6 +1784,14 @@ export interface ChatMessage {
   serial?: number | null;
 }
 
+/** A user of one chat network. */
+export interface ChatSender {
+  /** The name of the network, as in the settings of its session. */
+  network: string;
+  /** The user's nickname there. */
+  nick: string;
+}
+
 /** A line that one of the bot's own plugins wants to send, and that the integration holds back. */
 export interface ChatOutput {
   /** A number of the integration's choice, which the verdict repeats. */
@@ -1787,15 +1801,26 @@ export interface ChatOutput {
   /** The text, which identifies the line if it has no cause. */
   text: string;
   /**
-   * The `serial` of the observed message that the line answers. It is ignored if that message
-   * is older than 45 seconds, or is from another channel.
+   * The `serial` of the observed message that has caused the line. If a member has sent that
+   * message, the line is discarded. If it is older than 45 seconds, or is from another channel,
+   * the line is identified by its text.
    */
   cause?: number | null;
   /**
-   * `true` if the line reports an error, such as an unknown command. It then waits 2 seconds
-   * for a bot that has an answer. Defaults to `false`.
+   * `true` if the line reports an error, or replies to a command that no plugin has. It then
+   * waits 2 seconds for a bot that has an answer. Defaults to `false`.
    */
   is_error?: boolean;
+  /**
+   * `true` if such a line is known to say only that the bot lacks the command. It then waits
+   * another second, so that the other bots' errors go first. Defaults to `false`.
+   */
+  is_unknown_command?: boolean;
+  /**
+   * In place of `cause`: who has caused the line, if that happened on another network. If it
+   * was a member, the line is discarded.
+   */
+  relayed_from?: ChatSender | null;
 }
 
 /** An entry of a channel's ban list. */
@@ -2598,6 +2623,14 @@ export interface ChatResultParams {
   text: string;
 }
 
+/** The parameters of `chat.returned`. */
+export interface ChatReturnedParams {
+  /** The network of a session that `chat.open` has started on this connection. */
+  network: string;
+  /** The nickname from the event. */
+  nick: string;
+}
+
 /** The parameters of `chat.join`. */
 export interface ChatJoinParams {
   /** The network of a session that `chat.open` has started on this connection. */
@@ -2612,6 +2645,20 @@ export interface ChatPongParams {
   network: string;
   /** The last argument of `PONG`. */
   token: string;
+}
+
+/** The parameters of `chat.sent`. */
+export interface ChatSentParams {
+  /** The network of a session that `chat.open` has started on this connection. */
+  network: string;
+  /** The `receipt` of a `say` or `verdict` event. */
+  receipt: number;
+}
+
+/** The parameters of `chat.disconnection`. */
+export interface ChatDisconnectionParams {
+  /** The network of a session that `chat.open` has started on this connection. */
+  network: string;
 }
 
 /** The parameters of `chat.refusal`. */

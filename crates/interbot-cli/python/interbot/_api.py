@@ -1877,7 +1877,7 @@ class Api:
     ) -> None:
         """Asks whether this bot should send a line that one of its own plugins has produced.
 
-        Hold the line back, after the bot's flood control, until its `verdict` event. Send it
+        Hold the line back, before the bot's flood control, until its `verdict` event. Send it
         if the session ends, or has no event for 10 seconds.
 
         Args:
@@ -1900,7 +1900,7 @@ class Api:
         text: str,
     ) -> None:
         """Passes on a line that a command has sent to the `nick` of a `run` event. The result of
-        the call is its first three lines, if they are at most 250 ms apart.
+        the call is its first three lines within 8 seconds. See also `chat.returned`.
 
         Args:
             network: The network of a session that `chat.open` has started on this connection.
@@ -1910,6 +1910,27 @@ class Api:
         reply: None = await self._client.request(
             "chat.result",
             {"network": network, "nick": nick, "text": text},
+            {},
+            None,
+        )
+        return reply
+
+    async def chat_returned(
+        self,
+        *,
+        network: str,
+        nick: str,
+    ) -> None:
+        """Reports that the command of a `run` event has returned. The call ends when it also has
+        a line, and no further one follows within 250 ms.
+
+        Args:
+            network: The network of a session that `chat.open` has started on this connection.
+            nick: The nickname from the event.
+        """
+        reply: None = await self._client.request(
+            "chat.returned",
+            {"network": network, "nick": nick},
             {},
             None,
         )
@@ -1956,6 +1977,50 @@ class Api:
         )
         return reply
 
+    async def chat_sent(
+        self,
+        *,
+        network: str,
+        receipt: int,
+    ) -> None:
+        """Reports that a line has passed the bot's flood control, and is being written to the
+        server. It counts as delivered unless it is refused within a second.
+
+        The session releases few further lines before this report. If none comes for 4
+        seconds, it passes its answers to the other bots.
+
+        Args:
+            network: The network of a session that `chat.open` has started on this connection.
+            receipt: The `receipt` of a `say` or `verdict` event.
+        """
+        reply: None = await self._client.request(
+            "chat.sent",
+            {"network": network, "receipt": receipt},
+            {},
+            None,
+        )
+        return reply
+
+    async def chat_disconnection(
+        self,
+        *,
+        network: str,
+    ) -> None:
+        """Reports that the connection to the server has ended, or that a line was dropped
+        because there is none. The other bots then give all answers that do not count as
+        delivered yet.
+
+        Args:
+            network: The network of a session that `chat.open` has started on this connection.
+        """
+        reply: None = await self._client.request(
+            "chat.disconnection",
+            {"network": network},
+            {},
+            None,
+        )
+        return reply
+
     async def chat_refusal(
         self,
         *,
@@ -1963,7 +2028,7 @@ class Api:
         channel: str,
     ) -> None:
         """Reports that the server has refused a line to a channel, as with the numeric 404. The
-        other bots then give the answers that it has not confirmed.
+        other bots then give this bot's answers there that do not count as delivered yet.
 
         Args:
             network: The network of a session that `chat.open` has started on this connection.
@@ -2483,8 +2548,11 @@ class BlockingApi(Wrapper):
     chat_observe = blocking(Api.chat_observe)
     chat_output = blocking(Api.chat_output)
     chat_result = blocking(Api.chat_result)
+    chat_returned = blocking(Api.chat_returned)
     chat_join = blocking(Api.chat_join)
     chat_pong = blocking(Api.chat_pong)
+    chat_sent = blocking(Api.chat_sent)
+    chat_disconnection = blocking(Api.chat_disconnection)
     chat_refusal = blocking(Api.chat_refusal)
     chat_update_channel = blocking(Api.chat_update_channel)
     chat_leave_channel = blocking(Api.chat_leave_channel)

@@ -1535,8 +1535,9 @@ class ChatConfig:
     bans: bool | None = None
     """Whether the commands and notices about shared bans are on. Defaults to `true`."""
     call_offers: bool | None = None
-    """If `true`, a command that the session does not know runs at a member that offers it. The
-    integration must then leave out the commands that it handles itself. Defaults to `false`.
+    """If `true`, a command in a channel that the session does not know runs at a member that
+    offers it. The integration must then leave out the commands that it handles itself.
+    Defaults to `false`.
     """
     case_mapping: ChatCaseMapping | None = None
     """The server's `CASEMAPPING`. Defaults to `rfc1459`."""
@@ -1568,9 +1569,9 @@ class ChatConfig:
     prevents all bans.
     """
     ping: bool | None = None
-    """`true` if the integration carries out `ping` events, and reports its joins, pongs and
-    refused lines. Set it on IRC: otherwise a muted bot silences the others, and a channel's
-    replayed history is executed. Defaults to `false`.
+    """`true` if the integration carries out `ping` events, and reports its joins, pongs, sent
+    and refused lines, and disconnections. Set it on IRC: otherwise a muted bot silences the
+    others, and a channel's replayed history is executed. Defaults to `false`.
     """
     prefix: str | None = None
     """The text that marks a message as a command. Defaults to `!`. If it is empty, the bot must
@@ -1619,6 +1620,10 @@ class ChatLine:
     """
     in_reply_to: str | None = None
     """The `id` of the message that the line answers."""
+    receipt: int | None = None
+    """The number to report when the line has been sent. It is given only with the setting
+    `ping`.
+    """
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -1636,13 +1641,17 @@ class VerdictChatEvent:
     output: int
     """The `id` of the output."""
     send: bool
-    """`true` if this bot must send the line now, and `false` if it must discard it."""
+    """`true` if this bot must send the line, and `false` if it must discard it."""
+    receipt: int | None = None
+    """The number to report when the line has been sent. It is given only with the setting
+    `ping`.
+    """
 
 
 @dataclass(frozen=True, kw_only=True)
 class PingChatEvent:
-    """Send `PING` to the IRC server, behind the lines of all earlier events, and report its
-    `PONG`. It occurs only with the setting `ping`.
+    """Send `PING` to the IRC server, and report its `PONG`. It occurs only after a join, and
+    with the setting `ping`.
     """
 
     type: Literal["ping"] = "ping"
@@ -1653,7 +1662,7 @@ class PingChatEvent:
 @dataclass(frozen=True, kw_only=True)
 class RunChatEvent:
     """Run an offered command for another bot's user, as if an unknown user had sent it in
-    private. Report each line that it sends to `nick` as its result.
+    private. Report each line that it sends to `nick` as its result, and then its return.
     """
 
     type: Literal["run"] = "run"
@@ -1752,8 +1761,9 @@ class MigrateChatEvent:
 ChatEvent: TypeAlias = OpenedChatEvent | SayChatEvent | VerdictChatEvent | PingChatEvent | RunChatEvent | NotifyOwnersChatEvent | LogChatEvent | BanChatEvent | UnbanChatEvent | BanExpiryChangedChatEvent | MigrateChatEvent
 """Something that the integration must do. Its JSON form names the variant in the member `type`.
 
-The events that cause chat traffic are already paced and ordered by priority. Carry them out
-at once.
+The session's own output is paced, and ordered by priority. If the bot also sends other lines,
+pass all of them through one flood control. A line with a `receipt` goes to the front of that
+queue, because other bots are waiting for it.
 """
 
 
@@ -1794,6 +1804,16 @@ class ChatMessage:
 
 
 @dataclass(frozen=True, kw_only=True)
+class ChatSender:
+    """A user of one chat network."""
+
+    network: str
+    """The name of the network, as in the settings of its session."""
+    nick: str
+    """The user's nickname there."""
+
+
+@dataclass(frozen=True, kw_only=True)
 class ChatOutput:
     """A line that one of the bot's own plugins wants to send, and that the integration holds
     back.
@@ -1806,12 +1826,21 @@ class ChatOutput:
     text: str
     """The text, which identifies the line if it has no cause."""
     cause: int | None = None
-    """The `serial` of the observed message that the line answers. It is ignored if that message
-    is older than 45 seconds, or is from another channel.
+    """The `serial` of the observed message that has caused the line. If a member has sent that
+    message, the line is discarded. If it is older than 45 seconds, or is from another
+    channel, the line is identified by its text.
     """
     is_error: bool | None = None
-    """`true` if the line reports an error, such as an unknown command. It then waits 2 seconds
-    for a bot that has an answer. Defaults to `false`.
+    """`true` if the line reports an error, or replies to a command that no plugin has. It then
+    waits 2 seconds for a bot that has an answer. Defaults to `false`.
+    """
+    is_unknown_command: bool | None = None
+    """`true` if such a line is known to say only that the bot lacks the command. It then waits
+    another second, so that the other bots' errors go first. Defaults to `false`.
+    """
+    relayed_from: ChatSender | None = None
+    """In place of `cause`: who has caused the line, if that happened on another network. If it
+    was a member, the line is discarded.
     """
 
 
