@@ -1,6 +1,7 @@
 """Connects a threaded IRC framework to the chat layer, without making it wait for the program."""
 
 import abc
+import contextlib
 import itertools
 import threading
 from concurrent.futures import ThreadPoolExecutor
@@ -20,6 +21,17 @@ MAX_SILENCE = 10
 
 # Shared by all sessions, because a plugin can answer a message on another network.
 _numbers = itertools.count(1)
+
+
+class Wrappers(contextlib.ExitStack):
+    """Replaces methods of a framework that has no hook for them, until it is closed."""
+
+    def wrap(self, target, name, wrapper):
+        """Returns the original method."""
+        original = getattr(target, name)
+        setattr(target, name, wrapper)
+        self.callback(setattr, target, name, original)
+        return original
 
 
 class Program:
@@ -43,7 +55,7 @@ class Program:
             self.fail(error)
 
     def fail(self, error):
-        self.problem = f"{error}. Correct that, and reload the plugin"
+        self.problem = f"{error}. Correct that, and restart the bot"
         self.log.error("interbot is not running: %s", self.problem)
 
     def submit(self, function, *arguments):
@@ -84,12 +96,12 @@ class Session(abc.ABC):
         threading.Thread(target=self._read_events, name="interbot events", daemon=True).start()
 
     @abc.abstractmethod
-    def send(self, line):
-        """Sends a line that was held back, at once."""
+    def send(self, line, receipt):
+        """Sends a line that was held back as soon as flood control allows, and reports that."""
 
     @abc.abstractmethod
-    def refund(self, line):
-        """Undoes what the framework's flood control has charged for a discarded line."""
+    def discard(self, line):
+        """Notes that a line that was held back is not sent."""
 
     @abc.abstractmethod
     def handle_event(self, event):
@@ -113,6 +125,11 @@ class Session(abc.ABC):
         if self.is_open:
             self.program.submit(lambda: self.call(method, **params))
 
+    def report_sent(self, receipt):
+        """Reports that a line has passed flood control, if it has a receipt."""
+        if receipt is not None:
+            self.request("sent", receipt=receipt)
+
     def track_delivery(self, command, arguments, is_own):
         """Reports a message from the server that tells which lines have arrived, or are history."""
         if command == "JOIN" and is_own:
@@ -121,6 +138,8 @@ class Session(abc.ABC):
             self.request("pong", token=arguments[-1])
         elif command in REFUSALS and len(arguments) > 1:
             self.request("refusal", channel=arguments[1])
+        elif command == "ERROR":
+            self.request("disconnection")
 
     def observe(self, message):
         """Reports a possible cause of output, and returns its serial number."""
@@ -128,14 +147,20 @@ class Session(abc.ABC):
         self.request("observe", message=replace(message, serial=serial))
         return serial
 
-    def handle_command(self, message, is_permitted):
-        """Passes a message on if `is_permitted(group, commands)`. Returns a future of whether."""
+    def handle_command(self, message, is_permitted, quoted_command=None):
+        """Passes a message on if `is_permitted(group, commands)`. Returns a future of whether.
+
+        If the framework has removed quotes from the command, another bot gets `quoted_command`.
+        """
 
         def handle():
             names = self.call("permissions", message=message)
             if not names or not is_permitted(names[0], names[1:]):
                 return False
-            self.call("message", message=message)
+            if quoted_command and names[0] == "offers":
+                self.call("message", message=replace(message, command=quoted_command))
+            else:
+                self.call("message", message=message)
             return True
 
         return self.program.submit(handle)
@@ -146,13 +171,14 @@ class Session(abc.ABC):
             self.request("result", nick=target, text=_encodable(text))
         return is_result
 
-    def hold(self, line, target, text, cause, is_error):
-        """Holds `line` back until its verdict. Returns `False` if it must be sent now."""
+    def hold(self, line, target, text, **cause):
+        """Holds `line` back until its verdict. Returns `False` if it must be sent now.
+
+        `cause` has further fields of a `ChatOutput`.
+        """
         if not self.is_open:
             return False
-        output = ChatOutput(
-            id=next(_numbers), target=target, text=_encodable(text), cause=cause, is_error=is_error
-        )
+        output = ChatOutput(id=next(_numbers), target=target, text=_encodable(text), **cause)
         self._held[output.id] = line
         self.program.submit(self._ask, output)
         return True
@@ -163,9 +189,15 @@ class Session(abc.ABC):
         except interbot.Error:
             self._decide(output.id, True)
 
-    def _decide(self, output, send):
-        if (line := self._held.pop(output, None)) is not None:
-            (self.send if send else self.refund)(line)
+    def _decide(self, output, send, receipt=None):
+        line = self._held.pop(output, None)
+        if line is None:
+            # The program seemed to hang, so the line was sent without a verdict.
+            self.report_sent(receipt)
+        elif send:
+            self.send(line, receipt)
+        else:
+            self.discard(line)
 
     def _send_held(self):
         self.is_open = False
@@ -199,7 +231,7 @@ class Session(abc.ABC):
                 # The program is restarting, and gives no verdict on earlier lines.
                 self._send_held()
             case "verdict":
-                self._decide(event.output, event.send)
+                self._decide(event.output, event.send, event.receipt)
             case "log":
                 self.program.log.info("interbot: %s", event.text)
             case _:

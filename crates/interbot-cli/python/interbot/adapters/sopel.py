@@ -1,10 +1,12 @@
 """Links this bot with others, to answer once and to share commands. See `interbot help`."""
 
 import ast
-import contextlib
+import queue
 import re
 import threading
+import time
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 
 from sopel import plugin, tools
@@ -22,6 +24,8 @@ ADMINISTRATIVE_PLUGINS = ("admin", "adminchannel", "announce", "coretasks", "int
 PRIVILEGES = {"account", "admin", "owner", "privileges"}
 # The tag of an observed message. No server can send a name with a space.
 SERIAL = "interbot serial"
+# Beyond this number of waiting lines, the session's own are dropped.
+MAX_OWN_LINES = 128
 
 
 class Settings(StaticSection):
@@ -43,15 +47,21 @@ class Cause(threading.local):
     rule, trigger, is_error = None, None, False
 
 
+class Outgoing(threading.local):
+    """Whether the current thread sends lines that need no verdict, and the receipt of the next."""
+
+    is_released, receipt = False, None
+
+
 class Interbot:
     """Other plugins find this in `bot.memory["interbot"]`.
 
-    Sopel has no hook for output or its cause, so this wraps four methods of the bot's instance.
+    Sopel has no hook for output or its cause, so this wraps five methods of the bot's instance.
     """
 
     def __init__(self, sopel):
         self.sopel, self.settings, self.session = sopel, sopel.settings.interbot, None
-        self._cause, self._wrappers = Cause(), contextlib.ExitStack()
+        self._cause, self._wrappers = Cause(), base.Wrappers()
         self.program = base.Program(
             LOGGER,
             Path(sopel.settings.homedir) / f"{sopel.settings.basename}.interbot",
@@ -59,9 +69,10 @@ class Interbot:
             listen=self.settings.listen,
             advertise=self.settings.advertise,
         )
-        self._dispatch = self._wrap(sopel, "dispatch", self._on_dispatch)
-        self._call_rule = self._wrap(sopel, "call_rule", self._on_call_rule)
-        self._error = self._wrap(sopel, "error", self._on_error)
+        self._dispatch = self._wrappers.wrap(sopel, "dispatch", self._on_dispatch)
+        self._call_rule = self._wrappers.wrap(sopel, "call_rule", self._on_call_rule)
+        self._error = self._wrappers.wrap(sopel, "error", self._on_error)
+        self._say = self._wrappers.wrap(sopel, "say", self._on_say)
         if sopel.connection_registered:
             self._open_session()
 
@@ -119,15 +130,9 @@ class Interbot:
             serial=trigger.tags.get(SERIAL),
         )
 
-    def _wrap(self, target, name, wrapper):
-        original = getattr(target, name)
-        setattr(target, name, wrapper)
-        self._wrappers.callback(setattr, target, name, original)
-        return original
-
     def _open_session(self):
-        self._send = self._wrap(self.sopel.backend, "send_command", self._on_send)
-        self.session = Session(self.program, self.sopel, self._send)
+        self._send = self._wrappers.wrap(self.sopel.backend, "send_command", self._on_send)
+        self.session = Session(self.program, self.sopel)
 
     def _answers_once(self, channel):
         names = map(self.sopel.make_identifier, self.settings.answer_once)
@@ -168,31 +173,105 @@ class Interbot:
         self._cause.is_error = self._cause.trigger is not None
         self._error(*arguments, **options)
 
+    def _on_say(self, text, recipient, *arguments, **options):
+        """Comes before flood control, which thus charges only for the lines that are sent."""
+        say = partial(self._say, text, recipient, *arguments, **options)
+        if not self._intercept(say, recipient, text if isinstance(text, str) else text.decode()):
+            say()
+
     def _on_send(self, *arguments, text=None):
-        if self.session and text and len(arguments) == 2 and arguments[0] in ("PRIVMSG", "NOTICE"):
-            target, trigger = str(arguments[1]), self._cause.trigger
-            if self.session.capture(target, text):
-                return
-            serial = None if trigger is None else trigger.tags.get(SERIAL)
-            if self._answers_once(target) or (serial and trigger.nick == target):
-                line, rule = (arguments[0], target, text), self._cause.rule
-                if serial and (rule.get_plugin_name(), rule.get_rule_label()) == (
-                    "tell",
-                    "message",
-                ):
-                    # No other answer replaces a note, so it is matched by its text.
-                    serial = None
-                if self.session.hold(line, target, text, serial, self._cause.is_error):
-                    return
+        """Sees every command, also the notices and the messages that bypass `say`."""
+        is_text = text and len(arguments) == 2 and arguments[0] in ("PRIVMSG", "NOTICE")
+        send_later = partial(self.sopel.write, arguments, text)
+        if is_text and self._intercept(send_later, arguments[1], text):
+            return
         self._send(*arguments, text=text)
+        if self.session:
+            self.session.note_command()
+
+    def _intercept(self, send, target, text):
+        """Returns `True` if the session takes a line. It calls `send` if this bot wins."""
+        session, trigger = self.session, self._cause.trigger
+        if not session or session.outgoing.is_released:
+            return False
+        if session.capture(str(target), text):
+            return True
+
+        # A reply to the operators of a channel goes to `@#tea`.
+        status_prefixes = "".join(self.sopel.isupport.get("STATUSMSG") or ())
+        if target[:1] in status_prefixes and target[1:] in self.sopel.channels:
+            target = target[1:]
+        target = self.sopel.make_identifier(target)
+
+        serial = None if trigger is None else trigger.tags.get(SERIAL)
+        is_reaction = serial and (not target.is_nick() or trigger.nick == target)
+        if not (is_reaction or self._answers_once(target)):
+            return False
+        if not serial:
+            return session.hold(send, str(target), text)
+
+        rule = self._cause.rule
+        if (rule.get_plugin_name(), rule.get_rule_label()) == ("tell", "message"):
+            # No other answer may replace a note, so it is matched by its text. That starts with the
+            # time at which this bot has stored it, and goes on with `<sender>`.
+            return session.hold(send, str(target), text[max(text.find("<"), 0) :])
+
+        is_error = self._cause.is_error or self._is_fallback(rule, trigger)
+        return session.hold(send, str(target), text, cause=serial, is_error=is_error)
+
+    def _is_fallback(self, rule, trigger):
+        """Returns `True` if `trigger` is a command, and `rule` would react to any such."""
+        prefix = re.match(self.sopel.settings.core.prefix, trigger, re.IGNORECASE)
+        return bool(prefix and any(rule.parse(f"{prefix.group()}nosuchcommand")))
+
+
+class FloodBudget:
+    """Applies Sopel's `flood_burst_lines` and `flood_refill_rate` to the whole connection.
+
+    A server counts all commands together. Sopel counts only `say`, for each recipient apart, and
+    goes on at more than that rate when the burst is used up.
+    """
+
+    def __init__(self, core):
+        self.interval = 1 / max(core.flood_refill_rate, 1)
+        self._burst = max(core.flood_burst_lines, 1) * self.interval
+        self._lock = threading.Lock()
+        # The time at which a whole burst is allowed again.
+        self._rested_at = 0
+
+    def charge(self):
+        with self._lock:
+            now = time.monotonic()
+            # Other plugins do not wait for this budget, so their debt could grow without end.
+            self._rested_at = min(max(self._rested_at, now) + self.interval, now + 2 * self._burst)
+
+    def delay(self):
+        """Returns the seconds until there is room for another command."""
+        return max(self._rested_at - time.monotonic() - self._burst + self.interval, 0)
 
 
 class Session(base.Session):
-    def __init__(self, program, sopel, send):
-        self._sopel, self._send, self._channels = sopel, send, set()
+    def __init__(self, program, sopel):
+        self._sopel, self._channels = sopel, set()
+        self.outgoing = Outgoing()
+        self._budget = FloodBudget(sopel.settings.core)
+
+        # Both queues hold functions that send a line, each with its receipt.
+        self._own_lines, self._released_lines = queue.SimpleQueue(), queue.SimpleQueue()
+        for arguments in [
+            (self._own_lines, self._await_room),
+            (self._released_lines, self._await_interval),
+        ]:
+            threading.Thread(target=self._send_lines, args=arguments, daemon=True).start()
+
         announced = sopel.memory.get("interbot_network") or sopel.isupport.get("NETWORK")
         self.network = announced or base.DEFAULT_NETWORK
         super().__init__(program, self._config())
+
+    def close(self):
+        super().close()
+        self._own_lines.put(None)
+        self._released_lines.put(None)
 
     def synchronise(self):
         self.configure(self._config())
@@ -202,34 +281,63 @@ class Session(base.Session):
         for name in self._channels:
             self.request("update_channel", channel=ChatChannel(name=name))
 
-    def send(self, line):
-        command, target, text = line
-        self._send(command, target, text=text)
+    def send(self, line, receipt):
+        self._released_lines.put((line, receipt))
 
-    def refund(self, line):
-        command, target, _ = line
-        bucket = self._sopel.stack.get(self._sopel.make_identifier(target))
-        if bucket and command == "PRIVMSG":
-            burst = self._sopel.settings.core.flood_burst_lines
-            bucket["flood_left"] = min(bucket["flood_left"] + 1, burst)
+    def discard(self, line):
+        """Sopel has not seen the line."""
+
+    def note_command(self):
+        """Must be called on the thread that has just written a command to the server."""
+        self._budget.charge()
+        self.report_sent(self.outgoing.receipt)
+        self.outgoing.receipt = None
 
     def handle_event(self, event):
+        sopel = self._sopel
         match event.type:
             case "opened":
                 self.synchronise()
             case "ping":
-                self._send("PING", event.token)
+                self._queue_own(partial(sopel.write, ["PING", event.token]))
             case "say" if event.action:
-                self._send("PRIVMSG", event.target, text=f"\x01ACTION {event.text}\x01")
+                self._queue_own(partial(sopel.action, event.text, event.target), event.receipt)
             case "say":
                 address = f"{event.addressee}: " if event.addressee else ""
-                command = "NOTICE" if event.private else "PRIVMSG"
-                self._send(command, event.target, text=address + event.text)
+                send = sopel.notice if event.private else sopel.say
+                self._queue_own(partial(send, address + event.text, event.target), event.receipt)
             case "notify_owners":
                 LOGGER.info("%s", event.text)
-                self._send("NOTICE", self._sopel.settings.core.owner.split("@")[0], text=event.text)
+                owner = sopel.settings.core.owner.split("@")[0]
+                self._queue_own(partial(sopel.notice, event.text, owner))
             case "run":
                 threading.Thread(target=self._run, args=[event], daemon=True).start()
+
+    def _queue_own(self, send, receipt=None):
+        if self._own_lines.qsize() < MAX_OWN_LINES:
+            self._own_lines.put((send, receipt))
+
+    def _await_room(self):
+        """The bot would not send the session's lines without this plugin, so they come last."""
+        while delay := self._budget.delay():
+            time.sleep(delay)
+
+    def _await_interval(self):
+        """Another plugin's lines must not leave in a burst, but are not held up by other output."""
+        time.sleep(min(self._budget.delay(), self._budget.interval))
+
+    def _send_lines(self, lines, wait):
+        self.outgoing.is_released = True
+        for send, receipt in iter(lines.get, None):
+            wait()
+            self.outgoing.receipt = receipt
+            try:
+                send()
+            except Exception:
+                LOGGER.exception("cannot send a line")
+            else:
+                # The receipt is left if Sopel has dropped the line as a repetition.
+                self.report_sent(self.outgoing.receipt)
 
     def _config(self):
         settings = self._sopel.settings.interbot
@@ -273,7 +381,9 @@ class Session(base.Session):
         sopel = self._sopel
         if refusal := self._refusal(call.command):
             self.capture(call.nick, f"Error: {refusal}")
+            self.request("returned", nick=call.nick)
             return
+
         [rule], prefix = self._rules(call.command), sopel.settings.core.help_prefix
         text = f"{prefix}{call.command} {call.text}".strip()
         line = f":{call.nick}!interbot@{base.CALLER_HOST} PRIVMSG {sopel.nick} :{text}"
@@ -281,8 +391,9 @@ class Session(base.Session):
         for match in Command(call.command, prefix=re.escape(prefix)).parse(text):
             trigger = Trigger(sopel.settings, parsed, match)
             sopel.call_rule(rule, SopelWrapper(sopel, trigger, rule.get_output_prefix()), trigger)
+        self.request("returned", nick=call.nick)
+
         # Sopel never forgets the rate limits of a nickname.
-        sopel.stack.pop(parsed.nick, None)
         for name in "_metrics_nick", "_metrics_sender":
             getattr(rule, name, {}).pop(parsed.nick, None)
 

@@ -1,8 +1,10 @@
 """Runs the offered commands for the users of other bots."""
 
 import inspect
+import re
+import threading
 
-from supybot import callbacks, ircmsgs
+from supybot import callbacks, ircmsgs, utils
 
 from interbot.types import ChatOffer
 
@@ -28,16 +30,45 @@ def describe(irc, item):
     return ChatOffer(name=item.rpartition(".")[2])
 
 
-def run(irc, items, call):
+def quote(irc, msg, tokens):
+    """Returns a command for another bot. `tokens` have lost their quotes."""
+    typed = callbacks.addressed(irc, msg)
+    if _split(typed) == tokens:
+        return typed
+    # The tokens result from nested commands, or from an alias.
+    return " ".join(it if re.fullmatch(r'[^\s"]+', it) else utils.str.dqrepr(it) for it in tokens)
+
+
+def run(irc, items, call, report_return):
     """Runs a call as a private message from a stranger."""
+    earlier_threads = set(threading.enumerate())
     for item in items:
         offer = describe(irc, item)
         if not offer.refusal and offer.name.lower() == call.command:
             plugin, command = _resolve(irc, item)
-            # These are words and not tokens, so brackets and pipes stay literal.
-            words = [command, *call.text.split()]
-            FixedCommand(plugin, irc, _message(irc, call.nick, " ".join(words)), words)
-            return
+            msg = _message(irc, call.nick, f"{command} {call.text}".strip())
+            FixedCommand(plugin, irc, msg, [command, *_split(call.text)])
+            break
+
+    # A threaded command is still running. Only this thread starts such, so new ones are ours.
+    new_threads = set(threading.enumerate()) - earlier_threads
+
+    def await_return():
+        for thread in new_threads:
+            if isinstance(thread, callbacks.CommandThread):
+                thread.join()
+        report_return()
+
+    threading.Thread(target=await_return, name="interbot call", daemon=True).start()
+
+
+def _split(text):
+    """Splits at blanks outside of quotes. Brackets and pipes stay literal, so nothing is nested."""
+    try:
+        return callbacks.Tokenizer().tokenize(text)
+    except ValueError:
+        # Other frameworks accept a single quotation mark.
+        return text.split()
 
 
 def refuse_administration(plugin, command, irc, msg, *arguments, **options):

@@ -5,8 +5,9 @@ from concurrent import futures
 from supybot import callbacks, conf, ircdb, ircmsgs, ircutils, schedule, world
 
 from .. import base
-from . import databases, offers
-from .session import RELEASED, SERIAL, Session, call_on_main_thread, is_owner, network_name
+from . import databases, offers, output
+from .main_thread import call_on_main_thread
+from .session import Session, is_owner, network_name
 
 # The seconds for which Limnoria waits to learn whether an unknown command is the community's.
 DISPATCH_TIMEOUT = 2
@@ -15,8 +16,6 @@ SYNC_INTERVAL = 30
 SYNC_EVENT = "Interbot.synchronise"
 # The tag with the whole text of a message that starts with the command word.
 COMMAND = "interbotCommand"
-# The tag with the notes that an observed message makes the plugin Later deliver.
-NOTES = "interbotNotes"
 # The main loop notices the output of other threads only every `drivers.poll` seconds.
 POLL_INTERVAL = 0.02
 
@@ -36,9 +35,11 @@ class Interbot(callbacks.Plugin):
             setting.addCallback(self._on_change)
         schedule.addPeriodicEvent(self._synchronise, SYNC_INTERVAL, SYNC_EVENT, now=False)
         self.pre_command_callbacks.append(offers.refuse_administration)
+        self.pre_command_callbacks.append(output.note_command)
 
     def die(self):
         self.pre_command_callbacks.remove(offers.refuse_administration)
+        self.pre_command_callbacks.remove(output.note_command)
         schedule.removePeriodicEvent(SYNC_EVENT)
         for _, setting in conf.supybot.plugins.Interbot.getValues():
             setting.removeCallback(self._on_change)
@@ -52,6 +53,15 @@ class Interbot(callbacks.Plugin):
         others = [plugin for plugin in irc.callbacks if plugin is not self]
         later = [it for it in others if it.name() == "Dunno" or self in it.callPrecedence(irc)[0]]
         return [plugin for plugin in others if plugin not in later], later
+
+    def reset(self):
+        """Limnoria calls this before it reconnects, and does not say to which network."""
+        for irc, session in self._sessions.items():
+            if not irc.afterConnect:
+                session.request("disconnection")
+
+    def answers_once(self, irc, channel):
+        return channel and self.registryValue("answerOnce", channel, irc.network)
 
     def poll_often(self):
         if conf.supybot.drivers.poll() > POLL_INTERVAL:
@@ -99,10 +109,19 @@ class Interbot(callbacks.Plugin):
         session = self._sessions.get(irc)
         if not session or msg.command != "PRIVMSG" or not _is_from_user(irc, msg):
             return msg
+
+        output.current.message = msg
         is_chat = ircmsgs.isAction(msg) or not ircmsgs.isCtcp(msg)
-        if is_chat and self._answers_once(irc, msg.channel):
-            msg.tag(SERIAL, session.observe(session.message(msg)))
-            msg.tag(NOTES, _waiting_notes(irc, msg.nick))
+        if is_chat and self.answers_once(irc, msg.channel):
+            message = session.message(msg)
+            observed = output.Observed(
+                session,
+                serial=session.observe(message),
+                is_from_owner=message.role == "owner",
+                notes=_waiting_notes(irc, msg.nick),
+            )
+            msg.tag(output.OBSERVED, observed)
+
         if not self._may_use(irc, msg):
             return msg
         text = callbacks.addressed(irc, msg)
@@ -117,40 +136,28 @@ class Interbot(callbacks.Plugin):
 
     def outFilter(self, irc, msg):
         session = self._sessions.get(irc)
-        if not session or msg.command not in ("PRIVMSG", "NOTICE") or msg.tagged(RELEASED):
-            return msg
-        (target, text), cause = msg.args, msg.tagged("inReplyTo")
-        if session.capture(target, text):
-            session.refund(msg)
-            offers.forget_caller(target)
-            return None
-        serial = cause and cause.tagged(SERIAL)
-        is_answer = serial and ircutils.strEqual(target, cause.nick)
-        # The lines of a batch must follow its start at once.
-        if (is_answer or self._answers_once(irc, msg.channel)) and "batch" not in msg.server_tags:
-            self.poll_often()
-            is_error = bool(cause and cause.tagged("isError"))
-            if serial and any(note in text for note in cause.tagged(NOTES)):
-                # No other answer replaces a note, so it is matched by its text.
-                serial, is_error = None, False
-            if session.hold(msg, msg.channel or target, text, serial, is_error):
-                return None
-        return msg
+        return session.output.filter(msg) if session else msg
 
     def invalidCommand(self, irc, msg, tokens):
-        if msg.tagged(SERIAL) and (misc := irc.getCallback("Misc")):
+        # Only Dunno and Misc come after this plugin, and neither has an answer.
+        msg.tag(output.IS_UNKNOWN)
+        if msg.tagged(output.OBSERVED) and (misc := irc.getCallback("Misc")):
             # Another bot may have the command, so only the limit on all commands applies.
             misc.invalidCommands.queues.pop(misc.invalidCommands.key(msg), None)
+
         session = self._sessions.get(irc.getRealIrc())
         if not (session and session.is_open) or irc.nested or not self._may_use(irc, msg):
             return
         # A program that hangs delays the bot only once.
         if self._overdue and not self._overdue.done():
             return
-        has_prefix = callbacks.addressed(irc, msg) != msg.args[1]
-        message = session.message(msg, command=" ".join(tokens) if has_prefix else None)
+
         refusals = []
-        is_handled = session.handle_command(message, self._implicit_permission(msg, refusals))
+        is_handled = session.handle_command(
+            session.message(msg, command=" ".join(tokens)),
+            self._implicit_permission(msg, refusals),
+            offers.quote(irc, msg, tokens),
+        )
         if not futures.wait([is_handled], DISPATCH_TIMEOUT).done:
             self._overdue = is_handled
         elif is_handled.result():
@@ -190,9 +197,6 @@ class Interbot(callbacks.Plugin):
             irc.error("Usage: `interbot import CHANNEL...`. All members can then read that data.")
         else:
             world.SupyThread(target=databases.copy, args=[self, irc, words[1:]]).start()
-
-    def _answers_once(self, irc, channel):
-        return channel and self.registryValue("answerOnce", channel, irc.network)
 
     def _may_use(self, irc, msg):
         return (

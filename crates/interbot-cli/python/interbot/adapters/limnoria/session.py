@@ -2,28 +2,23 @@
 
 import json
 import re
-import time
+from functools import partial
 from pathlib import Path
 
-from supybot import conf, ircdb, ircmsgs, ircutils, log, schedule, utils
+from supybot import conf, ircdb, ircmsgs, ircutils, log, utils
 
 import interbot
 
 from .. import base
 from . import offers
+from .main_thread import call_on_main_thread
+from .output import OBSERVED, Output
 
 CASE_MAPPINGS = ("ascii", "strict-rfc1459", "rfc7613", "rfc8265")
-# The tag of an observed message, and that of output which needs no further verdict.
-SERIAL, RELEASED = "interbotSerial", "interbotReleased"
 
 
 def network_name(irc):
     return irc.state.supported.get("network") or base.DEFAULT_NETWORK
-
-
-def call_on_main_thread(function, *arguments):
-    # The scheduler's own numbering of events is not thread-safe.
-    schedule.addEvent(function, time.time(), name=object(), args=arguments)
 
 
 def is_owner(plugin, hostmask):
@@ -40,7 +35,12 @@ class Session(base.Session):
         self._reported, self._loading = ircutils.IrcSet(), ircutils.IrcSet()
         # The owners of whom no mask is known.
         self._unknown_owners = set()
+        self.output = Output(plugin, self, irc)
         super().__init__(plugin.program, self._config())
+
+    def close(self):
+        self.output.close()
+        super().close()
 
     def synchronise(self):
         self.configure(self._config())
@@ -53,6 +53,7 @@ class Session(base.Session):
     def message(self, msg, command=None):
         state = self._irc.state.channels.get(msg.channel or "")
         role = "trusted" if state and state.isOp(msg.nick) else "visitor"
+        observed = msg.tagged(OBSERVED)
         return interbot.types.ChatMessage(
             channel=msg.channel,
             nick=msg.nick,
@@ -61,22 +62,21 @@ class Session(base.Session):
             role="owner" if is_owner(self._plugin, msg.prefix) else role,
             text=msg.args[1],
             command=command,
-            serial=msg.tagged(SERIAL),
+            serial=observed and observed.serial,
         )
 
-    def send(self, line):
-        line.tag(RELEASED)
-        self._irc.sendMsg(line)
+    def send(self, line, receipt):
+        self.output.release(line, receipt)
 
-    def refund(self, line):
-        self._irc.lastTake = 0
+    def discard(self, line):
+        self.output.discard(line)
 
     def handle_event(self, event):
         match event.type:
             case "say":
-                self.send(self._format(event))
+                self.send(self._format(event), event.receipt)
             case "ping":
-                self.send(ircmsgs.ping(event.token))
+                self.send(ircmsgs.ping(event.token), None)
             case _:
                 call_on_main_thread(self._handle_event, event)
 
@@ -173,7 +173,8 @@ class Session(base.Session):
                 self.synchronise()
             case "run":
                 self._plugin.poll_often()
-                offers.run(irc, self._plugin.registryValue("offer"), event)
+                report_return = partial(self.request, "returned", nick=event.nick)
+                offers.run(irc, self._plugin.registryValue("offer"), event, report_return)
             case "notify_owners":
                 log.info("Interbot: %s", event.text)
                 for nick in {nick for state in irc.state.channels.values() for nick in state.users}:
