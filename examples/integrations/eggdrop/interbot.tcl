@@ -68,12 +68,18 @@ namespace eval interbot {
         # The channels that the bot has just joined, as the keys of a dictionary. Eggdrop asks for
         # their bans and then their users, and knows that it is in them only at the end of WHO.
         variable loading {}
-        # The serial number of the last observed message, and that and its sender while it is handled.
+        # The serial number of the last observed message. While that is handled, `cause` has the
+        # number, the sender, and whether the message is a command that no script has.
         variable last_serial 0 cause {}
-        # The held lines with their queues, by id, and when flood control would have sent the last.
-        variable last_output 0 held {} busy_until 0
-        # The outputs that wait for flood control, by priority, and the seconds without an event.
+        # The id of the last held line, and the held lines with their queues, by id.
+        variable last_output 0 held {}
+        # The held lines that the program has not got yet, and the seconds without a message from it.
         variable waiting {} silence 0
+        # The lines to send, each with its queue and receipt, and the one that is in eggdrop's queue.
+        variable outgoing {} in_queue {}
+        # Whether another line has left since the program last got held lines, and the time in
+        # milliseconds at which flood control has forgotten the lines of the mode queue.
+        variable has_yielded 0 modes_until 0
         # Whether this script is sending, and the nickname of the call that it is running.
         variable is_sending 0 caller ""
     }
@@ -147,7 +153,7 @@ proc interbot::start {} {
     lassign [chan pipe] log log_input
     fconfigure $log -blocking 0 -encoding utf-8
     fileevent $log readable [list interbot::read_log $log]
-    set has_failed [catch {open |[list {*}$command_line 2>@$log_input] r+} result]
+    set has_failed [catch {open |[list {*}[without_sockets $command_line] 2>@$log_input] r+} result]
     close $log_input
     if {$has_failed} {
         variable problem "$result; install it, or set interbot(program) to its path"
@@ -158,6 +164,13 @@ proc interbot::start {} {
     set pipe $result
     fconfigure $pipe -blocking 0 -buffering line -encoding utf-8 -translation lf
     fileevent $pipe readable interbot::read_messages
+}
+
+# A child process inherits eggdrop's sockets, which would then stay open after eggdrop has closed
+# them. Only a shell in between can close them, and `sh` cannot name a descriptor above 9.
+proc interbot::without_sockets {command} {
+    if {[auto_execok bash] eq "" || [auto_execok [lindex $command 0]] eq ""} { return $command }
+    list bash -c {for fd in {3..1023}; do eval "exec $fd>&-"; done; exec "$@"} bash {*}$command
 }
 
 # Closes the program's input, which stops it.
@@ -310,15 +323,20 @@ proc interbot::handle_event {event} {
     switch -- [dict get $event type] {
         opened { synchronise }
         log { putlog "interbot: [dict get $event text]" }
-        ping { send "PING :[dict get $event token]" }
-        verdict { handle_verdict [dict get $event output] [dict get $event send] }
+        ping {
+            # Eggdrop exempts a line from flood control if it starts with PING.
+            putquick ":$::botnick PING :[dict get $event token]" -next
+        }
+        verdict {
+            handle_verdict [dict get $event output] [dict get $event send] [dict get $event receipt]
+        }
         run { run_offer [dict get $event command] [dict get $event text] [dict get $event nick] }
         say { say $event }
         notify_owners {
             putlog "interbot: [dict get $event text]"
             foreach handle [userlist $::interbot(owner-flag)] {
                 set nick [hand2nick $handle]
-                if {$nick ne ""} { send "NOTICE $nick :[dict get $event text]" }
+                if {$nick ne ""} { send [to_eggdrop "NOTICE $nick :[dict get $event text]"] server "" }
             }
         }
         ban {
@@ -344,31 +362,27 @@ proc interbot::say {line} {
             lassign $connection idx user
             if {$user eq $handle} { putdcc $idx [to_eggdrop $text] }
         }
-    } elseif {[dict get $line action]} {
-        send "PRIVMSG $target :\001ACTION $text\001"
+        report_sent [dict get $line receipt]
+        return
+    }
+
+    if {[dict get $line action]} {
+        set command "PRIVMSG $target :\001ACTION $text\001"
     } elseif {[dict get $line private]} {
         regsub {only for this bot's owners} $text {&, who type `.interbot` on the party line} text
-        send "NOTICE $target :$text"
+        set command "NOTICE $target :$text"
     } elseif {[dict get $line addressee] ne ""} {
-        send "PRIVMSG $target :[dict get $line addressee]: $text"
+        set command "PRIVMSG $target :[dict get $line addressee]: $text"
     } else {
-        send "PRIVMSG $target :$text"
+        set command "PRIVMSG $target :$text"
     }
+    send [to_eggdrop $command] server [dict get $line receipt]
 }
-
-# Sends a line of the session, which has paced it.
-proc interbot::send {line} { send_now [to_eggdrop $line] }
 
 # Tcl 8 stores an emoji as two surrogates, which eggdrop would send separately.
 proc interbot::to_eggdrop {text} {
     if {$::tcl_version >= 9} { return $text }
     encoding convertfrom identity [encoding convertto utf-8 $text]
-}
-
-proc interbot::send_now {line} {
-    if {$::server eq ""} return
-    variable is_sending 1
-    try { putnow $line } finally { set is_sending 0 }
 }
 
 # Runs before the binds of other scripts.
@@ -389,15 +403,16 @@ proc interbot::handle_message {from keyword arguments} {
     set fields [list channel [expr {$channel eq "" ? "null" : [json_string $channel]}] \
         nick [json_string $nick] host [json_string $host] role [json_string $role] \
         text [json_string $text]]
+
+    set word [lindex [split [string trimleft $text]] 0]
     if {[answers_once $channel] && (!$is_ctcp || [string match "\001ACTION *" $text])} {
         lappend fields serial [incr last_serial]
         chat observe [list message [json_object {*}$fields]]
-        set cause [list $last_serial $nick]
+        set cause [list $last_serial $nick [is_unknown_command $word]]
         after 0 [list interbot::forget_cause $cause]
     }
 
     # The commands of other scripts win. In private, they can contain passwords.
-    set word [lindex [split [string trimleft $text]] 0]
     set type [expr {$channel eq "" ? "msg" : "pub"}]
     if {$is_ctcp || [isignore $from] || [find_bind $type $word] ne ""} { return 0 }
     if {[is_open]} {
@@ -439,6 +454,17 @@ proc interbot::find_bind {type name} {
     lsearch -exact -nocase -inline -index 2 [lsearch -all -inline -index 0 [binds $type] $type] $name
 }
 
+# Returns 1 if `word` starts with the prefix, and no bind names it. A script that replies to it
+# reacts to any command, and probably says that it does not know this one.
+proc interbot::is_unknown_command {word} {
+    if {[string first $::interbot(prefix) $word] != 0 || [find_bind pub $word] ne ""} { return 0 }
+    foreach bind [lsearch -all -inline -index 0 [binds pubm] pubm] {
+        set mask [lindex $bind 2]
+        if {[string first [string tolower $word] [string tolower $mask]] >= 0} { return 0 }
+    }
+    return 1
+}
+
 # ---- answering once ----
 
 proc interbot::answers_once {channel} {
@@ -459,10 +485,10 @@ proc interbot::forget_cause {handled} {
 # Returns 1 to keep a line out of eggdrop's queues.
 proc interbot::handle_output {queue line status} {
     variable is_sending; variable caller; variable cause
-    variable last_output; variable held; variable waiting
-    if {$is_sending || ![regexp -nocase {^(?:PRIVMSG|NOTICE) +(\S+) +:?(.*)$} $line -> target text]} {
+    if {$is_sending || ![regexp -nocase {^(?:PRIVMSG|NOTICE) +[@%]?(\S+) +:?(.*)$} $line -> target text]} {
         return 0
     }
+
     if {$caller ne "" && [string equal -nocase $target $::interbot(offer-channel)]} {
         set target $caller
     }
@@ -470,62 +496,84 @@ proc interbot::handle_output {queue line status} {
         chat result [list nick [json_string $target] text [json_string $text]]
         return 1
     }
-    lassign $cause serial sender
-    if {![is_open] || !([answers_once $target] || [string equal -nocase $target $sender])} { return 0 }
-    # Like eggdrop's queues, skip a line that is still waiting.
-    if {$queue ne "noqueue" && ![set ::double-$queue]} {
-        if {[lsearch -exact -nocase [dict values $held] [list $line $queue]] >= 0} { return 1 }
+
+    lassign $cause serial sender is_unknown
+    set fields [list target [json_string $target] text [json_string $text]]
+    set is_reaction 0
+    if {$serial ne ""} {
+        lappend fields cause $serial is_error [json_bool $is_unknown]
+        set is_reaction [expr {[validchan $target] || [string equal -nocase $target $sender]}]
     }
-    if {[dict size $held] >= ${::max-queue-msg}} { return 0 }
+    if {![is_open] || !($is_reaction || [answers_once $target])} { return 0 }
+    return [hold $line $queue $fields]
+}
+
+# Holds a line back until its verdict. Returns 0 if too many are held.
+proc interbot::hold {line queue fields} {
+    variable last_output; variable held; variable waiting; variable outgoing
+
+    # Like eggdrop's queues, skip a line that is still waiting.
+    set earlier [concat [dict values $held] $outgoing]
+    if {$queue ne "noqueue" && ![set ::double-$queue]} {
+        if {[lsearch -exact -nocase -index 0 $earlier $line] >= 0} { return 1 }
+    }
+    if {[llength $earlier] >= ${::max-queue-msg}} { return 0 }
+
     if {[dict size $held] == 0} {
         after cancel interbot::watch_program
         after 1000 interbot::watch_program
     }
     dict set held [incr last_output] [list $line $queue]
-    set output [json_object id $last_output target [json_string $target] \
-        text [json_string $text] cause [expr {$serial eq "" ? "null" : $serial}]]
-    lappend waiting [list [lsearch {noqueue mode server help} $queue] $last_output $queue $output]
-    set waiting [lsort -integer -index 0 $waiting]
-    submit_waiting
+    set priority [lsearch {noqueue mode server help} $queue]
+    lappend waiting [list $priority $last_output [json_object id $last_output {*}$fields]]
+
+    # The script may go on to send a more urgent line.
+    after cancel interbot::submit_unless_busy
+    after 0 interbot::submit_unless_busy
     return 1
 }
 
-# Returns the milliseconds that flood control charges for a line.
-proc interbot::cost {queue} { expr {$queue eq "noqueue" ? 0 : 1000 * ${::msg-rate}} }
+# Passes the held lines to the program, which bids for them.
+proc interbot::submit_unless_busy {} {
+    variable waiting; variable in_queue; variable has_yielded
 
-# A bot may bid only for a line that it can send at once, so this takes the place of eggdrop's flood
-# control: each line costs `msg-rate` seconds, and the bot may be 8 seconds in debt.
-proc interbot::submit_waiting {} {
-    variable waiting; variable busy_until
-    after cancel interbot::submit_waiting
-    while {[llength $waiting]} {
-        set now [clock milliseconds]
-        # The upper bound matters after the clock was set back.
-        set debt [expr {min(max($busy_until - $now, 0), 8000 + 1000 * ${::msg-rate})}]
-        set busy_until [expr {$now + $debt}]
-        lassign [lindex $waiting 0] priority id queue output
-        if {$debt > 8000 && [cost $queue]} {
-            return [after [expr {$debt - 8000}] interbot::submit_waiting]
-        }
-        set waiting [lrange $waiting 1 end]
-        incr busy_until [cost $queue]
-        chat output [list output $output] "" [list interbot::handle_verdict $id 1]
+    # The other bots wait only briefly for a line that this bot has won.
+    if {[is_busy_with_modes]} return
+
+    # Such a line goes to the front of eggdrop's queue. So that a busy channel cannot keep the lines
+    # for other places from ever leaving, one of those goes first.
+    set own_lines [expr {$in_queue ne ""}]
+    if {[queuesize] > $own_lines && !$has_yielded} return
+
+    foreach item [lsort -integer -index 0 $waiting] {
+        lassign $item priority id output
+        chat output [list output $output] "" [list interbot::handle_verdict $id 1 ""]
     }
+    set waiting {}
+    set has_yielded 0
 }
 
-proc interbot::handle_verdict {output must_send} {
-    variable held; variable busy_until
-    if {![dict exists $held $output]} return
+proc interbot::handle_verdict {output must_send receipt} {
+    variable held
+    if {![dict exists $held $output]} {
+        # The program seemed to hang, so the line was sent without a verdict.
+        report_sent $receipt
+        return
+    }
     lassign [dict get $held $output] line queue
     dict unset held $output
-    if {$must_send} { send_now $line } else { incr busy_until -[cost $queue] }
-    submit_waiting
+
+    # The other bots would not wait for the help queue, which comes after all other output.
+    set is_urgent [expr {$queue in {noqueue mode}}]
+    if {$must_send} { send $line [expr {$is_urgent ? "mode" : "server"}] $receipt }
 }
 
+# Runs once a second while lines are held.
 proc interbot::watch_program {} {
-    variable held; variable silence
+    variable held; variable waiting; variable silence
     if {[dict size $held] == 0} return
-    incr silence
+    if {[dict size $held] > [llength $waiting]} { incr silence }
+    submit_unless_busy
     if {[is_open]} { after 1000 interbot::watch_program } else send_held
 }
 
@@ -534,9 +582,87 @@ proc interbot::send_held {} {
     variable held
     foreach item [dict values $held] {
         lassign $item line queue
-        [dict get {noqueue putnow mode putquick server putserv help puthelp} $queue] $line
+        [dict get {noqueue putquick mode putquick server putserv help puthelp} $queue] $line
     }
     variable held {} waiting {}
+}
+
+# ---- flood control ----
+
+# Sends a line as soon as eggdrop's queue `server` or `mode` allows, and then reports `receipt`.
+proc interbot::send {line queue receipt} {
+    variable outgoing
+    if {[llength $outgoing] < ${::max-queue-msg}} { lappend outgoing [list $line $queue $receipt] }
+    feed_queue
+}
+
+# Puts one line at a time at the front of its queue. Several would leave in reverse order.
+proc interbot::feed_queue {} {
+    variable outgoing; variable in_queue; variable is_sending
+    if {$::server eq "" && [llength $outgoing]} handle_disconnection
+
+    while {[llength $outgoing]} {
+        # If its queue is empty, eggdrop has dropped the previous line.
+        if {$in_queue ne "" && [queuesize [lindex $in_queue 1]]} return
+
+        set outgoing [lassign $outgoing in_queue]
+        lassign $in_queue line queue
+        set is_sending 1
+        try {
+            if {$queue eq "mode"} { putquick $line -next } else { putserv $line -next }
+        } finally {
+            set is_sending 0
+        }
+    }
+}
+
+# Eggdrop calls this just before it writes a line, which is then still in its queue.
+proc interbot::handle_sent {queue line status} {
+    variable in_queue; variable has_yielded; variable modes_until
+    if {$queue eq "noqueue" || [regexp -nocase {^P[IO]NG} $line]} { return 0 }
+
+    lassign $in_queue own_line own_queue receipt
+    if {$queue eq $own_queue && [regexp -nocase {^(PRIVMSG|NOTICE) } $line]} {
+        set in_queue {}
+        after 0 [list interbot::report_sent $receipt]
+    } else {
+        set has_yielded 1
+        if {$queue eq "mode"} {
+            set debt [expr {[mode_debt] + 1000 * ${::msg-rate}}]
+            set modes_until [expr {[clock milliseconds] + $debt}]
+        }
+        after 0 interbot::submit_unless_busy
+    }
+    after 0 interbot::feed_queue
+    return 0
+}
+
+# Eggdrop sends four lines of its mode queue at once, and forgets one every `msg-rate` seconds.
+# Returns the milliseconds until it has forgotten all.
+proc interbot::mode_debt {} {
+    variable modes_until
+    set now [clock milliseconds]
+    # The upper bound also matters after the clock was set back.
+    set modes_until [expr {min(max($modes_until, $now), $now + 4000 * ${::msg-rate})}]
+    expr {$modes_until - $now}
+}
+
+# The server queue waits for the mode queue, and then until all but one line are forgotten.
+proc interbot::is_busy_with_modes {} {
+    variable in_queue
+    set own_lines [expr {[lindex $in_queue 1] eq "mode"}]
+    expr {[queuesize mode] > $own_lines || [mode_debt] > 2000 * ${::msg-rate}}
+}
+
+proc interbot::report_sent {receipt} {
+    if {$receipt ne ""} { chat sent [list receipt $receipt] }
+}
+
+# Eggdrop empties its queues too.
+proc interbot::handle_disconnection {args} {
+    variable outgoing {} in_queue {}
+    chat disconnection {}
+    schedule_synchronise
 }
 
 # ---- the state of the IRC connection ----
@@ -754,6 +880,7 @@ proc interbot::run_offer {name text nick} {
         chat result [list nick [json_string $nick] text {"Error: the command has failed"}]
     } finally {
         set caller ""
+        chat returned [list nick [json_string $nick]]
     }
 }
 
@@ -764,10 +891,11 @@ bind raw - PRIVMSG interbot::handle_message
 bind dcc - interbot interbot::handle_party_line
 bind raw - PONG interbot::handle_pong
 bind out - "% queued" interbot::handle_output
+bind out - "% sent" interbot::handle_sent
 bind join - * interbot::handle_join
 bind mode - * interbot::handle_mode
 bind time - * interbot::synchronise
-bind evnt - disconnect-server interbot::schedule_synchronise
+bind evnt - disconnect-server interbot::handle_disconnection
 
 namespace eval interbot {
     # Otherwise the loops would overwrite global variables with these names.
