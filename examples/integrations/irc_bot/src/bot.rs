@@ -5,20 +5,19 @@ use interbot::api::Error;
 use interbot::client::Bot;
 use interbot_chat::{Chat, Event, migration_failure};
 use interbot_host::{Builder, Migration};
-use irc::client::prelude::Message;
 use tokio::sync::mpsc::Receiver;
 
-use crate::connection::Connection;
+use crate::connection::{Connection, Report};
 use crate::network::Network;
 use crate::settings::Settings;
 
 /// Runs the bot until it receives SIGINT or SIGTERM.
 pub async fn run(settings: &Settings) -> Result<(), Error> {
     let mut bot = start(settings).await?;
-    let (connection, mut messages) = Connection::open(settings.irc());
+    let (connection, mut reports) = Connection::open(settings.irc());
     let mut network = Network::new(settings, &connection);
     let mut notice = None;
-    while let Some(migration) = serve(&bot, settings, &mut network, &mut messages, notice).await? {
+    while let Some(migration) = serve(&bot, settings, &mut network, &mut reports, notice).await? {
         notice = Some(match migration.finish().await {
             Ok(report) => report.to_string(),
             Err(error) => migration_failure(&error),
@@ -26,7 +25,7 @@ pub async fn run(settings: &Settings) -> Result<(), Error> {
         let _ = bot.stop().await;
         bot = start(settings).await?;
     }
-    drop(messages);
+    drop(reports);
     connection.quit().await;
     bot.stopped().await
 }
@@ -48,7 +47,7 @@ async fn serve(
     bot: &Bot,
     settings: &Settings,
     network: &mut Network<'_>,
-    messages: &mut Receiver<Message>,
+    reports: &mut Receiver<Report>,
     notice: Option<String>,
 ) -> Result<Option<Migration>, Error> {
     let (chat, mut events) = Chat::open(bot, network.config())?;
@@ -59,7 +58,10 @@ async fn serve(
     let mut admission: BoxFuture<'_, Result<(), Error>> = future::pending().boxed();
     loop {
         tokio::select! {
-            Some(message) = messages.recv() => network.handle_message(&chat, &message),
+            Some(report) = reports.recv() => match report {
+                Report::Received(message) => network.handle_message(&chat, &message),
+                Report::Sent(receipt) => chat.handle_sent(receipt),
+            },
             event = events.next() => match event {
                 None => return Ok(None),
                 Some(Event::Migrate { invitation, .. }) => {

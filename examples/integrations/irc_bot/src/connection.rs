@@ -8,10 +8,13 @@ use irc::client::prelude::{Capability, Client, Command, Config, Message, Respons
 use irc::error::Error;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
-use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
+use tokio::time::{Instant, MissedTickBehavior, interval, sleep, sleep_until, timeout};
 
 const MIN_RECONNECT_DELAY: Duration = Duration::from_secs(5);
 const MAX_RECONNECT_DELAY: Duration = Duration::from_secs(300);
+/// The bot sends this many commands at once, and then one in each interval, as most servers allow.
+const COMMAND_BURST: u32 = 4;
+const COMMAND_INTERVAL: Duration = Duration::from_secs(1);
 /// The time between two background commands.
 const BACKGROUND_INTERVAL: Duration = Duration::from_secs(2);
 /// How long the server may take to close the connection after `QUIT`.
@@ -19,42 +22,59 @@ const QUIT_TIMEOUT: Duration = Duration::from_secs(3);
 /// Commands beyond this number in one queue are dropped.
 const QUEUE_LEN: usize = 512;
 
-/// Sends commands to the server. Those that are queued while it is unreachable are dropped.
+/// What happens on the connection.
+#[expect(clippy::large_enum_variant, reason = "most reports are messages")]
+pub enum Report {
+    /// The server has sent a message. `ERROR` marks the end of each connection.
+    Received(Message),
+    /// The line with this receipt has left the queue.
+    Sent(u64),
+}
+
+/// A command, and the receipt to report for it.
+type Outgoing = (Command, Option<u64>);
+
+/// Sends commands to the server, within its flood limit. Those that are queued while it is
+/// unreachable are dropped.
 pub struct Connection {
-    immediate: mpsc::Sender<Command>,
+    urgent: mpsc::Sender<Outgoing>,
     background: mpsc::Sender<Command>,
     task: JoinHandle<()>,
 }
 
 impl Connection {
-    /// Connects, and reconnects whenever necessary. Returns the handle and the server's messages,
-    /// in which `ERROR` marks the end of each connection.
-    pub fn open(config: Config) -> (Self, mpsc::Receiver<Message>) {
-        let (immediate, immediate_queue) = mpsc::channel(QUEUE_LEN);
+    /// Connects, and reconnects whenever necessary.
+    pub fn open(config: Config) -> (Self, mpsc::Receiver<Report>) {
+        let (urgent, urgent_queue) = mpsc::channel(QUEUE_LEN);
         let (background, background_queue) = mpsc::channel(QUEUE_LEN);
-        let (received, messages) = mpsc::channel(QUEUE_LEN);
+        let (reporter, reports) = mpsc::channel(QUEUE_LEN);
         let worker = Worker {
             config,
-            immediate: immediate_queue,
+            urgent: urgent_queue,
             background: background_queue,
-            received,
+            reporter,
         };
         (
             Self {
-                immediate,
+                urgent,
                 background,
                 task: tokio::spawn(worker.run()),
             },
-            messages,
+            reports,
         )
     }
 
-    /// Sends a command at once. The caller must respect the server's flood limit.
+    /// Sends a command as soon as the flood limit allows.
     pub fn send(&self, command: Command) {
-        let _ = self.immediate.try_send(command);
+        self.send_with_receipt(command, None);
     }
 
-    /// Queues a command behind the other background commands, which are paced.
+    /// Like [`send`](Self::send), and reports `receipt` then.
+    pub fn send_with_receipt(&self, command: Command, receipt: Option<u64>) {
+        let _ = self.urgent.try_send((command, receipt));
+    }
+
+    /// Queues a command behind the other background commands, which use half of the flood limit.
     pub fn send_in_background(&self, command: Command) {
         let _ = self.background.try_send(command);
     }
@@ -68,9 +88,9 @@ impl Connection {
 
 struct Worker {
     config: Config,
-    immediate: mpsc::Receiver<Command>,
+    urgent: mpsc::Receiver<Outgoing>,
     background: mpsc::Receiver<Command>,
-    received: mpsc::Sender<Message>,
+    reporter: mpsc::Sender<Report>,
 }
 
 impl Worker {
@@ -89,7 +109,8 @@ impl Worker {
                 "{server}:{port}: {cause}; reconnecting in {} s",
                 delay.as_secs()
             );
-            let _ = self.received.send(Command::ERROR(cause).into()).await;
+            self.report(Report::Received(Command::ERROR(cause).into()))
+                .await;
             sleep(delay).await;
             delay = (2 * delay).min(MAX_RECONNECT_DELAY);
         }
@@ -105,18 +126,29 @@ impl Worker {
             .map_err(describe)?;
         client.identify().map_err(describe)?;
         let mut stream = client.stream().map_err(describe)?;
+
         let mut pace = interval(BACKGROUND_INTERVAL);
         pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let (mut is_registered, mut is_quitting, mut may_send_background) = (false, false, true);
+        let mut may_send_background = true;
+        // The time at which a whole burst is allowed again.
+        let mut rested_at = Instant::now();
+        let mut is_registered = false;
+        let mut is_quitting = false;
         let mut had_parse_error = false;
+
         loop {
-            let command = tokio::select! {
+            let now = Instant::now();
+            let debt = rested_at.saturating_duration_since(now);
+            let delay = debt.saturating_sub((COMMAND_BURST - 1) * COMMAND_INTERVAL);
+            let may_send = is_registered && delay.is_zero();
+
+            let (command, receipt) = tokio::select! {
                 message = stream.next() => match message {
                     // After a parse error the stream yields `None` once, and resumes only when
                     // more data arrives.
                     Some(Err(Error::InvalidMessage { .. })) => {
                         had_parse_error = true;
-                        Command::PING("resume".into(), None)
+                        (Command::PING("resume".into(), None), None)
                     }
                     None if std::mem::take(&mut had_parse_error) => continue,
                     Some(Ok(_)) if is_quitting => continue,
@@ -128,20 +160,31 @@ impl Worker {
                         continue;
                     }
                 },
-                Some(command) = self.immediate.recv(), if is_registered => command,
+                () = sleep_until(now + delay), if !delay.is_zero() => continue,
+                Some(outgoing) = self.urgent.recv(), if may_send => outgoing,
                 _ = pace.tick(), if !may_send_background => {
                     may_send_background = true;
                     continue;
                 }
-                Some(command) = self.background.recv(), if is_registered && may_send_background => {
+                Some(command) = self.background.recv(), if may_send && may_send_background => {
                     may_send_background = false;
                     pace.reset();
-                    command
+                    (command, None)
                 }
             };
+
+            rested_at = rested_at.max(Instant::now()) + COMMAND_INTERVAL;
             is_quitting |= matches!(command, Command::QUIT(_));
             client.send(command).map_err(describe)?;
+            if let Some(receipt) = receipt {
+                self.report(Report::Sent(receipt)).await;
+            }
         }
+    }
+
+    async fn report(&self, report: Report) {
+        // An error means that the bot is stopping.
+        let _ = self.reporter.send(report).await;
     }
 
     /// Passes a message on, and returns `true` if it completes the registration.
@@ -156,9 +199,9 @@ impl Worker {
         };
         // Discard the commands that were meant for the previous connection.
         while completes_registration
-            && (self.immediate.try_recv().is_ok() || self.background.try_recv().is_ok())
+            && (self.urgent.try_recv().is_ok() || self.background.try_recv().is_ok())
         {}
-        let _ = self.received.send(message).await;
+        self.report(Report::Received(message)).await;
         Ok(completes_registration)
     }
 }

@@ -69,12 +69,16 @@ impl<'a> Network<'a> {
                 .channels
                 .values()
                 .for_each(|channel| self.report(chat, channel)),
-            Event::Say(line) => self.connection.send(say(line)),
+            Event::Say(line) => {
+                let receipt = line.receipt;
+                self.connection.send_with_receipt(say(line), receipt);
+            }
             Event::Ping { token } => self.connection.send(Command::PING(token, None)),
             Event::NotifyOwners { text } => {
                 eprintln!("{text}");
                 self.owners.notify(self.connection, text);
             }
+            Event::Log { text } => eprintln!("{text}"),
             Event::Ban { channel, bans } => {
                 self.connection
                     .send(ban_modes(channel, '+', bans.iter().map(|ban| &ban.mask)));
@@ -114,7 +118,10 @@ impl<'a> Network<'a> {
                     .send(Command::JOIN(channel.clone(), None, None))
             }
             Command::PONG(first, second) => chat.handle_pong(second.as_ref().unwrap_or(first)),
-            Command::ERROR(_) => self.owners.set_all_offline(),
+            Command::ERROR(_) => {
+                chat.handle_disconnection();
+                self.owners.set_all_offline();
+            }
             Command::Response(response, arguments) => self.handle_response(*response, arguments),
             _ => {}
         }
