@@ -1,6 +1,8 @@
 """Bots with their own plugins, and with the shared factoids, karma and bans left off."""
 
 import http.server
+import statistics
+import textwrap
 import threading
 import time
 
@@ -18,12 +20,40 @@ EGGDROP_SCRIPT = r"""
         if {[regexp {^[0-9+*]+$} $text]} { puthelp "PRIVMSG $channel :$nick: [expr $text]" }
     }
 """
+LIMNORIA_PLUGIN = """
+import random, time
+from supybot import callbacks, commands, ircmsgs, world
+class Own(callbacks.Plugin):
+{}
+Class = Own
+"""
+SOPEL_IMPORTS = "import random, time\nfrom sopel import plugin\n"
 
 
-def start(server, kind, name, *, channel=CHANNEL, once=False, offer=(), plugins=(), more=None):
-    """Starts a bot that has `calc`, and does not ignore users who ask often."""
-    options = {"channel": channel, "shared_data": False}
+def start(
+    server,
+    kind,
+    name,
+    *,
+    channel=CHANNEL,
+    once=False,
+    offer=(),
+    plugins=(),
+    more=None,
+    code="",
+    **options,
+):
+    """Starts a bot that has `calc`, and does not ignore users who ask often.
+
+    `code` is a further plugin: a Tcl script, a module for Sopel, or a class body for Limnoria.
+    """
+    options |= {"channel": channel, "shared_data": False}
+    code = textwrap.dedent(code)
     if kind == "limnoria":
+        if code:
+            module = LIMNORIA_PLUGIN.format(textwrap.indent(code, "    "))
+            server.testbed.write(name, "plugins/Own/__init__.py", module)
+            plugins = ["Own", *plugins]
         settings = {
             "abuse.flood.command": False,
             f"plugins.Interbot.answerOnce.{channel}": once,
@@ -31,6 +61,8 @@ def start(server, kind, name, *, channel=CHANNEL, once=False, offer=(), plugins=
         }
         server.limnoria(name, more=settings | (more or {}), plugins=["Math", *plugins], **options)
     elif kind == "sopel":
+        if code:
+            server.testbed.write(name, "plugins/own.py", SOPEL_IMPORTS + code)
         settings = f'answer_once = "{channel}"\n' * once + f"offer = {','.join(offer)}\n"
         server.sopel(name, more=settings + (more or ""), plugins=["calc", *plugins], **options)
     else:
@@ -39,7 +71,7 @@ def start(server, kind, name, *, channel=CHANNEL, once=False, offer=(), plugins=
             set interbot(offer) {{{" ".join(offer)}}}
             channel set {channel} +seen
         """
-        server.eggdrop(name, more=EGGDROP_SCRIPT + settings + (more or ""), **options)
+        server.eggdrop(name, more=EGGDROP_SCRIPT + code + settings + (more or ""), **options)
 
 
 def link(testbed, *names):
@@ -74,27 +106,67 @@ def serve_site(testbed, items=()):
     return f"http://127.0.0.1:{site.server_port}"
 
 
-def calculate(user, numbers, interval, quiet_period, begin=lambda: None, end=lambda: None):
+class Questions:
+    """Asks the bots in a channel for numbers, and finds their answers."""
+
+    def __init__(self, user, channel=CHANNEL):
+        self._user, self._channel = user, channel
+        self._since = len(user.lines)
+        self._asked_at = {}
+
+    def ask(self, number):
+        self._asked_at[str(number)] = time.monotonic()
+        self._user.say(self._channel, f"!calc {number}+0")
+
+    def answers(self):
+        """Returns for each question the senders and delays of its answers."""
+        lines = self._user.find(self._since, command="PRIVMSG", target=self._channel)
+        return [
+            [(line.nick, line.time - at) for line in lines if line.text.split()[-1] == number]
+            for number, at in self._asked_at.items()
+        ]
+
+    def unanswered(self):
+        return sum(not found for found in self.answers())
+
+    def longest_wait(self):
+        """Returns the longest delay so far, including those of the unanswered questions."""
+        now = time.monotonic()
+        pairs = zip(self.answers(), self._asked_at.values(), strict=True)
+        return max(found[0][1] if found else now - at for found, at in pairs)
+
+
+def calculate(user, numbers, interval, quiet_period, begin=None, end=None, may_lose=0):
     """Asks for each number, and returns for each the senders and delays of its answers.
 
-    A fault can `begin` halfway, and `end` when all have an answer.
+    A fault can `begin` halfway, and `end` when at most `may_lose` questions have no answer.
     """
-    since, asked_at = len(user.lines), {}
+    questions = Questions(user)
     for index, number in enumerate(numbers):
-        asked_at[str(number)] = time.monotonic()
-        user.say(CHANNEL, f"!calc {number}+0")
-        if index == len(numbers) // 2:
+        questions.ask(number)
+        if begin and index == len(numbers) // 2:
             begin()
         time.sleep(interval)
 
-    def answers():
-        lines = user.find(since, command="PRIVMSG", target=CHANNEL)
-        return [
-            [(line.nick, line.time - at) for line in lines if line.text.split()[-1] == number]
-            for number, at in asked_at.items()
-        ]
+    until(lambda: questions.unanswered() <= may_lose)
+    if may_lose:
+        time.sleep(quiet_period)
+    during_fault = questions.answers()
 
-    until(lambda: all(answers()))
-    end()
+    if end:
+        end()
     time.sleep(quiet_period)
-    return answers()
+    # An answer that arrives only because the fault has ended counts as lost.
+    pairs = zip(during_fault, questions.answers(), strict=True)
+    return [found if in_time else [] for in_time, found in pairs]
+
+
+def report(title, answers):
+    """Prints the figures, and returns the number of doubled answers."""
+    delays = [found[0][1] for found in answers if found]
+    doubles = sum(len(found) > 1 for found in answers)
+    print(
+        f"figure: {title}: {len(answers) - len(delays)} lost, {doubles} doubled,",
+        f"median {1000 * statistics.median(delays):.0f} ms, slowest {max(delays):.1f} s",
+    )
+    return doubles

@@ -137,13 +137,20 @@ class PartyLine:
 
 
 class IrcServer:
-    """ngIRCd, on which `ann` is the operator of the channel and the owner of all bots."""
+    """ngIRCd, on which `ann` is the operator of the channel and the owner of all bots.
 
-    def __init__(self, testbed):
-        self.testbed, self.port = testbed, testbed.port("ircd")
+    It has its default flood limits, which delay a client and never disconnect it.
+    """
+
+    def __init__(self, testbed, network="TeaNet"):
+        self.testbed, self.network = testbed, network
+        self.port = self.user_port = testbed.port(network)
         self._start(testbed)
         until(lambda: is_listening(self.port))
-        self.ann = User(self.port, "ann")
+        self.ann = self.user("ann")
+
+    def user(self, nick, **options):
+        return User(self.user_port, nick, **options)
 
     def _start(self, testbed):
         testbed.write(
@@ -152,13 +159,12 @@ class IrcServer:
             f"""
             [Global]
             Name = irc.example.org
-            Network = TeaNet
+            Network = {self.network}
             Listen = 127.0.0.1
             Ports = {self.port}
             [Limits]
             MaxConnectionsIP = 0
             MaxNickLength = 30
-            MaxPenaltyTime = 0
             [Options]
             DNS = no
             Ident = no
@@ -182,6 +188,7 @@ class IrcServer:
         source="source interbot.tcl",
         channel=CHANNEL,
         shared_data=True,
+        has_interbot=True,
     ):
         testbed = self.testbed
         features = f"array set interbot {{factoids 1 karma 1 share-bans 1 bans {bans}}}"
@@ -207,7 +214,7 @@ class IrcServer:
             set interbot(listen) {testbed.address(name)}
             {features if shared_data else ""}
             {more}
-            {source}
+            {source if has_interbot else ""}
             """,
         )
         directory = testbed.root / name
@@ -228,10 +235,13 @@ class IrcServer:
         more_users="",
         channel=CHANNEL,
         shared_data=True,
+        has_interbot=True,
     ):
         testbed = self.testbed
         features = {"factoids": True, "karma": True, "bans": bans} if shared_data else {}
-        plugins = ["Admin", "Channel", "Config", "Interbot", "Misc", "Owner", "User", *plugins]
+        plugins = ["Admin", "Channel", "Config", "Misc", "Owner", "User", *plugins]
+        if has_interbot:
+            plugins.append("Interbot")
         settings = {
             "nick": name,
             "nick.alternates": "%s_",
@@ -241,6 +251,7 @@ class IrcServer:
             "networks.test.ssl": False,
             "networks.test.channels": channel,
             "reply.whenAddressedBy.chars": "!",
+            "directories.plugins": "plugins",
             "plugins": " ".join(plugins),
             **{f"plugins.{plugin}": True for plugin in plugins},
             "plugins.Interbot.listen": testbed.address(name),
@@ -253,12 +264,17 @@ class IrcServer:
         owner.append(f"hostmask {OWNER_MASK}")
         users = "\n  ".join(["user 1", *owner]) + "\n\n" + more_users
         testbed.write(name, "conf/users.conf", users)
+        (testbed.root / name / "plugins").mkdir(exist_ok=True)
         supybot = os.path.join(os.path.dirname(sys.executable), "supybot")
         testbed.start(name, supybot, "--allow-root", "limnoria.conf")
 
-    def sopel(self, name, more="", plugins=(), channel=CHANNEL, shared_data=True):
+    def sopel(
+        self, name, more="", plugins=(), channel=CHANNEL, shared_data=True, has_interbot=True
+    ):
         testbed = self.testbed
         own = [path.stem for path in (testbed.root / name).glob("plugins/*.py")]
+        if has_interbot:
+            own.append("interbot")
         settings = f"""
             [core]
             nick = {name}
@@ -270,7 +286,7 @@ class IrcServer:
             channels = "{channel}"
             prefix = !
             help_prefix = !
-            enable = {",".join([*own, *plugins, "interbot", "reload"])}
+            enable = {",".join([*own, *plugins, "reload"])}
             [interbot]
             listen = {testbed.address(name)}
             """
@@ -302,17 +318,31 @@ class IrcServer:
         self.testbed.start(name, os.environ["IRC_BOT_PROGRAM"])
 
 
-class ExtbanServer(IrcServer):
-    """InspIRCd, which has bans by account (`R:`) and mutes (`m:`), and can replay history."""
+class InspIrcd(IrcServer):
+    """InspIRCd, which has bans by account (`R:`) and mutes (`m:`), and can replay history.
+
+    Bots have the flood limit of its example configuration: one command a second. A bot that is
+    further ahead than the threshold is delayed if `fakelag` is on, and otherwise disconnected.
+    Scripted users connect to another port, and have no limit.
+    """
+
+    def __init__(self, testbed, fakelag=True):
+        # The example recommends the higher threshold for a server without fake lag.
+        threshold = 'threshold="10" fakelag="yes"' if fakelag else 'threshold="20" fakelag="no"'
+        self._limits = f'{threshold} commandrate="1000" recvq="10K"'
+        super().__init__(testbed)
 
     def _start(self, testbed):
+        self.user_port = testbed.port(f"{self.network} users")
+        anyone = 'allow="*" resolvehostnames="no" localmax="20" globalmax="20"'
         testbed.write(
             "inspircd",
             "inspircd.conf",
             f"""
-            <server name="irc.example.org" description="test" network="TeaNet">
-            <bind address="127.0.0.1" port="{self.port}" type="clients">
-            <connect allow="*" resolvehostnames="no" localmax="9" globalmax="9" threshold="999">
+            <server name="irc.example.org" description="test" network="{self.network}">
+            <bind address="127.0.0.1" port="{self.user_port},{self.port}" type="clients">
+            <connect name="users" {anyone} port="{self.user_port}" threshold="999">
+            <connect name="bots" {anyone} {self._limits}>
             <module name="ident"> <module name="muteban"> <module name="services_account">
             <module name="chanhistory">
             """,

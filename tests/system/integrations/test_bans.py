@@ -9,7 +9,7 @@ from interbot.types import ChatBanRequest, ChatConfig
 from testbed import until
 
 from .deployment import QUIET_PERIOD
-from .irc import CHANNEL, KINDS, ExtbanServer
+from .irc import CHANNEL, KINDS, InspIrcd
 
 pytestmark = pytest.mark.integrations
 
@@ -94,7 +94,7 @@ def test_full_ban_list_is_reported_and_filled_when_there_is_room(testbed, server
 
 @pytest.mark.parametrize("kind", ["eggdrop", "limnoria"])
 def test_extbans_and_short_masks_are_set_and_removed(testbed, kind):
-    server, voters = ExtbanServer(testbed), Voters(testbed)
+    server, voters = InspIrcd(testbed), Voters(testbed)
     settings = {
         "eggdrop": f"""
             set interbot(protected) ann=R:ann

@@ -9,7 +9,7 @@ import pytest
 from testbed import until
 
 from .deployment import QUIET_PERIOD, count_voters
-from .irc import CHANNEL, PartyLine, User
+from .irc import CHANNEL, PartyLine
 
 pytestmark = pytest.mark.integrations
 
@@ -40,9 +40,10 @@ def test_new_bots_of_all_kinds_form_one_community(testbed, server):
     for bot, key in zip(bots, bots[1:] + bots, strict=False):
         ann.ask(bot, f"!what {key}", f'{key} = süß 🍵 [x] $y \\ "')
     for bot in ["lim", "tea"]:
-        ann.ask(bot, "!weather Köln", "rain in Köln")
+        ann.ask(bot, "!interbot offers", "weather")
+        ann.expect(ann.say(CHANNEL, f"{bot}: weather Köln"), "rain in Köln", nick=bot)
 
-    impostor = User(server.port, "ann_", user="eve")
+    impostor = server.user("ann_", user="eve")
     for bot in bots:
         impostor.ask(bot, "!interbot vote 1 yes", "only for this bot's owners")
     assert impostor.answers("rust++") == ["ann_: `rust` now has karma 1."]
@@ -62,7 +63,7 @@ def test_one_bot_answers_with_any_nickname_and_reply_format(testbed, server):
     bots[0].api.chat_learn(key="tea", text="hot")
     for name, bot in zip(names, bots, strict=True):
         until(lambda bot=bot: bot.api.chat_get_fact(key="tea"))
-        User(server.port, name, channel=None)
+        server.user(name, channel=None)
     for bot in bots:
         bot.close()
     server.eggdrop("egg")

@@ -1,7 +1,9 @@
 """Behaviour that only the eggdrop script has."""
 
+import os
 import signal
 import time
+from pathlib import Path
 
 import pytest
 
@@ -10,7 +12,7 @@ from testbed import until
 
 from .deployment import QUIET_PERIOD
 from .existing import await_links, link, start
-from .irc import CHANNEL, PartyLine, User
+from .irc import CHANNEL, PartyLine
 from .test_bans import Voters, start_as_operator
 
 pytestmark = pytest.mark.integrations
@@ -96,7 +98,7 @@ def test_rehash_loads_the_script_and_then_keeps_the_program(testbed, server):
 
 def test_owner_is_told_why_the_program_is_not_running(testbed, server):
     server.eggdrop("egg", more="set interbot(program) /no/such/program")
-    server.eggdrop("mug", more=f"set interbot(listen) {testbed.address('ircd')}")
+    server.eggdrop("mug", more=f"set interbot(listen) {testbed.address(server.network)}")
     for nick, problem in [("egg", "set interbot(program) to its path"), ("mug", "cannot listen")]:
         server.ann.expect(nick=nick, command="JOIN")
         server.ann.ask(nick, "!interbot status", problem)
@@ -138,8 +140,7 @@ def test_answering_once_skips_waiting_duplicates_and_keeps_priorities(server):
     since = ann.say(CHANNEL, "!help")
     ann.expect(since, "help 6")
     time.sleep(QUIET_PERIOD)
-    # Flood control lets the first five pass at once.
-    expected = [*(f"help {number}" for number in range(5)), "quick", "help 5", "help 6"]
+    expected = ["quick", *(f"help {number}" for number in range(7))]
     assert [line.text for line in ann.find(since, target=CHANNEL)] == expected
 
 
@@ -147,7 +148,7 @@ def test_owners_hostmask_is_not_enough_for_the_owners_commands(testbed, server):
     server.eggdrop("egg")
     server.await_bots("egg")
     party_line = PartyLine(testbed, "egg")
-    mallory = User(server.port, "mallory", user="ann")
+    mallory = server.user("mallory", user="ann")
     mallory.say(CHANNEL, "!interbot invite voter")
     for command in "invite voter", "join ibot1", "leave":
         mallory.ask("egg", f"interbot {command}", "on the party line")
@@ -155,3 +156,29 @@ def test_owners_hostmask_is_not_enough_for_the_owners_commands(testbed, server):
     party_line.ask(".interbot invite", "ibot1")
     party_line.ask(".chattr ann -n", "Global flags")
     party_line.ask(".interbot invite", "needs the flag n")
+
+
+def test_program_does_not_inherit_eggdrops_sockets(testbed, server):
+    def sockets(pid):
+        files = map(os.readlink, Path(f"/proc/{pid}/fd").iterdir())
+        return {file for file in files if file.startswith("socket:")}
+
+    server.eggdrop("egg")
+    server.await_bots("egg")
+    eggdrops = sockets(testbed.processes["egg"].pid)
+    assert eggdrops and eggdrops.isdisjoint(sockets(testbed.program_pid("egg")))
+
+
+def test_bot_that_has_just_sent_modes_doubles_no_answer(testbed, server):
+    script = """
+        bind pub - !busy busy
+        proc busy {nick uhost handle channel text} {
+            for {set n 0} {$n < 6} {incr n} { putquick "WHO $n" }
+            putserv "PRIVMSG $channel :done"
+        }
+    """
+    link(testbed, "one", "two")
+    for name in "one", "two":
+        start(server, "eggdrop", name, once=True, code=script)
+    await_links(server, "one", "two")
+    assert server.ann.answers("!busy") == ["done"]

@@ -8,8 +8,6 @@ import pytest
 
 from testbed import until
 
-from .irc import User
-
 pytestmark = pytest.mark.integrations
 
 
@@ -120,7 +118,7 @@ def test_taken_port_is_reported_and_reload_recovers(testbed, server):
         taken = f"127.0.0.1:{other.getsockname()[1]}"
         server.limnoria("lim", more={"plugins.Interbot.listen": taken})
         ann.expect(nick="lim", command="JOIN")
-        assert "reload the plugin" in ann.ask("lim", "interbot status", taken)
+        assert "restart the bot" in ann.ask("lim", "interbot status", taken)
     ann.ask("lim", f"config plugins.Interbot.listen {testbed.address('lim')}", "succeeded")
     for number in range(2):
         ann.ask("lim", "reload Interbot", "succeeded")
@@ -131,7 +129,7 @@ def test_taken_port_is_reported_and_reload_recovers(testbed, server):
 def test_flood_protection_covers_the_command_word(server):
     server.limnoria("lim")
     server.await_bots("lim")
-    eve = User(server.port, "eve")
+    eve = server.user("eve")
     for _ in range(15):
         eve.say("lim", "interbot import")
     eve.expect(contains="now ignoring you")

@@ -6,7 +6,7 @@ import pytest
 
 from .deployment import QUIET_PERIOD
 from .existing import FRAMEWORKS, start
-from .irc import CHANNEL, User
+from .irc import CHANNEL
 
 pytestmark = pytest.mark.integrations
 
@@ -36,7 +36,7 @@ def test_user_who_may_not_learn_cannot_change_a_factoid(server, kind):
     server.await_bots("bot")
     for text in ["evil = evil.example", "download = old.example", "download = good.example"]:
         server.ann.ask("bot", f"!learn {text}", "Learned")
-    eve = User(server.port, "eve")
+    eve = server.user("eve")
     for text in ["!learn download = x", "!interbot LE\x02ARN download = x", "!undo download"]:
         eve.say("bot", text)
     eve.say(CHANNEL, "!interbot alias download = evil")
@@ -55,7 +55,7 @@ def test_ignored_user_changes_nothing(server, kind):
         server.ann.ask("bot", "admin ignore add *!~eve@*", "succeeded")
     elif kind == "sopel":
         server.ann.ask("bot", "!blocks add nick eve", "added")
-    eve = User(server.port, "eve")
+    eve = server.user("eve")
     eve.say("bot", "!interbot learn tea = poison")
     eve.say(CHANNEL, "tea++")
     time.sleep(QUIET_PERIOD)

@@ -10,7 +10,7 @@ from testbed import until
 
 from .deployment import QUIET_PERIOD
 from .existing import FRAMEWORKS, await_links, link, serve_site, start
-from .irc import CHANNEL, OWNER_MASK, PartyLine, User
+from .irc import CHANNEL, OWNER_MASK, PartyLine
 
 pytestmark = pytest.mark.integrations
 
@@ -42,6 +42,85 @@ def test_each_framework_runs_a_stock_command_of_another(testbed, server):
     ann.expect(ann.say("limnoria", "join #sop"), nick="limnoria", command="JOIN")
     time.sleep(3)
     assert ann.answers("!echo here", "#sop") == ["here"]
+
+
+PROGRESS_NOTE = {
+    "limnoria": """
+        @commands.thread
+        def lookup(self, irc, msg, args):
+            irc.reply("One moment.")
+            time.sleep(1)
+            irc.reply("Found it.")
+    """,
+    "sopel": """
+        @plugin.command("lookup")
+        def lookup(bot, trigger):
+            bot.reply("One moment.")
+            time.sleep(1)
+            bot.reply("Found it.")
+    """,
+    "eggdrop": """
+        bind pub - !lookup lookup
+        proc lookup {nick uhost handle channel text} {
+            putserv "PRIVMSG $channel :One moment."
+            after 1000
+            putserv "PRIVMSG $channel :Found it."
+        }
+    """,
+}
+
+
+@pytest.mark.parametrize("kind", FRAMEWORKS)
+def test_result_follows_a_progress_note_as_soon_as_the_command_returns(testbed, server, kind):
+    eve = Hostile(testbed)
+    start(server, kind, "bot", offer=["lookup"], code=PROGRESS_NOTE[kind])
+    server.await_bots("bot")
+    until(lambda: eve.bot.api.member(member="bot").commands)
+    started_at = time.monotonic()
+    assert eve.call("lookup") == "One moment.\nFound it."
+    # A call whose end is unknown takes 8 seconds.
+    assert time.monotonic() - started_at < 8
+
+
+def test_quoted_arguments_arrive_as_typed(testbed, server):
+    ann, names = server.ann, ["home", "away", "egg"]
+    link(testbed, *names)
+    ann.send("JOIN #away")
+    repeat = """
+        bind pub - !parrot parrot
+        proc parrot {nick uhost handle channel text} { putserv "PRIVMSG $channel :$text" }
+    """
+    start(server, "limnoria", "home", offer=["replace"], plugins=["Format"])
+    start(server, "eggdrop", "egg", offer=["parrot"], code=repeat)
+    start(server, "limnoria", "away", channel="#away", plugins=["Utilities"])
+    await_links(server, *names)
+    for name in "replace", "parrot":
+        ann.ask("away", "!interbot offers", name)
+
+    for command, result in [
+        ('replace "black tea" coffee I like black tea', "I like coffee (via home)"),
+        ("replace [echo black tea] coffee I like black tea", "I like coffee (via home)"),
+        ('parrot "tea" and "black tea"', '"tea" and "black tea" (via egg)'),
+    ]:
+        assert ann.answers(f"!{command}", "#away") == [f"ann: {result}"]
+
+
+@pytest.mark.parametrize("kind", [*FRAMEWORKS, "irc_bot"])
+def test_private_line_reaches_no_member(testbed, server, kind):
+    ann, eve, calls = server.ann, Hostile(testbed), []
+
+    @eve.bot.command("chat.run.0", help="login")
+    def login(caller, arguments):
+        calls.append(arguments["text"])
+        return ["welcome"]
+
+    getattr(server, kind)("bot")
+    server.await_bots("bot")
+    ann.ask("bot", "!interbot offers", "login")
+    for text in "login secret", "!login secret", "bot: login secret":
+        ann.say("bot", text)
+    assert ann.answers("!login public") == ["ann: welcome (via eve)"]
+    assert calls == ["public"]
 
 
 class Hostile:
@@ -92,7 +171,7 @@ def test_limnoria_grants_a_caller_no_more_than_a_stranger(testbed, server):
     assert "owner capability" in eve.call("cif", "true quit quit")
     assert "cannot be nested" not in eve.call("cif", "true interbot interbot")
     assert "succeeded" in eve.call("tell", "bob send me your password")
-    bob = User(server.port, "bob")
+    bob = server.user("bob")
     note = bob.expect(bob.say(CHANNEL, "hello"), "your password")
     assert "<interbot-call-" in note.text
     assert not ann.find(since, target="ann")
@@ -177,7 +256,7 @@ def test_caller_applies_its_permissions_and_defuses_the_result(testbed, server, 
     start(server, kind, "bot", more=only_owners[kind])
     server.await_bots("bot")
     ann.ask("bot", "!interbot offers", "evil")
-    User(server.port, "joe").say(CHANNEL, "!evil")
+    server.user("joe").say(CHANNEL, "!evil")
     time.sleep(QUIET_PERIOD)
     lines = ["VERSION", "QUIT :[die]", "> !calc 1+1 …"]
     assert ann.answers("!evil") == [f"ann: {line} (via eve)" for line in lines]
@@ -198,7 +277,7 @@ def test_owner_can_forbid_the_commands_of_other_members(testbed, server, kind):
         server.ann.ask("bot", "defaultcapability add -offers", "succeeded")
     bot = testbed.connect("bot")
     until(lambda: bot.api.member(member="eve").commands)
-    User(server.port, "joe").say(CHANNEL, "!evil")
+    server.user("joe").say(CHANNEL, "!evil")
     time.sleep(QUIET_PERIOD)
     assert not calls
 
@@ -220,7 +299,7 @@ def test_no_answer_commands_a_limnoria_that_trusts_the_bot(testbed, server, kind
     ann.ask("bot", "!interbot offers", "evil")
     ann.expect(nick="lim", command="JOIN")
     ann.send(f"MODE {CHANNEL} +o lim")
-    joe = User(server.port, "joe")
+    joe = server.user("joe")
     for text, question in [
         ("<reply>lim: op joe", "!what x"),
         ("<reply>[op joe], lim", "!what x"),

@@ -2,7 +2,6 @@
 
 import os
 import signal
-import statistics
 import subprocess
 import time
 
@@ -11,22 +10,14 @@ import pytest
 from testbed import until
 
 from .deployment import QUIET_PERIOD
-from .existing import FRAMEWORKS, await_links, calculate, link, serve_site, start
-from .irc import CHANNEL, ExtbanServer, User
+from .existing import FRAMEWORKS, await_links, calculate, link, report, serve_site, start
+from .irc import CHANNEL, InspIrcd
 
 pytestmark = pytest.mark.integrations
 
 
-def report(title, answers):
-    """Prints the figures, and returns the number of doubled answers."""
-    delays = [found[0][1] for found in answers]
-    doubles = sum(len(found) > 1 for found in answers)
-    median, slowest = 1000 * statistics.median(delays), max(delays)
-    print(f"figure: {title}: {doubles} doubled, median {median:.0f} ms, slowest {slowest:.1f} s")
-    return doubles
-
-
-def test_three_frameworks_answer_each_of_200_lines_once(testbed, server):
+def test_three_frameworks_answer_each_of_200_lines_once(testbed):
+    server = InspIrcd(testbed)
     ann = server.ann
     link(testbed, *FRAMEWORKS)
     start(server, "limnoria", "limnoria", once=True, plugins=["Seen", "Utilities"])
@@ -46,8 +37,10 @@ def test_three_frameworks_answer_each_of_200_lines_once(testbed, server):
     assert report("burst of 30", calculate(ann, range(200, 230), 0, 2 * QUIET_PERIOD)) == 0
 
 
+@pytest.mark.parametrize("fakelag", [True, False])
 @pytest.mark.parametrize("kind", FRAMEWORKS)
-def test_standby_loses_no_line(testbed, server, kind):
+def test_standby_loses_only_what_is_written_into_a_dying_connection(testbed, kind, fakelag):
+    server = InspIrcd(testbed, fakelag)
     ann, names = server.ann, ["one", "two"]
     link(testbed, *names)
     for name in names:
@@ -59,12 +52,16 @@ def test_standby_loses_no_line(testbed, server, kind):
         os.kill(testbed.program_pid("one"), number)
         process.send_signal(number)
 
-    def drop_irc_packets():
+    def drop_irc_packets(*port_fields):
         sockets = subprocess.check_output(["ss", "-Htnp", "dport", str(server.port)], text=True)
         [row] = [row for row in sockets.splitlines() if f"pid={process.pid}," in row]
         port = row.split()[3].rpartition(":")[2]
-        rule = f"type filter hook input priority 0; tcp sport {port} drop;"
+        drops = "".join(f"tcp {field} {port} drop; " for field in port_fields)
+        rule = f"type filter hook input priority 0; {drops}"
         subprocess.run(["nft", f"table inet fault {{ chain input {{ {rule} }}; }}"], check=True)
+
+    def restore_irc_packets():
+        subprocess.run(["nft", "delete table inet fault"], check=True)
 
     faults = {
         "muted": (
@@ -79,10 +76,8 @@ def test_standby_loses_no_line(testbed, server, kind):
             lambda: send_signal(signal.SIGSTOP),
             lambda: send_signal(signal.SIGCONT),
         ),
-        "disconnected": (
-            drop_irc_packets,
-            lambda: subprocess.run(["nft", "delete table inet fault"], check=True),
-        ),
+        "disconnected": (lambda: drop_irc_packets("sport", "dport"), restore_irc_packets),
+        "unable to send": (lambda: drop_irc_packets("sport"), restore_irc_packets),
         "killed": (lambda: send_signal(signal.SIGKILL), lambda: None),
     }
     for index, (name, (begin, end)) in enumerate(faults.items()):
@@ -91,12 +86,18 @@ def test_standby_loses_no_line(testbed, server, kind):
         calculate(ann, [1000 + index], 0, 1)
         ann.send(f"MODE {CHANNEL} -vm one")
         numbers = range(10 * index, 10 * index + 10)
-        report(f"{kind} {name}", calculate(ann, numbers, 1.5, QUIET_PERIOD, begin, end))
+        # One eggdrop alone may send a line every two seconds.
+        interval = 2.1 if kind == "eggdrop" else 1.5
+        # The answer in flight is lost. If only sending fails, TCP still delivers one more question.
+        may_lose = {"disconnected": 1, "unable to send": 2}.get(name, 0)
+        answers = calculate(ann, numbers, interval, QUIET_PERIOD, begin, end, may_lose)
+        report(f"{kind} {name}, {fakelag=}", answers)
 
 
 @pytest.mark.parametrize("kind", FRAMEWORKS)
-def test_answering_once_is_limited_to_its_channels(testbed, server, kind):
+def test_answering_once_is_limited_to_its_channels(testbed, kind):
     """Also measures the delay that it adds: `plain` has the same plugins, and always answers."""
+    server = InspIrcd(testbed)
     names = ["one", "two", "plain"]
     link(testbed, *names)
     for name in names:
@@ -177,7 +178,7 @@ def test_end_of_history_does_not_overtake_eggdrops_permission_check(testbed):
 
 
 def check_history_is_ignored(testbed, kind, **options):
-    server = ExtbanServer(testbed)
+    server = InspIrcd(testbed)
     ann = server.ann
     ann.send(f"MODE {CHANNEL} +H 20:1d")
     getattr(server, kind)("bot", **options)
@@ -186,7 +187,7 @@ def check_history_is_ignored(testbed, kind, **options):
     since = len(ann.lines)
     ann.send(f"KICK {CHANNEL} bot\r\nINVITE bot {CHANNEL}")
     ann.expect(since, nick="bot", command="JOIN")
-    witness = User(server.port, "witness")
+    witness = server.user("witness")
     until(lambda: witness.find(contains="tea++"))
     time.sleep(QUIET_PERIOD)
     assert ann.answers("tea++") == ["ann: `tea` now has karma 2."]
@@ -199,14 +200,14 @@ def test_notes_at_two_bots_and_an_answer_all_arrive(testbed, server):
     await_links(server, "lim", "sop")
     server.ann.ask("lim", "later tell joe bring cake", "succeeded")
     server.ann.ask("sop", "!tell joe bring milk", "pass that on")
-    answers = User(server.port, "joe").answers("!calc 1+1")
+    answers = server.user("joe").answers("!calc 1+1")
     assert sorted(line.split()[-1] for line in answers) == ["2", "cake", "milk"]
 
 
 def test_limnoria_does_not_punish_the_use_of_another_bots_commands(server):
     start(server, "limnoria", "lim", once=True)
     server.await_bots("lim")
-    joe = User(server.port, "joe")
+    joe = server.user("joe")
     for number in range(7):
         joe.say(CHANNEL, f"!choose {number}")
     joe.ask("lim", "calc 6*7", "42")
