@@ -66,6 +66,10 @@ json_types! {
         /// another second, so that the other bots' errors go first. Defaults to `false`.
         #[serde(default)]
         pub is_unknown_command: bool,
+        /// `true` if the line would have to wait for several others in the bot's queue. The other
+        /// bots then get a head start of a second. Defaults to `false`.
+        #[serde(default)]
+        pub has_backlog: bool,
     }
 
     "ChatSender":
@@ -97,8 +101,7 @@ json_types! {
     /// `type`.
     ///
     /// The session's own output is paced, and ordered by priority. If the bot also sends other
-    /// lines, pass all of them through one flood control. A line with a `receipt` goes to the front
-    /// of that queue, because other bots are waiting for it.
+    /// lines, pass all of them through one flood control, in order.
     #[serde(tag = "type")]
     #[non_exhaustive]
     pub enum Event {
@@ -118,7 +121,8 @@ json_types! {
             receipt: Option<u64>,
         },
         /// Send `PING` to the IRC server, and report its `PONG`. It occurs only after a join, and
-        /// with the setting `ping`.
+        /// with the setting `ping`. It counts towards flood control, but should go first: the channel
+        /// is ignored meanwhile.
         Ping {
             /// The argument of `PING`: letters, digits and hyphens.
             token: String,
@@ -263,6 +267,7 @@ impl Output {
             relayed_from: None,
             is_error: false,
             is_unknown_command: false,
+            has_backlog: false,
         }
     }
 }

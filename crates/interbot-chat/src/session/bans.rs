@@ -10,7 +10,7 @@ use futures_util::stream::{self, Stream, StreamExt};
 use interbot::UnixMillis;
 use interbot::api::{self, Error, ErrorKind, Event, MergeKind};
 
-use super::claim::{COMMAND_CLAIM_TIMEOUT, Outcome, RETENTION, Stage};
+use super::claim::{CLAIM_TIMEOUT, Outcome, RETENTION, Stage};
 use super::notices::Topic;
 use super::{Chat, Signal};
 use crate::bans::{self, Ban, Objection};
@@ -243,7 +243,7 @@ impl Chat {
                     self.clone(),
                 );
                 self.spawn(async move {
-                    let outcome = task.claim(Stage::Answer, COMMAND_CLAIM_TIMEOUT).await?;
+                    let outcome = task.claim(Stage::Answer, CLAIM_TIMEOUT).await?;
                     if let Outcome::Won(claim) = outcome {
                         chat.queue_announcement(&channel, &chat.qualify(&text), Some(claim));
                     }

@@ -27,14 +27,17 @@ pub(super) const RETENTION: Duration = Duration::from_secs(120);
 const REUSE_MARGIN: Duration = Duration::from_secs(10);
 /// Beyond this number of occurrences, the one that expires first is released early.
 const MAX_REMEMBERED: usize = 4_096;
-/// The head start of the other bots over a reader, and over a bot whose last line did not arrive.
-const HEAD_START: Duration = Duration::from_secs(1);
+/// The head start of the other bots over a reader, a bot that has a backlog, and one whose last line
+/// did not arrive.
+pub(super) const HEAD_START: Duration = Duration::from_secs(1);
 /// How often a reader checks whether the holder of a task has failed.
 const WATCH_INTERVAL: Duration = Duration::from_millis(500);
 /// How often a bidder checks whether another bot has won. A claim has no event for that.
 const WINNER_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// An error waits this long for a bot that has an answer.
 const ERROR_DELAY: Duration = Duration::from_secs(2);
+/// The head start of the errors of bots that have a command, which are more useful.
+const UNKNOWN_COMMAND_DELAY: Duration = Duration::from_secs(1);
 /// A bot that could not decode a message waits this long for one that could, even if that one first
 /// waits for [`ERROR_DELAY`].
 const UNDECODED_DELAY: Duration = Duration::from_secs(3);
@@ -45,9 +48,8 @@ const SLOWEST_CLAIM_TIME: Duration = Duration::from_millis(4_500);
 /// On slow links, a timeout grows by the delay of this many claims: those of two holders that fail,
 /// and this bot's.
 const SLOW_CLAIMS: u32 = 3;
-/// How long the session's own answers and announcements wait for a holder. The holder may have a
-/// queue of them, which is paced.
-pub(super) const COMMAND_CLAIM_TIMEOUT: Duration = Duration::from_secs(20);
+/// How long a bot waits for a holder, whose line may be waiting for flood control.
+pub(super) const CLAIM_TIMEOUT: Duration = Duration::from_secs(20);
 
 type Occurrence = ([u8; 32], u32);
 
@@ -237,12 +239,20 @@ impl MessageTask {
 
     /// Gives the bots that can deal with the message better the time to claim it. Call this before
     /// [`claim`](Self::claim).
-    pub(super) async fn yield_to_others(&self, stage: Stage) -> Result<(), Error> {
+    pub(super) async fn yield_to_others(
+        &self,
+        stage: Stage,
+        is_unknown_command: bool,
+    ) -> Result<(), Error> {
         if !self.is_decoded {
             self.task.chat.yield_for(UNDECODED_DELAY).await?;
         }
         if stage == Stage::Error {
-            self.task.chat.yield_for(ERROR_DELAY).await?;
+            let mut delay = ERROR_DELAY;
+            if is_unknown_command {
+                delay += UNKNOWN_COMMAND_DELAY;
+            }
+            self.task.chat.yield_for(delay).await?;
         }
         Ok(())
     }
@@ -304,6 +314,8 @@ impl Task {
     /// Like [`claim`](Self::claim), without a timeout.
     async fn bid(&self, stage: Stage) -> Result<Outcome, Error> {
         let mut claim = Claim::new(self.clone(), stage);
+
+        // The others get a head start, unless one of them has won already.
         let has_failed = self.chat.state().delivery.has_failed_in(&self.channel);
         if has_failed && self.other_winner(&[stage]).await?.is_none() {
             self.bot().sleep(HEAD_START).await?;

@@ -5,8 +5,8 @@
 //! it a second after the integration has sent it. Until then the bot keeps the line's claims, and
 //! releasing them lets another bot give the answer.
 //!
-//! The other bots wait for a claim only briefly, so a bot must not win more lines than it can send
-//! at once. Its held lines therefore take [turns](Turn) to bid.
+//! A bot must not win more lines than it can send, while another bot is idle. Its held lines
+//! therefore take [turns](Turn) to bid.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -23,8 +23,7 @@ use crate::text::fold_channel;
 
 /// How long the server's refusal of a line may take.
 const REFUSAL_TIMEOUT: Duration = Duration::from_secs(1);
-/// An integration that has lines, and sends none for this long, counts as stalled. That is twice
-/// the slowest default pace, which is eggdrop's.
+/// An integration that has lines, and reports nothing about them for this long, counts as stalled.
 const STALL_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// The lines that the integration must report. Their receipts are numbered from 1.
@@ -156,8 +155,8 @@ impl Chat {
     /// Reports that the line with this `receipt` has passed the bot's flood control, and is being
     /// written to the server. It counts as delivered unless it is refused within a second.
     ///
-    /// The session releases few further lines before this report. If none comes for 4 seconds, it
-    /// passes its answers to the other bots.
+    /// If the bot has such lines, and reports neither this nor
+    /// [throttling](Self::handle_throttling) for 4 seconds, its answers pass to the other bots.
     pub fn handle_sent(&self, receipt: u64) {
         let state = &mut *self.state();
         state.delivery.progress.raise();
@@ -177,6 +176,12 @@ impl Chat {
             }
             Ok(())
         });
+    }
+
+    /// Reports that lines are waiting for the bot's flood control. Call this every second while they
+    /// do, from the loop that sends them: it shows that the bot is not frozen.
+    pub fn handle_throttling(&self) {
+        self.state().delivery.progress.raise();
     }
 
     /// Reports that the server has refused a line to `channel`, as with `ERR_CANNOTSENDTOCHAN`.
@@ -203,7 +208,7 @@ impl Chat {
     }
 
     /// Waits until all earlier turns have ended, and the integration has sent the plugins' lines
-    /// that were released. A line that is won then waits for at most one interval of flood control.
+    /// that were released.
     pub(super) async fn take_turn(&self) -> Turn {
         let (end, ended) = oneshot::channel();
         let previous = self.state().delivery.last_turn.replace(ended);

@@ -7,7 +7,7 @@ use std::time::Duration;
 use interbot::api::{Error, ErrorKind};
 
 use super::Chat;
-use super::claim::{COMMAND_CLAIM_TIMEOUT, Claim, MessageTask, Outcome, RETENTION, Stage};
+use super::claim::{CLAIM_TIMEOUT, Claim, MessageTask, Outcome, RETENTION, Stage};
 use super::nicks::is_own_or_marked;
 use super::outbox::{Item, Priority};
 use super::visitors::{Cost, VisitorId};
@@ -26,8 +26,6 @@ const MAX_BACKLOG: usize = 64;
 const MAX_MESSAGE_LEN: usize = 8_192;
 /// For this long, changing one's own factoid does not count as a removal.
 const OWN_TEXT_PERIOD_MS: u64 = 86_400_000;
-/// The head start of the errors of bots that have a command, which are more useful.
-pub(super) const UNKNOWN_COMMAND_DELAY: Duration = Duration::from_secs(1);
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
 
 impl Chat {
@@ -138,7 +136,8 @@ impl Chat {
             return Ok(());
         }
         let command = self.admit(now, &invocation, &message).await;
-        let mut responder = Responder::new(self, message.clone(), COMMAND_CLAIM_TIMEOUT);
+        let mut responder = Responder::new(self, message.clone(), CLAIM_TIMEOUT);
+        responder.is_unknown_command = invocation.is_unknown();
         let has_effect = command.as_ref().is_ok_and(Command::has_effect);
         if has_effect && !responder.claim(task.as_ref(), Stage::Run).await? {
             return Ok(());
@@ -173,9 +172,7 @@ impl Chat {
                 (describe::error(&error).into(), stage)
             }
         };
-        if stage == Stage::Error && task.is_some() && invocation.is_unknown() {
-            self.bot().sleep(UNKNOWN_COMMAND_DELAY).await?;
-        }
+
         // A lost confirmation does less harm than a change that is made twice. A call, however, is
         // made for its result, and is repeated by another bot unless that arrives.
         if invocation.shared_name().is_none() {
@@ -288,6 +285,7 @@ pub struct Responder {
     claims: Vec<Claim>,
     /// How long to wait for another bot that holds a claim.
     timeout: Duration,
+    is_unknown_command: bool,
 }
 
 impl Responder {
@@ -307,6 +305,7 @@ impl Responder {
             message,
             claims: Vec::new(),
             timeout,
+            is_unknown_command: false,
         }
     }
 
@@ -314,7 +313,7 @@ impl Responder {
     /// bot may be slow and not dead, and a command must not have its effect twice.
     async fn claim(&mut self, task: Option<&MessageTask>, stage: Stage) -> Result<bool, Error> {
         let Some(task) = task else { return Ok(true) };
-        task.yield_to_others(stage).await?;
+        task.yield_to_others(stage, self.is_unknown_command).await?;
         let Outcome::Won(claim) = task.claim(stage, self.timeout).await? else {
             return Ok(false);
         };

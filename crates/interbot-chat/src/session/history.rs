@@ -19,9 +19,8 @@ const TOKEN_PREFIX: &str = "interbot-";
 #[derive(Default)]
 pub(super) struct History {
     last_ping: u64,
-    is_ping_outstanding: bool,
     /// The case-folded channels that may be replaying history, each with the first ping after the
-    /// join.
+    /// join. The last ping is outstanding unless this is empty.
     joining: BTreeMap<String, u64>,
 }
 
@@ -34,7 +33,6 @@ impl History {
     /// Forgets the joins of a connection that has ended. Its `PING` will get no answer, and must
     /// not delay that of the next connection.
     pub(super) fn forget_joins(&mut self) {
-        self.is_ping_outstanding = false;
         self.joining.clear();
     }
 }
@@ -45,10 +43,15 @@ impl Chat {
     /// 30 seconds old. Does nothing unless [`Config::ping`](crate::Config::ping) is set.
     pub fn handle_join(&self, channel: &str) {
         let state = &mut *self.state();
-        if state.config.ping {
-            let next = state.history.last_ping + 1;
-            state.history.joining.insert(fold_channel(channel), next);
-            self.ping_if_needed(state);
+        if !state.config.ping {
+            return;
+        }
+
+        let is_ping_outstanding = !state.history.joining.is_empty();
+        let next = state.history.last_ping + 1;
+        state.history.joining.insert(fold_channel(channel), next);
+        if !is_ping_outstanding {
+            self.ping(state);
         }
     }
 
@@ -62,22 +65,18 @@ impl Chat {
 
     fn end_ping(&self, state: &mut State, number: u64) {
         let history = &mut state.history;
-        if number == history.last_ping {
-            history.is_ping_outstanding = false;
-            history.joining.retain(|_, ping| *ping > number);
-            self.ping_if_needed(state);
+        if number != history.last_ping {
+            return;
+        }
+        history.joining.retain(|_, ping| *ping > number);
+        if !history.joining.is_empty() {
+            self.ping(state);
         }
     }
 
-    fn ping_if_needed(&self, state: &mut State) {
-        let history = &mut state.history;
-        if history.joining.is_empty() || history.is_ping_outstanding {
-            return;
-        }
-
-        history.last_ping += 1;
-        history.is_ping_outstanding = true;
-        let number = history.last_ping;
+    fn ping(&self, state: &mut State) {
+        state.history.last_ping += 1;
+        let number = state.history.last_ping;
         state.emit(Event::Ping {
             token: format!("{TOKEN_PREFIX}{number}"),
         });

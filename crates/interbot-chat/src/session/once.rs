@@ -12,9 +12,8 @@ use futures_util::StreamExt;
 use futures_util::future::{BoxFuture, Either, FutureExt, Shared, select};
 use interbot::api::{Error, ErrorKind};
 
-use super::claim::{Claim, MessageTask, Outcome, Stage, Task};
+use super::claim::{CLAIM_TIMEOUT, Claim, HEAD_START, MessageTask, Outcome, Stage, Task};
 use super::delivery::Source;
-use super::dispatch::UNKNOWN_COMMAND_DELAY;
 use super::fingerprint::redecode;
 use super::{Chat, State};
 use crate::message::{Event, Message, Output};
@@ -26,8 +25,6 @@ const MAX_CAUSE_AGE: Duration = Duration::from_secs(45);
 /// About an hour, because feeds are commonly polled every 30 minutes. It ends between two whole
 /// minutes, so that no timer repeats its text while the bots are forgetting it.
 const ANNOUNCEMENT_RETENTION: Duration = Duration::from_secs(59 * 60 + 25);
-/// A line is sent if its bid has no outcome after this time. It allows for two holders that fail.
-const DECISION_TIMEOUT: Duration = Duration::from_secs(8);
 /// While a line is held back, the session has an event in each period of this length.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(4);
 const MAX_CAUSES: usize = 1_024;
@@ -92,8 +89,8 @@ impl State {
 
 impl Chat {
     /// Notes a message of a channel in which only one bot should answer, so that
-    /// [output](Self::handle_output) can name it as its cause. Pass in every message of that
-    /// channel, in the order of the chat, before the bot's plugins see it.
+    /// [output](Self::handle_output) can name it as its cause. Pass in every message and notice
+    /// of that channel, in the order of the chat, before the bot's plugins see it.
     ///
     /// Does nothing unless the message has a [`serial`](Message::serial). It executes no command.
     pub fn observe(&self, message: Message) {
@@ -125,8 +122,8 @@ impl Chat {
     /// more than 8 seconds. If it ends first, send the line.
     ///
     /// Do not charge the line to the bot's flood control yet. With
-    /// [`Config::ping`](crate::Config::ping), the session bids for one line at a time, when the
-    /// previous one has been [sent](Self::handle_sent).
+    /// [`Config::ping`](crate::Config::ping), the session bids for one answer at a time, when the
+    /// previous one has been [sent](Self::handle_sent). All lines of an answer are released together.
     pub fn handle_output(&self, output: Output) {
         let (state, id) = (&mut *self.state(), output.id);
         let cause = output
@@ -196,19 +193,25 @@ impl Chat {
                 Some(true) => self.state().release_line(output.id, None),
                 Some(false) => self.state().discard_line(output.id),
                 None => {
-                    let decision = async {
-                        if stage == Stage::Error && output.is_unknown_command {
-                            self.bot().sleep(UNKNOWN_COMMAND_DELAY).await?;
-                        }
-                        task.yield_to_others(stage).await?;
-                        let claim = task.claim(stage, DECISION_TIMEOUT);
-                        self.decide(output.id, task.main_task(), stage, claim).await
-                    };
+                    let decision = self.decide_first_answer(&output, task, stage);
                     *verdict = Some(self.with_keepalive(decision).await?);
                 }
             }
         }
         Ok(())
+    }
+
+    /// Decides on the first line of an answer or an error. Returns `true` if it is sent.
+    async fn decide_first_answer(
+        &self,
+        output: &Output,
+        task: &MessageTask,
+        stage: Stage,
+    ) -> Result<bool, Error> {
+        task.yield_to_others(stage, output.is_unknown_command)
+            .await?;
+        let claim = task.claim(stage, CLAIM_TIMEOUT);
+        self.decide(output, task.main_task(), stage, claim).await
     }
 
     /// Decides on output without a cause, one line at a time, which keeps its order.
@@ -228,8 +231,8 @@ impl Chat {
             let task = self
                 .task(&output.target, &content, ANNOUNCEMENT_RETENTION)
                 .await?;
-            let claim = task.claim(Stage::Answer, DECISION_TIMEOUT);
-            let decision = self.decide(output.id, &task, Stage::Answer, claim);
+            let claim = task.claim(Stage::Answer, CLAIM_TIMEOUT);
+            let decision = self.decide(&output, &task, Stage::Answer, claim);
             self.with_keepalive(decision).await?;
         }
         Ok(())
@@ -239,11 +242,15 @@ impl Chat {
     /// returns `true` if the line is sent. In doubt, it is.
     async fn decide(
         &self,
-        output: u64,
+        output: &Output,
         task: &Task,
         stage: Stage,
         claim: impl Future<Output = Result<Outcome, Error>>,
     ) -> Result<bool, Error> {
+        if output.has_backlog {
+            self.bot().sleep(HEAD_START).await?;
+        }
+
         let turn = self.take_turn().await;
         let outcome = match select(pin!(claim), pin!(task.taken(stage))).await {
             Either::Left((outcome, _)) => outcome,
@@ -257,10 +264,10 @@ impl Chat {
 
         let mut state = self.state();
         match outcome {
-            Ok(Outcome::Won(claim)) => state.release_line(output, Some(claim)),
-            Ok(Outcome::TimedOut) | Err(_) => state.release_line(output, None),
+            Ok(Outcome::Won(claim)) => state.release_line(output.id, Some(claim)),
+            Ok(Outcome::TimedOut) | Err(_) => state.release_line(output.id, None),
             Ok(Outcome::Done) => {
-                state.discard_line(output);
+                state.discard_line(output.id);
                 return Ok(false);
             }
         }

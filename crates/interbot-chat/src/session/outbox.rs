@@ -36,6 +36,14 @@ pub(super) enum Priority {
 }
 
 impl Priority {
+    const ALL: [Self; 5] = [
+        Self::OwnerAnswer,
+        Self::TrustedAnswer,
+        Self::VisitorAnswer,
+        Self::Notice,
+        Self::Announcement,
+    ];
+
     pub(super) const fn of_answer(role: Role) -> Self {
         match role {
             Role::Owner => Self::OwnerAnswer,
@@ -144,6 +152,20 @@ impl State {
         }
     }
 
+    /// The integration's flood control can be slower than the session's. Output waits here and not
+    /// there, so that it does not hold up the bot's other lines. Only that for the owners goes on.
+    fn may_send(&self, priority: Priority) -> bool {
+        let is_for_owners = matches!(priority, Priority::OwnerAnswer | Priority::Notice);
+        is_for_owners || !self.delivery.has_queued(Source::Session)
+    }
+
+    fn pop(&mut self, priority: Priority) -> Option<Event> {
+        if !self.may_send(priority) {
+            return None;
+        }
+        self.outbox.pop(priority)
+    }
+
     fn next_output(&mut self, now: Duration) -> Next {
         let limits = self.config.limits;
         let rate = Rate {
@@ -161,14 +183,10 @@ impl State {
             return Next::Event(event);
         }
 
-        // The integration's flood control can be slower than the session's. Output waits here and
-        // not there, so that it keeps its priorities.
-        if self.delivery.has_queued(Source::Session) {
-            return Next::Idle;
-        }
         let has_ban_changes =
             self.bans.is_some() && self.channels.values().any(|list| list.has_changes());
-        if !has_ban_changes && self.outbox.queues.iter().all(VecDeque::is_empty) {
+        let mut sendable = Priority::ALL.into_iter().filter(|it| self.may_send(*it));
+        if !has_ban_changes && sendable.all(|priority| self.outbox.len(priority) == 0) {
             return Next::Idle;
         }
         if !self.outbox.pace.try_acquire(now, rate) {
@@ -186,9 +204,7 @@ impl State {
             if self.outbox.lines_since_notice >= MAX_LINES_BEFORE_NOTICE {
                 urgent[1..].rotate_right(1);
             }
-            event = urgent
-                .into_iter()
-                .find_map(|priority| self.outbox.pop(priority));
+            event = urgent.into_iter().find_map(|priority| self.pop(priority));
         }
         if event.is_none() && has_ban_changes {
             self.outbox.lines_since_ban = 0;
@@ -198,7 +214,7 @@ impl State {
                 .find_map(|list| list.take_change(limits.bans_per_line as usize));
         }
         if event.is_none() {
-            event = self.outbox.pop(Priority::Announcement);
+            event = self.pop(Priority::Announcement);
         }
 
         if self.config.ping

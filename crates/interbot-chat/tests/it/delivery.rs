@@ -4,7 +4,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use interbot::sim::Sim;
-use interbot_chat::{Channel, Event};
+use interbot_chat::{Channel, Event, Message, Role};
 
 use crate::plugin::{Connection, IrcBot, irc_bots, said};
 use crate::support::{CHANNEL, seconds};
@@ -95,6 +95,35 @@ fn long_answer_keeps_no_other_question_from_the_other_bot() {
 }
 
 #[test]
+fn throttled_bot_keeps_its_answer_until_it_freezes() {
+    Sim::run(1, async |sim| {
+        let bots = paced_bots(&sim, seconds(1)).await;
+        bots[0].connection.set(Connection::Stalled);
+        ask_for_numbers(&sim, &bots, 1, seconds(1)).await;
+        for _ in 0..10 {
+            bots[0].chat.handle_throttling();
+            assert_eq!(said(&bots, 1).await, [""; 0]);
+        }
+        assert_eq!(said(&bots, 4).await, ["0"]);
+    });
+}
+
+#[test]
+fn bot_with_a_backlog_leaves_the_answer_to_an_idle_one() {
+    Sim::run(1, async |sim| {
+        let bots = paced_bots(&sim, seconds(1)).await;
+        let cause = bots[0].hear("ann", "!dice");
+        bots[0].output_with("busy", |output| {
+            output.cause = cause;
+            output.has_backlog = true;
+        });
+        sim.sleep(seconds(1) / 2).await;
+        bots[1].answer("!dice", "idle");
+        assert_eq!(said(&bots, 10).await, ["idle"]);
+    });
+}
+
+#[test]
 fn disconnection_passes_the_answers_on_at_once() {
     Sim::run(1, async |sim| {
         let bots = paced_bots(&sim, seconds(1)).await;
@@ -118,17 +147,24 @@ fn late_refusal_gives_the_next_answer_to_the_other_bot() {
 }
 
 #[test]
-fn session_hands_over_one_line_at_a_time() {
+fn session_hands_over_one_line_at_a_time_except_for_owners() {
     Sim::run(1, async |sim| {
         let bots = irc_bots(&sim, ["teabot"]).await;
-        bots[0].line_interval.set(seconds(3));
+        let count_new_lines = || {
+            let events = bots[0].events.take().into_iter();
+            events.filter(|it| matches!(it, Event::Say(_))).count()
+        };
+        bots[0].connection.set(Connection::Stalled);
+
         for number in 0..4 {
             bots[0].hear("ann", &format!("!karma tea{number}"));
         }
-        assert_eq!(said(&bots, 2).await.len(), 1);
-        let events = bots[0].events.take().into_iter();
-        let handed_over = events.filter(|event| matches!(event, Event::Say(_)));
-        assert_eq!(handed_over.count(), 2);
-        assert_eq!(said(&bots, 10).await.len(), 3);
+        sim.sleep(seconds(1)).await;
+        assert_eq!(count_new_lines(), 1);
+
+        let question = Message::private("olga", "karma tea").with_role(Role::Owner);
+        bots[0].chat.handle_message(question);
+        sim.sleep(seconds(1)).await;
+        assert_eq!(count_new_lines(), 1);
     });
 }

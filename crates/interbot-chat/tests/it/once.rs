@@ -352,12 +352,12 @@ async fn hold(member: &IrcBot, stage: &str, kind_nick_and_text: &str) -> ClaimOu
 }
 
 #[test]
-fn member_that_never_releases_a_line_delays_its_answer_by_eight_seconds() {
+fn member_that_never_releases_a_line_delays_its_answer_by_twenty_seconds() {
     Sim::run(1, async |sim| {
         let bots = irc_bots(&sim, ["teabot", "mugbot"]).await;
         let _held = hold(&bots[1], "answer", "line ann !dice").await;
         bots[0].answer("!dice", "4");
-        assert_eq!(said(&bots, 7).await, [""; 0]);
+        assert_eq!(said(&bots, 19).await, [""; 0]);
         assert_eq!(said(&bots, 2).await, ["4"]);
         assert!(bots[0].has_logged(&bots[1]));
     });

@@ -725,7 +725,7 @@ export class Api {
 
   /**
    * Notes a message of a channel in which only one bot should answer, so that `chat.output` can
-   * name it as its cause. Pass in every message of that channel, before the plugins see it.
+   * name it as its cause. Pass in every message and notice there, before the plugins see it.
    */
   chatObserve(params: types.ChatObserveParams, options?: RequestOptions): Promise<null> {
     return this.#client.request("chat.observe", params, options);
@@ -774,11 +774,19 @@ export class Api {
    * Reports that a line has passed the bot's flood control, and is being written to the server.
    * It counts as delivered unless it is refused within a second.
    *
-   * The session releases few further lines before this report. If none comes for 4 seconds, it
-   * passes its answers to the other bots.
+   * If the bot has such lines, and reports neither this nor `chat.throttling` for 4 seconds,
+   * its answers pass to the other bots.
    */
   chatSent(params: types.ChatSentParams, options?: RequestOptions): Promise<null> {
     return this.#client.request("chat.sent", params, options);
+  }
+
+  /**
+   * Reports that lines are waiting for the bot's flood control. Call this every second while
+   * they do, from the loop that sends them: it shows that the bot is not frozen.
+   */
+  chatThrottling(params: types.ChatThrottlingParams, options?: RequestOptions): Promise<null> {
+    return this.#client.request("chat.throttling", params, options);
   }
 
   /**
@@ -822,7 +830,8 @@ export class Api {
    * Asks for the right to answer a message that the integration handles itself.
    *
    * One bot gets a number, may take as long as it needs, and must then send `chat.reply` or
-   * `chat.release`. The others get `null` when it has replied, or take over if it dies.
+   * `chat.release`. The others get `null` when it has replied, or after two minutes. They take
+   * over if it dies before that.
    */
   chatClaim(params: types.ChatClaimParams, options?: RequestOptions): Promise<number | null> {
     return this.#client.request("chat.claim", params, options);

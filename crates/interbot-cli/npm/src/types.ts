@@ -1551,9 +1551,9 @@ export interface ChatConfig {
    */
   owners?: Array<Array<string>>;
   /**
-   * `true` if the integration carries out `ping` events, and reports its joins, pongs, sent and
-   * refused lines, and disconnections. Set it on IRC: otherwise a muted bot silences the
-   * others, and a channel's replayed history is executed. Defaults to `false`.
+   * `true` if the integration carries out `ping` events, and reports its joins, pongs, sent,
+   * throttled and refused lines, and disconnections. Set it on IRC: otherwise a muted bot
+   * silences the others, and a channel's replayed history is executed. Defaults to `false`.
    */
   ping?: boolean;
   /**
@@ -1627,7 +1627,8 @@ export interface VerdictChatEvent {
 
 /**
  * Send `PING` to the IRC server, and report its `PONG`. It occurs only after a join, and with
- * the setting `ping`.
+ * the setting `ping`. It counts towards flood control, but should go first: the channel is
+ * ignored meanwhile.
  */
 export interface PingChatEvent {
   type: "ping";
@@ -1728,8 +1729,7 @@ export interface MigrateChatEvent {
  * Something that the integration must do. Its JSON form names the variant in the member `type`.
  *
  * The session's own output is paced, and ordered by priority. If the bot also sends other
- * lines, pass all of them through one flood control. A line with a `receipt` goes to the front
- * of that queue, because other bots are waiting for it.
+ * lines, pass all of them through one flood control, in order.
  */
 export type ChatEvent =
   | OpenedChatEvent
@@ -1806,6 +1806,11 @@ export interface ChatOutput {
    * the line is identified by its text.
    */
   cause?: number | null;
+  /**
+   * `true` if the line would have to wait for several others in the bot's queue. The other bots
+   * then get a head start of a second. Defaults to `false`.
+   */
+  has_backlog?: boolean;
   /**
    * `true` if the line reports an error, or replies to a command that no plugin has. It then
    * waits 2 seconds for a bot that has an answer. Defaults to `false`.
@@ -2653,6 +2658,12 @@ export interface ChatSentParams {
   network: string;
   /** The `receipt` of a `say` or `verdict` event. */
   receipt: number;
+}
+
+/** The parameters of `chat.throttling`. */
+export interface ChatThrottlingParams {
+  /** The network of a session that `chat.open` has started on this connection. */
+  network: string;
 }
 
 /** The parameters of `chat.disconnection`. */

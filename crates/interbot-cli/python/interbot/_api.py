@@ -1854,7 +1854,7 @@ class Api:
         message: types.ChatMessage,
     ) -> None:
         """Notes a message of a channel in which only one bot should answer, so that
-        `chat.output` can name it as its cause. Pass in every message of that channel, before
+        `chat.output` can name it as its cause. Pass in every message and notice there, before
         the plugins see it.
 
         Args:
@@ -1986,8 +1986,8 @@ class Api:
         """Reports that a line has passed the bot's flood control, and is being written to the
         server. It counts as delivered unless it is refused within a second.
 
-        The session releases few further lines before this report. If none comes for 4
-        seconds, it passes its answers to the other bots.
+        If the bot has such lines, and reports neither this nor `chat.throttling` for 4
+        seconds, its answers pass to the other bots.
 
         Args:
             network: The network of a session that `chat.open` has started on this connection.
@@ -1996,6 +1996,25 @@ class Api:
         reply: None = await self._client.request(
             "chat.sent",
             {"network": network, "receipt": receipt},
+            {},
+            None,
+        )
+        return reply
+
+    async def chat_throttling(
+        self,
+        *,
+        network: str,
+    ) -> None:
+        """Reports that lines are waiting for the bot's flood control. Call this every second
+        while they do, from the loop that sends them: it shows that the bot is not frozen.
+
+        Args:
+            network: The network of a session that `chat.open` has started on this connection.
+        """
+        reply: None = await self._client.request(
+            "chat.throttling",
+            {"network": network},
             {},
             None,
         )
@@ -2116,7 +2135,8 @@ class Api:
         """Asks for the right to answer a message that the integration handles itself.
 
         One bot gets a number, may take as long as it needs, and must then send `chat.reply`
-        or `chat.release`. The others get `None` when it has replied, or take over if it dies.
+        or `chat.release`. The others get `None` when it has replied, or after two minutes.
+        They take over if it dies before that.
 
         Args:
             network: The network of a session that `chat.open` has started on this connection.
@@ -2552,6 +2572,7 @@ class BlockingApi(Wrapper):
     chat_join = blocking(Api.chat_join)
     chat_pong = blocking(Api.chat_pong)
     chat_sent = blocking(Api.chat_sent)
+    chat_throttling = blocking(Api.chat_throttling)
     chat_disconnection = blocking(Api.chat_disconnection)
     chat_refusal = blocking(Api.chat_refusal)
     chat_update_channel = blocking(Api.chat_update_channel)

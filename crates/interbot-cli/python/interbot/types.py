@@ -1569,9 +1569,9 @@ class ChatConfig:
     prevents all bans.
     """
     ping: bool | None = None
-    """`true` if the integration carries out `ping` events, and reports its joins, pongs, sent
-    and refused lines, and disconnections. Set it on IRC: otherwise a muted bot silences the
-    others, and a channel's replayed history is executed. Defaults to `false`.
+    """`true` if the integration carries out `ping` events, and reports its joins, pongs, sent,
+    throttled and refused lines, and disconnections. Set it on IRC: otherwise a muted bot
+    silences the others, and a channel's replayed history is executed. Defaults to `false`.
     """
     prefix: str | None = None
     """The text that marks a message as a command. Defaults to `!`. If it is empty, the bot must
@@ -1651,7 +1651,8 @@ class VerdictChatEvent:
 @dataclass(frozen=True, kw_only=True)
 class PingChatEvent:
     """Send `PING` to the IRC server, and report its `PONG`. It occurs only after a join, and
-    with the setting `ping`.
+    with the setting `ping`. It counts towards flood control, but should go first: the channel
+    is ignored meanwhile.
     """
 
     type: Literal["ping"] = "ping"
@@ -1762,8 +1763,7 @@ ChatEvent: TypeAlias = OpenedChatEvent | SayChatEvent | VerdictChatEvent | PingC
 """Something that the integration must do. Its JSON form names the variant in the member `type`.
 
 The session's own output is paced, and ordered by priority. If the bot also sends other lines,
-pass all of them through one flood control. A line with a `receipt` goes to the front of that
-queue, because other bots are waiting for it.
+pass all of them through one flood control, in order.
 """
 
 
@@ -1829,6 +1829,10 @@ class ChatOutput:
     """The `serial` of the observed message that has caused the line. If a member has sent that
     message, the line is discarded. If it is older than 45 seconds, or is from another
     channel, the line is identified by its text.
+    """
+    has_backlog: bool | None = None
+    """`true` if the line would have to wait for several others in the bot's queue. The other
+    bots then get a head start of a second. Defaults to `false`.
     """
     is_error: bool | None = None
     """`true` if the line reports an error, or replies to a command that no plugin has. It then

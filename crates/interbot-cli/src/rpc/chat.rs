@@ -90,6 +90,12 @@ pub(super) fn register(methods: &mut Methods, migrator: Migrator) {
         },
     );
     methods.add(
+        "chat.throttling",
+        |session, ChatHandleThrottling { network }| {
+            ready(chat(&session, &network).map(|chat| chat.handle_throttling()))
+        },
+    );
+    methods.add(
         "chat.disconnection",
         |session, ChatHandleDisconnection { network }| {
             ready(chat(&session, &network).map(|chat| chat.handle_disconnection()))
@@ -453,7 +459,7 @@ parameters! {
     }
 
     /// Notes a message of a channel in which only one bot should answer, so that `chat.output` can
-    /// name it as its cause. Pass in every message of that channel, before the plugins see it.
+    /// name it as its cause. Pass in every message and notice there, before the plugins see it.
     ChatObserve in session {
         /// The message, with a `serial`.
         message: Message,
@@ -500,12 +506,16 @@ parameters! {
     /// Reports that a line has passed the bot's flood control, and is being written to the server.
     /// It counts as delivered unless it is refused within a second.
     ///
-    /// The session releases few further lines before this report. If none comes for 4 seconds, it
-    /// passes its answers to the other bots.
+    /// If the bot has such lines, and reports neither this nor `chat.throttling` for 4 seconds, its
+    /// answers pass to the other bots.
     ChatHandleSent in session {
         /// The `receipt` of a `say` or `verdict` event.
         receipt: u64,
     }
+
+    /// Reports that lines are waiting for the bot's flood control. Call this every second while they
+    /// do, from the loop that sends them: it shows that the bot is not frozen.
+    ChatHandleThrottling in session {}
 
     /// Reports that the connection to the server has ended, or that a line was dropped because
     /// there is none. The other bots then give all answers that do not count as delivered yet.
@@ -543,7 +553,8 @@ parameters! {
     /// Asks for the right to answer a message that the integration handles itself.
     ///
     /// One bot gets a number, may take as long as it needs, and must then send `chat.reply` or
-    /// `chat.release`. The others get `null` when it has replied, or take over if it dies.
+    /// `chat.release`. The others get `null` when it has replied, or after two minutes. They take
+    /// over if it dies before that.
     ChatClaim in session {
         /// The message. All bots must pass the same text, or an id.
         message: Message,
