@@ -73,13 +73,11 @@ namespace eval interbot {
         variable last_serial 0 cause {}
         # The id of the last held line, and the held lines with their queues, by id.
         variable last_output 0 held {}
-        # The held lines that the program has not got yet, and the seconds without a message from it.
-        variable waiting {} silence 0
-        # The lines to send, each with its queue and receipt, and the one that is in eggdrop's queue.
-        variable outgoing {} in_queue {}
-        # Whether another line has left since the program last got held lines, and the time in
-        # milliseconds at which flood control has forgotten the lines of the mode queue.
-        variable has_yielded 0 modes_until 0
+        # The seconds for which lines have been held without a message from the program.
+        variable silence 0
+        # For each of eggdrop's queues, the number of lines that have left it. For each receipt, the
+        # queue of its line, and the number with which that leaves.
+        variable sent_counts {mode 0 server 0 help 0} unsent {}
         # Whether this script is sending, and the nickname of the call that it is running.
         variable is_sending 0 caller ""
     }
@@ -177,7 +175,7 @@ proc interbot::without_sockets {command} {
 proc interbot::stop {} {
     variable pipe
     catch {close $pipe}
-    variable pipe "" has_started 0 session "" session_network "" on_result {} pongs {}
+    variable pipe "" has_started 0 session "" session_network "" on_result {} pongs {} unsent {}
     send_held
 }
 
@@ -336,7 +334,7 @@ proc interbot::handle_event {event} {
             putlog "interbot: [dict get $event text]"
             foreach handle [userlist $::interbot(owner-flag)] {
                 set nick [hand2nick $handle]
-                if {$nick ne ""} { send [to_eggdrop "NOTICE $nick :[dict get $event text]"] server "" }
+                if {$nick ne ""} { send [to_eggdrop "NOTICE $nick :[dict get $event text]"] help "" }
             }
         }
         ban {
@@ -376,7 +374,7 @@ proc interbot::say {line} {
     } else {
         set command "PRIVMSG $target :$text"
     }
-    send [to_eggdrop $command] server [dict get $line receipt]
+    send [to_eggdrop $command] help [dict get $line receipt]
 }
 
 # Tcl 8 stores an emoji as two surrogates, which eggdrop would send separately.
@@ -414,7 +412,8 @@ proc interbot::handle_message {from keyword arguments} {
 
     # The commands of other scripts win. In private, they can contain passwords.
     set type [expr {$channel eq "" ? "msg" : "pub"}]
-    if {$is_ctcp || [isignore $from] || [find_bind $type $word] ne ""} { return 0 }
+    if {$keyword eq "NOTICE" || $is_ctcp || [isignore $from]} { return 0 }
+    if {[find_bind $type $word] ne ""} { return 0 }
     if {[is_open]} {
         set message [list message [json_object {*}$fields]]
         chat permissions $message [list interbot::pass_if_permitted $message $handle $channel]
@@ -510,47 +509,27 @@ proc interbot::handle_output {queue line status} {
 
 # Holds a line back until its verdict. Returns 0 if too many are held.
 proc interbot::hold {line queue fields} {
-    variable last_output; variable held; variable waiting; variable outgoing
+    variable last_output; variable held
 
-    # Like eggdrop's queues, skip a line that is still waiting.
-    set earlier [concat [dict values $held] $outgoing]
-    if {$queue ne "noqueue" && ![set ::double-$queue]} {
-        if {[lsearch -exact -nocase -index 0 $earlier $line] >= 0} { return 1 }
+    # Held lines must not leave in a burst, which those of `putnow` would.
+    if {$queue eq "noqueue"} {
+        set queue mode
+    } elseif {![set ::double-$queue]} {
+        # Like eggdrop's queues, skip a line that is still waiting.
+        if {[lsearch -exact -nocase [dict values $held] [list $line $queue]] >= 0} { return 1 }
     }
-    if {[llength $earlier] >= ${::max-queue-msg}} { return 0 }
+    if {[dict size $held] >= ${::max-queue-msg}} { return 0 }
 
     if {[dict size $held] == 0} {
         after cancel interbot::watch_program
         after 1000 interbot::watch_program
     }
     dict set held [incr last_output] [list $line $queue]
-    set priority [lsearch {noqueue mode server help} $queue]
-    lappend waiting [list $priority $last_output [json_object id $last_output {*}$fields]]
 
-    # The script may go on to send a more urgent line.
-    after cancel interbot::submit_unless_busy
-    after 0 interbot::submit_unless_busy
+    set has_backlog [json_bool [expr {[lines_ahead $queue] > 1}]]
+    set output [json_object id $last_output has_backlog $has_backlog {*}$fields]
+    chat output [list output $output] "" [list interbot::handle_verdict $last_output 1 ""]
     return 1
-}
-
-# Passes the held lines to the program, which bids for them.
-proc interbot::submit_unless_busy {} {
-    variable waiting; variable in_queue; variable has_yielded
-
-    # The other bots wait only briefly for a line that this bot has won.
-    if {[is_busy_with_modes]} return
-
-    # Such a line goes to the front of eggdrop's queue. So that a busy channel cannot keep the lines
-    # for other places from ever leaving, one of those goes first.
-    set own_lines [expr {$in_queue ne ""}]
-    if {[queuesize] > $own_lines && !$has_yielded} return
-
-    foreach item [lsort -integer -index 0 $waiting] {
-        lassign $item priority id output
-        chat output [list output $output] "" [list interbot::handle_verdict $id 1 ""]
-    }
-    set waiting {}
-    set has_yielded 0
 }
 
 proc interbot::handle_verdict {output must_send receipt} {
@@ -562,105 +541,97 @@ proc interbot::handle_verdict {output must_send receipt} {
     }
     lassign [dict get $held $output] line queue
     dict unset held $output
-
-    # The other bots would not wait for the help queue, which comes after all other output.
-    set is_urgent [expr {$queue in {noqueue mode}}]
-    if {$must_send} { send $line [expr {$is_urgent ? "mode" : "server"}] $receipt }
+    if {$must_send} { send $line $queue $receipt }
 }
 
 # Runs once a second while lines are held.
 proc interbot::watch_program {} {
-    variable held; variable waiting; variable silence
+    variable held; variable silence
     if {[dict size $held] == 0} return
-    if {[dict size $held] > [llength $waiting]} { incr silence }
-    submit_unless_busy
+    incr silence
     if {[is_open]} { after 1000 interbot::watch_program } else send_held
 }
 
-# Returns the lines to eggdrop's queues. The session must not be open.
+# Sends all held lines without a verdict.
 proc interbot::send_held {} {
     variable held
-    foreach item [dict values $held] {
-        lassign $item line queue
-        [dict get {noqueue putquick mode putquick server putserv help puthelp} $queue] $line
-    }
-    variable held {} waiting {}
+    foreach item [dict values $held] { send {*}$item "" }
+    set held {}
 }
 
 # ---- flood control ----
 
-# Sends a line as soon as eggdrop's queue `server` or `mode` allows, and then reports `receipt`.
-proc interbot::send {line queue receipt} {
-    variable outgoing
-    if {[llength $outgoing] < ${::max-queue-msg}} { lappend outgoing [list $line $queue $receipt] }
-    feed_queue
-}
-
-# Puts one line at a time at the front of its queue. Several would leave in reverse order.
-proc interbot::feed_queue {} {
-    variable outgoing; variable in_queue; variable is_sending
-    if {$::server eq "" && [llength $outgoing]} handle_disconnection
-
-    while {[llength $outgoing]} {
-        # If its queue is empty, eggdrop has dropped the previous line.
-        if {$in_queue ne "" && [queuesize [lindex $in_queue 1]]} return
-
-        set outgoing [lassign $outgoing in_queue]
-        lassign $in_queue line queue
-        set is_sending 1
-        try {
-            if {$queue eq "mode"} { putquick $line -next } else { putserv $line -next }
-        } finally {
-            set is_sending 0
-        }
+# Returns the number of lines that would leave before a new one in `queue`.
+proc interbot::lines_ahead {queue} {
+    switch -- $queue {
+        mode { queuesize mode }
+        server { expr {[queuesize mode] + [queuesize server]} }
+        help { queuesize }
     }
 }
 
-# Eggdrop calls this just before it writes a line, which is then still in its queue.
+# Appends a line to one of eggdrop's queues, and reports `receipt` when it leaves.
+proc interbot::send {line queue receipt} {
+    variable sent_counts; variable unsent; variable is_sending
+    if {$::server eq ""} {
+        chat disconnection {}
+        return
+    }
+
+    if {$receipt ne ""} {
+        if {[dict size $unsent] == 0} {
+            after cancel interbot::watch_queues
+            after 1000 interbot::watch_queues
+        }
+        # Eggdrop can shorten or merge lines, so they are recognised by their position.
+        set number [expr {[dict get $sent_counts $queue] + [queuesize $queue] + 1}]
+        dict set unsent $receipt [list $queue $number]
+    }
+
+    set is_sending 1
+    try {
+        [dict get {mode putquick server putserv help puthelp} $queue] $line
+    } finally {
+        set is_sending 0
+    }
+}
+
+# Eggdrop calls this just before it writes a line.
 proc interbot::handle_sent {queue line status} {
-    variable in_queue; variable has_yielded; variable modes_until
+    variable sent_counts; variable unsent
+    # These have not been in a queue.
     if {$queue eq "noqueue" || [regexp -nocase {^P[IO]NG} $line]} { return 0 }
 
-    lassign $in_queue own_line own_queue receipt
-    if {$queue eq $own_queue && [regexp -nocase {^(PRIVMSG|NOTICE) } $line]} {
-        set in_queue {}
-        after 0 [list interbot::report_sent $receipt]
-    } else {
-        set has_yielded 1
-        if {$queue eq "mode"} {
-            set debt [expr {[mode_debt] + 1000 * ${::msg-rate}}]
-            set modes_until [expr {[clock milliseconds] + $debt}]
-        }
-        after 0 interbot::submit_unless_busy
+    dict incr sent_counts $queue
+    dict for {receipt position} $unsent {
+        lassign $position its_queue number
+        if {$its_queue eq $queue && $number <= [dict get $sent_counts $queue]} { report_sent $receipt }
     }
-    after 0 interbot::feed_queue
     return 0
 }
 
-# Eggdrop sends four lines of its mode queue at once, and forgets one every `msg-rate` seconds.
-# Returns the milliseconds until it has forgotten all.
-proc interbot::mode_debt {} {
-    variable modes_until
-    set now [clock milliseconds]
-    # The upper bound also matters after the clock was set back.
-    set modes_until [expr {min(max($modes_until, $now), $now + 4000 * ${::msg-rate})}]
-    expr {$modes_until - $now}
-}
-
-# The server queue waits for the mode queue, and then until all but one line are forgotten.
-proc interbot::is_busy_with_modes {} {
-    variable in_queue
-    set own_lines [expr {[lindex $in_queue 1] eq "mode"}]
-    expr {[queuesize mode] > $own_lines || [mode_debt] > 2000 * ${::msg-rate}}
+# Runs once a second while lines with a receipt are in eggdrop's queues.
+proc interbot::watch_queues {} {
+    variable unsent
+    # Eggdrop skips a line that is waiting already, and then never reaches its position.
+    dict for {receipt position} $unsent {
+        if {[queuesize [lindex $position 0]] == 0} { report_sent $receipt }
+    }
+    if {[dict size $unsent] == 0} return
+    chat throttling {}
+    after 1000 interbot::watch_queues
 }
 
 proc interbot::report_sent {receipt} {
-    if {$receipt ne ""} { chat sent [list receipt $receipt] }
+    variable unsent
+    if {$receipt eq ""} return
+    dict unset unsent $receipt
+    chat sent [list receipt $receipt]
 }
 
 # Eggdrop empties its queues too.
 proc interbot::handle_disconnection {args} {
-    variable outgoing {} in_queue {}
+    variable unsent {}
     chat disconnection {}
     schedule_synchronise
 }
@@ -888,6 +859,7 @@ proc interbot::run_offer {name text nick} {
 
 # With `exclusive-binds`, a `pubm` bind would disable the commands of all other scripts.
 bind raw - PRIVMSG interbot::handle_message
+bind raw - NOTICE interbot::handle_message
 bind dcc - interbot interbot::handle_party_line
 bind raw - PONG interbot::handle_pong
 bind out - "% queued" interbot::handle_output

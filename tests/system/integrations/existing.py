@@ -11,6 +11,7 @@ from testbed import until
 from .irc import CHANNEL
 
 FRAMEWORKS = ["limnoria", "sopel", "eggdrop"]
+TWINS = ["one", "two"]
 # Eggdrop's only stock public command is `seen`, so it also gets a script of the usual kind.
 EGGDROP_SCRIPT = r"""
     loadmodule seen
@@ -87,6 +88,14 @@ def await_links(server, *names):
         until(lambda bot=bot: bot.per_author("chat-nicks").len() == len(names))
 
 
+def start_twins(server, kind, **options):
+    """Starts a bot and its standby, which answer once."""
+    link(server.testbed, *TWINS)
+    for name in TWINS:
+        start(server, kind, name, once=True, **options)
+    await_links(server, *TWINS)
+
+
 def serve_site(testbed, items=()):
     """Returns the URL of a site that has a page at `/page`, and a feed of `items` at `/feed`."""
 
@@ -110,7 +119,8 @@ class Questions:
     """Asks the bots in a channel for numbers, and finds their answers."""
 
     def __init__(self, user, channel=CHANNEL):
-        self._user, self._channel = user, channel
+        self._user = user
+        self._channel = channel
         self._since = len(user.lines)
         self._asked_at = {}
 

@@ -11,7 +11,7 @@ from interbot.types import ChatConfig
 from testbed import until
 
 from .deployment import QUIET_PERIOD
-from .existing import await_links, link, start
+from .existing import start, start_twins
 from .irc import CHANNEL, PartyLine
 from .test_bans import Voters, start_as_operator
 
@@ -111,12 +111,9 @@ def test_bot_answers_although_the_program_refuses_its_settings(server):
     assert server.ann.answers("!calc 1+1") == ["ann: 2"]
 
 
-def test_line_with_half_a_surrogate_pair_is_answered_once(testbed, server):
-    ann, names = server.ann, ["one", "two"]
-    link(testbed, *names)
-    for name in names:
-        start(server, "eggdrop", name, once=True)
-    await_links(server, *names)
+def test_line_with_half_a_surrogate_pair_is_answered_once(server):
+    ann = server.ann
+    start_twins(server, "eggdrop")
     since = len(ann.lines)
     for nick in [b"a\xed\xa0\x80", b"\xed\xb0\x80\xed\xa0\x80b"]:
         ann.send(b"PRIVMSG #tea :!seen " + nick)
@@ -140,8 +137,10 @@ def test_answering_once_skips_waiting_duplicates_and_keeps_priorities(server):
     since = ann.say(CHANNEL, "!help")
     ann.expect(since, "help 6")
     time.sleep(QUIET_PERIOD)
-    expected = ["quick", *(f"help {number}" for number in range(7))]
-    assert [line.text for line in ann.find(since, target=CHANNEL)] == expected
+    lines = [line.text for line in ann.find(since, target=CHANNEL)]
+    # The first line can leave before the others are released.
+    assert lines.index("quick") <= 1
+    assert [line for line in lines if line != "quick"] == [f"help {number}" for number in range(7)]
 
 
 def test_owners_hostmask_is_not_enough_for_the_owners_commands(testbed, server):
@@ -169,7 +168,7 @@ def test_program_does_not_inherit_eggdrops_sockets(testbed, server):
     assert eggdrops and eggdrops.isdisjoint(sockets(testbed.program_pid("egg")))
 
 
-def test_bot_that_has_just_sent_modes_doubles_no_answer(testbed, server):
+def test_bot_that_has_just_sent_modes_doubles_no_answer(server):
     script = """
         bind pub - !busy busy
         proc busy {nick uhost handle channel text} {
@@ -177,8 +176,28 @@ def test_bot_that_has_just_sent_modes_doubles_no_answer(testbed, server):
             putserv "PRIVMSG $channel :done"
         }
     """
-    link(testbed, "one", "two")
-    for name in "one", "two":
-        start(server, "eggdrop", name, once=True, code=script)
-    await_links(server, "one", "two")
+    start_twins(server, "eggdrop", code=script)
     assert server.ann.answers("!busy") == ["done"]
+
+
+def test_flood_of_commands_delays_no_kick(server):
+    ann = server.ann
+    script = """
+        bind pub - !kick kick
+        proc kick {nick uhost handle channel text} { putserv "KICK $channel $text" }
+    """
+    start(server, "eggdrop", "egg", once=True, code=script)
+    server.await_bots("egg")
+    eve = server.user("eve")
+    ann.send(f"MODE {CHANNEL} +o egg")
+    time.sleep(2 * QUIET_PERIOD)
+
+    since = len(ann.lines)
+    for number in range(10):
+        eve.say(CHANNEL, f"!calc {number}+0")
+        eve.say(CHANNEL, f"!interbot nonsense{number}")
+    ann.expect(since, "nonsense9", nick="eve")
+    since = ann.say(CHANNEL, "!kick eve")
+    kick = ann.expect(since, command="KICK")
+    answers = ann.find(since, nick="egg", command="PRIVMSG")
+    assert len([line for line in answers if line.time < kick.time]) <= 1

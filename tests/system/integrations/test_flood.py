@@ -12,7 +12,7 @@ import pytest
 from testbed import until
 
 from .deployment import QUIET_PERIOD
-from .existing import FRAMEWORKS, Questions, await_links, calculate, link, report, start
+from .existing import FRAMEWORKS, Questions, calculate, report, start, start_twins
 from .irc import CHANNEL, InspIrcd
 
 pytestmark = pytest.mark.integrations
@@ -33,12 +33,9 @@ def start_control(server, kind):
 @pytest.mark.parametrize("kind", FRAMEWORKS)
 def test_two_bots_answer_100_quick_questions_once_and_sooner_than_one(testbed, kind, fakelag):
     server = InspIrcd(testbed, fakelag)
-    ann, names = server.ann, ["one", "two"]
-    link(testbed, *names)
+    ann = server.ann
     start_control(server, kind)
-    for name in names:
-        start(server, kind, name, once=True)
-    await_links(server, *names)
+    start_twins(server, kind)
     time.sleep(REST_PERIOD)
 
     linked, control = Questions(ann), Questions(ann, CONTROL)
@@ -75,8 +72,9 @@ def test_load_that_the_control_bears_disconnects_no_linked_bot(testbed, kind, fa
         ann.say(CHANNEL if number % 2 else "bot", f"!interbot nonsense{number}")
         time.sleep(1.05)
 
+    # Eggdrop sends a line every two seconds, and has 120 to send.
+    until(lambda: not control.unanswered() and not linked.unanswered(), 300)
     assert ann.find(contains="nonsense", nick="bot")
-    assert control.unanswered() < 60 and linked.unanswered() < 60
     assert not ann.find(command="QUIT")
 
 
@@ -90,10 +88,11 @@ def test_irc_bot_charges_notices_and_answers_to_one_budget(testbed):
     server.irc_bot("bot")
     server.await_bots("bot")
     for clone in clones:
-        clone.say(CHANNEL, "hello")
+        clone.say(CHANNEL, "!karma tea")
 
     for name in "one", "two", "three":
         testbed.open(name, voter.invite("voter"))
+    until(lambda: len(ann.find(contains="has karma")) == len(clones))
     until(lambda: all(len(clone.find(command="NOTICE", nick="bot")) >= 3 for clone in clones))
     assert not ann.find(command="QUIT")
 
@@ -134,3 +133,30 @@ def test_busy_channel_does_not_keep_a_private_answer_back(testbed, kind):
             ann.say("bot", "!calc 111*9")
         time.sleep(0.5)
     assert ann.find(contains="999", target="ann")
+
+
+@pytest.mark.parametrize("kind", ["limnoria", "eggdrop"])
+def test_bot_with_a_long_queue_repeats_no_answer(testbed, kind):
+    server = InspIrcd(testbed)
+    ann = server.ann
+    long_reply = {
+        "limnoria": """
+            def manual(self, irc, msg, args):
+                for number in range(52):
+                    irc.reply(f"page {number}")
+        """,
+        "eggdrop": """
+            bind msg - manual manual
+            proc manual {nick args} {
+                for {set n 26} {$n < 52} {incr n} { puthelp "NOTICE $nick :page $n" }
+            }
+        """,
+    }
+    start_twins(server, kind, code=long_reply[kind])
+    ann.expect(ann.say("one", "manual"), "page")
+
+    def await_end_of_reply():
+        ann.expect(contains="page 51")
+
+    answers = calculate(ann, range(3), 3, QUIET_PERIOD, end=await_end_of_reply)
+    assert [[nick for nick, _ in found] for found in answers] == [["two"]] * 3

@@ -10,7 +10,16 @@ import pytest
 from testbed import until
 
 from .deployment import QUIET_PERIOD
-from .existing import FRAMEWORKS, await_links, calculate, link, report, serve_site, start
+from .existing import (
+    FRAMEWORKS,
+    await_links,
+    calculate,
+    link,
+    report,
+    serve_site,
+    start,
+    start_twins,
+)
 from .irc import CHANNEL, InspIrcd
 
 pytestmark = pytest.mark.integrations
@@ -41,11 +50,8 @@ def test_three_frameworks_answer_each_of_200_lines_once(testbed):
 @pytest.mark.parametrize("kind", FRAMEWORKS)
 def test_standby_loses_only_what_is_written_into_a_dying_connection(testbed, kind, fakelag):
     server = InspIrcd(testbed, fakelag)
-    ann, names = server.ann, ["one", "two"]
-    link(testbed, *names)
-    for name in names:
-        start(server, kind, name, once=True)
-    await_links(server, *names)
+    ann = server.ann
+    start_twins(server, kind)
     process = testbed.processes["one"]
 
     def send_signal(number):

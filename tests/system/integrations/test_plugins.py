@@ -7,13 +7,12 @@ import pytest
 from testbed import until
 
 from .deployment import QUIET_PERIOD
-from .existing import FRAMEWORKS, await_links, link, start
+from .existing import FRAMEWORKS, TWINS, await_links, link, start, start_twins
 from .irc import CHANNEL, InspIrcd, IrcServer
 
 pytestmark = pytest.mark.integrations
 
 OTHER_CHANNEL = "#milk"
-TWINS = ["one", "two"]
 
 RELAY = {
     "limnoria": """
@@ -58,6 +57,25 @@ RANDOM_TRIGGER = {
         }
     """,
 }
+NOTICE_ECHO = {
+    "limnoria": """
+        def doNotice(self, irc, msg):
+            if msg.channel:
+                irc.queueMsg(ircmsgs.notice(msg.channel, f"<{msg.nick}> {msg.args[1]}"))
+    """,
+    "sopel": """
+        @plugin.event("NOTICE")
+        @plugin.require_chanmsg
+        def echo(bot, trigger):
+            bot.notice(f"<{trigger.nick}> {trigger}", trigger.sender)
+    """,
+    "eggdrop": """
+        bind notc - * echo_notice
+        proc echo_notice {nick uhost handle text target} {
+            if {[validchan $target]} { putserv "NOTICE $target :<$nick> $text" }
+        }
+    """,
+}
 SLOW_COMMAND = """
     @plugin.command("bug")
     def bug(bot, trigger):
@@ -75,13 +93,6 @@ CATCH_ALL = {
         proc catch_all {nick uhost handle channel text} { putserv "PRIVMSG $channel :no idea" }
     """,
 }
-
-
-def start_twins(server, kind, **options):
-    link(server.testbed, *TWINS)
-    for name in TWINS:
-        start(server, kind, name, once=True, **options)
-    await_links(server, *TWINS)
 
 
 def heard(user, since):
@@ -107,6 +118,17 @@ def test_relay_and_its_standby_pass_a_line_on_once(testbed, kind):
     time.sleep(QUIET_PERIOD)
 
     assert heard(ann, ann.say(CHANNEL, "hello")) == [(OTHER_CHANNEL, "<ann> hello")]
+
+
+@pytest.mark.parametrize("kind", FRAMEWORKS)
+def test_bots_do_not_react_to_each_others_notices(testbed, kind):
+    server = InspIrcd(testbed)
+    ann = server.ann
+    start_twins(server, kind, code=NOTICE_ECHO[kind])
+    ann.send(f"NOTICE {CHANNEL} :hello")
+    ann.expect(command="NOTICE", target=CHANNEL)
+    time.sleep(2 * QUIET_PERIOD)
+    assert [line.text for line in ann.find(command="NOTICE", target=CHANNEL)] == ["<ann> hello"]
 
 
 def test_relay_between_networks_and_its_standby_pass_a_line_on_once(testbed):
@@ -162,6 +184,18 @@ def test_limnorias_that_do_not_know_a_command_yield_to_a_bot_that_does(testbed):
     assert "a nuisance" in factoid
     [fallback] = ann.answers("!zebra")
     assert "no idea" in fallback or "not a valid command" in fallback
+
+
+def test_limnoria_without_a_factoid_yields_to_one_that_has_it(testbed):
+    server = InspIrcd(testbed)
+    link(testbed, "facts", "plain")
+    start(server, "limnoria", "facts", once=True, plugins=["Factoids"])
+    start(server, "limnoria", "plain", once=True)
+    await_links(server, "facts", "plain")
+    server.ann.ask("facts", f"learn {CHANNEL} tea is hot", "succeeded")
+    for _ in range(4):
+        [answer] = server.ann.answers("!tea")
+        assert "hot" in answer
 
 
 @pytest.mark.parametrize("kind", CATCH_ALL)

@@ -97,15 +97,14 @@ class Session(abc.ABC):
 
     @abc.abstractmethod
     def send(self, line, receipt):
-        """Sends a line that was held back as soon as flood control allows, and reports that."""
-
-    @abc.abstractmethod
-    def discard(self, line):
-        """Notes that a line that was held back is not sent."""
+        """Passes a line that was held back to flood control, and reports when it has left."""
 
     @abc.abstractmethod
     def handle_event(self, event):
         """Carries out any other event of the session."""
+
+    def discard(self, line):  # noqa: B027
+        """Notes that a line that was held back is not sent."""
 
     def close(self):
         self._is_closed = True
@@ -130,8 +129,8 @@ class Session(abc.ABC):
         if receipt is not None:
             self.request("sent", receipt=receipt)
 
-    def track_delivery(self, command, arguments, is_own):
-        """Reports a message from the server that tells which lines have arrived, or are history."""
+    def report_server_message(self, command, arguments, is_own):
+        """Reports a join, a `PONG`, a refused line or the end of the connection."""
         if command == "JOIN" and is_own:
             self.request("join", channel=arguments[0])
         elif command == "PONG":
@@ -171,14 +170,14 @@ class Session(abc.ABC):
             self.request("result", nick=target, text=_encodable(text))
         return is_result
 
-    def hold(self, line, target, text, **cause):
+    def hold(self, line, target, text, **fields):
         """Holds `line` back until its verdict. Returns `False` if it must be sent now.
 
-        `cause` has further fields of a `ChatOutput`.
+        `fields` are further fields of a `ChatOutput`.
         """
         if not self.is_open:
             return False
-        output = ChatOutput(id=next(_numbers), target=target, text=_encodable(text), **cause)
+        output = ChatOutput(id=next(_numbers), target=target, text=_encodable(text), **fields)
         self._held[output.id] = line
         self.program.submit(self._ask, output)
         return True

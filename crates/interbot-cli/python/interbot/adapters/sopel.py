@@ -50,7 +50,8 @@ class Cause(threading.local):
 class Outgoing(threading.local):
     """Whether the current thread sends lines that need no verdict, and the receipt of the next."""
 
-    is_released, receipt = False, None
+    is_released = False
+    receipt = None
 
 
 class Interbot:
@@ -61,7 +62,8 @@ class Interbot:
 
     def __init__(self, sopel):
         self.sopel, self.settings, self.session = sopel, sopel.settings.interbot, None
-        self._cause, self._wrappers = Cause(), base.Wrappers()
+        self._cause = Cause()
+        self._wrappers = base.Wrappers()
         self.program = base.Program(
             LOGGER,
             Path(sopel.settings.homedir) / f"{sopel.settings.basename}.interbot",
@@ -141,9 +143,9 @@ class Interbot:
     def _on_dispatch(self, line):
         session, is_own = self.session, line.nick == self.sopel.nick
         if session:
-            session.track_delivery(line.event, line.args, is_own)
-            is_chat = line.event == "PRIVMSG" and line.ctcp in (None, "ACTION") and not is_own
-            if is_chat and self._answers_once(line.sender):
+            session.report_server_message(line.event, line.args, is_own)
+            is_chat = line.event in ("PRIVMSG", "NOTICE") and line.ctcp in (None, "ACTION")
+            if is_chat and not is_own and line.sender and self._answers_once(line.sender):
                 user = self.sopel.users.get(line.nick)
                 trigger = Trigger(self.sopel.settings, line, None, user and user.account)
                 # Sopel removes `ACTION` from a trigger's text, which the other bots do not.
@@ -255,14 +257,8 @@ class Session(base.Session):
         self._sopel, self._channels = sopel, set()
         self.outgoing = Outgoing()
         self._budget = FloodBudget(sopel.settings.core)
-
-        # Both queues hold functions that send a line, each with its receipt.
-        self._own_lines, self._released_lines = queue.SimpleQueue(), queue.SimpleQueue()
-        for arguments in [
-            (self._own_lines, self._await_room),
-            (self._released_lines, self._await_interval),
-        ]:
-            threading.Thread(target=self._send_lines, args=arguments, daemon=True).start()
+        self._own_lines = self._start_sender(self._await_room)
+        self._released_lines = self._start_sender(self._await_interval)
 
         announced = sopel.memory.get("interbot_network") or sopel.isupport.get("NETWORK")
         self.network = announced or base.DEFAULT_NETWORK
@@ -284,9 +280,6 @@ class Session(base.Session):
     def send(self, line, receipt):
         self._released_lines.put((line, receipt))
 
-    def discard(self, line):
-        """Sopel has not seen the line."""
-
     def note_command(self):
         """Must be called on the thread that has just written a command to the server."""
         self._budget.charge()
@@ -299,7 +292,8 @@ class Session(base.Session):
             case "opened":
                 self.synchronise()
             case "ping":
-                self._queue_own(partial(sopel.write, ["PING", event.token]))
+                # The bot ignores the channel until the answer, so this must not come last.
+                self.send(partial(sopel.write, ["PING", event.token]), None)
             case "say" if event.action:
                 self._queue_own(partial(sopel.action, event.text, event.target), event.receipt)
             case "say":
@@ -325,6 +319,12 @@ class Session(base.Session):
     def _await_interval(self):
         """Another plugin's lines must not leave in a burst, but are not held up by other output."""
         time.sleep(min(self._budget.delay(), self._budget.interval))
+
+    def _start_sender(self, wait):
+        """Returns a queue for functions that send a line, each with its receipt."""
+        lines = queue.SimpleQueue()
+        threading.Thread(target=self._send_lines, args=[lines, wait], daemon=True).start()
+        return lines
 
     def _send_lines(self, lines, wait):
         self.outgoing.is_released = True

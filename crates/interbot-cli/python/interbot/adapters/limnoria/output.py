@@ -1,8 +1,6 @@
 """Finds the cause of each line that a plugin sends, and holds the line back until its verdict.
 
-A line passes Limnoria's queue twice. It is held back when its turn comes, which keeps it in order
-with the lines for other places, and costs nothing. If this bot wins, it returns to the front of the
-queue, and flood control charges for it when it leaves.
+A line is held back before Limnoria's queue, so flood control charges only for those that are sent.
 """
 
 import threading
@@ -10,7 +8,7 @@ import traceback
 from functools import partial
 from typing import NamedTuple
 
-from supybot import ircmsgs, ircutils, world
+from supybot import ircutils, schedule, world
 
 from interbot.types import ChatSender
 
@@ -18,11 +16,16 @@ from .. import base
 from . import offers
 from .main_thread import call_on_main_thread
 
-# The tags of a received message: what the plugin has observed, whether all plugins that can have an
-# answer for its command have passed, and whether another bot has sent the reply to it.
-OBSERVED, IS_UNKNOWN, IS_LOST = "interbotObserved", "interbotIsUnknown", "interbotIsLost"
-# The tags of a line to send: its origin, whether it needs no further verdict, and its receipt.
-ORIGIN, IS_RELEASED, RECEIPT = "interbotOrigin", "interbotIsReleased", "interbotReceipt"
+# The tag of a received message with its `Observed`.
+OBSERVED = "interbotObserved"
+# The tag of a command for which no plugin has an answer.
+IS_UNKNOWN = "interbotIsUnknown"
+# The tag of a message whose reply another bot has sent.
+IS_LOST = "interbotIsLost"
+# The tag of a released line with its receipt.
+RECEIPT = "interbotReceipt"
+# A queue of this many lines delays a further one by at least as long as the others' head start.
+BACKLOG = 2
 
 
 class Observed(NamedTuple):
@@ -33,14 +36,6 @@ class Observed(NamedTuple):
     is_from_owner: bool
     # The start of each note that the message makes the plugin Later deliver.
     notes: list[str]
-
-
-class Origin(NamedTuple):
-    """The circumstances in which a line was queued."""
-
-    cause: ircmsgs.IrcMsg | None = None
-    is_error: bool = False
-    is_unknown_command: bool = False
 
 
 class Current(threading.local):
@@ -69,39 +64,34 @@ class Output:
         self._plugin = plugin
         self._session = session
         self._irc = irc
-        # The time from which flood control counts, as of the last line that has really left.
-        self._last_take = irc.lastTake
+        self._queue = irc.queueMsg
 
         self._wrappers = base.Wrappers()
         self._feed = self._wrappers.wrap(irc, "feedMsg", self._on_feed)
         for name in "queueMsg", "sendMsg":
             self._wrappers.wrap(irc, name, partial(self._on_queue, getattr(irc, name)))
+        schedule.addPeriodicEvent(self._report_throttling, 1, name=self, now=False)
 
     def close(self):
+        schedule.removePeriodicEvent(self)
         self._wrappers.close()
 
     def release(self, msg, receipt):
-        """Queues a line ahead of all other messages and notices, but behind modes and kicks."""
         if not self._irc.afterConnect:
             self._session.request("disconnection")
             return
-        msg.tag(IS_RELEASED)
         msg.tag(RECEIPT, receipt)
-        self._irc.queue.normal.enqueue(msg)
+        if not self._queue(msg):
+            # Limnoria has dropped the line, because the same one is waiting already.
+            self._session.report_sent(receipt)
 
     def discard(self, msg):
         if question := msg.tagged("inReplyTo"):
             question.tag(IS_LOST)
 
-    def filter(self, msg):
-        """Returns a line that flood control has let through, or `None` if it is held back."""
-        if msg.tagged(IS_RELEASED):
-            self._session.report_sent(msg.tagged(RECEIPT))
-        elif self._hold(msg):
-            self._irc.lastTake = self._last_take
-            return None
-        self._last_take = self._irc.lastTake
-        return msg
+    def _report_throttling(self):
+        if self._irc.queue and self._irc.driver.connected:
+            self._session.request("throttling")
 
     def _on_feed(self, *arguments, **options):
         outer = current.message
@@ -111,69 +101,50 @@ class Output:
             current.message = outer
 
     def _on_queue(self, queue, msg):
-        if not _is_text(msg):
+        """Runs on the thread of the plugin that sends `msg`."""
+        if msg.command not in ("PRIVMSG", "NOTICE") or len(msg.args) != 2:
             return queue(msg)
+
         if self._session.capture(*msg.args):
             # Limnoria stores the rest of a long reply after it has queued the start.
             call_on_main_thread(offers.forget_caller, msg.args[0])
             return True
-        msg.tag(ORIGIN, _find_origin(msg))
-        return queue(msg)
+        return self._hold(msg) or queue(msg)
 
     def _hold(self, msg):
-        # The lines of a batch must follow its start at once.
-        if not _is_text(msg) or "batch" in msg.server_tags:
-            return False
-
-        target = msg.channel or msg.args[0]
-        origin = msg.tagged(ORIGIN) or Origin()
-        observed = origin.cause and origin.cause.tagged(OBSERVED)
-        is_reaction = observed and (msg.channel or ircutils.strEqual(target, origin.cause.nick))
-        if not (is_reaction or self._plugin.answers_once(self._irc, msg.channel)):
+        target = self._irc.stripChannelPrefix(msg.args[0])
+        channel = target if self._irc.isChannel(target) else None
+        cause = current.message or msg.tagged("inReplyTo")
+        observed = cause and cause.tagged(OBSERVED)
+        is_reaction = observed and (channel or ircutils.strEqual(target, cause.nick))
+        if not (is_reaction or self._plugin.answers_once(self._irc, channel)):
             return False
 
         self._plugin.poll_often()
-        text = msg.args[1]
-        return self._session.hold(msg, target, text, **self._describe_cause(origin, observed, text))
+        fields = self._describe_cause(msg, cause, observed) if observed else {}
+        has_backlog = len(self._irc.queue) >= BACKLOG
+        return self._session.hold(msg, target, msg.args[1], has_backlog=has_backlog, **fields)
 
-    def _describe_cause(self, origin, observed, text):
+    def _describe_cause(self, msg, cause, observed):
         """Returns the fields of a `ChatOutput`. Without any, the line is matched by its text."""
         # No other answer may replace a note.
-        if not observed or any(note in text for note in observed.notes):
+        if any(note in msg.args[1] for note in observed.notes):
             return {}
-        if observed.session is self._session:
-            return {
-                "cause": observed.serial,
-                "is_error": origin.is_error,
-                "is_unknown_command": origin.is_unknown_command,
-            }
-        if observed.is_from_owner:
-            return {}
+        if observed.session is not self._session:
+            sender = ChatSender(network=observed.session.network, nick=cause.nick)
+            return {} if observed.is_from_owner else {"relayed_from": sender}
+
+        # Plugins such as Factoids and Dunno say "I don't know" as an ordinary reply.
+        frames = traceback.walk_stack(None)
+        is_fallback = any(frame.f_code.co_name == "invalidCommand" for frame, _ in frames)
+        is_error = is_fallback or bool(cause.tagged("isError"))
+        # `more` continues the reply to an earlier question. Each bot cuts that at other places, so
+        # the bot that has begun it should go on.
+        question = msg.tagged("inReplyTo")
+        continues_lost_reply = bool(question and question is not cause and question.tagged(IS_LOST))
+
         return {
-            "relayed_from": ChatSender(network=observed.session.network, nick=origin.cause.nick)
+            "cause": observed.serial,
+            "is_error": is_error or continues_lost_reply,
+            "is_unknown_command": is_error and bool(cause.tagged(IS_UNKNOWN)),
         }
-
-
-def _is_text(msg):
-    return msg.command in ("PRIVMSG", "NOTICE") and len(msg.args) == 2
-
-
-def _find_origin(msg):
-    """Must be called on the thread that queues `msg`."""
-    question = msg.tagged("inReplyTo")
-    cause = current.message or question
-    if not cause:
-        return Origin()
-
-    # Plugins such as Factoids and Dunno say "I don't know" as an ordinary reply.
-    frames = traceback.walk_stack(None)
-    is_fallback = any(frame.f_code.co_name == "invalidCommand" for frame, _ in frames)
-    # `more` continues the reply to an earlier question. Each bot cuts that at other places, so the
-    # bot that has begun it should go on.
-    continues_lost_reply = question is not cause and question and question.tagged(IS_LOST)
-
-    return Origin(
-        cause,
-        is_error=bool(cause.tagged("isError") or is_fallback or continues_lost_reply),
-        is_unknown_command=bool(is_fallback and cause.tagged(IS_UNKNOWN)),
-    )

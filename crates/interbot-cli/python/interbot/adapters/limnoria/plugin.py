@@ -49,7 +49,7 @@ class Interbot(callbacks.Plugin):
         super().die()
 
     def callPrecedence(self, irc):
-        """Comes late, to get only the commands that no plugin knows, and unfiltered output."""
+        """Comes late, to get only the commands that no plugin knows, and every line that leaves."""
         others = [plugin for plugin in irc.callbacks if plugin is not self]
         later = [it for it in others if it.name() == "Dunno" or self in it.callPrecedence(irc)[0]]
         return [plugin for plugin in others if plugin not in later], later
@@ -107,7 +107,7 @@ class Interbot(callbacks.Plugin):
 
     def inFilter(self, irc, msg):
         session = self._sessions.get(irc)
-        if not session or msg.command != "PRIVMSG" or not _is_from_user(irc, msg):
+        if not session or msg.command not in ("PRIVMSG", "NOTICE") or not _is_from_user(irc, msg):
             return msg
 
         output.current.message = msg
@@ -135,8 +135,9 @@ class Interbot(callbacks.Plugin):
         return msg
 
     def outFilter(self, irc, msg):
-        session = self._sessions.get(irc)
-        return session.output.filter(msg) if session else msg
+        if session := self._sessions.get(irc):
+            session.report_sent(msg.tagged(output.RECEIPT))
+        return msg
 
     def invalidCommand(self, irc, msg, tokens):
         # Only Dunno and Misc come after this plugin, and neither has an answer.

@@ -76,14 +76,15 @@ class Session(base.Session):
             case "say":
                 self.send(self._format(event), event.receipt)
             case "ping":
-                self.send(ircmsgs.ping(event.token), None)
+                # This part of the queue comes before all messages, joins and their `WHO`.
+                self._irc.queue.normal.enqueue(ircmsgs.ping(event.token))
             case _:
                 call_on_main_thread(self._handle_event, event)
 
     def track(self, msg):
         """Reports what a message from the server has changed."""
         is_own = msg.nick == self._irc.nick
-        self.track_delivery(msg.command, msg.args, is_own)
+        self.report_server_message(msg.command, msg.args, is_own)
         if msg.command == "JOIN" and is_own:
             self._loading.add(msg.args[0])
             self._report(msg.args[0])
