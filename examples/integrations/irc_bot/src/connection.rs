@@ -8,7 +8,7 @@ use irc::client::prelude::{Capability, Client, Command, Config, Message, Respons
 use irc::error::Error;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
-use tokio::time::{Instant, MissedTickBehavior, interval, sleep, sleep_until, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 const MIN_RECONNECT_DELAY: Duration = Duration::from_secs(5);
 const MAX_RECONNECT_DELAY: Duration = Duration::from_secs(300);
@@ -86,6 +86,37 @@ impl Connection {
     }
 }
 
+/// Allows a burst of commands, and then one in each interval.
+struct FloodLimit {
+    interval: Duration,
+    /// How far the sender may be ahead of that rate.
+    allowance: Duration,
+    /// When the next command would be due without the allowance.
+    due_at: Instant,
+}
+
+impl FloodLimit {
+    fn new(burst: u32, interval: Duration) -> Self {
+        Self {
+            interval,
+            allowance: (burst - 1) * interval,
+            due_at: Instant::now(),
+        }
+    }
+
+    fn charge(&mut self) {
+        self.due_at = self.due_at.max(Instant::now()) + self.interval;
+    }
+
+    /// Waits until another command is allowed.
+    async fn ready(&self) {
+        let ahead = self.due_at.saturating_duration_since(Instant::now());
+        if ahead > self.allowance {
+            sleep(ahead - self.allowance).await;
+        }
+    }
+}
+
 struct Worker {
     config: Config,
     urgent: mpsc::Receiver<Outgoing>,
@@ -127,20 +158,22 @@ impl Worker {
         client.identify().map_err(describe)?;
         let mut stream = client.stream().map_err(describe)?;
 
-        let mut pace = interval(BACKGROUND_INTERVAL);
-        pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut may_send_background = true;
-        // The time at which a whole burst is allowed again.
-        let mut rested_at = Instant::now();
+        let mut all_commands = FloodLimit::new(COMMAND_BURST, COMMAND_INTERVAL);
+        let mut background_commands = FloodLimit::new(1, BACKGROUND_INTERVAL);
         let mut is_registered = false;
         let mut is_quitting = false;
         let mut had_parse_error = false;
 
         loop {
-            let now = Instant::now();
-            let debt = rested_at.saturating_duration_since(now);
-            let delay = debt.saturating_sub((COMMAND_BURST - 1) * COMMAND_INTERVAL);
-            let may_send = is_registered && delay.is_zero();
+            let next_urgent = async {
+                all_commands.ready().await;
+                self.urgent.recv().await
+            };
+            let next_background = async {
+                all_commands.ready().await;
+                background_commands.ready().await;
+                self.background.recv().await
+            };
 
             let (command, receipt) = tokio::select! {
                 message = stream.next() => match message {
@@ -160,20 +193,14 @@ impl Worker {
                         continue;
                     }
                 },
-                () = sleep_until(now + delay), if !delay.is_zero() => continue,
-                Some(outgoing) = self.urgent.recv(), if may_send => outgoing,
-                _ = pace.tick(), if !may_send_background => {
-                    may_send_background = true;
-                    continue;
-                }
-                Some(command) = self.background.recv(), if may_send && may_send_background => {
-                    may_send_background = false;
-                    pace.reset();
+                Some(outgoing) = next_urgent, if is_registered => outgoing,
+                Some(command) = next_background, if is_registered => {
+                    background_commands.charge();
                     (command, None)
                 }
             };
 
-            rested_at = rested_at.max(Instant::now()) + COMMAND_INTERVAL;
+            all_commands.charge();
             is_quitting |= matches!(command, Command::QUIT(_));
             client.send(command).map_err(describe)?;
             if let Some(receipt) = receipt {
