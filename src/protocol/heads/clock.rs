@@ -42,7 +42,24 @@ impl ClockCheck {
 impl Heads {
     /// Returns the seconds by which the local wall clock is ahead of the median of the other
     /// members' clocks, or `None` if there is no fresh HEAD of another member.
+    ///
+    /// Of two middle offsets, this is the one nearer to zero. Otherwise one wrong clock among three
+    /// would make both correct ones look wrong.
     pub(crate) fn clock_offset_secs(&self) -> Option<i64> {
+        let middle = self.middle_offsets_secs()?;
+        middle.into_iter().min_by_key(|secs| secs.unsigned_abs())
+    }
+
+    /// Returns `true` if the other members confirm the local wall clock (E-7.1).
+    ///
+    /// The greater middle offset decides, because a fast clock would erase the history for good.
+    pub(crate) fn is_clock_confirmed(&self) -> bool {
+        self.middle_offsets_secs()
+            .is_some_and(|[_, greater]| !Self::is_skewed(greater))
+    }
+
+    /// Returns the two middle offsets in ascending order. They are equal for an odd count.
+    fn middle_offsets_secs(&self) -> Option<[i64; 2]> {
         let secs = |millis: u64| i64::try_from(millis / 1000).unwrap_or(i64::MAX);
         let local_secs = secs(self.now.wall.0);
         let others = self.iter().filter(|entry| {
@@ -53,11 +70,9 @@ impl Heads {
                 local_secs - secs(entry.head.time().0) - secs(entry.age.as_millis() as u64)
             })
             .collect();
-        if offsets.is_empty() {
-            return None;
-        }
-        let middle = offsets.len() / 2;
-        Some(*offsets.select_nth_unstable(middle).1)
+        offsets.sort_unstable();
+        let last = offsets.len().checked_sub(1)?;
+        Some([offsets[last / 2], offsets[offsets.len() / 2]])
     }
 
     /// Returns `true` if two clocks that differ by `offset_secs` contradict each other.

@@ -129,6 +129,21 @@ fn bots_that_shared_a_fast_clock_name_resume_and_write_every_key_after_it() {
     });
 }
 
+#[test]
+fn one_wrong_clock_among_three_is_reported_only_by_its_own_bot() {
+    for offset_ms in [-ahead(DAY), ahead(DAY)] {
+        Sim::run(1, async |sim| {
+            let [ann, bob, cleo] = sim.community(["ann", "bob", "cleo"]).await;
+            sim.set_clock_offset(&cleo, offset_ms);
+            sim.sleep(6 * MINUTE).await;
+            for (bot, is_wrong) in [(&ann, false), (&bob, false), (&cleo, true)] {
+                let warning = bot.status().await.unwrap().clock_warning;
+                assert_eq!(warning.is_some(), is_wrong, "{warning:?}");
+            }
+        });
+    }
+}
+
 /// Returns the bytes that three bots send in the fourth to sixth hour in which Ann writes a new key
 /// every minute, with a clock that is ahead by `offset`.
 fn traffic_with_clock_ahead_by(offset: Duration) -> u64 {
