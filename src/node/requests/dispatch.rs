@@ -66,7 +66,7 @@ impl Requests {
             Request::Connect(params) => self.connects.connect(cx, id, params),
             Request::Disconnect(params) => self.connects.disconnect(cx, &params),
             Request::SetAddresses(params) => peers::set_addresses(cx.core, params),
-            Request::Resume(_) => Ok(pause::resume(cx.core)),
+            Request::Resume(_) => pause::resume(cx.core),
             Request::Events(_) => Ok(cx.subscribe_to_feed(id)),
             Request::ObserveEvents(_) => Ok(cx.observe_feed(id)),
             Request::GetTime(_) => answer(Response::GetTime(cx.core.now())),

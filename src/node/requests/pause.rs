@@ -6,9 +6,10 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::{Reply, RequestContext};
-use crate::api::text::{Notice, Pause};
+use crate::api::text::{ClockObstacle, Notice, Pause};
 use crate::api::{self, Error, ErrorKind, InvitedRole, Request, Response};
 use crate::node::core::Core;
+use crate::protocol::heads::Heads;
 use crate::time::Instant;
 
 /// How long a pause lasts before the owner is warned. A member that runs redials within 30 s.
@@ -67,6 +68,12 @@ fn after_restore(core: &Core) -> Option<Pause> {
     })
 }
 
+/// Returns `true` if the other members say that this bot's clock is slow.
+fn is_clock_behind(core: &Core) -> bool {
+    let offset_secs = core.machines().heads.clock_offset_secs();
+    offset_secs.is_some_and(|secs| secs < 0 && Heads::is_skewed(secs))
+}
+
 fn after_clock_change(core: &Core) -> Option<Pause> {
     let now = core.now().wall;
     let future = core.store().future_entries(now);
@@ -75,6 +82,7 @@ fn after_clock_change(core: &Core) -> Option<Pause> {
         entries: times.len(),
         latest: times.into_iter().max()?,
         now,
+        obstacle: is_clock_behind(core).then_some(ClockObstacle::Behind),
     })
 }
 
@@ -110,7 +118,7 @@ pub(super) fn check(core: &Core, request: &Request) -> Result<(), Error> {
     }
 }
 
-pub(super) fn resume(core: &mut Core) -> Reply {
+pub(super) fn resume(core: &mut Core) -> Result<Reply, Error> {
     let (now, was_restored) = (core.now(), awaits_members(core));
     // The advice about one pause must not end the other, so each takes a request of its own.
     let mut report = api::ResumeReport {
@@ -123,10 +131,16 @@ pub(super) fn resume(core: &mut Core) -> Reply {
         if let Ok(membership) = core.membership() {
             membership.resume(now);
         }
+    } else if is_clock_behind(core)
+        && let Some(pause) = after_clock_change(core)
+    {
+        // Entries that a slow clock has dated would lose to the values that they overwrote.
+        let message = "this computer's clock is behind the rest of the community";
+        return Err(Error::new(ErrorKind::ClockSkew, message).with_hint(pause));
     } else {
         let redated = core.replica().redate(now);
         report.redated_entries = redated.rewritten;
         report.set_aside_entries = redated.set_aside;
     }
-    Reply::Durable(Response::Resume(report))
+    Ok(Reply::Durable(Response::Resume(report)))
 }

@@ -144,6 +144,56 @@ fn one_wrong_clock_among_three_is_reported_only_by_its_own_bot() {
     }
 }
 
+#[test]
+fn resume_is_refused_and_not_offered_while_the_others_say_that_the_clock_is_slow() {
+    Sim::run(1, async |sim| {
+        let [ann, bob] = sim.community(["ann", "bob"]).await;
+        put(&bob, "tea", "old").await;
+        sim.sleep(MINUTE).await;
+        put(&ann, "tea", "new").await;
+        let ann = restart(&sim, &ann, -ahead(365 * DAY)).await;
+        sim.sleep(MINUTE).await;
+        let message = paused(&ann).await.unwrap();
+        assert!(!message.contains("resume"), "{message}");
+        assert_eq!(ann.resume().await.unwrap_err().kind, ErrorKind::ClockSkew);
+
+        sim.set_clock_offset(&ann, 0);
+        sim.settle().await;
+        for bot in [&ann, &bob] {
+            assert_eq!(get(bot, "tea").await.as_deref(), Some("new"));
+        }
+    });
+}
+
+#[test]
+fn bot_that_shared_a_fast_clock_resumes_once_the_other_is_corrected_too() {
+    Sim::run(1, async |sim| {
+        let [ann, bob] = sim.community(["ann", "bob"]).await;
+        sim.set_clock_offset(&ann, ahead(365 * DAY));
+        sim.set_clock_offset(&bob, ahead(365 * DAY));
+        put(&ann, "ann", "fast").await;
+        put(&bob, "bob", "fast").await;
+        sim.sleep(MINUTE).await;
+
+        sim.set_clock_offset(&ann, 0);
+        sim.sleep(MINUTE).await;
+        let hint = ann.resume().await.unwrap_err().hint.unwrap();
+        assert!(hint.contains("ask the other owners"), "{hint}");
+
+        sim.set_clock_offset(&bob, 0);
+        sim.sleep(MINUTE).await;
+        assert!(paused(&ann).await.unwrap().contains("`interbot resume`"));
+        ann.resume().await.unwrap();
+        sim.settle().await;
+        for bot in [&ann, &bob] {
+            assert_eq!(paused(bot).await, None);
+            for key in ["ann", "bob"] {
+                assert_eq!(get(bot, key).await.as_deref(), Some("fast"));
+            }
+        }
+    });
+}
+
 /// Returns the bytes that three bots send in the fourth to sixth hour in which Ann writes a new key
 /// every minute, with a clock that is ahead by `offset`.
 fn traffic_with_clock_ahead_by(offset: Duration) -> u64 {
