@@ -78,11 +78,16 @@ fn after_clock_change(core: &Core) -> Option<Pause> {
     let now = core.now().wall;
     let future = core.store().future_entries(now);
     let times: Vec<_> = future.map(|signed| signed.since().time()).collect();
+    let obstacle = if is_clock_behind(core) {
+        Some(ClockObstacle::Behind)
+    } else {
+        awaits_members(core).then_some(ClockObstacle::Restored)
+    };
     Some(Pause::Clock {
         entries: times.len(),
         latest: times.into_iter().max()?,
         now,
-        obstacle: is_clock_behind(core).then_some(ClockObstacle::Behind),
+        obstacle,
     })
 }
 

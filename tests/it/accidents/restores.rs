@@ -293,6 +293,9 @@ fn resume_after_a_restore_redates_nothing_by_a_slow_clock() {
         sim.crash(&ann);
         sim.set_clock_offset(&ann, -ahead(365 * DAY));
         let ann = sim.restore(&ann, &backup).await;
+        let message = paused(&ann).await.unwrap();
+        let (_, about_clock) = message.split_once("This computer's clock").unwrap();
+        assert!(!about_clock.contains("resume"), "{message}");
         let report = ann.resume().await.unwrap();
         assert_eq!((report.was_restored, report.redated_entries), (true, 0));
         assert!(
