@@ -254,7 +254,11 @@ impl Heads {
     /// (H-3.1). Other members compare their clocks with the time in this bot's latest HEAD.
     pub(crate) fn handle_clock_set(&mut self, now: Now, previous: UnixMillis) {
         self.advance_time(now);
-        self.local.is_changed |= now.wall.0.abs_diff(previous.0) > Self::MAX_SILENT_CLOCK_STEP_MS;
+        if now.wall.0.abs_diff(previous.0) > Self::MAX_SILENT_CLOCK_STEP_MS {
+            self.local.is_changed = true;
+            // The next HEAD of another member may be five minutes away.
+            self.clock.schedule(now.instant);
+        }
         self.run_due_tasks();
     }
 

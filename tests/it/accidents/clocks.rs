@@ -194,6 +194,26 @@ fn bot_that_shared_a_fast_clock_resumes_once_the_other_is_corrected_too() {
     });
 }
 
+#[test]
+fn clock_that_is_set_wrong_during_a_run_causes_a_warning_at_once() {
+    Sim::run(1, async |sim| {
+        let [ann, _bob] = sim.community(["ann", "bob"]).await;
+        sim.sleep(2 * MINUTE).await;
+        let mut events = ann.events();
+        sim.set_clock_offset(&ann, ahead(365 * DAY));
+        put(&ann, "tea", "hot").await;
+        let warning = sim.timeout(10 * SECOND, async {
+            loop {
+                if let Ok(api::Event::Warning(warning)) = events.next().await.unwrap() {
+                    break warning;
+                }
+            }
+        });
+        let warning = warning.await.unwrap();
+        assert_eq!(warning.kind, api::WarningKind::ClockSkew);
+    });
+}
+
 /// Returns the bytes that three bots send in the fourth to sixth hour in which Ann writes a new key
 /// every minute, with a clock that is ahead by `offset`.
 fn traffic_with_clock_ahead_by(offset: Duration) -> u64 {
