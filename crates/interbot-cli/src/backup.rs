@@ -4,7 +4,7 @@ use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use interbot::api::ErrorKind;
+use interbot::api::{self, ErrorKind};
 use interbot_host::control::Client;
 use interbot_host::{Backup, DataDir};
 use serde_json::json;
@@ -29,7 +29,10 @@ pub(crate) async fn back_up(config: &Config, file: &Path, output: Output) -> Res
             .with_hint("a backup overwrites nothing; choose another name"));
     }
     let backup = match connect(&config.data_dir).await {
-        Ok(client) => fetch(&client, &config.data_dir, file).await?,
+        Ok(client) => {
+            warn_of_future_entries(&client, output).await;
+            fetch(&client, &config.data_dir, file).await?
+        }
         Err(error) if error.kind == ErrorKind::Stopped => {
             let dir = DataDir::open(&config.data_dir)?;
             dir.back_up(file)?;
@@ -50,6 +53,21 @@ pub(crate) async fn back_up(config: &Config, file: &Path, output: Output) -> Res
         output.warning(&format!("{} is not in the backup", explicit.display()));
     }
     Ok(())
+}
+
+/// Warns if the bot may have entries from a fast clock, which a restore would date anew.
+async fn warn_of_future_entries(client: &Client, output: Output) {
+    // A bot that cannot report its status may need the backup all the more.
+    let Ok(status) = client.request(api::GetStatus::default()).await else {
+        return;
+    };
+    let is_fast = status.clock_warning.is_some() && status.clock_offset_s > Some(0);
+    if is_fast || status.paused.is_some() {
+        output.warning(
+            "this bot is paused or its clock is fast; entries that are dated in the future can \
+             bring old values back, so back up again once `interbot doctor` reports neither",
+        );
+    }
 }
 
 /// Lets the running bot write to its own directory, because a service may write nowhere else.

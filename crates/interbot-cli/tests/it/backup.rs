@@ -55,6 +55,22 @@ fn backup_method_writes_a_named_file_relative_to_the_data_directory() {
 }
 
 #[test]
+fn backup_warns_while_the_bot_is_paused() {
+    let mut bot = backed_up();
+    bot.stop();
+    bot.run("restore bot.backup --replace");
+    bot.start("run");
+    let warns = |line| {
+        let mut backup = bot.spawn(line);
+        assert_eq!(backup.wait(), Some(0));
+        backup.stderr().contains("paused")
+    };
+    assert!(warns("backup first.backup"));
+    bot.run("resume");
+    assert!(!warns("backup second.backup"));
+}
+
+#[test]
 fn restored_sole_member_imports_only_after_resume() {
     let mut bot = backed_up();
     bot.run("export facts facts.jsonl");
