@@ -17,7 +17,7 @@ const UNITS: [(u64, &str); 5] = [
 ];
 
 /// Formats `duration` in the largest unit that divides it, such as `36h`.
-fn format_duration(duration: Duration) -> String {
+pub(super) fn format_duration(duration: Duration) -> String {
     let millis = u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
     let unit = UNITS
         .into_iter()

@@ -259,7 +259,7 @@ impl Facts {
             return Finding::warning(format_args!("{counts}; missing: {absent}"))
                 .advise("ask their owners to check them; a voter that is gone can be removed");
         } else if has_cause || health.unreachable.is_empty() {
-            return Finding::failed("nothing can be decided, because of the problem above");
+            return Finding::failed("nothing can be decided, because of another problem here");
         } else if self.is_starting() {
             return Finding::warning(format_args!("this bot has just started; {counts}"));
         }
