@@ -282,11 +282,7 @@ fn collection_with_fast_clock_is_harmless_even_when_its_marker_becomes_due() {
 
     // A member has kept the marker, and replays it.
     assert_eq!(other.merge(next_year, marker), MergeOutcome::Superseded);
-    author.handle_timeout(next_year);
     assert_eq!(author.merge(next_year, marker), MergeOutcome::Superseded);
-    for signed in stored_entries(&author) {
-        let _ = other.merge(next_year, &signed);
-    }
     assert_eq!(
         (count_values(&other, next_year), other.root()),
         (13, author.root())

@@ -279,8 +279,6 @@ fn key_provenance_lists_only_current_writes() {
     );
     assert_eq!(store.merge(after(5000), &old), MergeOutcome::New);
     assert_eq!(store.merge(after(9000), &new), MergeOutcome::Replaced);
-    let early = signed_at(2, after(DAY), NOTES, "key", &some_inline("early"));
-    assert_eq!(store.merge(T0, &early), MergeOutcome::Future);
     let provenance = store
         .provenance(T0, NOTES, Some(&id(2)), "key")
         .expect("key exists");

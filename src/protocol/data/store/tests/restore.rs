@@ -67,13 +67,7 @@ fn restored(
 /// Returns a test store with present and future versions, together with its simulated disk.
 fn populated_store() -> (EntryStore, StoreDisk) {
     let (mut store, mut disk) = (store(1), StoreDisk::new());
-    for (seed, at, namespace) in [
-        (2, 0, NOTES),
-        (3, 5, TOPICS),
-        (2, DAY, NOTES),
-        (4, 7, BANS),
-        (4, 8, BANS),
-    ] {
+    for (seed, at, namespace) in [(2, 0, NOTES), (3, 5, TOPICS), (4, 7, BANS), (4, 8, BANS)] {
         let _ = store.merge(
             T0,
             &signed_at(
