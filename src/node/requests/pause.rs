@@ -144,7 +144,7 @@ pub(super) fn resume(core: &mut Core) -> Result<Reply, Error> {
         return Err(Error::new(ErrorKind::ClockSkew, message).with_hint(pause));
     } else {
         let redated = core.replica().redate(now);
-        report.redated_entries = redated.rewritten;
+        report.redated_entries = redated.own;
         report.set_aside_entries = redated.set_aside;
     }
     Ok(Reply::Durable(Response::Resume(report)))

@@ -189,7 +189,8 @@ const fn value_offset(namespace: &[u8], key: &[u8]) -> usize {
 pub(crate) struct UnsignedEntry<'a> {
     pub(crate) author: BotId,
     pub(crate) version: EntryVersion,
-    /// The version of the original write. It equals `version`, except in a renewal (E-8).
+    /// The version of the original write. It is less than `version` in a renewal (E-8), and can be
+    /// after a fast clock (E-5.2).
     pub(crate) since: EntryVersion,
     pub(crate) expiry: Option<UnixMillis>,
     pub(crate) namespace: Namespace,
@@ -339,7 +340,8 @@ impl SignedEntry {
     /// later. Last-writer-wins conflicts are decided by this timestamp.
     ///
     /// It is less than [`version`](Self::version) if the author has renewed the entry, that is,
-    /// signed the same content again before collecting garbage (E-8).
+    /// signed the same content again before collecting garbage (E-8), or if a fast clock has left
+    /// the author's versions in the future (E-5.2).
     #[must_use]
     pub fn since(&self) -> EntryVersion {
         self.header().since

@@ -30,8 +30,8 @@ pub struct RootSummary {
     /// Current number of entries in the sender's replica, including those too recent to be covered
     /// by the reported Merkle root.
     pub entries: u64,
-    /// Newest entry version in the sender's replica, even if it is too recent to be covered by the
-    /// reported Merkle root.
+    /// Latest date of an entry in the sender's replica, even if it is too recent to be covered by
+    /// the reported Merkle root.
     pub newest: EntryVersion,
     /// `true` unless the sender knows that it is missing entries and is catching up.
     pub is_synchronised: bool,

@@ -16,13 +16,13 @@ const SAMPLE_INTERVAL: Duration = Duration::from_secs(2);
 /// some bots and still refused by others.
 const MAX_CUTOFF_AHEAD_MS: u64 = MAX_AHEAD_MS / 2;
 
-/// Recent samples of the newest entry version in the store, used to tell which entries have had
+/// Recent samples of the latest date in the store, used to tell which entries have had
 /// time to propagate.
 ///
-/// Sampling versions instead of the wall clock makes the watermark robust against clock skew.
+/// Sampling dates instead of the wall clock makes the watermark robust against clock skew.
 #[derive(Debug)]
 pub(super) struct Watermark {
-    /// The store's newest entry version at each of the last four sampling times, most recent first.
+    /// The store's latest date at each of the last four sampling times, most recent first.
     samples: [EntryVersion; 4],
     sampled_at: Instant,
 }
@@ -55,13 +55,13 @@ impl Watermark {
         self.samples = [newest; 4];
     }
 
-    /// Returns the cutoff for queries and periodic announcements: the version that was the
-    /// newest two to four seconds ago. Synchronised members should have all entries up to it.
+    /// Returns the cutoff for queries and periodic announcements: the date that was the
+    /// latest two to four seconds ago. Synchronised members should have all entries up to it.
     pub(super) fn cutoff(&self, wall: UnixMillis) -> EntryVersion {
         self.samples[1].min(max_cutoff(wall))
     }
 
-    /// Returns the version that was the newest six to eight seconds ago. Even members that lag
+    /// Returns the date that was the latest six to eight seconds ago. Even members that lag
     /// slightly should have all entries up to it.
     pub(super) fn settled(&self, wall: UnixMillis) -> EntryVersion {
         self.samples[3].min(EntryVersion::at(wall))

@@ -19,7 +19,7 @@ use crate::wire::Codec;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Redated {
     /// The number that this bot has written again.
-    pub(crate) rewritten: u64,
+    pub(crate) own: u64,
     /// The number that it cannot write again, and has moved to the history.
     pub(crate) set_aside: u64,
 }
@@ -79,7 +79,7 @@ impl EntryStore {
                     ..LocalWrite::renewal(&signed)
                 };
                 self.sign_and_insert(now, &write);
-                redated.rewritten += 1;
+                redated.own += 1;
             } else {
                 self.remove(&self.index.hasher.tree_key_of(&signed), Removal::Future);
                 redated.set_aside += 1;

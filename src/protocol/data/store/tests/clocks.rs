@@ -89,7 +89,7 @@ fn future_entries_are_neither_kept_nor_reported_twice() {
 }
 
 #[test]
-fn own_future_dated_entries_are_rewritten_after_clock_correction() {
+fn own_future_dated_entries_are_redated_after_clock_correction() {
     let (mut author, mut other) = (store(1), store(2));
     // The author's clock is one day fast.
     let wrong_time = after(DAY);
@@ -106,7 +106,7 @@ fn own_future_dated_entries_are_rewritten_after_clock_correction() {
     // After the correction, the author writes all entries again with present dates.
     let now = after(MINUTE);
     author.set_synchronised();
-    assert_eq!(author.redate(now).rewritten, 3);
+    assert_eq!(author.redate(now).own, 3);
     assert_eq!(
         transfer(now, &mut author, &mut other),
         [MergeOutcome::New; 3]
@@ -292,13 +292,13 @@ fn redating_after_a_shared_fast_clock_sets_the_entries_of_the_other_bot_aside() 
     assert!(ann.has_future_entry_of_others(T0) && bob.has_future_entry_of_others(T0));
 
     let both = Redated {
-        rewritten: 1,
+        own: 1,
         set_aside: 1,
     };
     assert_eq!(ann.redate(T0), both);
     assert_eq!(transfer(T0, &mut ann, &mut bob), [MergeOutcome::Replaced]);
     assert!(!bob.has_future_entry_of_others(T0));
-    assert_eq!(bob.redate(T0).rewritten, 1);
+    assert_eq!(bob.redate(T0).own, 1);
     assert_eq!(transfer(T0, &mut bob, &mut ann), [MergeOutcome::New]);
 
     put(&mut ann, T0, TOPICS, "both", "right");
@@ -370,7 +370,7 @@ fn entry_from_a_backup_gives_way_to_its_replacement_although_a_fast_clock_dated_
 }
 
 #[test]
-fn root_at_a_cutoff_includes_the_entries_that_were_rewritten_after_a_fast_clock() {
+fn root_at_a_cutoff_includes_the_entries_that_were_redated_after_a_fast_clock() {
     let mut store = store(1);
     put(&mut store, after(DAY), NOTES, "key", "value");
     store.redate(T0);
