@@ -66,7 +66,8 @@ export class Api {
    * is the only voter or member, and while it has entries that are dated over 10 minutes ahead
    * of its clock. Resuming forks the community if an absent member has later decisions, and
    * gives its own such entries a wrong date for good if the clock is slow. If both waits apply,
-   * a request ends only the first.
+   * a request ends only the first. The second cannot be ended while the other members say that
+   * the clock is over 10 minutes slow.
    */
   resume(options?: RequestOptions): Promise<types.ResumeReport> {
     return this.#client.request("resume", {}, options);

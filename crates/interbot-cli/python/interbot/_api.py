@@ -150,7 +150,8 @@ class Api:
         if it is the only voter or member, and while it has entries that are dated over 10
         minutes ahead of its clock. Resuming forks the community if an absent member has later
         decisions, and gives its own such entries a wrong date for good if the clock is slow.
-        If both waits apply, a request ends only the first.
+        If both waits apply, a request ends only the first. The second cannot be ended while
+        the other members say that the clock is over 10 minutes slow.
         """
         reply: types.ResumeReport = await self._client.request(
             "resume",
