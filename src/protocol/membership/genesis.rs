@@ -140,9 +140,9 @@ impl GenesisDraft {
 /// # Examples
 ///
 /// ```
+/// use interbot::Identity;
 /// use interbot::crypto::RustCrypto;
 /// use interbot::membership::{Genesis, Rules};
-/// use interbot::{Identity, Options, Start};
 ///
 /// // A real host takes both seeds and the nonce from the system's random generator.
 /// let ann = Identity::from_seed([1; 32]);
@@ -151,8 +151,10 @@ impl GenesisDraft {
 ///
 /// assert_eq!(genesis.draft().founders().next(), Some((ann.id(), "ann")));
 ///
-/// let mut options = Options::default();
-/// options.start = Start::Genesis(Box::new(genesis));
+/// # #[cfg(feature = "node")] {
+/// let mut options = interbot::Options::default();
+/// options.start = interbot::Start::Genesis(Box::new(genesis));
+/// # }
 /// # Ok::<(), interbot::membership::InvalidGenesis>(())
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -117,6 +117,7 @@ impl InvitationOptions {
 /// # Examples
 ///
 /// ```
+/// # #[cfg(feature = "node")] {
 /// use interbot::membership::ParseCodeError;
 /// use interbot::{Invitation, Start};
 ///
@@ -128,6 +129,7 @@ impl InvitationOptions {
 /// }
 ///
 /// assert!(join("ibot1truncated").is_err());
+/// # }
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
