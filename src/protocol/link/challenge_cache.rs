@@ -40,8 +40,12 @@ impl ChallengeCache {
         Self::default()
     }
 
-    /// Adds a challenge of `client`. Returns `false` if it was already there.
-    pub(crate) fn insert(&mut self, client: BotId, challenge: &str) -> bool {
+    /// Adds a [challenge](super::AuthenticatedPeer::challenge) of `client`. Returns `false` if it
+    /// was already there.
+    ///
+    /// [`Link::admit`](super::Link::admit) calls this. Only a host whose protocol treats a repeated
+    /// challenge differently calls it itself, and then passes an empty cache to `admit`.
+    pub fn insert(&mut self, client: BotId, challenge: &str) -> bool {
         if self.clients.len() == MAX_CLIENTS && !self.clients.contains_key(&client) {
             self.evict();
         }

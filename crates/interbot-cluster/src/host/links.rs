@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use interbot::address::source_prefix;
 use interbot::api::Error;
-use interbot::link::{CloseCode, CloseReason};
+use interbot::link::{ChallengeCache, CloseCode, CloseReason};
 use interbot::link::{Link, LinkAction, LinkConfig, LinkInput, PeerParams};
 use interbot::{BotId, ChannelBinding, Instant, LinkId, Output};
 use interbot_host::random_seed;
@@ -218,10 +218,18 @@ impl Host {
             credentials: proof.params.credentials.clone(),
             round_trip: stream.link.round_trip(),
         };
-        match self.cluster.handle_incoming(now, &incoming) {
+
+        // Accepting a link can replace another, so the challenge is checked first. Unlike
+        // `Link::admit`, this covers both kinds of link, and tells the client of the refusal.
+        let verdict = if self.challenges.insert(incoming.key, &proof.challenge) {
+            self.cluster.handle_incoming(now, &incoming)
+        } else {
+            Err(CloseCode::UnknownMember)
+        };
+        match verdict {
             Ok(id) => {
                 stream.id = Some(id);
-                _ = stream.link.admit(now.instant, &mut self.challenges);
+                _ = stream.link.admit(now.instant, &mut ChallengeCache::new());
                 self.routes.insert(id, Route::Stream(stream_id));
             }
             Err(code) => {
@@ -287,6 +295,83 @@ impl Host {
         for stream_id in stream_ids {
             self.handle_link_input(stream_id, LinkInput::Timeout);
             while self.poll_link(stream_id) {}
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use interbot::link::LinkKind;
+    use interbot::{CommunityId, Identity};
+    use interbot_host::MemoryStorage;
+    use interbot_host::transport::TcpTransport;
+
+    use super::*;
+    use crate::ClusterConfig;
+
+    /// Runs a handshake between `host` and a client that sends the same challenge every time.
+    /// Returns the stream, and the action with which the client reports the verdict.
+    fn shake_hands(host: &mut Host, config: &LinkConfig) -> (StreamId, LinkAction) {
+        let now = host.clock.now().instant;
+        let server = host.handshake.id();
+        let mut client = Link::dial(config.clone(), now, [3; 32], ChannelBinding::None, server);
+
+        let (outgoing, mut written) = mpsc::channel(MAX_QUEUED_WRITES);
+        let handshake = host.handshake.clone();
+        let stream = LinkStream {
+            link: Link::accept(handshake, now, random_seed(), ChannelBinding::None),
+            wake_at: None,
+            id: None,
+            source: Some([127, 0, 0, 1].into()),
+            dialled: None,
+            outgoing,
+        };
+        host.last_stream += 1;
+        let stream_id = host.last_stream;
+        host.streams.insert(stream_id, stream);
+
+        loop {
+            match client.poll() {
+                Output::Do(LinkAction::Send(bytes)) => {
+                    host.receive(stream_id, &bytes).expect("the storage works");
+                }
+                Output::Do(verdict) => return (stream_id, verdict),
+                Output::Idle { .. } => {
+                    let bytes = written.try_recv().expect("the host has responded");
+                    assert_eq!(client.handle(now, LinkInput::Bytes(&bytes)), Ok(()));
+                }
+            }
+        }
+    }
+
+    #[tokio::test]
+    async fn repeated_challenge_gets_a_refusal_and_replaces_no_link() {
+        let network = CommunityId::from_name("test");
+        for kind in [LinkKind::Member, LinkKind::Restricted] {
+            let config = ClusterConfig::new(network, None, "relay", 0);
+            let identity = Identity::from_seed([1; 32]);
+            let transport = TcpTransport::bind("127.0.0.1:0").expect("a port is free");
+            let mut relay = Host::start(config, &identity, transport, MemoryStorage::default())
+                .expect("the storage works");
+
+            // The credentials of a controller are its port.
+            let mut params = PeerParams::default();
+            params.credentials = Bytes::from_static(&[30, 121]);
+            let controller = LinkConfig::new(&Identity::from_seed([2; 32]), network)
+                .with_kind(kind)
+                .with_params(params)
+                .expect("the credentials are short");
+
+            let (first, verdict) = shake_hands(&mut relay, &controller);
+            assert!(matches!(verdict, LinkAction::Open { .. }));
+
+            let (_, verdict) = shake_hands(&mut relay, &controller);
+            let refusal = CloseReason::Peer {
+                code: CloseCode::UnknownMember,
+                retry_after: Duration::ZERO,
+            };
+            assert_eq!(verdict, LinkAction::Closed(refusal));
+            assert!(relay.streams.contains_key(&first));
         }
     }
 }
