@@ -86,9 +86,6 @@ impl<M: Standalone> Driver<M> {
     }
 
     pub(super) fn handle(&mut self, now: Now, input: GossipInput) -> Result<(), UsageError> {
-        if matches!(input, GossipInput::LinkUp { .. }) {
-            self.ensure_running()?;
-        }
         match &input {
             GossipInput::Message(..) | GossipInput::Timeout | GossipInput::ShutDown
                 if self.has_stopped =>
@@ -100,6 +97,13 @@ impl<M: Standalone> Driver<M> {
             }
             GossipInput::LinkUp { peer, .. } if *peer == self.local_id => {
                 Err(UsageError::InvalidArgument("the peer is this bot itself"))
+            }
+            // A handshake can complete at any time, so this is no mistake of the host.
+            &GossipInput::LinkUp { link, .. } if self.has_stopped => {
+                let reason = CloseReason::Local(CloseCode::GoingAway);
+                self.actions
+                    .push_back(GossipAction::CloseLink { link, reason });
+                Ok(())
             }
             GossipInput::Persisted(id) if id.0 > self.last_write => {
                 Err(UsageError::InvalidArgument("no write has this id"))

@@ -142,7 +142,7 @@ pub enum GossipInput {
     /// The deadline from [`Output::Idle`] has passed. An early or repeated timeout has no effect.
     Timeout,
     /// The host is about to drop the state machine, which queues its last messages and writes.
-    /// Commands and new links then fail, and messages and timeouts are ignored.
+    /// Commands then fail, new links are closed, and messages and timeouts are ignored.
     ShutDown,
 }
 

@@ -474,11 +474,25 @@ fn link_of_a_silent_member_closes_after_its_removal() {
 }
 
 #[test]
-fn commands_and_links_fail_after_a_shutdown() {
+fn link_that_opens_after_a_shutdown_is_closed() {
+    let going_away = CloseReason::Local(CloseCode::GoingAway);
+    let mut bot = heads(1);
+    input(&mut bot, GossipInput::ShutDown);
+    let actions = input(&mut bot, link_up(2, LinkKind::Member));
+    assert_eq!(actions, [close(going_away)]);
+
+    let mut bot = voter(1, Vec::new()).expect("there are no items");
+    assert_eq!(bot.handle(NOW, GossipInput::ShutDown), Ok(()));
+    drain(|| bot.poll());
+    assert_eq!(bot.handle(NOW, link_up(2, LinkKind::Member)), Ok(()));
+    assert_eq!(drain(|| bot.poll()), [close(going_away)]);
+}
+
+#[test]
+fn commands_fail_after_a_shutdown() {
     let stopped = Err(UsageError::WrongState("the bot has shut down"));
     let mut bot = heads(1);
     input(&mut bot, GossipInput::ShutDown);
-    assert_eq!(bot.handle(NOW, link_up(2, LinkKind::Member)), stopped);
     assert_eq!(bot.set_members(NOW, []), stopped);
     assert_eq!(bot.set_info(NOW, &BotInfo::new("ann", [])), stopped);
     assert_eq!(bot.poll(), Output::Idle { wake_at: None });
