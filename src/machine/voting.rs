@@ -161,8 +161,9 @@ impl Voting {
     ///
     /// # Errors
     ///
-    /// Returns [`UsageError::Refused`] if this bot is no voter, or the proposal is invalid or could
-    /// have no effect.
+    /// Returns [`UsageError::Refused`] if this bot is no voter, or the ledger does not allow the
+    /// proposal, or it could have no effect. Otherwise returns [`UsageError::InvalidArgument`] for
+    /// an invalid name, reason or key, and for rules that are out of range.
     pub fn propose(
         &mut self,
         now: Now,
@@ -251,7 +252,23 @@ impl Voting {
         self.0.ensure_running()?;
         self.0
             .run(now, |driver| call(&mut driver.machine, driver.now))
-            .map_err(|error| UsageError::Refused(error.to_string()))
+            .map_err(command_error)
+    }
+}
+
+/// Tells an argument that no ledger would accept from a command that this ledger does not allow.
+fn command_error(error: MembershipError) -> UsageError {
+    match error {
+        MembershipError::InvalidTransaction(InvalidTransaction::InvalidText) => {
+            UsageError::InvalidArgument("a name or reason is too long or has control characters")
+        }
+        MembershipError::InvalidTransaction(InvalidTransaction::InvalidKey) => {
+            UsageError::InvalidArgument("the public key is invalid")
+        }
+        MembershipError::InvalidTransaction(InvalidTransaction::InvalidRules(_)) => {
+            UsageError::InvalidArgument("the rules are out of range")
+        }
+        _ => UsageError::Refused(error.to_string()),
     }
 }
 

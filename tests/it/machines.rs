@@ -362,6 +362,18 @@ fn bot_that_is_no_voter_cannot_propose() {
     assert!(matches!(bot.resume(NOW), Err(UsageError::WrongState(_))));
 }
 
+#[test]
+fn invalid_text_in_a_proposal_is_a_mistake_of_the_host() {
+    let mut bot = voter(1, Vec::new()).expect("there are no items");
+    drain(|| bot.poll());
+    for (name, reason) in [("two\nlines", ""), ("eve", "two\nlines")] {
+        let (key, role, name) = (id(3), MemberRole::Learner, name.into());
+        let result = bot.propose(NOW, Change::SetRole { key, role, name }, reason);
+        assert!(matches!(result, Err(UsageError::InvalidArgument(_))));
+    }
+    assert_eq!(drain(|| bot.poll()), []);
+}
+
 /// Starts the bot `seed` in a community whose only founder is 1.
 fn with_sole_founder(seed: u8) -> Voting {
     let founders = [(&identity(1), "ann")];
