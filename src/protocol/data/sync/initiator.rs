@@ -195,6 +195,11 @@ impl Initiator {
         Ok(self.progress(received))
     }
 
+    /// Returns `true` if `response` is well-formed, but matches no outstanding request (D-8).
+    pub(super) fn ignores(&self, response: &[u8]) -> bool {
+        SyncResponse::decode(response).is_ok_and(|(tag, _)| !self.outstanding.contains_key(&tag))
+    }
+
     /// Returns the number of requests that await their response.
     pub(crate) fn outstanding_requests(&self) -> usize {
         self.outstanding.len()

@@ -60,6 +60,8 @@ impl SyncInitiator {
     /// Processes a response at once. [Poll](Self::poll) the initiator afterwards.
     ///
     /// A response that matches no outstanding request is ignored, and so is any after the end.
+    /// Any other costs a copy of the session's state, which has up to 8,192 unverified entries but
+    /// shares their payloads.
     ///
     /// # Errors
     ///
@@ -77,6 +79,9 @@ impl SyncInitiator {
         };
         if matches!(self.actions.front(), Some(SyncAction::Merge(_))) {
             return Err(UsageError::Busy);
+        }
+        if initiator.ignores(response) {
+            return Ok(());
         }
 
         // Work on a copy, so that a mistake of the store leaves the session as it was.

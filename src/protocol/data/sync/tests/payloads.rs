@@ -121,3 +121,26 @@ fn mistake_of_the_store_leaves_the_session_unchanged() {
     assert!(session.handle(&mut faulty, &response).is_err());
     assert_eq!(alloc::format!("{session:?}"), before);
 }
+
+#[test]
+fn response_that_matches_no_request_leaves_the_session_unchanged() {
+    let mut local = PaddedStore::new(0..0, 0);
+    let mut remote = PaddedStore::new(0..3, TreeEntry::LEN);
+    let mut session = SyncInitiator::new(&mut local, 0);
+    let Output::Do(SyncAction::Send(request)) = session.poll() else {
+        panic!("a session starts with a request");
+    };
+    let Ok(SyncReply::Send(response)) = respond(&mut remote, &request) else {
+        panic!("the request is valid");
+    };
+
+    // A response starts with the tag of its request.
+    let mut unmatched = response.to_vec();
+    unmatched[0] ^= 1;
+    let before = alloc::format!("{session:?}");
+    assert_eq!(session.handle(&mut local, &unmatched), Ok(()));
+    assert_eq!(alloc::format!("{session:?}"), before);
+
+    assert_eq!(session.handle(&mut local, &response), Ok(()));
+    assert_ne!(alloc::format!("{session:?}"), before);
+}
