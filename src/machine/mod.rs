@@ -46,8 +46,9 @@
 //! 2. Dial again after a link has closed, for whatever reason. Wait a second or more, longer after
 //!    each failure, and at least for the `retry_after` of the [`CloseReason`]. A bot that has been
 //!    removed can stop.
-//! 3. Admit every peer, because the ledger may be out of date. `Voting` tells a stranger nothing,
-//!    and closes its link. Limit the number of streams with peers that are not known as members.
+//! 3. Admit every peer, because the ledger may be out of date. A stranger can learn the ledger's
+//!    tip from `Voting`, but gets no blocks, and its link is closed. Limit the number of streams
+//!    with peers that are not known as members.
 //! 4. Two bots that dial each other at once get two links. That does no harm.
 //!
 //! **Sharing a link**

@@ -88,9 +88,9 @@ pub enum VotingEvent {
 ///
 /// If this bot's ledger does not list both ends, or the link is [restricted](LinkKind::Restricted),
 /// the link carries only blocks. That is how a bot learns that it or its peer was admitted or
-/// removed. A former member gets the blocks up to its removal, and a stranger gets none. The state
-/// machine closes such a link once both ends have the same blocks, and at the latest 30 s after it
-/// has opened or 5 s after a removal. The host then dials again, as after any other close.
+/// removed. A former member gets the blocks up to its removal, and a stranger learns only the tip.
+/// The state machine closes such a link once both ends have the same blocks, and at the latest 30 s
+/// after it has opened or 5 s after a removal. The host then dials again, as after any other close.
 ///
 /// The module [`machine`](crate::machine#joining-the-six-mechanisms) says whom to dial, and how to
 /// share the links with the other state machines.
@@ -101,6 +101,10 @@ pub enum VotingEvent {
 ///   genesis, so it trusts that a quorum of former voters does not sign another history for it.
 /// - A bot knows only its neighbours to be online. Voting periods run only while it is linked with
 ///   a quorum, so link all voters with each other.
+/// - Until a new member's ledger lists it, it cannot prefer its links with members to those with
+///   strangers. Strangers that claim to have blocks can then slow its catch-up.
+/// - [`HeadGossip`](crate::heads::HeadGossip) does not know that the bot is
+///   [outdated](Self::is_outdated). It keeps gossiping on each link until `Voting` closes it.
 /// - Voting periods do not count the time during which the host was suspended, or passed no
 ///   `Timeout`. A test must advance its clock from deadline to deadline.
 pub struct Voting(Driver<Membership>);

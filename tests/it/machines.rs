@@ -291,7 +291,7 @@ fn voter(seed: u8, items: Vec<StorageItem>) -> Result<Voting, UsageError> {
 }
 
 #[test]
-fn voting_tells_stranger_nothing_and_closes_link_on_garbage() {
+fn voting_offers_stranger_nothing_and_closes_link_on_garbage() {
     let mut bot = voter(1, Vec::new()).expect("there are no items");
     drain(|| bot.poll());
     let mut input = |input| {

@@ -18,7 +18,13 @@ const MAX_CLIENTS: usize = 10_000;
 /// need not survive a restart.
 ///
 /// It holds 8 bytes for each of the last 1,024 challenges of a client. Beyond 10,000 clients, it
-/// forgets the one that has been absent for longest.
+/// forgets the one that has been absent for longest. That bounds it at about 83 MB, which takes ten
+/// million handshakes to reach.
+///
+/// It does not know who is a member. If the host admits strangers on member links, they can fill it
+/// with new keys, so that it forgets the members' challenges. A member could then repeat one
+/// unnoticed. Nobody can replay a handshake in that way, because the client also signs the server's
+/// fresh ephemeral key.
 #[derive(Clone, Debug, Default)]
 pub struct ChallengeCache {
     clients: BTreeMap<BotId, Client>,

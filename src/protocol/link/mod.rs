@@ -362,7 +362,8 @@ impl Link {
         challenges: &mut ChallengeCache,
     ) -> Result<(), UsageError> {
         if let State::PeerAuthenticated(pending) = &self.state {
-            // L-24: anybody can open restricted links, so their challenges are not remembered.
+            // L-24 covers only member links. The client chooses the kind, so this keeps strangers
+            // out of the cache only if the host refuses their member links.
             let client = &pending.authenticated;
             if client.kind == LinkKind::Member && !challenges.insert(client.peer, &client.challenge)
             {
