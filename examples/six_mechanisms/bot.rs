@@ -2,6 +2,9 @@
 //!
 //! The numbers in the comments are those of the rules in the documentation of `interbot::machine`.
 
+#[cfg(test)]
+pub(crate) mod tests;
+
 use std::collections::BTreeMap;
 use std::io;
 use std::net::{SocketAddr, TcpStream};
@@ -39,6 +42,8 @@ const SYNC_PAUSE: Duration = Duration::from_secs(2);
 const SYNC_TIMEOUT: Duration = Duration::from_secs(60);
 /// The maximum number of streams with peers that are not known as members (3).
 const MAX_STRANGERS: usize = 32;
+/// The number of links with one peer at which a new one from it replaces the oldest (4).
+const MAX_LINKS_PER_PEER: usize = 2;
 
 /// Where each bot listens.
 pub(crate) type Addresses = BTreeMap<BotId, SocketAddr>;
@@ -243,6 +248,9 @@ impl Bot {
 
 impl Bot {
     /// Dials the members with which there is no link (1).
+    ///
+    /// This bot dials only those in its ledger, which suffices while a founder remains. A real one
+    /// also dials a bot that its owner names, in case all the members that it knows have left.
     fn dial_members(&mut self) {
         let state = self.voting.ledger().state();
         let own_id = self.voting.id();
@@ -293,16 +301,31 @@ impl Bot {
     }
 
     fn on_accepted(&mut self, socket: TcpStream) {
-        let peers = self.connections.values().map(|connection| connection.peer);
-        let strangers = peers.filter(|peer| !peer.is_some_and(|peer| self.is_member(&peer)));
-        if strangers.count() >= MAX_STRANGERS {
-            return;
-        }
+        // The new client may be a member, so an older stranger gives way to it (3).
+        let strangers = self.links_with(|peer| !peer.is_some_and(|peer| self.is_member(&peer)));
+        self.make_room(&strangers, MAX_STRANGERS, CloseCode::Full);
 
         let config = self.link_config.clone();
         let link = Link::accept(config, self.now.instant, random(), ChannelBinding::None);
         // If this fails, the socket is dropped and the client dials again.
         _ = self.add_connection(socket, link, None);
+    }
+
+    /// Returns the links whose peer meets `condition` and that have not closed, oldest first.
+    fn links_with(&self, condition: impl Fn(Option<BotId>) -> bool) -> Vec<LinkId> {
+        self.connections
+            .iter()
+            .filter(|(_, connection)| !connection.link.is_closed() && condition(connection.peer))
+            .map(|(&id, _)| id)
+            .collect()
+    }
+
+    /// Closes the oldest of `links`, so that one more does not exceed `limit`.
+    fn make_room(&mut self, links: &[LinkId], limit: usize, code: CloseCode) {
+        let excess = (links.len() + 1).saturating_sub(limit);
+        for &id in &links[..excess] {
+            self.close(id, code);
+        }
     }
 
     fn add_connection(
@@ -338,6 +361,9 @@ impl Bot {
             }
             // Everybody is admitted, because this bot's ledger may be out of date (3).
             LinkAction::PeerAuthenticated { peer, .. } => {
+                let earlier = self.links_with(|other| other == Some(peer));
+                self.make_room(&earlier, MAX_LINKS_PER_PEER, CloseCode::Replaced);
+
                 let connection = self.connections.get_mut(&id).expect("it was just polled");
                 connection.peer = Some(peer);
                 connection

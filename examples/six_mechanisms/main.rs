@@ -8,7 +8,8 @@
 //! - `quotes.rs` is the table, as a `SyncStore`.
 //! - `net.rs` has the sockets, and knows nothing of the protocol.
 //!
-//! The bots keep nothing on disk, and do not limit the rate of a member's messages.
+//! The bots keep nothing on disk, and limit neither the rate of new connections nor that of a
+//! member's messages.
 //!
 //! Run it with `cargo run --example six_mechanisms`.
 
@@ -34,6 +35,9 @@ type Result<T = ()> = std::result::Result<T, Box<dyn Error>>;
 const PATIENCE: Duration = Duration::from_secs(120);
 
 fn main() -> Result {
+    #[cfg(test)]
+    bot::tests::run()?;
+
     let mut addresses = Addresses::new();
     let ann = Setup::new("ann", &mut addresses)?;
     let bob = Setup::new("bob", &mut addresses)?;

@@ -48,8 +48,10 @@
 //!    removed can stop.
 //! 3. Admit every peer, because the ledger may be out of date. A stranger can learn the ledger's
 //!    tip from `Voting`, but gets no blocks, and its link is closed. Limit the number of streams
-//!    with peers that are not known as members.
-//! 4. Two bots that dial each other at once get two links. That does no harm.
+//!    with peers that are not known as members. At the limit, close the oldest of them instead of
+//!    refusing the new one, or idle streams would lock the members out.
+//! 4. Two bots that dial each other at once get two links. That does no harm, but limit the number
+//!    of links with each peer. Close the oldest, which the peer may have lost in a restart.
 //!
 //! **Sharing a link**
 //!
