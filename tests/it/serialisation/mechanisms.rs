@@ -130,7 +130,11 @@ proptest! {
             SyncAction::Merge(entries.clone()),
             SyncAction::Finished(Err(DecodeError)),
         ]);
-        assert_survives(&[SyncReply::Send(bytes(u)?), SyncReply::Merge(entries)]);
+        assert_survives(&[
+            SyncReply::Send(bytes(u)?),
+            SyncReply::Merge(entries),
+            SyncReply::Reject(DecodeError),
+        ]);
     }
 
     #[test]

@@ -6,17 +6,24 @@ use super::*;
 use crate::convention::{Output, UsageError};
 
 /// A store whose payloads are a tree entry, padded with zeros to the length in its version.
-struct PaddedStore(Tree);
+struct PaddedStore {
+    tree: Tree,
+    /// An entry that the store does not upload.
+    withheld: Option<TreeEntry>,
+}
 
 impl PaddedStore {
     fn new(numbers: Range<u64>, payload_len: usize) -> Self {
         let entries = numbers.map(|number| entry(number, payload_len as u64));
-        Self(Tree::build(SEED, entries.collect()))
+        Self {
+            tree: Tree::build(SEED, entries.collect()),
+            withheld: None,
+        }
     }
 
     fn merge(&mut self, entries: Vec<ReceivedEntry>) {
         for received in entries {
-            self.0.insert(received.entry);
+            self.tree.insert(received.entry);
         }
     }
 }
@@ -29,11 +36,15 @@ fn padded(entry: &TreeEntry) -> Bytes {
 
 impl SyncStore for PaddedStore {
     fn tree(&mut self) -> &mut Tree {
-        &mut self.0
+        &mut self.tree
     }
 
     fn encode_entry(&self, entry: &TreeEntry) -> Bytes {
         padded(entry)
+    }
+
+    fn should_upload(&self, entry: &TreeEntry) -> bool {
+        self.withheld != Some(*entry)
     }
 
     fn decode_entry(&self, bytes: &[u8]) -> Option<ReceivedEntry> {
@@ -72,7 +83,24 @@ fn longest_upload_is_passed_on_with_all_other_entries() {
 
     let mut newcomer = PaddedStore::new(0..0, 0);
     assert_eq!(sync(&mut newcomer, &mut server), Ok(SyncOutcome::Converged));
-    assert_eq!(newcomer.0.len(), 1_001);
+    assert_eq!(newcomer.tree.len(), 1_001);
+}
+
+#[test]
+fn entry_that_is_not_uploaded_keeps_no_other_from_syncing() {
+    let withheld = entry(0, TreeEntry::LEN as u64);
+    let mut author = PaddedStore::new(0..1_001, TreeEntry::LEN);
+    author.withheld = Some(withheld);
+
+    let mut server = PaddedStore::new(0..0, 0);
+    assert_eq!(sync(&mut author, &mut server), Ok(SyncOutcome::Diverged));
+    assert_eq!(server.tree.len(), 1_000);
+    assert_eq!(server.tree.get(&withheld.key), None);
+
+    // As a responder, the same store sends all its entries.
+    let mut newcomer = PaddedStore::new(0..0, 0);
+    assert_eq!(sync(&mut newcomer, &mut author), Ok(SyncOutcome::Converged));
+    assert_eq!(newcomer.tree.len(), 1_001);
 }
 
 #[test]
