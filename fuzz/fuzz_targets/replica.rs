@@ -469,9 +469,9 @@ impl Harness {
                 }
                 let (request, mut out) = (self.requests.remove(0), Vec::new());
                 if honest {
-                    if let Ok(SyncReply::Send(response)) =
-                        respond(&mut self.adversary_store, &request)
-                    {
+                    let reply = respond(&mut self.adversary_store, &request)
+                        .expect("no request makes the call fail");
+                    if let SyncReply::Send(response) = reply {
                         out.push(response);
                     }
                 } else {

@@ -19,7 +19,8 @@ fuzz_target!(|data: &[u8]| {
     let mut store = Store::new((0..u64::from(kind >> 4) * 20).map(common));
     let initial = store.entries();
     if kind & 1 == 0 {
-        if let Ok(SyncReply::Send(response)) = respond(&mut store, bytes) {
+        let reply = respond(&mut store, bytes).expect("no request makes the call fail");
+        if let SyncReply::Send(response) = reply {
             assert!(response.len() <= MAX_SYNC_MESSAGE_LEN);
         }
     } else {

@@ -57,11 +57,10 @@ impl Network {
         result.expect("the host makes no mistake");
     }
 
-    fn connect(&mut self, a: usize, b: usize) {
+    fn connect(&mut self, a: usize, b: usize, kind: LinkKind) {
         if self.links.contains_key(&(a, b)) {
             return;
         }
-        let kind = LinkKind::Member;
         for (local, remote) in [(a, b), (b, a)] {
             let (link, peer) = (LinkId(remote as u64), self.bots[remote].id());
             self.links.insert((local, remote), VecDeque::new());
@@ -125,7 +124,9 @@ impl Network {
         let remote = (local + 1 + usize::from(b) % (BOTS - 1)) % BOTS;
         let (now, key) = (clocks(self.elapsed_ms), self.bots[remote].id());
         match operation % 8 {
-            0 => self.connect(local, remote),
+            // Only member links carry votes, so most links are of that kind.
+            0 if operation < 0xc0 => self.connect(local, remote, LinkKind::Member),
+            0 => self.connect(local, remote, LinkKind::Restricted),
             1 => self.disconnect(local, remote),
             2 => {
                 let cutoff = UnixMillis(0);
