@@ -15,6 +15,7 @@ use crate::protocol::data::tree::{Tree, TreeEntry};
 pub(super) struct CheckedStore<'a, S> {
     store: &'a mut S,
     has_invalid_payload: Cell<bool>,
+    has_skipped_upload: Cell<bool>,
 }
 
 impl<'a, S> CheckedStore<'a, S> {
@@ -22,7 +23,13 @@ impl<'a, S> CheckedStore<'a, S> {
         Self {
             store,
             has_invalid_payload: Cell::new(false),
+            has_skipped_upload: Cell::new(false),
         }
+    }
+
+    /// Returns `true` if the store has declined to upload an entry that the responder needs.
+    pub(super) fn has_skipped_upload(&self) -> bool {
+        self.has_skipped_upload.get()
     }
 
     /// Fails if any payload was invalid. The caller must then discard what it has computed.
@@ -50,7 +57,11 @@ impl<S: SyncStore> SyncStore for CheckedStore<'_, S> {
     }
 
     fn should_upload(&self, entry: &TreeEntry) -> bool {
-        self.store.should_upload(entry)
+        let should_upload = self.store.should_upload(entry);
+        if !should_upload {
+            self.has_skipped_upload.set(true);
+        }
+        should_upload
     }
 
     fn decode_entry(&self, bytes: &[u8]) -> Option<ReceivedEntry> {

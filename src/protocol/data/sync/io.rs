@@ -89,6 +89,7 @@ impl SyncInitiator {
         let mut store = CheckedStore::new(store);
         let mut requests = Vec::new();
         let result = advanced.handle_response(&mut store, response, &mut requests);
+        let has_skipped_upload = store.has_skipped_upload();
         store.finish()?;
         *initiator = advanced;
 
@@ -99,7 +100,13 @@ impl SyncInitiator {
                     self.actions
                         .push_front(SyncAction::Merge(progress.received));
                 }
-                progress.outcome.map(Ok)
+                match progress.outcome {
+                    // The algorithm stops once nothing is left to transfer, but the trees differ.
+                    Some(SyncOutcome::Converged) if has_skipped_upload => {
+                        Some(Ok(SyncOutcome::Diverged))
+                    }
+                    outcome => outcome.map(Ok),
+                }
             }
             Err(error) => Some(Err(error)),
         };
