@@ -531,7 +531,7 @@ impl Bot {
 // ---- Merkle-tree sync ----
 
 impl Bot {
-    /// Starts a session if the peer has another root, or drops one that has stalled (14, 15).
+    /// Starts a session if the peer has another root, or ends one that has stalled (14, 15).
     fn schedule_sync(&mut self, id: LinkId) {
         let may_share = self.may_share_on(id);
         let connection = self.connections.get_mut(&id).expect("the link exists");
@@ -539,6 +539,7 @@ impl Bot {
         if connection.sync.is_some() {
             if elapsed > SYNC_TIMEOUT {
                 connection.sync = None;
+                self.close(id, PeerError::Stalled);
             }
             return;
         }

@@ -35,7 +35,7 @@
 //! community is that of the [genesis](crate::Genesis::community), of which every bot needs a copy.
 //!
 //! These are all the rules for its host. `examples/six_mechanisms` in the repository follows them
-//! over TCP.
+//! over TCP, apart from the limit on the rate of messages.
 //!
 //! **Dialling and admitting**
 //!
@@ -44,14 +44,18 @@
 //!    owner must be able to name another. Finding addresses is up to the host, which can publish
 //!    its own with [`set_info`].
 //! 2. Dial again after a link has closed, for whatever reason. Wait a second or more, longer after
-//!    each failure, and at least for the `retry_after` of the [`CloseReason`]. A bot that has been
-//!    removed can stop.
+//!    each failure, and at least for the `retry_after` of the [`CloseReason`]. A link that closes
+//!    while `may_share_with` is false (rule 11) counts as a failure. A bot can stop once
+//!    [`VotingEvent::MemberChanged`] has reported its own removal, but must keep listening to learn
+//!    of a readmission.
 //! 3. Admit every peer, because the ledger may be out of date. A stranger can learn the ledger's
 //!    tip from `Voting`, but gets no blocks, and its link is closed. Limit the number of streams
 //!    with peers that are not known as members. At the limit, close the oldest of them instead of
 //!    refusing the new one, or idle streams would lock the members out.
 //! 4. Two bots that dial each other at once get two links. That does no harm, but limit the number
-//!    of links with each peer. Close the oldest, which the peer may have lost in a restart.
+//!    of links with each peer. Close the oldest, which the peer may have lost in a restart. Also
+//!    limit the rate of each peer's messages, and the bytes that wait to be written to it. Close a
+//!    link that exceeds the latter with [`PeerError::Stalled`].
 //!
 //! **Sharing a link**
 //!
@@ -61,9 +65,9 @@
 //!    each ignores those of the other.
 //! 7. Start the messages of your own protocols with a byte below 0x80, and pass them to neither.
 //!    Sync needs two such tags, one for requests and one for responses.
-//! 8. Execute a [`GossipAction::CloseLink`] of either with [`Link::close`]. When a link has closed,
-//!    write its remaining bytes before closing the stream, because they may tell the peer of its
-//!    removal.
+//! 8. Execute a [`GossipAction::CloseLink`] of either with [`Link::close`], and a `retry_after` of
+//!    zero. When a link has closed, allow a few seconds to write its remaining bytes before closing
+//!    the stream, because they may tell the peer of its removal.
 //! 9. An action of one state machine is often an input of another. Poll them all until none has an
 //!    action, and then wait for the earliest of their deadlines.
 //!
@@ -83,10 +87,15 @@
 //!     Pass its root to [`set_state`] at the start, and after each change.
 //! 14. Start a session on a link that has none if the peer's [`state`] differs from the local root.
 //!     Check that when the link opens, on [`HeadEvent::InfoAvailable`] and after a session, or
-//!     simply at intervals. A state can be a second or two old, so pause between sessions.
+//!     simply at intervals. A state can be a second or two old, so pause between sessions. While
+//!     it is `None`, wait for it. If the data changes all the time, also sync at long intervals.
 //! 15. Both ends may run a session at once, and either session updates both. Drop one when its link
-//!     closes, or when it has taken too long.
-//! 16. Poll a session after each response, so that its entries are merged before the next.
+//!     closes. If one takes too long, such as a minute, close its link: the next session could take
+//!     a late response for its own. If a session fails, or a request is rejected, close the link
+//!     with [`PeerError::BadMessage`].
+//! 16. Poll a session after each response, so that its entries are merged before the next. Store a
+//!     payload only if the tree has accepted its entry, because an older version can arrive at any
+//!     time.
 //!
 //! [`ChallengeCache`]: crate::link::ChallengeCache
 //! [`HeadEvent::InfoAvailable`]: crate::heads::HeadEvent::InfoAvailable
@@ -95,6 +104,8 @@
 //! [`Link::close`]: crate::link::Link::close
 //! [`LinkAction::Closed`]: crate::link::LinkAction::Closed
 //! [`LinkAction::Open`]: crate::link::LinkAction::Open
+//! [`PeerError::BadMessage`]: crate::link::PeerError::BadMessage
+//! [`PeerError::Stalled`]: crate::link::PeerError::Stalled
 //! [`SyncInitiator`]: crate::merkle::SyncInitiator
 //! [`Voting`]: crate::membership::Voting
 //! [`Voting::may_share_with`]: crate::membership::Voting::may_share_with

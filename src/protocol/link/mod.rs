@@ -509,8 +509,8 @@ impl Link {
 
     /// Suspends or resumes the keepalive timeouts of an open link (rule L-49).
     ///
-    /// Suspend them while the host is not reading the stream, or while outgoing messages are
-    /// queued.
+    /// A host that applies backpressure can suspend them while it is not reading the stream, or
+    /// while outgoing messages are queued. Other hosts need not call this.
     ///
     /// # Errors
     ///

@@ -47,8 +47,12 @@ pub enum SyncOutcome {
     /// The two Merkle trees still differ after all known differences were exchanged.
     ///
     /// One side is rejecting entries, or the trees changed faster than the session could follow.
+    /// Keep the link, and try again after a pause.
     Diverged,
     /// The session was abandoned because the responder contradicted itself or a limit was reached.
+    ///
+    /// Keep the link, and try again after a pause. If that repeats, check that each payload in both
+    /// stores belongs to the version that is in the tree.
     Aborted,
 }
 
