@@ -125,7 +125,7 @@ fn chat_claim_is_answered_once_and_ends_with_its_session() {
     let question = |id| json!({ "network": "test", "message": { "channel": "#tea", "nick": "bob", "text": "why?", "id": id } });
     let claim = session.call("chat.claim", question("$1"));
     session.call("chat.reply", json!({ "claim": claim, "text": "because" }));
-    let line = json!({ "type": "say", "target": "#tea", "private": false, "text": "\u{200b}because", "action": false, "addressee": "\u{200b}bob", "in_reply_to": "$1" });
+    let line = json!({ "type": "say", "target": "#tea", "private": false, "text": "\u{200b}because", "action": false, "addressee": "\u{200b}bob", "in_reply_to": "$1", "receipt": null });
     assert_eq!(session.event("say"), line);
     assert_eq!(session.call("chat.claim", question("$1")), Value::Null);
 
