@@ -5,6 +5,9 @@
 
 pub mod citations;
 pub mod network;
+mod size;
 #[cfg(unix)]
 pub mod timing;
 pub mod vectors;
+
+pub use size::small_or_full;
