@@ -29,8 +29,8 @@ const MARK_PREFIX: &str = "mail/";
 pub const MAX_UNACKNOWLEDGED: usize = 100;
 /// Maximum number of messages that an acknowledgement lists, which fill an inline value.
 const MAX_LISTED: usize = MAX_INLINE_LEN / size_of::<u128>();
-/// An acknowledgement is refilled once the sender has left only this many of its messages.
-/// Refilling it after each deletion would write a whole list for every message.
+/// When the sender deletes listed messages, the acknowledgement is rewritten only once at most this
+/// many of them remain. Rewriting it after each deletion would write a whole list per message.
 const REFILL_THRESHOLD: usize = MAX_LISTED / 2;
 
 /// Identifies a direct message among those that this bot exchanges with one other member.
@@ -91,7 +91,8 @@ struct SenderQueue {
 #[derive(Debug)]
 pub(crate) struct Mailbox {
     local_id: BotId,
-    /// The key of every acknowledgement for this bot, and the start of that of every message.
+    /// `local_id` as text. It is the key of every acknowledgement that is addressed to this bot,
+    /// and the prefix of the key of every message for it.
     local_key: String,
     senders: BTreeMap<BotId, SenderQueue>,
     /// The upper half of the number of the latest message that this bot has sent.
@@ -118,33 +119,16 @@ impl Mailbox {
             last_sent: 0,
             writes: Vec::new(),
         };
-        for (key, value) in marks {
-            match storage::decode_item_as::<MailId>(&local_id, &key, &value) {
-                Ok(id) if mailbox.message(now, replica, id).is_some() => {
-                    mailbox
-                        .senders
-                        .entry(id.peer)
-                        .or_default()
-                        .marked
-                        .insert(id.number);
-                }
-                // A damaged mark only causes another delivery.
-                _ => mailbox.writes.push(StorageItem {
-                    key,
-                    value: Bytes::new(),
-                }),
-            }
-        }
-        let (store, key) = (replica.store(), &mailbox.local_key);
-        let messages = store.scan(now.wall, Namespace::MAIL, key, None);
-        let messages: Vec<MailId> = messages
-            .filter_map(|item| Some(MailId::parse(item.key)?.reversed(item.author?)))
+        mailbox.restore_marks(now, replica, marks);
+        mailbox.index_all(now, replica);
+
+        // The bot may have stopped before it wrote an acknowledgement, or before it deleted the
+        // messages that a recipient had acknowledged.
+        let store = replica.store();
+        let recipients: Vec<BotId> = store
+            .scan(now.wall, Namespace::ACK, &mailbox.local_key, None)
+            .filter_map(|item| item.author)
             .collect();
-        let acknowledgements = store.scan(now.wall, Namespace::ACK, key, None);
-        let recipients: Vec<BotId> = acknowledgements.filter_map(|item| item.author).collect();
-        for id in messages {
-            mailbox.index(now, replica, id);
-        }
         for sender in mailbox.senders().collect::<Vec<_>>() {
             mailbox.update_acknowledgement(now, replica, sender, MAX_LISTED - 1);
         }
@@ -152,6 +136,36 @@ impl Mailbox {
             mailbox.delete_acknowledged(now, replica, recipient);
         }
         mailbox
+    }
+
+    /// Loads the stored `marks`, and deletes those that are damaged or whose message is gone.
+    fn restore_marks(&mut self, now: Now, replica: &Replica, marks: Vec<(Bytes, Bytes)>) {
+        for (key, value) in marks {
+            match storage::decode_item_as::<MailId>(&self.local_id, &key, &value) {
+                Ok(id) if self.message(now, replica, id).is_some() => {
+                    let queue = self.senders.entry(id.peer).or_default();
+                    queue.marked.insert(id.number);
+                }
+                // Damage is not fatal here: at worst, the message is delivered again.
+                _ => self.delete_mark(key),
+            }
+        }
+    }
+
+    /// Indexes every message for this bot in `replica`.
+    fn index_all(&mut self, now: Now, replica: &Replica) {
+        let messages: Vec<MailId> = replica
+            .store()
+            .scan(now.wall, Namespace::MAIL, &self.local_key, None)
+            .filter_map(|item| {
+                let senders_id = MailId::parse(item.key)?;
+                let sender = item.author?;
+                Some(senders_id.reversed(sender))
+            })
+            .collect();
+        for id in messages {
+            self.index(now, replica, id);
+        }
     }
 
     /// Removes and returns the storage writes that the caller must perform.
@@ -181,11 +195,18 @@ impl Mailbox {
         let sender = match change.namespace {
             Namespace::MAIL => {
                 let id = MailId::parse(&change.key)?;
-                // A bot that was restored can get its message back after the acknowledgement.
-                if is_own && listed(now, replica, id.peer, self.local_id).contains(&id.number) {
-                    delete(now, replica, id);
+                let recipient = id.peer;
+
+                // A bot that was restored from a backup can get its own message back from a peer
+                // after the acknowledgement has been handled, so check for one now.
+                if is_own {
+                    let acknowledged = self.acknowledged_by(now, replica, recipient);
+                    if acknowledged.contains(&id.number) {
+                        delete_message(now, replica, id);
+                    }
                 }
-                if id.peer != self.local_id {
+
+                if recipient != self.local_id {
                     return None;
                 }
                 self.index(now, replica, id.reversed(change.author));
@@ -195,16 +216,21 @@ impl Mailbox {
                 self.delete_acknowledged(now, replica, change.author);
                 return None;
             }
-            // Likewise it can get back an acknowledgement for which it has lost the marks.
+            // A restored bot can also get back its own acknowledgement, whose marks it has lost.
+            // Marking the listed messages again keeps them from being delivered twice.
             Namespace::ACK if is_own && change.cause == ChangeCause::RemoteWrite => {
-                let peer = change.key.parse().ok()?;
-                for number in listed(now, replica, self.local_id, peer) {
-                    self.mark(MailId { peer, number });
+                let sender = change.key.parse().ok()?;
+                for number in self.own_acknowledgement(now, replica, sender) {
+                    self.mark(MailId {
+                        peer: sender,
+                        number,
+                    });
                 }
-                peer
+                sender
             }
             _ => return None,
         };
+
         self.update_acknowledgement(now, replica, sender, REFILL_THRESHOLD);
         Some(sender)
     }
@@ -235,10 +261,9 @@ impl Mailbox {
     #[must_use]
     pub(crate) fn message(&self, now: Now, replica: &Replica, id: MailId) -> Option<SignedEntry> {
         let key = id.reversed(self.local_id).key();
-        let provenance =
-            replica
-                .store()
-                .provenance(now.wall, Namespace::MAIL, Some(&id.peer), &key)?;
+        let store = replica.store();
+        let provenance = store.provenance(now.wall, Namespace::MAIL, Some(&id.peer), &key)?;
+        // A deleted or expired message still has an entry, but no effective value.
         provenance.effective?;
         provenance.entries.into_iter().next()
     }
@@ -261,29 +286,42 @@ impl Mailbox {
         }
     }
 
+    /// Deletes the mark with the storage key `key`.
+    fn delete_mark(&mut self, key: Bytes) {
+        self.writes.push(StorageItem {
+            key,
+            value: Bytes::new(),
+        });
+    }
+
     /// Adds a message for this bot to the index, or removes it and its mark if it is gone.
     fn index(&mut self, now: Now, replica: &Replica, id: MailId) {
         let exists = self.message(now, replica, id).is_some();
         let queue = self.senders.entry(id.peer).or_default();
         if !exists {
             queue.unmarked.remove(&id.number);
-            if queue.marked.remove(&id.number) {
-                let (key, value) = (mark_key(id), Bytes::new());
-                self.writes.push(StorageItem { key, value });
-            }
+            let was_marked = queue.marked.remove(&id.number);
             if queue.unmarked.is_empty() && queue.marked.is_empty() {
                 self.senders.remove(&id.peer);
             }
+            if was_marked {
+                self.delete_mark(mark_key(id));
+            }
         } else if !queue.marked.contains(&id.number) {
             queue.unmarked.insert(id.number);
-            if listed(now, replica, self.local_id, id.peer).contains(&id.number) {
+            // A message that this bot has listed was processed, even if its mark is lost.
+            let listed = self.own_acknowledgement(now, replica, id.peer);
+            if listed.contains(&id.number) {
                 self.mark(id);
             }
         }
     }
 
-    /// Lists the oldest marked messages of `sender` in this bot's acknowledgement, if that omits
-    /// any and lists at most `threshold` that the sender has yet to delete.
+    /// Rewrites this bot's acknowledgement for `sender` to list the oldest marked messages.
+    ///
+    /// Does nothing if every marked message is listed already, or if the sender has yet to delete
+    /// more than `threshold` of the listed ones. With `MAX_LISTED - 1`, it therefore writes
+    /// whenever the list has room for another message.
     fn update_acknowledgement(
         &self,
         now: Now,
@@ -294,26 +332,30 @@ impl Mailbox {
         let Some(SenderQueue { marked, .. }) = self.senders.get(&sender) else {
             return;
         };
-        let listed = listed(now, replica, self.local_id, sender);
-        let pending = marked.intersection(&listed).count();
-        if pending == marked.len() || pending > threshold {
+        let listed = self.own_acknowledgement(now, replica, sender);
+        let awaiting_deletion = marked.intersection(&listed).count();
+        let is_complete = awaiting_deletion == marked.len();
+        if is_complete || awaiting_deletion > threshold {
             return;
         }
-        let numbers = || marked.iter().take(MAX_LISTED);
-        let value = numbers().flat_map(|number| number.to_be_bytes()).collect();
-        let messages = numbers().filter_map(|&number| {
-            self.message(
-                now,
-                replica,
-                MailId {
-                    peer: sender,
-                    number,
-                },
-            )
-        });
-        let expiries: Option<Vec<_>> = messages.map(|message| message.expiry()).collect();
+
+        let numbers = || marked.iter().copied().take(MAX_LISTED);
+        let value = numbers().flat_map(u128::to_be_bytes).collect();
+
+        // The acknowledgement expires with the last of its messages, or never if one of them has
+        // no expiry.
+        let expiries: Option<Vec<_>> = numbers()
+            .map(|number| MailId {
+                peer: sender,
+                number,
+            })
+            .filter_map(|id| self.message(now, replica, id))
+            .map(|message| message.expiry())
+            .collect();
         let expiry = expiries.and_then(|expiries| expiries.into_iter().max());
-        // The marks suffice for delivery. Without the acknowledgement, the messages expire.
+
+        // A failure does no harm to delivery, which relies on the marks. The sender then keeps its
+        // messages until they expire.
         if let Err(error) = replica.put(now, Namespace::ACK, &sender.to_string(), value, expiry) {
             debug!(%sender, %error, "cannot write acknowledgement of direct messages");
         }
@@ -321,25 +363,31 @@ impl Mailbox {
 
     /// Deletes this bot's messages that `recipient` has acknowledged.
     fn delete_acknowledged(&self, now: Now, replica: &mut Replica, recipient: BotId) {
-        for number in listed(now, replica, recipient, self.local_id) {
-            delete(
-                now,
-                replica,
-                MailId {
-                    peer: recipient,
-                    number,
-                },
-            );
+        for number in self.acknowledged_by(now, replica, recipient) {
+            let id = MailId {
+                peer: recipient,
+                number,
+            };
+            delete_message(now, replica, id);
         }
+    }
+
+    /// Returns the numbers of this bot's messages that `recipient` has acknowledged.
+    fn acknowledged_by(&self, now: Now, replica: &Replica, recipient: BotId) -> BTreeSet<u128> {
+        read_acknowledgement(now, replica, recipient, &self.local_key)
+    }
+
+    /// Returns the numbers that this bot lists in its acknowledgement for `sender`.
+    fn own_acknowledgement(&self, now: Now, replica: &Replica, sender: BotId) -> BTreeSet<u128> {
+        read_acknowledgement(now, replica, self.local_id, &sender.to_string())
     }
 }
 
-/// Returns the numbers that `recipient` lists in its acknowledgement for `sender`.
-fn listed(now: Now, replica: &Replica, recipient: BotId, sender: BotId) -> BTreeSet<u128> {
-    let key = sender.to_string();
-    let entry = replica
-        .store()
-        .get(now.wall, Namespace::ACK, Some(&recipient), &key);
+/// Returns the numbers in the acknowledgement that `author` has written under `key`. An entry that
+/// is missing or malformed lists nothing.
+fn read_acknowledgement(now: Now, replica: &Replica, author: BotId, key: &str) -> BTreeSet<u128> {
+    let store = replica.store();
+    let entry = store.get(now.wall, Namespace::ACK, Some(&author), key);
     let Some(Value::Inline(value)) = entry.map(|entry| entry.value) else {
         return BTreeSet::new();
     };
@@ -355,10 +403,10 @@ fn mark_key(id: MailId) -> Bytes {
 }
 
 /// Deletes this bot's message `id`, if it exists.
-fn delete(now: Now, replica: &mut Replica, id: MailId) {
+fn delete_message(now: Now, replica: &mut Replica, id: MailId) {
     match replica.delete(now, Namespace::MAIL, &id.key()) {
         Ok(()) | Err(WriteError::NotFound) => {}
-        // The entry expires, and the next start tries again.
+        // The deletion is retried at the next start, unless the message has expired by then.
         Err(error) => debug!(%id, %error, "cannot delete direct message"),
     }
 }
