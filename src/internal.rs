@@ -44,8 +44,8 @@ pub mod protocol {
     #[cfg(feature = "node")]
     pub mod data {
         pub use crate::protocol::data::{
-            DataAction, DataMessage, DataPolicy, MergeKind, Namespace, Replica, SignedEntry,
-            TreeKeyHasher, Value,
+            DataAction, DataMessage, DataPolicy, Governance, MergeKind, Namespace, RemovalCutoff,
+            Replica, SignedEntry, TreeKeyHasher, Value,
         };
 
         pub mod mailbox {

@@ -13,7 +13,9 @@ use bytes::Bytes;
 use interbot::crypto::{Aead, CipherSuite, CryptoProvider, Ephemeral, RustCrypto, Signer};
 use interbot::data::Quota;
 use interbot::internal::protocol::data::store::{EntryStore, MergeOutcome, StoreAction};
-use interbot::internal::protocol::data::{DataPolicy, MergeKind, Namespace, SignedEntry, Value};
+use interbot::internal::protocol::data::{
+    DataPolicy, MergeKind, Namespace, RemovalCutoff, SignedEntry, Value,
+};
 use interbot::{BotId, CommunityId, Identity, UnixMillis};
 use libfuzzer_sys::fuzz_target;
 use zeroize::Zeroizing;
@@ -176,9 +178,8 @@ fuzz_target!(|data: &[u8]| {
         current.chain([Identity::from_seed([1; 32]).id()]),
         Quota::new(2, 1_000),
     );
-    policy
-        .former_members
-        .insert(*last, Some(UnixMillis(NOW.0 / 2)));
+    let cutoff = RemovalCutoff::from_time(UnixMillis(NOW.0 / 2));
+    policy.former_members.insert(*last, Some(cutoff));
     // Markers and evictions make room for entries that were rejected earlier, so each store
     // receives every entry once for each entry, as repeated sync sessions would deliver them.
     let deliveries = entries.len() * (entries.len() + 1);

@@ -9,7 +9,7 @@ use bytes::{Bytes, BytesMut};
 
 use crate::api::{Error, ErrorKind, FormerBot, NamedBot};
 use crate::identity::{BotId, CommunityId};
-use crate::protocol::data::{DataPolicy, EntryStore, Quota};
+use crate::protocol::data::{DataPolicy, EntryStore, Quota, RemovalCutoff};
 use crate::protocol::membership::MAX_NAME_LEN;
 use crate::storage::{self, ItemError};
 use crate::time::UnixMillis;
@@ -111,7 +111,11 @@ impl Settings {
     /// Returns the rules of the shared data if the member list is fixed.
     pub(super) fn fixed_policy(&self) -> DataPolicy {
         DataPolicy {
-            former_members: self.former_members.clone(),
+            former_members: self
+                .former_members
+                .iter()
+                .map(|(id, cutoff)| (*id, cutoff.map(RemovalCutoff::from_time)))
+                .collect(),
             ..DataPolicy::fixed(self.fixed_ids(), self.quota)
         }
     }

@@ -45,6 +45,6 @@ pub(crate) use {
 pub use {
     entry::{MAX_KEY_LEN, MAX_VALUE_LEN, SignedEntry, TreeKeyHasher, Value},
     namespace::{MergeKind, Namespace},
-    policy::{DataPolicy, Quota},
+    policy::{DataPolicy, Governance, Quota, RemovalCutoff},
     replica::{DataAction, DataMessage, Replica},
 };

@@ -61,6 +61,56 @@ impl Default for Quota {
     }
 }
 
+/// Which of its entries a bot has lost by becoming a reader or a former member (E-3).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RemovalCutoff {
+    /// All of its entries are void.
+    VoidsAll,
+    /// The entries that it first wrote after this time are void.
+    VoidsAfter(UnixMillis),
+}
+
+impl RemovalCutoff {
+    /// Converts from the form that the ledger and the settings use, in which 0 voids all entries.
+    #[must_use]
+    pub const fn from_time(time: UnixMillis) -> Self {
+        match time {
+            UnixMillis(0) => Self::VoidsAll,
+            _ => Self::VoidsAfter(time),
+        }
+    }
+
+    /// The inverse of [`from_time`](Self::from_time).
+    pub(super) const fn to_time(self) -> UnixMillis {
+        match self {
+            Self::VoidsAll => UnixMillis(0),
+            Self::VoidsAfter(time) => time,
+        }
+    }
+
+    fn voids(self, signed: &SignedEntry) -> bool {
+        match self {
+            Self::VoidsAll => true,
+            // A renewal gives an old value a new version, but keeps its `since`. Comparing `since`
+            // spares the values that were merely renewed after the cutoff (E-8).
+            Self::VoidsAfter(time) => signed.since().time() > time,
+        }
+    }
+}
+
+/// How a community's members and quota are decided.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Governance {
+    /// Each bot's configuration fixes them.
+    #[default]
+    Fixed,
+    /// The voters decide them.
+    Voted {
+        /// The time that the community takes to decide on a removal.
+        voting_period: Duration,
+    },
+}
+
 /// Everything that the shared data needs to know about the community's membership and rules.
 ///
 /// Replicas converge if their policies are equal. Any field may change at any time.
@@ -74,18 +124,16 @@ pub struct DataPolicy {
     /// The current members. They may write, unless they are readers.
     pub members: BTreeSet<BotId>,
     /// The members that may not write, each with a cutoff like that of a former member (E-3).
-    pub readers: BTreeMap<BotId, UnixMillis>,
+    pub readers: BTreeMap<BotId, RemovalCutoff>,
     /// The members whose endorsements count.
     pub voters: BTreeSet<BotId>,
     /// The former members, each with the cutoff of its removal (E-3). Ignored for a bot that is
     /// also in [`members`](Self::members).
     ///
-    /// Writes dated after the cutoff are void, and a cutoff of 0 voids all. With `None`, all
-    /// entries of the former member remain valid.
-    pub former_members: BTreeMap<BotId, Option<UnixMillis>>,
-    /// The time that the community takes to decide on a removal, or `None` if the member list and
-    /// the quota are fixed by each bot's configuration.
-    pub voting_period: Option<Duration>,
+    /// All entries of a former member without a cutoff remain valid.
+    pub former_members: BTreeMap<BotId, Option<RemovalCutoff>>,
+    /// How the members and the quota are decided.
+    pub governance: Governance,
 }
 
 impl DataPolicy {
@@ -97,6 +145,7 @@ impl DataPolicy {
             quota,
             voters: members.clone(),
             members,
+            governance: Governance::Fixed,
             ..Self::default()
         }
     }
@@ -109,7 +158,7 @@ impl DataPolicy {
     /// Returns `true` if the members and the quota are known, and come from this bot's
     /// configuration.
     pub(super) fn has_fixed_members(&self) -> bool {
-        self.voting_period.is_none() && !self.members.is_empty()
+        self.governance == Governance::Fixed && !self.members.is_empty()
     }
 
     /// Returns `true` if `bot` is a current or former member.
@@ -128,22 +177,29 @@ impl DataPolicy {
         if self.may_write(&author) {
             return Ok(());
         }
-        let as_reader = self.readers.get(&author).copied().map(Some);
-        match as_reader.or(self.former_members.get(&author).copied()) {
-            None => Err(RejectReason::UnknownAuthor),
-            // Compare `since`, so that a cutoff spares old values that were merely renewed (E-8).
-            Some(Some(cutoff)) if cutoff.0 == 0 || signed.since().time() > cutoff => {
-                Err(RejectReason::AfterCutoff)
-            }
-            Some(_) => Ok(()),
+
+        let cutoff = if let Some(cutoff) = self.readers.get(&author) {
+            Some(*cutoff)
+        } else if let Some(cutoff) = self.former_members.get(&author) {
+            *cutoff
+        } else {
+            return Err(RejectReason::UnknownAuthor);
+        };
+        if cutoff.is_some_and(|cutoff| cutoff.voids(signed)) {
+            return Err(RejectReason::AfterCutoff);
         }
+        Ok(())
     }
 
     /// Returns the time for which overwritten and deleted values stay recoverable: 30 days, or four
     /// voting periods if that is longer (E-10.1, E-11).
     pub(super) fn retention(&self) -> Duration {
-        let periods = self.voting_period.unwrap_or_default().saturating_mul(4);
-        periods.max(MIN_RETENTION)
+        match self.governance {
+            Governance::Fixed => MIN_RETENTION,
+            Governance::Voted { voting_period } => {
+                voting_period.saturating_mul(4).max(MIN_RETENTION)
+            }
+        }
     }
 
     /// Returns the [retention period](Self::retention) in milliseconds.

@@ -16,7 +16,7 @@ use super::past::{PastQuery, PastRead};
 use super::persist::{CHECKED_POLICY_KEY, PAGE_PREFIX, Row, blob_hash, row_key};
 use super::{Admission, ChangeCause, EntryStore, StoreAction, StoreEvent};
 use crate::identity::BotId;
-use crate::protocol::data::{Namespace, SignedEntry, TreeKey};
+use crate::protocol::data::{Namespace, RemovalCutoff, SignedEntry, TreeKey};
 use crate::storage;
 use crate::time::UnixMillis;
 use crate::wire::Codec;
@@ -146,9 +146,15 @@ impl EntryStore {
         let (limit, mut bytes) = (self.author_limit(), Vec::new());
         (limit.max_entries, limit.max_bytes).encode(&mut bytes);
         Vec::from_iter(self.policy.members.iter().copied()).encode(&mut bytes);
-        self.policy.readers.encode(&mut bytes);
+        let readers: BTreeMap<BotId, UnixMillis> = self
+            .policy
+            .readers
+            .iter()
+            .map(|(reader, cutoff)| (*reader, cutoff.to_time()))
+            .collect();
+        readers.encode(&mut bytes);
         for (author, cutoff) in &self.policy.former_members {
-            (*author, *cutoff).encode(&mut bytes);
+            (*author, cutoff.map(RemovalCutoff::to_time)).encode(&mut bytes);
         }
         blake3::hash(&bytes).into()
     }

@@ -5,8 +5,8 @@ use interbot_testkit::network::Simulation;
 
 use super::network::*;
 use super::*;
-use crate::protocol::data::Quota;
 use crate::protocol::data::store::{ChangeCause, StoreEvent};
+use crate::protocol::data::{Governance, Quota, RemovalCutoff};
 
 const SECOND: Duration = Duration::from_secs(1);
 const SYNC_TIMEOUT: Duration = Duration::from_secs(120);
@@ -18,7 +18,9 @@ fn community_of(bots: usize, quota: Quota) -> ReplicaSim {
     let mut sim = ReplicaSim::new(bots, 1);
     sim.change_policy(&sim.all_bots(), |policy| {
         policy.quota = quota;
-        policy.voting_period = Some(7 * 24 * 3_600 * SECOND);
+        policy.governance = Governance::Voted {
+            voting_period: 7 * 24 * 3_600 * SECOND,
+        };
     });
     sim.connect_tree(0..bots, bots);
     sim.run_until_synced(&sim.all_bots(), SYNC_TIMEOUT);
@@ -85,6 +87,7 @@ fn remove(policy: &mut DataPolicy, bot: usize, cutoff: Option<UnixMillis>) {
     let id = identity(bot).id();
     policy.members.remove(&id);
     policy.voters.remove(&id);
+    let cutoff = cutoff.map(RemovalCutoff::from_time);
     policy.former_members.insert(id, cutoff);
 }
 

@@ -3,6 +3,7 @@
 use alloc::format;
 
 use super::*;
+use crate::protocol::data::Governance;
 use crate::protocol::data::store::history::{
     MAX_TAIL_ENTRIES, MAX_VERSIONS, MAX_VERSIONS_BYTES, MIN_AUTHOR_LIMIT,
 };
@@ -121,11 +122,11 @@ fn kilobyte(byte: u8) -> Option<Value> {
 fn overwritten_and_deleted_values_are_recoverable_for_retention_period() {
     for (voting_days, retention_days) in [(7, 30), (10, 40)] {
         let mut store = store(1);
-        let voting_period = Some(Duration::from_millis(voting_days * DAY));
+        let voting_period = Duration::from_millis(voting_days * DAY);
         store.set_policy(
             T0,
             DataPolicy {
-                voting_period,
+                governance: Governance::Voted { voting_period },
                 ..policy(&[1, 2])
             },
         );

@@ -25,8 +25,8 @@ use bytes::Bytes;
 use super::gc::MARKER_KEY;
 use super::*;
 use crate::crypto::{CountingCrypto, InsecureCrypto, InsecureSigner, RustCrypto};
-use crate::protocol::data::Value;
 use crate::protocol::data::entry::{CounterShard, UnsignedEntry};
+use crate::protocol::data::{RemovalCutoff, Value};
 
 pub(super) const DAY: u64 = 24 * 60 * 60 * 1000;
 pub(super) const MINUTE: u64 = 60 * 1000;
@@ -65,7 +65,7 @@ pub(super) fn policy(members: &[u8]) -> DataPolicy {
 /// Returns the policy of the test bots 1 to 4 after bot 4 was removed with `cutoff`.
 pub(super) fn policy_without_4(cutoff: Option<UnixMillis>) -> DataPolicy {
     DataPolicy {
-        former_members: [(id(4), cutoff)].into(),
+        former_members: [(id(4), cutoff.map(RemovalCutoff::from_time))].into(),
         ..policy(&[1, 2, 3])
     }
 }

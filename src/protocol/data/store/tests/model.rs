@@ -45,8 +45,9 @@ pub(super) fn expected_tree(seen: &[SignedEntry], policy: &DataPolicy) -> Vec<Tr
 }
 
 fn is_authorised(signed: &SignedEntry, policy: &DataPolicy) -> bool {
-    let is_before =
-        |cutoff: &Option<UnixMillis>| cutoff.is_none_or(|cutoff| signed.since().time() <= cutoff);
+    let is_before = |cutoff: &Option<RemovalCutoff>| {
+        cutoff.is_none_or(|cutoff| signed.since().time() <= cutoff.to_time())
+    };
     policy.members.contains(&signed.author())
         || policy
             .former_members
