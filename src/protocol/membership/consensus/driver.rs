@@ -146,7 +146,8 @@ impl Driver {
             height: state.tip().height + 1,
             voters: thresholds.voters,
             quorum: thresholds.quorum,
-            // M-25: even if f = 0, one voter cannot drag the others through the rounds.
+            // The paper's f + 1 is 1 if f = 0, which would let a single voter drag the others
+            // through the rounds. M-25 therefore requires two, unless the quorum is smaller.
             skip_threshold: (thresholds.max_faulty + 1).max(2).min(thresholds.quorum),
             local: state.voter_index(local),
         };
@@ -250,6 +251,7 @@ impl Driver {
                 self.verify_proposal(proposal, crypto)?;
             }
         }
+
         if self.is_admissible(&message) {
             self.insert(now, message);
         } else {
@@ -257,6 +259,7 @@ impl Driver {
                 round = message.round(),
                 "dropping consensus message beyond the limits"
             );
+            // A second vote of one voter is not stored, but it may still be evidence (M-45).
             if let ConsensusMessage::Vote(vote) = &message {
                 self.check_equivocation(vote);
             }
@@ -264,6 +267,7 @@ impl Driver {
         Ok(())
     }
 
+    /// Checks that the voter `signer` has signed `statement` at this height.
     fn verify(
         &self,
         signer: VoterIndex,
@@ -278,6 +282,7 @@ impl Driver {
         }
     }
 
+    /// Checks that `proposal` is from the leader of its round, and has a valid block (M-26).
     fn verify_proposal(
         &self,
         proposal: &BlockProposal,
@@ -285,12 +290,16 @@ impl Driver {
     ) -> Result<(), MembershipViolation> {
         let leader = self.params.leader(proposal.round);
         self.verify(leader, &proposal.statement(), &proposal.signature, crypto)?;
+
         if proposal.valid_round >= Some(proposal.round) {
             return Err(MembershipViolation::InvalidValidRound);
         }
+        // M-23: only an owner's checkpoint authorises a recovery block, and consensus never does.
         if proposal.block.is_recovery() {
             return Err(InvalidBlock::UntrustedRecovery.into());
         }
+
+        // A block that is already stored has been executed before.
         if self.block(proposal.block.id()).is_none() {
             governance::execute(&self.state, &proposal.block, crypto)?;
         }
@@ -305,31 +314,34 @@ impl Driver {
         if message.round() > self.highest_round.saturating_add(1) {
             return false;
         }
-        self.rounds
-            .get(&message.round())
-            .is_none_or(|stored| match message {
-                ConsensusMessage::Proposal(_) => stored.proposals.len() < MAX_PROPOSALS_PER_ROUND,
-                ConsensusMessage::Vote(vote) => {
-                    !stored.votes.contains_key(&(vote.kind, vote.signer))
-                }
-                ConsensusMessage::Polka(_) => stored.polka.is_none(),
-            })
+
+        let Some(stored) = self.rounds.get(&message.round()) else {
+            return true;
+        };
+        match message {
+            ConsensusMessage::Proposal(_) => stored.proposals.len() < MAX_PROPOSALS_PER_ROUND,
+            ConsensusMessage::Vote(vote) => !stored.votes.contains_key(&(vote.kind, vote.signer)),
+            ConsensusMessage::Polka(_) => stored.polka.is_none(),
+        }
     }
 
     /// Stores and relays an authentic message regardless of the bounds, and passes it to the core.
     pub(in super::super) fn insert(&mut self, now: Instant, message: ConsensusMessage) {
         let round = message.round();
         let signed_before = self.signed.len();
+
+        // Store the message, and collect the core's inputs for the parts that are new. A polka is
+        // stored as its proposal and its individual prevotes.
         let mut inputs = Vec::new();
         match message {
             ConsensusMessage::Proposal(proposal) => inputs.extend(self.store_proposal(proposal)),
             ConsensusMessage::Vote(vote) => inputs.extend(self.store_vote(vote)),
             ConsensusMessage::Polka(Polka { proposal, prevotes }) => {
-                let (kind, block) = (VoteKind::Prevote, Some(proposal.block.id()));
+                let block = Some(proposal.block.id());
                 inputs.extend(self.store_proposal(proposal));
                 for (signer, signature) in prevotes.0 {
                     let vote = ConsensusVote {
-                        kind,
+                        kind: VoteKind::Prevote,
                         round,
                         block,
                         signer,
@@ -339,23 +351,26 @@ impl Driver {
                 }
             }
         }
+
+        // The message may have completed a polka, which also counts as a proposal (M-28).
         self.relay_polka(round);
         let stored = self.rounds.get(&round);
         inputs.extend(stored.and_then(|stored| stored.implied_proposal(round)));
-        // M-32: a message of the local key that this run did not sign comes from the log, from
-        // before a restored backup, or from a second copy of the bot.
+
+        // `signed` grows here only for a message of the local key that this run did not sign. It
+        // comes from the log, from before a restored backup, or from a second copy of the bot.
         let has_unknown_own = self.signed.len() > signed_before;
-        // M-29: a valid proposal proves that there is a block to decide.
-        let should_start = self.started_at.is_none()
-            && self
-                .rounds
-                .get(&round)
-                .is_some_and(|stored| !stored.proposals.is_empty());
-        if should_start {
+        let has_proposal = stored.is_some_and(|stored| !stored.proposals.is_empty());
+        let is_core_idle = self.core.step().is_none();
+
+        // Starting or restarting rebuilds the core from all stored messages, including `inputs`.
+        if has_proposal && self.started_at.is_none() {
+            // M-29.1: a valid proposal proves that there is a block to decide.
             self.start(now);
-        } else if has_unknown_own || self.core.step().is_none() {
-            // M-29: the core runs before the start, because the only proposal may be in a round
-            // that is still out of bounds.
+        } else if has_unknown_own || is_core_idle {
+            // The core must continue after the local key's last message (M-32). It also has to
+            // follow the rounds before the height starts, because the only proposal may be in a
+            // round that is still out of bounds (M-29.3).
             self.restart_core(now);
         } else {
             for input in inputs {
@@ -366,15 +381,19 @@ impl Driver {
 
     /// Stores a proposal. Returns the core's input, or `None` if the proposal was already stored.
     fn store_proposal(&mut self, proposal: BlockProposal) -> Option<ConsensusInput<BlockId>> {
-        let (statement, value) = (proposal.statement(), proposal.block.id());
+        let statement = proposal.statement();
+        let value = proposal.block.id();
         let leader = self.params.leader(proposal.round);
+
         let stored = &mut self.rounds.entry(proposal.round).or_default().proposals;
-        if stored
+        let is_stored = stored
             .iter()
-            .any(|(id, other)| (*id, other.valid_round) == (value, proposal.valid_round))
-        {
+            .any(|(id, other)| *id == value && other.valid_round == proposal.valid_round);
+        if is_stored {
             return None;
         }
+
+        // An honest leader makes one proposal per round, so a second one is evidence (M-45).
         let first = stored
             .first()
             .map(|(_, first)| (first.statement(), first.signature));
@@ -382,6 +401,7 @@ impl Driver {
         if let Some(first) = first {
             self.report_equivocation(leader, first, (statement, proposal.signature));
         }
+
         let input = proposal_input(value, &proposal);
         self.on_stored(leader, &statement, ConsensusMessage::Proposal(proposal));
         Some(input)
@@ -390,11 +410,13 @@ impl Driver {
     /// Stores a vote. Returns the core's input, or `None` if the vote was already stored.
     fn store_vote(&mut self, vote: ConsensusVote) -> Option<ConsensusInput<BlockId>> {
         self.check_equivocation(&vote);
+
         let votes = &mut self.rounds.entry(vote.round).or_default().votes;
         let stored = votes.entry((vote.kind, vote.signer)).or_default();
         if stored.iter().any(|other| other.block == vote.block) {
             return None;
         }
+
         stored.push(vote);
         self.on_stored(vote.signer, &vote.statement(), ConsensusMessage::Vote(vote));
         Some(vote_input(&vote))
@@ -404,10 +426,13 @@ impl Driver {
     fn on_stored(&mut self, signer: VoterIndex, statement: &Statement, message: ConsensusMessage) {
         let slot = (statement.round, statement.step);
         let is_own = self.params.local == Some(signer);
+        // A message that this run has signed was logged before it was stored (M-31).
         let is_logged = is_own && self.signed.get(&slot) == Some(&statement.block);
         if is_own {
             self.signed.entry(slot).or_insert(statement.block);
         }
+
+        // Only a voter keeps a log.
         if self.params.local.is_some() && !is_logged {
             self.unlogged.push(message.clone());
         }
@@ -416,13 +441,13 @@ impl Driver {
 
     /// Relays the polka of `round` once the stored messages form one (M-28).
     fn relay_polka(&mut self, round: u32) {
-        let Some(stored) = self
-            .rounds
-            .get_mut(&round)
-            .filter(|stored| stored.polka.is_none())
-        else {
+        let Some(stored) = self.rounds.get_mut(&round) else {
             return;
         };
+        if stored.polka.is_some() {
+            return;
+        }
+
         let polka = stored.proposals.iter().find_map(|(id, proposal)| {
             let prevotes = stored.quorum_for(VoteKind::Prevote, *id, self.params.quorum)?;
             Some(Polka {
@@ -441,7 +466,9 @@ impl Driver {
     fn check_equivocation(&mut self, vote: &ConsensusVote) {
         let stored = self.rounds.get(&vote.round);
         let first = stored.and_then(|stored| stored.votes.get(&(vote.kind, vote.signer))?.first());
-        if let Some(first) = first.filter(|first| first.block != vote.block) {
+        if let Some(first) = first
+            && first.block != vote.block
+        {
             let first = (first.statement(), first.signature);
             self.report_equivocation(vote.signer, first, (vote.statement(), vote.signature));
         }
@@ -466,6 +493,7 @@ impl Driver {
     fn restart_core(&mut self, now: Instant) {
         self.timers.clear();
         self.core = Tendermint::new(self.params);
+
         for (&round, stored) in &self.rounds {
             let proposals = stored
                 .proposals
@@ -477,13 +505,13 @@ impl Driver {
                 self.core.handle(input);
             }
         }
-        let locked = self
-            .signed
-            .iter()
-            .rev()
-            .find_map(|(&(round, step), &block)| {
-                Some((round, block.filter(|_| step == RoundStep::Precommit)?))
-            });
+
+        // The voter is locked on its last precommit that was not for nil.
+        let mut latest_first = self.signed.iter().rev();
+        let locked = latest_first.find_map(|(&(round, step), &block)| match (step, block) {
+            (RoundStep::Precommit, Some(block)) => Some((round, block)),
+            _ => None,
+        });
         let input = match self.signed.last_key_value() {
             Some((&(round, step), _)) => ConsensusInput::Resume {
                 round,
@@ -505,10 +533,10 @@ impl Driver {
         let Some(block) = block.or_else(earlier) else {
             return;
         };
-        for output in self.core.handle(ConsensusInput::Value {
-            round,
-            value: block.id(),
-        }) {
+
+        // The core proposes nothing if it has left the propose step of `round` in the meantime.
+        let value = block.id();
+        for output in self.core.handle(ConsensusInput::Value { round, value }) {
             if let ConsensusOutput::Propose {
                 round, valid_round, ..
             } = output
@@ -528,6 +556,8 @@ impl Driver {
                         now + timeout(round, step, self.params.voters),
                     );
                 }
+                // `lead` may know a later polka than the core, so it chooses the block in both
+                // cases.
                 ConsensusOutput::GetValue { round } => self.lead(round, None),
                 ConsensusOutput::Propose {
                     round,
@@ -538,6 +568,9 @@ impl Driver {
                 ConsensusOutput::Decide { round, value } => self.decide(round, value),
             }
         }
+
+        // The input may have moved the core to another round. The timers of other rounds can no
+        // longer have an effect, and `highest_round` determines which messages are admissible.
         let round = self.core.round();
         self.timers
             .retain(|(timer_round, _), _| *timer_round == round);
@@ -558,9 +591,11 @@ impl Driver {
     fn lead(&mut self, round: u32, valid: Option<(u32, BlockId)>) {
         let mut earlier = self.rounds.range(..round).rev();
         let polka = earlier.find_map(|(&round, stored)| Some((round, stored.polka?)));
+
         match polka.max(valid) {
             Some((valid_round, id)) => {
-                // After a restored backup, the lock may be known without its block.
+                // After a restored backup, this bot may know its lock from its own precommit but
+                // lack the block. It then proposes nothing.
                 if let Some(block) = self.block(id).cloned() {
                     self.sign_proposal(round, Some(valid_round), block);
                 }
@@ -602,11 +637,14 @@ impl Driver {
     /// Signs `statement` if signing is enabled and the local key has signed nothing for the same or
     /// a later step (M-32).
     fn sign(&mut self, statement: &Statement) -> Option<(VoterIndex, Signature)> {
-        let (local, signer) = (self.params.local?, self.active_signer()?.clone());
+        let local = self.params.local?;
+        let signer = self.active_signer()?.clone();
+
         let slot = (statement.round, statement.step);
         if self.signed.range(slot..).next().is_some() {
             return None;
         }
+
         self.signed.insert(slot, statement.block);
         Some((local, signer.sign(&statement.signed_bytes(self.parent()))))
     }

@@ -229,7 +229,10 @@ impl<V: Copy + Ord> Tendermint<V> {
         if self.decision.is_some() {
             return out;
         }
+
+        // Store the message, or perform the step that the input triggers directly.
         match input {
+            // A height is started only once.
             ConsensusInput::Start | ConsensusInput::Resume { .. } if self.step.is_some() => {}
             // Line 10
             ConsensusInput::Start => self.start_round(0, &mut out),
@@ -238,8 +241,12 @@ impl<V: Copy + Ord> Tendermint<V> {
                 step,
                 locked,
             } => {
-                (self.round, self.step) = (round, Some(step));
-                (self.locked, self.valid) = (locked, locked);
+                self.round = round;
+                self.step = Some(step);
+                self.locked = locked;
+                self.valid = locked;
+
+                // The timers of the other steps are set by the `upon` rules below.
                 if step == RoundStep::Propose {
                     out.push(ConsensusOutput::ScheduleTimeout { round, step });
                 }
@@ -278,6 +285,8 @@ impl<V: Copy + Ord> Tendermint<V> {
             }
             ConsensusInput::Timeout { round, step } => self.on_timeout(round, step, &mut out),
         }
+
+        // One rule can enable another, so they are applied until none is enabled.
         while self.step.is_some() && self.decision.is_none() && self.apply_next_rule(&mut out) {}
         out
     }
@@ -302,6 +311,7 @@ impl<V: Copy + Ord> Tendermint<V> {
             round,
             step: RoundStep::Propose,
         });
+
         if self.params.local == Some(self.params.leader(round)) {
             out.push(match self.valid {
                 Some((valid_round, value)) => ConsensusOutput::Propose {
@@ -314,20 +324,26 @@ impl<V: Copy + Ord> Tendermint<V> {
         }
     }
 
-    /// Lines 22 to 27 for a new value, and lines 28 to 33 for a value that is proposed again.
+    /// Prevotes on the leader's proposal: lines 22 to 27 for a new value, and lines 28 to 33 for a
+    /// value that is proposed again.
     fn upon_proposal(&mut self, out: &mut Vec<ConsensusOutput<V>>) -> bool {
+        if self.step != Some(RoundStep::Propose) {
+            return false;
+        }
+
+        // A proposal that names a valid round counts only with a quorum of prevotes from that
+        // round.
         let is_justified = |&(value, valid_round): &(V, Option<u32>)| {
             valid_round.is_none_or(|earlier| {
                 earlier < self.round && self.has_quorum(earlier, VoteKind::Prevote, Some(value))
             })
         };
-        if self.step != Some(RoundStep::Propose) {
-            return false;
-        }
         let Some((value, valid_round)) = self.proposals(self.round).find(is_justified) else {
             return false;
         };
-        // Lines 23 and 29. `None` is less than every round, like the paper's −1.
+
+        // Lines 23 and 29: a locked voter prevotes another value only if that has had a quorum of
+        // prevotes since the lock. `None` is less than every round, like the paper's −1.
         let is_acceptable = self.locked.is_none_or(|(locked_round, locked_value)| {
             Some(locked_round) <= valid_round || locked_value == value
         });
@@ -335,9 +351,11 @@ impl<V: Copy + Ord> Tendermint<V> {
         true
     }
 
-    /// Lines 34 and 35 for prevotes, and lines 47 and 48 for precommits.
+    /// Sets the timer of a step once a quorum has voted, even if for different values: lines 34 and
+    /// 35 for prevotes, and lines 47 and 48 for precommits.
     fn upon_any_quorum(&mut self, kind: VoteKind, out: &mut Vec<ConsensusOutput<V>>) -> bool {
-        let is_enabled = (kind == VoteKind::Precommit || self.step == Some(RoundStep::Prevote))
+        let is_at_step = kind == VoteKind::Precommit || self.step == Some(RoundStep::Prevote);
+        let is_enabled = is_at_step
             && !self.scheduled.contains(&kind)
             && self.count_senders(self.round, |other| other == kind) >= self.params.quorum;
         if is_enabled {
@@ -350,8 +368,10 @@ impl<V: Copy + Ord> Tendermint<V> {
         is_enabled
     }
 
-    /// Lines 36 to 43.
+    /// Lines 36 to 43: once a quorum has prevoted the proposal, locks and precommits it. A voter
+    /// that has already precommitted only notes it as the value to propose in later rounds.
     fn upon_prevote_quorum(&mut self, out: &mut Vec<ConsensusOutput<V>>) -> bool {
+        // This rule sets `valid` to the current round, which records that it has been applied.
         let is_first_time = self
             .valid
             .is_none_or(|(valid_round, _)| valid_round < self.round);
@@ -361,6 +381,7 @@ impl<V: Copy + Ord> Tendermint<V> {
         let Some(value) = self.proposal_with_quorum(self.round, VoteKind::Prevote) else {
             return false;
         };
+
         if self.step == Some(RoundStep::Prevote) {
             self.locked = Some((self.round, value));
             self.vote(VoteKind::Precommit, Some(value), out);
@@ -369,7 +390,7 @@ impl<V: Copy + Ord> Tendermint<V> {
         true
     }
 
-    /// Lines 44 to 46.
+    /// Lines 44 to 46: precommits nil once a quorum has prevoted nil.
     fn upon_nil_prevote_quorum(&mut self, out: &mut Vec<ConsensusOutput<V>>) -> bool {
         let is_enabled = self.step == Some(RoundStep::Prevote)
             && self.has_quorum(self.round, VoteKind::Prevote, None);
@@ -379,13 +400,11 @@ impl<V: Copy + Ord> Tendermint<V> {
         is_enabled
     }
 
-    /// Lines 49 to 54.
+    /// Lines 49 to 54: decides a proposed value that a quorum has precommitted, in any one round.
     fn upon_precommit_quorum(&mut self, out: &mut Vec<ConsensusOutput<V>>) -> bool {
         let decided = self.log.keys().find_map(|&round| {
-            Some((
-                round,
-                self.proposal_with_quorum(round, VoteKind::Precommit)?,
-            ))
+            let value = self.proposal_with_quorum(round, VoteKind::Precommit)?;
+            Some((round, value))
         });
         if let Some((round, value)) = decided {
             self.decision = Some(value);
@@ -394,7 +413,7 @@ impl<V: Copy + Ord> Tendermint<V> {
         decided.is_some()
     }
 
-    /// Lines 55 and 56.
+    /// Lines 55 and 56: skips to the highest later round in which enough voters have voted.
     fn upon_later_round(&mut self, out: &mut Vec<ConsensusOutput<V>>) -> bool {
         let later = self
             .log
