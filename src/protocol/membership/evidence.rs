@@ -59,25 +59,31 @@ impl Evidence {
         let (Some(ours), Some(theirs)) = (&entry.committed.certificate, &other.certificate) else {
             return Vec::new();
         };
-        let (parent, other_id) = (entry.committed.block.parent, other.block.id());
+
+        // The other block proves nothing unless the voters of this height have certified it too.
+        let parent = entry.committed.block.parent;
+        let other_id = other.block.id();
         let is_conflict = other.block.parent == parent
             && other_id != entry.id
             && is_certified(other, &entry.voters, entry.quorum, crypto);
         if !is_conflict {
             return Vec::new();
         }
-        let signed_both = ours.signatures.0.iter().filter_map(|(index, signature)| {
-            Some(Self::new(
-                *entry.voters.get(usize::from(*index))?,
-                parent,
-                (Statement::precommit(ours.round, entry.id), *signature),
-                (
+
+        let mut evidence = Vec::new();
+        for (index, our_signature) in &ours.signatures.0 {
+            if let Some(voter) = entry.voters.get(usize::from(*index))
+                && let Some(their_signature) = theirs.signatures.0.get(index)
+            {
+                let first = (Statement::precommit(ours.round, entry.id), *our_signature);
+                let second = (
                     Statement::precommit(theirs.round, other_id),
-                    *theirs.signatures.0.get(index)?,
-                ),
-            ))
-        });
-        signed_both.collect()
+                    *their_signature,
+                );
+                evidence.push(Self::new(*voter, parent, first, second));
+            }
+        }
+        evidence
     }
 
     /// Returns the voter that signed both messages.

@@ -63,12 +63,14 @@ impl GenesisDraft {
     fn validate(&self) -> Result<(), InvalidGenesis> {
         check_version(&self.rules.encoded())?;
         self.rules.validate()?;
+
         if !(1..=MAX_VOTERS).contains(&self.founders.len()) {
             return Err(InvalidGenesis::FounderCountOutOfRange(self.founders.len()));
         }
         if !self.founders.keys().all(is_valid_key) {
             return Err(InvalidGenesis::InvalidKey);
         }
+
         let are_names_valid = self
             .founders
             .values()
@@ -227,6 +229,7 @@ impl Genesis {
                     .ok_or(InvalidGenesis::NotSignedBy(*key))
             })
             .collect::<Result<_, _>>()?;
+
         let genesis = Self { draft, signatures };
         genesis.verify(crypto)?;
         Ok(genesis)
@@ -251,6 +254,7 @@ impl Genesis {
         if self.signatures.len() != self.draft.founders.len() {
             return Err(DecodeError.into());
         }
+
         let message = self.draft.signed_bytes();
         for (key, signature) in self.draft.founders.keys().zip(&self.signatures) {
             if !crypto.verify(key.as_bytes(), &message, signature) {

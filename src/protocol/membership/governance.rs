@@ -155,6 +155,8 @@ pub(super) fn replay(
     execute_with(state, block, |_, _| true)
 }
 
+/// Executes `block` on a copy of `state` (M-21). `is_authentic` checks the signatures of each
+/// transaction, in the state that the preceding transactions have left.
 fn execute_with(
     state: &MembershipState,
     block: &Block,
@@ -166,6 +168,7 @@ fn execute_with(
     if block.encoded().len() > MAX_BLOCK_LEN {
         return Err(InvalidBlock::TooLarge);
     }
+
     let mut execution = Execution::new(state);
     match &block.body {
         BlockBody::Transactions(transactions) if transactions.is_empty() => {
@@ -183,6 +186,8 @@ fn execute_with(
         }
         BlockBody::Recover(recovery) => execution.recover(recovery)?,
     }
+
+    // The block becomes the tip, and a recovery block also starts a new branch (M-23.3).
     let Execution {
         mut state,
         mut events,
@@ -227,6 +232,7 @@ impl MembershipState {
     ) -> Result<(), InvalidTransaction> {
         let member = self.member(author).ok_or(InvalidTransaction::NotAMember)?;
         let require = |condition: bool, error| if condition { Ok(()) } else { Err(error) };
+
         match operation {
             // M-10: opening a proposal.
             Operation::Propose {
@@ -271,7 +277,7 @@ impl MembershipState {
                 let is_viable = self.is_viable_without(&[*author]);
                 require(is_viable, InvalidTransaction::LastVoter)
             }
-            // M-14: a member asks to become a voter.
+            // M-14: a candidate takes up the vote that it was granted.
             Operation::Activate { stamp } => {
                 require(*stamp == member.stamp, InvalidTransaction::Outdated)?;
                 let may_activate = member.status == MemberStatus::Candidate;
@@ -297,7 +303,8 @@ impl MembershipState {
     /// Checks that the fields of a proposed change are well-formed (M-2 to M-4).
     fn check_change(&self, change: &Change) -> Result<(), InvalidTransaction> {
         match change {
-            // M-67.2: an Amend voids all other proposals, so none can lower the version later.
+            // M-67.2: checking the version when the proposal opens is enough. An Amend that raises
+            // the version voids all other proposals, so none of them can lower it afterwards.
             Change::Amend(rules) if rules.protocol_version < self.rules.protocol_version => {
                 Err(InvalidTransaction::VersionLowered)
             }
@@ -351,13 +358,18 @@ impl MembershipState {
                 self.is_viable_without(&[*key])
             }
             Change::SetRole { key, role, .. } => {
-                let status = self.status(key);
-                let has_seat = self.role(key) == Some(MemberRole::Voter);
-                (status.is_some() || self.members.len() < MAX_MEMBERS)
-                    && match role {
-                        MemberRole::Reader | MemberRole::Learner => self.is_viable_without(&[*key]),
-                        MemberRole::Voter => has_seat || self.voter_seats() < MAX_VOTERS,
+                let has_room = self.members.contains_key(key) || self.members.len() < MAX_MEMBERS;
+                if !has_room {
+                    return false;
+                }
+
+                match role {
+                    MemberRole::Reader | MemberRole::Learner => self.is_viable_without(&[*key]),
+                    MemberRole::Voter => {
+                        let has_seat = self.role(key) == Some(MemberRole::Voter);
+                        has_seat || self.voter_seats() < MAX_VOTERS
                     }
+                }
             }
         }
     }
@@ -397,6 +409,7 @@ impl Execution {
         Ok(())
     }
 
+    /// Applies an operation that has passed `check_operation` (M-10 to M-14).
     fn apply_operation(&mut self, signed: &SignedOperation) {
         let author = signed.author;
         match &signed.operation {
@@ -415,6 +428,8 @@ impl Execution {
                     votes: BTreeMap::new(),
                     is_void: false,
                 };
+
+                // M-8: a new stamp keeps the same Propose from being valid a second time.
                 self.renew_stamp(author);
                 self.events
                     .push(MembershipEvent::Proposed(Box::new(proposal.clone())));
@@ -448,7 +463,9 @@ impl Execution {
             } => {
                 self.void_role_changes(author);
                 self.remove_without_voiding(author, StatusCause::OwnRequest);
-                // M-61: a member can forestall its removal by leaving.
+
+                // A member can leave to forestall its removal, and return under a new key with a
+                // spare invitation. An exit therefore counts as a sanction (M-61).
                 self.state.last_sanction = self.height;
             }
             Operation::Activate { .. } => {
@@ -459,10 +476,12 @@ impl Execution {
 
     /// Records a vote, and passes the proposal if it has reached the early threshold (M-18.1).
     fn record_vote(&mut self, number: u64, voter: BotId, vote: RecordedVote) {
+        // The proposal is taken out of the state, and is put back unless it passes.
         let Some(mut proposal) = self.state.proposals.remove(&number) else {
             return;
         };
         proposal.votes.insert(voter, vote);
+
         if passes_early(&self.state.tally(&proposal)) {
             self.enact(&proposal);
         } else {
@@ -476,7 +495,9 @@ impl Execution {
         let Some(proposal) = removed.filter(|proposal| !proposal.is_void) else {
             return;
         };
-        // M-20: the rules and voters before the decision determine who failed to vote.
+
+        // M-20.1: the decision may change the rules and the voters, so those that failed to vote
+        // are determined first. A voter that is newer than the proposal is excused.
         let mut non_voters = Vec::new();
         if self.state.rules.remove_non_voters {
             for (key, member) in self.state.members() {
@@ -486,14 +507,19 @@ impl Execution {
                 }
             }
         }
+
         // M-18.2: at the deadline, a majority of the votes cast suffices if there are enough in
         // favour.
         let tally = self.state.tally(&proposal);
-        if passes_early(&tally) || (tally.yes > tally.no && tally.yes >= tally.thresholds.min_yes) {
+        let has_majority = tally.yes > tally.no && tally.yes >= tally.thresholds.min_yes;
+        if passes_early(&tally) || has_majority {
             self.enact(&proposal);
         } else {
             self.report(&proposal, ProposalOutcome::Rejected);
         }
+
+        // M-20.3: remove the non-voters that the decision has not removed already. If no voter
+        // would remain, none of them is removed.
         non_voters.retain(|key| self.state.members.contains_key(key));
         if self.state.is_viable_without(&non_voters) {
             for key in non_voters {
@@ -513,19 +539,28 @@ impl Execution {
             ProposalOutcome::Inapplicable
         };
         self.report(proposal, outcome);
-        // Votes on the other proposals were cast for a state that no longer exists.
+
+        // The votes on competing proposals were cast for a state that no longer exists. An Amend,
+        // which has no subject, competes with all proposals, and any other change with those about
+        // the same key. A rename changes no role, so it competes with none.
         let is_rename = self.state.is_rename(&proposal.change);
-        let subject = proposal.change.subject();
-        self.void_where(ProposalOutcome::Superseded, |other| {
-            !is_rename && (subject.is_none() || other.change.subject() == subject)
-        });
+        if !is_rename {
+            let subject = proposal.change.subject();
+            self.void_where(ProposalOutcome::Superseded, |other| {
+                subject.is_none() || other.change.subject() == subject
+            });
+        }
+
         if !is_applicable {
             return;
         }
-        let cause = StatusCause::Decision(proposal.id.number);
+
+        // M-61: after a sanction, earlier invitations no longer count as their owners' yes votes.
         if self.state.is_sanction(&proposal.change) {
             self.state.last_sanction = self.height;
         }
+
+        let cause = StatusCause::Decision(proposal.id.number);
         match &proposal.change {
             Change::Amend(rules) => self.state.set_rules(*rules),
             Change::Remove { key, cutoff } => self.remove(*key, *cutoff, cause),
@@ -541,6 +576,8 @@ impl Execution {
                 match role {
                     _ if is_rename => {}
                     MemberRole::Reader => {
+                        // M-19.3: a former member keeps its cutoff. Any other key gets the cutoff
+                        // 0, which voids all its entries.
                         let cutoff = self.state.cutoff(key).unwrap_or(UnixMillis(0));
                         self.make_reader(*key, cutoff, cause);
                     }
@@ -548,6 +585,8 @@ impl Execution {
                     // The quorum grows only once the new voter's bot has shown that it runs.
                     MemberRole::Voter => self.set_status(*key, MemberStatus::Candidate, cause),
                 }
+
+                // An empty name leaves the member's name as it is.
                 if let Some(member) = self.state.members.get_mut(key)
                     && !name.is_empty()
                 {
@@ -572,9 +611,13 @@ impl Execution {
         if !is_valid {
             return Err(InvalidBlock::InvalidRecovery);
         }
+
+        // No proposal survives a recovery, and void ones do not keep their slots.
         self.void_where(ProposalOutcome::Cancelled, |_| true);
         self.state.proposals.clear();
         self.state.last_sanction = self.height;
+
+        // Setting a status renews the member's stamp (M-8), so only those that change are set.
         let members: Vec<(BotId, MemberStatus)> = self
             .state
             .members()
@@ -647,11 +690,14 @@ impl Execution {
             voter_since: 0,
             cutoff: None,
         });
+
         let was_voter = member.status.is_voter();
         if !was_voter {
             member.voter_since = self.state.last_proposal_number + 1;
         }
-        (member.status, member.cutoff) = (status, None);
+        member.status = status;
+        member.cutoff = None;
+
         self.renew_stamp(key);
         if was_voter || status.is_voter() {
             self.update_voters();

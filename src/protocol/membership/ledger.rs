@@ -197,6 +197,8 @@ impl Ledger {
         if committed.block.parent != self.tip() {
             return Err(InvalidBlock::WrongParent);
         }
+
+        // A recovery block has no certificate. Its authority is the caller's checkpoint.
         let is_authorised = if committed.block.is_recovery() {
             committed.certificate.is_none()
         } else {
@@ -206,6 +208,7 @@ impl Ledger {
         if !is_authorised {
             return Err(InvalidBlock::InvalidCertificate);
         }
+
         let (state, events) = governance::execute(&self.state, &committed.block, crypto)?;
         self.push(committed, state, &events);
         Ok(events)
@@ -221,6 +224,7 @@ impl Ledger {
         Ok(events)
     }
 
+    /// Appends an executed block, with the `state` and the `events` that it has produced.
     fn push(
         &mut self,
         committed: CommittedBlock,
@@ -236,6 +240,8 @@ impl Ledger {
         if committed.block.is_recovery() {
             self.branch_height = state.tip().height;
         }
+
+        // `self.state` is still the parent's, whose voters have certified the block.
         self.entries.push(LedgerEntry {
             id: state.tip().id,
             committed,
@@ -296,7 +302,11 @@ pub(super) fn other_holder<'a>(
     name: &str,
     key: &BotId,
 ) -> Option<BotId> {
-    let wanted = Some(fold_case(name)).filter(|name| !name.is_empty())?;
+    let wanted = fold_case(name);
+    if wanted.is_empty() {
+        return None;
+    }
+
     let (holder, _) = holders.find(|(holder, name)| holder != key && fold_case(name) == wanted)?;
     Some(holder)
 }

@@ -70,11 +70,16 @@ impl Proof {
         checkpoint: Option<Checkpoint>,
         crypto: &dyn CryptoProvider,
     ) -> Result<Self, InvalidProof> {
+        // The header names the proposal and the length of the ledger.
         let mut reader = FixedReader::new(file);
         if reader.array()? != MAGIC {
             return Err(DecodeError.into());
         }
-        let (number, block_count) = (reader.u64()?, reader.u64()?);
+        let number = reader.u64()?;
+        let block_count = reader.u64()?;
+
+        // A genesis of a later version may have another layout, so its version is checked before it
+        // is decoded (M-69.2).
         if let Err(InvalidGenesis::UnsupportedVersion(later)) =
             genesis::check_version(reader.rest())
         {
@@ -85,6 +90,9 @@ impl Proof {
             return Err(InvalidProof::WrongCommunity);
         }
         genesis.verify(crypto)?;
+
+        // Execute the blocks. A recovery block has no certificate, so it is accepted only at or
+        // below the trusted checkpoint (M-23).
         let mut ledger = Ledger::new(genesis);
         for height in 1..=block_count {
             if ledger.version() > version {
@@ -99,9 +107,12 @@ impl Proof {
             result.map_err(|error| InvalidProof::InvalidBlock { height, error })?;
         }
         reader.end()?;
+
+        // Those recovery blocks are trusted only if the ledger really leads to the checkpoint.
         if checkpoint.is_some_and(|checkpoint| !ledger.contains(checkpoint)) {
             return Err(InvalidProof::CheckpointMissing);
         }
+
         let decision = ledger
             .decision(number)
             .ok_or(InvalidProof::NotDecided(number))?

@@ -163,22 +163,27 @@ impl Rules {
         if self.protocol_version == 0 {
             return Err(InvalidRules::ZeroProtocolVersion);
         }
+
         let is_whole_millis = self.voting_period.subsec_nanos().is_multiple_of(1_000_000);
         if !VOTING_PERIODS.contains(&self.voting_period) || !is_whole_millis {
             return Err(InvalidRules::VotingPeriodOutOfRange);
         }
+
         if self
             .early_threshold
             .is_some_and(|percent| !(51..=100).contains(&percent))
         {
             return Err(InvalidRules::EarlyThresholdOutOfRange);
         }
+
         if self.min_yes == Some(0) {
             return Err(InvalidRules::ZeroMinYes);
         }
+
         if !(1..=MAX_VOTERS).contains(&usize::from(self.min_available)) {
             return Err(InvalidRules::MinAvailableOutOfRange);
         }
+
         if self.max_entries == 0 || self.max_bytes == 0 {
             return Err(InvalidRules::ZeroQuota);
         }
@@ -194,6 +199,7 @@ impl Rules {
         };
         let min_available = voters.min(self.min_available.into());
         let min_yes = self.min_yes.map_or((max_faulty + 1).max(2), usize::from);
+
         Thresholds {
             voters,
             max_faulty,

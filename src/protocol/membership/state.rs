@@ -221,7 +221,9 @@ impl MembershipState {
             voter_since: 1,
             cutoff: None,
         };
-        let (draft, tip) = (genesis.draft(), genesis.checkpoint());
+        let draft = genesis.draft();
+        let tip = genesis.checkpoint();
+
         Self {
             tip,
             branch: tip.id,

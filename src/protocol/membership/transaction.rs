@@ -61,11 +61,13 @@ impl FromStr for ProposalId {
         if digits.len() != 64 || !digits.bytes().all(|digit| digit.is_ascii_hexdigit()) {
             return Err(ParseProposalIdError);
         }
+
         let mut hash = [0; 32];
         for (index, byte) in hash.iter_mut().enumerate() {
             *byte = u8::from_str_radix(&digits[2 * index..][..2], 16)
                 .map_err(|_| ParseProposalIdError)?;
         }
+
         Ok(Self {
             number: number.parse().map_err(|_| ParseProposalIdError)?,
             hash: ProposalHash(hash),
