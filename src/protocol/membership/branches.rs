@@ -36,7 +36,8 @@ struct BranchClaim {
 pub(super) struct BranchClaims(BTreeMap<BotId, BranchClaim>);
 
 impl BranchClaims {
-    /// Notes that `peer` is on the branch `start`. Returns `true` if that is news of another one.
+    /// Notes that `peer` is on the branch `start`. Returns `true` if the claim is new, and is a
+    /// member's claim to a branch other than that of `ledger`.
     pub(super) fn insert(&mut self, ledger: &Ledger, peer: BotId, start: Checkpoint) -> bool {
         if self.0.get(&peer).is_some_and(|claim| claim.start == start) {
             return false;
@@ -80,11 +81,15 @@ impl BranchClaims {
         block: &Block,
         crypto: &dyn CryptoProvider,
     ) -> Result<(), MembershipViolation> {
-        let recovery = block.recovery().filter(|_| block.id() == start.id);
-        let recovery = recovery.ok_or(MembershipViolation::Unexpected)?;
+        let recovery = match block.recovery() {
+            Some(recovery) if block.id() == start.id => recovery,
+            _ => return Err(MembershipViolation::Unexpected),
+        };
         if !recovery.verify(block.parent, crypto) {
             return Err(MembershipViolation::InvalidSignature);
         }
+
+        // The peer may have named yet another branch since the request.
         if let Some(claim) = self.0.get_mut(peer).filter(|claim| claim.start == start) {
             claim.recovery = Some((block.parent, recovery.signer));
         }
@@ -104,15 +109,19 @@ impl BranchClaims {
     }
 }
 
+/// Describes how the branch that begins at `start` differs from `ledger` (M-66). `recovery` is the
+/// parent and the signer of its recovery block, if a member has supplied that.
 fn compare(
     ledger: &Ledger,
     start: Checkpoint,
     members: Vec<BotId>,
     recovery: Option<(Checkpoint, BotId)>,
 ) -> OtherBranch {
+    // Find the height up to which the branch is known to share this ledger's blocks.
     let is_behind = ledger.contains(start);
     let (signer, shared_height) = match recovery {
-        // The branch has at least the blocks before this ledger's next recovery.
+        // This ledger was on the branch until its next recovery, so the branch has the blocks
+        // before that.
         _ if is_behind => {
             let next = ledger
                 .recoveries()
@@ -121,9 +130,12 @@ fn compare(
             (ledger.recovery_signer(start.height), shared_height)
         }
         Some((parent, signer)) if ledger.contains(parent) => (Some(signer), parent.height),
-        // An earlier recovery may hide behind this one, so only the genesis is certain.
+        // The branch has left this ledger at an unknown height, perhaps by an earlier recovery.
+        // Only the genesis is certain to be shared.
         _ => (recovery.map(|(_, signer)| signer), 0),
     };
+
+    // A member that was removed above that height may still be a member on the branch.
     let former = ledger.state().former_members();
     let unshared = former.filter(|(_, former)| former.height > shared_height);
     OtherBranch {

@@ -70,6 +70,7 @@ impl OutboundLane {
     ) -> Vec<ItemId> {
         let limit = limit.min(OFFER_WINDOW - self.outstanding);
         let mut ids = Vec::new();
+
         while let Some(entry) = entries.get(self.cursor) {
             if entry.round <= max_round && !known.contains(&entry.id) {
                 if ids.len() == limit {
@@ -80,6 +81,7 @@ impl OutboundLane {
             }
             self.cursor += 1;
         }
+
         self.outstanding += ids.len();
         ids
     }
@@ -177,6 +179,7 @@ impl GossipLink {
     ) {
         self.has_received_offer = is_complete;
         for id in ids {
+            // The peer has every item that it offers, so none of them is offered back.
             if self.known.insert(id) && !inventory.contains(&id) {
                 self.inbound[lane as usize].queue.push_back(Offer {
                     id,
@@ -219,6 +222,8 @@ impl GossipLink {
             .take_if(is_expected)
             .ok_or(MembershipViolation::Unexpected)?;
         self.response_time = now.since(want.sent_at);
+
+        // M-37.2: the ids that did not fit into the response are the next to be requested.
         let (answered, rest) = want.offers.split_at(answered);
         for offer in rest.iter().rev() {
             self.inbound[offer.lane as usize].queue.push_front(*offer);
@@ -243,7 +248,9 @@ impl GossipLink {
         let has_credit = |lane| self.outbound[lane as usize].outstanding < OFFER_WINDOW;
         let mut unscanned = self.unscanned_lanes(inventory).peekable();
         let is_needed = match unscanned.peek() {
+            // There are entries to consider, but only a lane with credit can offer them.
             Some(_) => unscanned.any(has_credit),
+            // The peer still has to be told that nothing remains (M-36.4).
             None => !self.has_sent_offer,
         };
         is_needed && !self.is_offer_due
@@ -270,24 +277,31 @@ impl GossipLink {
         if let Some(ids) = self.requested.take() {
             return Some(inventory.respond(&ids));
         }
+
         if let Some(want) = self.want.as_mut().filter(|want| !want.is_sent) {
             want.is_sent = true;
             let ids = want.offers.iter().map(|offer| offer.id).collect();
             return Some(MembershipMessage::Want(ids));
         }
+
         if let Some((lane, count)) = self.due_credit() {
             self.inbound[lane as usize].outstanding -= count;
             return Some(MembershipMessage::Credit { lane, count });
         }
+
         if !core::mem::take(&mut self.is_offer_due) {
             return None;
         }
+
+        // M-27: the peer accepts consensus messages up to one round above its own.
         self.next_offer(inventory, peer_round?.saturating_add(1))
     }
 
     /// Returns an offer from the first lane that has both new items and credit, or an empty offer
     /// if the peer has yet to learn that nothing remains (M-36).
     fn next_offer(&mut self, inventory: &Inventory, max_round: u32) -> Option<MembershipMessage> {
+        // A HAVE has the ids of only one lane. The later lanes are still scanned, with a limit of
+        // 0, so that their cursors skip what the peer does not need and `is_complete` is accurate.
         let mut offer = None;
         for lane in GossipLane::ALL {
             let limit = if offer.is_none() {
@@ -301,11 +315,19 @@ impl GossipLink {
                 offer = Some((lane, ids));
             }
         }
+
+        // The first complete offer is sent even if it is empty, because a starting peer waits for
+        // it before it signs (M-33).
         let is_complete = self.unscanned_lanes(inventory).next().is_none();
-        let empty =
-            (is_complete && !self.has_sent_offer).then_some((GossipLane::Consensus, Vec::new()));
-        let (lane, ids) = offer.or(empty)?;
-        (self.has_sent_offer, self.is_offer_due) = (is_complete, !is_complete);
+        let (lane, ids) = match offer {
+            Some(offer) => offer,
+            None if is_complete && !self.has_sent_offer => (GossipLane::Consensus, Vec::new()),
+            None => return None,
+        };
+
+        // The rest of an incomplete offer follows without waiting for the next interval.
+        self.has_sent_offer = is_complete;
+        self.is_offer_due = !is_complete;
         Some(MembershipMessage::Have {
             lane,
             ids,
@@ -351,12 +373,15 @@ pub(super) fn schedule_requests<'a>(
     inventory: &Inventory,
 ) -> Option<Instant> {
     let mut links: Vec<&mut GossipLink> = links.collect();
-    if links
+    let can_request = links
         .iter()
-        .all(|link| link.want.is_some() || link.queued().next().is_none())
-    {
+        .any(|link| link.want.is_none() && link.queued().next().is_some());
+    if !can_request {
         return None;
     }
+
+    // A request in flight reserves its items, so that other links do not fetch them too. Each item
+    // is reserved from the time of the latest request for it.
     let mut reserved: BTreeMap<ItemId, Instant> = BTreeMap::new();
     for want in links.iter().filter_map(|link| link.want.as_ref()) {
         for offer in &want.offers {
@@ -364,39 +389,46 @@ pub(super) fn schedule_requests<'a>(
             *since = want.sent_at.max(*since);
         }
     }
-    // A peer that has just failed to deliver an item goes last, so it cannot keep that item away.
+
+    // The link that was asked least recently chooses first. A peer that has just failed to deliver
+    // an item thus goes last, and cannot reserve it again and again.
     links.sort_by_key(|link| link.last_want_at);
+
     let mut retry_at: Option<Instant> = None;
     for link in links.into_iter().filter(|link| link.want.is_none()) {
-        // The delay depends on this link's speed, which the slow or malicious peer cannot
-        // influence.
+        // How long this link respects a reservation depends on its own response time. The peer that
+        // holds the reservation, which may be slow or malicious, cannot influence that.
         let reservation = (RESERVATION_FACTOR * link.response_time).max(MIN_RESERVATION);
+
+        // Each queued offer is discarded, left in the queue, or moved to the request `offers`.
         let mut offers = Vec::new();
         let mut keep_queued = |offer: &Offer| {
             if inventory.contains(&offer.id) {
                 return false;
             }
+
+            // Wait for another link's reservation to expire, but not beyond the offer's deadline.
             let deadline = offer.received_at + (MAX_RESERVATIONS * reservation).min(MAX_DEFERRAL);
-            match reserved
-                .get(&offer.id)
-                .map(|since| deadline.min(*since + reservation))
-            {
-                Some(until) if until > now => {
-                    retry_at = Some(retry_at.map_or(until, |at| at.min(until)))
+            if let Some(&since) = reserved.get(&offer.id) {
+                let until = deadline.min(since + reservation);
+                if until > now {
+                    retry_at = Some(retry_at.map_or(until, |at| at.min(until)));
+                    return true;
                 }
-                _ if offers.len() < MAX_IDS_PER_MESSAGE => {
-                    reserved.insert(offer.id, now);
-                    offers.push(*offer);
-                    return false;
-                }
-                _ => {}
             }
-            true
+
+            if offers.len() >= MAX_IDS_PER_MESSAGE {
+                return true;
+            }
+            reserved.insert(offer.id, now);
+            offers.push(*offer);
+            false
         };
         // The lanes are in order of priority, and a response covers the first ids of its request.
         for lane in &mut link.inbound {
             lane.queue.retain(&mut keep_queued);
         }
+
         if !offers.is_empty() {
             link.last_want_at = now;
             link.want = Some(PendingWant {

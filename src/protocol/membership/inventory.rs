@@ -49,7 +49,11 @@ impl Inventory {
 
     /// Returns the response to a request for `ids`, which covers as many of them as fit.
     pub(super) fn respond(&self, ids: &[ItemId]) -> MembershipMessage {
-        let (mut items, mut len, mut answered) = (Vec::new(), 0, 0);
+        let mut items = Vec::new();
+        let mut len = 0;
+        let mut answered = 0;
+
+        // M-37.2: an id counts as answered even if this bot no longer holds its item.
         for id in ids {
             if let Some(encoded) = self.encodings.get(id) {
                 len += encoded.len();
@@ -60,6 +64,7 @@ impl Inventory {
             }
             answered += 1;
         }
+
         MembershipMessage::Items { answered, items }
     }
 }

@@ -100,6 +100,7 @@ impl Mempool {
 
     /// Returns `true` if a vote on the proposal with this number waits for a block (M-40).
     pub(super) fn has_vote_on(&self, number: u64) -> bool {
+        // The operations are sorted by slot and then by author, so the votes are adjacent.
         let slot = OperationSlot::Vote(number);
         let first = (slot, BotId::from_bytes_unchecked([0; 32]));
         self.operations
@@ -111,8 +112,9 @@ impl Mempool {
     /// Returns `true` if a transaction still waits that was already waiting at the first call for
     /// `proposal`, whose voting period has expired (M-40).
     ///
-    /// Attestations free the proposal slots of malicious voters. Without them, malicious leaders
-    /// run out of transactions with which to fill the blocks that omit an honest one. Later
+    /// This prevents censorship. Malicious leaders can omit an honest transaction only while they
+    /// have others with which to fill their blocks. The end of a voting period would free their
+    /// proposal slots, so it is not attested until the waiting transactions are committed. Later
     /// transactions do not count, or a stream of them could postpone the attestation forever.
     pub(super) fn has_older_transaction(
         &mut self,
@@ -124,9 +126,12 @@ impl Mempool {
             last_arrival: self.arrivals,
             attested: attested.clone(),
         });
-        self.operations
+
+        let has_older_operation = self
+            .operations
             .values()
-            .any(|(arrival, _)| *arrival <= backlog.last_arrival)
+            .any(|(arrival, _)| *arrival <= backlog.last_arrival);
+        has_older_operation
             || backlog
                 .attested
                 .iter()
@@ -186,11 +191,13 @@ impl Mempool {
     /// which must not overtake a vote.
     pub(super) fn build_block(&self, state: &MembershipState) -> Option<Block> {
         let mut builder = BlockBuilder::new(state);
+
         let mut operations: Vec<&(u64, SignedOperation)> = self.operations.values().collect();
         operations.sort_by_key(|(arrival, _)| *arrival);
         for (_, signed) in operations {
             builder.try_add(Transaction::Signed(signed.clone()));
         }
+
         for (&proposal, signers) in &self.attestations {
             // M-15: an earlier transaction may have changed the voters and the quorum.
             let state = &builder.execution.state;
@@ -206,10 +213,13 @@ impl Mempool {
                 });
             }
         }
-        let body = Some(builder.transactions).filter(|transactions| !transactions.is_empty())?;
+
+        if builder.transactions.is_empty() {
+            return None;
+        }
         Some(Block {
             parent: state.tip(),
-            body: BlockBody::Transactions(body),
+            body: BlockBody::Transactions(builder.transactions),
         })
     }
 }

@@ -91,6 +91,7 @@ impl GossipItem {
     pub fn id(&self) -> ItemId {
         let input = match self {
             Self::Operation(signed) => {
+                // The operation's tag, the number of the proposal and the revision of the vote.
                 let slot: (u8, (u64, u8)) = match signed.operation {
                     Operation::Propose { .. } => (0, (0, 0)),
                     Operation::Vote {
@@ -112,6 +113,7 @@ impl GossipItem {
             }
             item => with_domain("interbot item 1", &[], item),
         };
+
         let hash = sha256(&[&input]);
         ItemId(core::array::from_fn(|index| hash[index]))
     }
@@ -205,7 +207,10 @@ impl MembershipMessage {
     pub fn decode(bytes: &Bytes) -> Result<Self, CborError> {
         let mut reader = CborReader::new(bytes);
         let r = &mut reader;
-        let (len, number) = (r.array()?, r.uint()?);
+
+        // A message is an array of its number and its fields, so each has a fixed length.
+        let len = r.array()?;
+        let number = r.uint()?;
         let message = match (number, len) {
             (STATUS, 5) => Self::Status {
                 tip: read_checkpoint(r)?,
@@ -221,11 +226,19 @@ impl MembershipMessage {
                 lane: read_lane(r)?,
                 count: read_count(r, OFFER_WINDOW)?,
             },
-            (WANT, 2) => Self::Want(in_range(Some(read_ids(r)?).filter(|ids| !ids.is_empty()))?),
+            (WANT, 2) => {
+                let ids = read_ids(r)?;
+                if ids.is_empty() {
+                    return Err(CborError::OutOfRange);
+                }
+                Self::Want(ids)
+            }
             (ITEMS, 3) => {
                 let answered = read_count(r, MAX_IDS_PER_MESSAGE)?;
-                let items =
-                    in_range(Some(read_payload(r, bytes)?).filter(|i| i.len() <= answered))?;
+                let items = read_payload(r, bytes)?;
+                if items.len() > answered {
+                    return Err(CborError::OutOfRange);
+                }
                 Self::Items { answered, items }
             }
             (GET_BLOCKS, 4) => Self::GetBlocks {
@@ -238,23 +251,17 @@ impl MembershipMessage {
                 reason: read_text(r, MAX_REASON_LEN)?,
                 token: Token::from_bytes(*r.byte_array()?),
             },
-            (JOIN_STATUS, 3) => Self::JoinStatus(match (r.uint()?, r.uint()?) {
-                (0, 0) => JoinStatus::InvalidInvitation,
-                (1, 0) => JoinStatus::Pending,
-                (2, number @ 1..) => JoinStatus::Voting(number),
-                (3, 0) => JoinStatus::Rejected,
-                (4, 0) => JoinStatus::Member,
-                (5, 0) => JoinStatus::Revoked,
-                _ => return Err(CborError::OutOfRange),
-            }),
+            (JOIN_STATUS, 3) => Self::JoinStatus(read_join_status(r)?),
             _ => return Err(CborError::OutOfRange),
         };
+
         reader.end()?;
         Ok(message)
     }
 
     /// Appends the encoding of the message to `out`.
     pub fn encode(&self, out: &mut BytesMut) {
+        // A message is an array of its number and its fields.
         let w = &mut CborWriter(out);
         match self {
             Self::Status { tip, round, resend } => {
@@ -352,6 +359,21 @@ fn read_checkpoint(reader: &mut CborReader<'_>) -> Result<Checkpoint, CborError>
     })
 }
 
+/// Reads the code of a status and the number of a proposal, which is 0 unless one is open (M-52).
+fn read_join_status(reader: &mut CborReader<'_>) -> Result<JoinStatus, CborError> {
+    let code = reader.uint()?;
+    let number = reader.uint()?;
+    match (code, number) {
+        (0, 0) => Ok(JoinStatus::InvalidInvitation),
+        (1, 0) => Ok(JoinStatus::Pending),
+        (2, 1..) => Ok(JoinStatus::Voting(number)),
+        (3, 0) => Ok(JoinStatus::Rejected),
+        (4, 0) => Ok(JoinStatus::Member),
+        (5, 0) => Ok(JoinStatus::Revoked),
+        _ => Err(CborError::OutOfRange),
+    }
+}
+
 fn read_text(reader: &mut CborReader<'_>, max_len: usize) -> Result<String, CborError> {
     let text = core::str::from_utf8(reader.bytes()?).ok();
     in_range(
@@ -375,7 +397,8 @@ fn join_ids(ids: &[ItemId]) -> Vec<u8> {
 
 /// Reads an array of non-empty byte strings of at most [`MAX_PAYLOAD_LEN`] bytes in total.
 fn read_payload(reader: &mut CborReader<'_>, message: &Bytes) -> Result<Vec<Bytes>, CborError> {
-    let (mut parts, mut total) = (Vec::new(), 0);
+    let mut parts = Vec::new();
+    let mut total = 0;
     for _ in 0..reader.array()? {
         let part = reader.bytes()?;
         total += part.len();

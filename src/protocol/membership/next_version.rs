@@ -14,6 +14,7 @@ const TRAILER: &[u8] = b"a field of the next version";
 
 /// Encodes a block of `ledger` in the version of its parent's state.
 pub(super) fn encode(ledger: &Ledger, committed: &CommittedBlock) -> Bytes {
+    // An Amend raises the version from the block after the one in which it has passed (M-67.1).
     let is_next = ledger.version() > PROTOCOL_VERSION
         && ledger.decisions().any(|decision| {
             decision.outcome == ProposalOutcome::Passed

@@ -55,10 +55,15 @@ pub struct CheckpointPreview {
 impl CheckpointPreview {
     /// Compares the `current` ledger with the `candidate` that would replace it.
     pub(super) fn new(current: &Ledger, candidate: &Ledger) -> Self {
-        let (old, new) = (current.state(), candidate.state());
+        let old = current.state();
+        let new = candidate.state();
         let common_height = current.common_height(candidate);
+
+        // A bot that is a member only in `new` is either a former member in `old`, or unknown
+        // there.
         let (reinstated, admitted) =
             members_missing_from(old, new).partition(|key| old.former_members.contains_key(key));
+
         Self {
             checkpoint: candidate.tip(),
             branch: candidate.branch(),
@@ -103,6 +108,7 @@ impl CheckpointPreview {
     }
 }
 
+/// Returns the bots whose cutoff in `new` differs from that in `old`, each with the new one.
 fn changed_cutoffs(
     old: &MembershipState,
     new: &MembershipState,
@@ -110,6 +116,7 @@ fn changed_cutoffs(
     let keys = new.members.keys().chain(new.former_members.keys());
     keys.filter_map(|key| match new.cutoff(key) {
         Some(cutoff) => (old.cutoff(key) != Some(cutoff)).then_some((*key, cutoff)),
+        // A reader that can write again has no cutoff, which is reported as the latest time.
         None => (old.role(key) == Some(MemberRole::Reader)).then_some((*key, UnixMillis(u64::MAX))),
     })
 }
@@ -165,11 +172,15 @@ pub(super) fn recovered_ledger(
     let mut recovered = ledger
         .prefix(height)
         .ok_or(MembershipError::UnknownHeight(height))?;
-    // M-68.2: a recovery from an earlier height remains the way out of a hostile amendment.
+
+    // An outdated bot must not sign a block of the later version. Only the version at `height`
+    // counts, so a recovery from before a hostile amendment remains possible (M-68.2).
     if recovered.version() > key.version {
         return Err(MembershipError::UnsupportedVersion(recovered.version()));
     }
-    let (parent, voters) = (recovered.tip(), voters.into_iter().collect());
+
+    let parent = recovered.tip();
+    let voters = voters.into_iter().collect();
     let block = Block {
         parent,
         body: BlockBody::Recover(Recovery::sign(parent, voters, key.id, &*key.signer)),

@@ -161,6 +161,7 @@ pub(super) fn respond(
     if anchor.height > max_height || !ledger.contains(anchor) {
         return Vec::new();
     }
+
     let genesis = (from == 0).then(|| payload_part(ledger.genesis()));
     #[cfg(feature = "sim")]
     let payload_part = |committed| super::next_version::encode(ledger, committed);
@@ -168,6 +169,8 @@ pub(super) fn respond(
     let blocks = blocks
         .take_while(|committed| committed.block.height() <= max_height)
         .map(payload_part);
+
+    // The response ends before the first block that does not fit into the message.
     let mut len = 0;
     let fits = |part: &Bytes| {
         len += part.len();
@@ -184,7 +187,8 @@ impl Peer {
         from: u64,
         anchor: Checkpoint,
     ) {
-        (self.sync.pending, self.sync.requested_at) = (Some(purpose), now);
+        self.sync.pending = Some(purpose);
+        self.sync.requested_at = now;
         self.requests
             .push_back(MembershipMessage::GetBlocks { from, anchor });
     }
@@ -204,9 +208,10 @@ impl Peer {
 
     /// Returns the peer's tip if a block request can be sent to it.
     fn idle_tip(&self) -> Option<Checkpoint> {
-        self.status
-            .filter(|_| self.sync.pending.is_none())
-            .map(|status| status.tip)
+        if self.sync.pending.is_some() {
+            return None;
+        }
+        self.status.map(|status| status.tip)
     }
 }
 
@@ -216,9 +221,12 @@ fn request_next_blocks(now: Instant, tip: Checkpoint, peers: Vec<&mut Peer>) -> 
     let deadlines = peers
         .iter()
         .filter_map(|peer| peer.sync.catch_up_deadline(tip));
-    if let Some(deadline) = deadlines.max().filter(|deadline| *deadline > now) {
+    if let Some(deadline) = deadlines.max()
+        && deadline > now
+    {
         return Some(deadline);
     }
+
     // The peers take turns, so that one that lies or stalls delays the sync only once per turn.
     let peer = peers
         .into_iter()
@@ -231,42 +239,34 @@ fn request_next_blocks(now: Instant, tip: Checkpoint, peers: Vec<&mut Peer>) -> 
 impl Membership {
     /// Sends the block requests that are due. Returns the time at which one of them times out.
     pub(super) fn request_blocks(&mut self, now: Instant) -> Option<Instant> {
-        if let Some(fetch) = &self.fetch {
-            let checkpoint = fetch.checkpoint;
-            for peer in self
-                .peers
-                .values_mut()
-                .filter(|peer| !peer.sync.lacks_checkpoint)
-            {
-                if peer
-                    .idle_tip()
-                    .is_some_and(|tip| tip.height >= checkpoint.height)
-                {
-                    let from = fetch.next_height(&peer.id);
-                    peer.request_blocks(
-                        now,
-                        SyncPurpose::Download { checkpoint, from },
-                        from,
-                        checkpoint,
-                    );
-                }
-            }
+        self.request_checkpoint_blocks(now);
+
+        // M-68.1: an outdated bot could not decode the blocks above its tip.
+        let engine = self.engine.as_ref()?;
+        if engine.is_outdated() {
+            return None;
         }
-        let engine = self
-            .engine
-            .as_ref()
-            .filter(|engine| !engine.is_outdated())?;
-        let (ledger, tip) = (&engine.ledger, engine.ledger.tip());
+        let ledger = &engine.ledger;
+        let tip = ledger.tip();
+
+        // First the requests that depend only on one peer. Each link has at most one in flight.
         for peer in self.peers.values_mut() {
             let Some(peer_tip) = peer.idle_tip() else {
                 continue;
             };
+
+            // M-66: a peer on another branch is asked once for the recovery block that starts it,
+            // so that the owner can be told who has signed that.
             if let Some(start) = self.branches.missing_block(ledger, &peer.id)
-                && !core::mem::replace(&mut peer.sync.has_asked_for_recovery, true)
+                && !peer.sync.has_asked_for_recovery
             {
+                peer.sync.has_asked_for_recovery = true;
                 peer.request_blocks(now, SyncPurpose::Recovery(start), start.height, start);
                 continue;
             }
+
+            // M-45: a tip that is neither above this ledger nor part of it reveals a fork. A binary
+            // search then locates the first block that differs.
             let conflicts = peer_tip.height <= tip.height && !ledger.contains(peer_tip);
             if conflicts && peer.sync.ancestry == Ancestry::Compatible {
                 peer.sync.ancestry = Ancestry::Searching {
@@ -274,16 +274,19 @@ impl Membership {
                     differs: peer_tip.height,
                 };
             }
+
             if let Ancestry::Searching { common, differs } = peer.sync.ancestry {
                 let height = common.midpoint(differs) + 1;
                 peer.request_blocks(now, SyncPurpose::Compare(height), height, peer_tip);
             } else if engine.is_starting() && peer.gossip.is_some() && peer.is_ahead_of(tip) {
-                // M-33: peers that stall must not use up the time before this bot signs.
+                // A starting bot signs after a fixed delay (M-33). Peers that stall in turn could
+                // use that up, so it asks all members that are ahead at once (M-44.3).
                 peer.catch_up_from(now, tip);
             }
         }
-        // M-44: anyone can open a restricted link, so a request there must not hold up one to a
-        // member.
+
+        // Then catch up from one peer at a time. Anyone can open a restricted link and stall on it,
+        // so member links and restricted links take turns separately (M-44.4).
         let (members, others) = self
             .peers
             .values_mut()
@@ -292,6 +295,25 @@ impl Membership {
             .into_iter()
             .filter_map(|peers| request_next_blocks(now, tip, peers))
             .min()
+    }
+
+    /// Asks each idle peer that may have the checkpoint being fetched for its next blocks (M-55.1).
+    fn request_checkpoint_blocks(&mut self, now: Instant) {
+        let Some(fetch) = &self.fetch else {
+            return;
+        };
+        let checkpoint = fetch.checkpoint;
+
+        for peer in self.peers.values_mut() {
+            let is_long_enough = peer
+                .idle_tip()
+                .is_some_and(|tip| tip.height >= checkpoint.height);
+            if is_long_enough && !peer.sync.lacks_checkpoint {
+                let from = fetch.next_height(&peer.id);
+                let purpose = SyncPurpose::Download { checkpoint, from };
+                peer.request_blocks(now, purpose, from, checkpoint);
+            }
+        }
     }
 
     /// Handles the response to this bot's block request on `link`.
@@ -307,17 +329,20 @@ impl Membership {
             .peers
             .get_mut(&link)
             .ok_or(MembershipViolation::Unexpected)?;
+
+        // M-38: a response is valid only for a request that has actually been sent.
         let is_unsent =
             |message: &MembershipMessage| matches!(message, MembershipMessage::GetBlocks { .. });
         if peer.requests.iter().any(is_unsent) {
             return Err(MembershipViolation::Unexpected);
         }
-        match peer
+        let purpose = peer
             .sync
             .pending
             .take()
-            .ok_or(MembershipViolation::Unexpected)?
-        {
+            .ok_or(MembershipViolation::Unexpected)?;
+
+        match purpose {
             SyncPurpose::CatchUp(anchor) => self.catch_up(now, link, anchor, blocks),
             SyncPurpose::Compare(height) => self.compare(link, height, blocks),
             SyncPurpose::Recovery(start) => match blocks
@@ -328,13 +353,16 @@ impl Membership {
                     self.branches
                         .handle_block(&peer.id, start, &block, &*self.key.crypto)
                 }
-                // The peer need not let this bot read that far (M-47), and the block may have a
-                // later version (M-67.4).
+                // Neither is a violation. The peer need not let this bot read that far (M-47), and
+                // the block may be of a version that this bot cannot decode (M-67.4).
                 None | Some(Err(_)) => Ok(()),
             },
             SyncPurpose::Download { checkpoint, from } => {
                 let peer = peer.id;
                 let result = self.download(now, peer, checkpoint, from, blocks);
+
+                // A peer that cannot supply the checkpoint is not asked again for now. Its link is
+                // closed only if the response was invalid.
                 match result {
                     Ok(Download::Accepted) => {}
                     Ok(Download::Missing) | Err(_) => {
@@ -367,6 +395,9 @@ impl Membership {
             // The owner has replaced the ledger since the request.
             return Ok(());
         }
+
+        // The peer has claimed a higher tip, so an empty response means that the anchor is not in
+        // the part of its ledger that this bot may read. Search for the first difference (M-45).
         if blocks.is_empty() {
             peer.sync.ancestry = Ancestry::Searching {
                 common: 0,
@@ -374,12 +405,15 @@ impl Membership {
             };
             self.is_reachable_stale = true;
         }
+
         let mut parent = anchor;
         for bytes in blocks {
             // M-68.1: the remaining blocks may have another encoding.
             if engine.is_outdated() {
                 break;
             }
+
+            // The blocks must form a chain from the anchor. `parent` moves on to each in turn.
             let committed = CommittedBlock::decode_exact(bytes)?;
             if committed.block.parent != parent {
                 return Err(MembershipViolation::Unexpected);
@@ -388,13 +422,16 @@ impl Membership {
                 height: committed.block.height(),
                 id: committed.block.id(),
             };
+
             if engine.ledger.contains(parent) {
                 // Consensus or another peer was faster.
                 continue;
             }
+
+            // Only the owner can make this bot follow a recovery (M-23), and a conflicting block
+            // never changes the ledger (M-45). In both cases the peer is on another ledger, and the
+            // search collects any evidence.
             if committed.block.is_recovery() || committed.block.parent != engine.ledger.tip() {
-                // M-23: only the owner can make this bot follow a recovery. If the block conflicts
-                // instead, the search collects the evidence.
                 debug!(peer = %peer.id, height = parent.height, "peer follows a different ledger");
                 peer.sync.ancestry = Ancestry::Searching {
                     common: parent.height - 1,
@@ -403,6 +440,7 @@ impl Membership {
                 self.is_reachable_stale = true;
                 break;
             }
+
             engine.append(now, committed, &mut self.out)?;
         }
         Ok(())
@@ -422,8 +460,11 @@ impl Membership {
         let Ancestry::Searching { common, differs } = peer.sync.ancestry else {
             return Ok(());
         };
+
+        // The search ends here, unless the response narrows it to a range that is not empty.
         peer.sync.ancestry = Ancestry::Diverged;
         self.is_reachable_stale = true;
+
         let Some(bytes) = blocks.first() else {
             return Ok(());
         };
@@ -434,12 +475,16 @@ impl Membership {
         if theirs.block.height() != height {
             return Err(MembershipViolation::Unexpected);
         }
-        let (common, differs) = if engine.ledger.contains(Checkpoint {
+
+        let their_block = Checkpoint {
             height,
             id: theirs.block.id(),
-        }) {
+        };
+        let (common, differs) = if engine.ledger.contains(their_block) {
+            // The ledgers agree up to here, so the fork is above.
             (height, differs)
         } else if engine.ledger.contains(theirs.block.parent) {
+            // This is the first block that differs.
             for evidence in
                 Evidence::from_conflicting_block(&engine.ledger, &theirs, &*self.key.crypto)
             {
@@ -447,6 +492,7 @@ impl Membership {
             }
             return Ok(());
         } else {
+            // Its parent differs too, so the fork is below.
             (common, height - 1)
         };
         if common < differs {
@@ -472,6 +518,8 @@ impl Membership {
         else {
             return Ok(Download::Accepted);
         };
+
+        // Continue the peer's partial ledger. Its first response starts one, with the genesis.
         let crypto = &*self.key.crypto;
         let (mut ledger, blocks) = match (fetch.partial.remove(&peer), blocks) {
             (_, []) => return Ok(Download::Missing),
@@ -490,25 +538,34 @@ impl Membership {
                 (Ledger::new(genesis), blocks)
             }
         };
+
+        // Recovery blocks are accepted here, so nothing above the checkpoint may be appended
+        // (M-23).
         for bytes in blocks {
-            if ledger.tip().height < checkpoint.height {
-                if ledger.version() > self.key.version {
-                    return Ok(Download::Unsupported(ledger.version()));
-                }
-                ledger.append_below_checkpoint(CommittedBlock::decode_exact(bytes)?, crypto)?;
+            if ledger.tip().height >= checkpoint.height {
+                break;
             }
+            if ledger.version() > self.key.version {
+                return Ok(Download::Unsupported(ledger.version()));
+            }
+            ledger.append_below_checkpoint(CommittedBlock::decode_exact(bytes)?, crypto)?;
         }
+
         if ledger.tip().height < checkpoint.height {
+            // More blocks are needed. Progress renews the deadline, if the download has one.
             fetch.deadline = fetch.deadline.map(|_| now.instant + FETCH_TIMEOUT);
             fetch.partial.insert(peer, ledger);
         } else if ledger.tip() == checkpoint {
             self.on_downloaded(now, ledger);
         } else {
+            // The peer has a different block at the checkpoint's height.
             return Ok(Download::Missing);
         }
         Ok(Download::Accepted)
     }
 
+    /// Stops asking the peer on `link` for the checkpoint. If it is the inviter, `cause` becomes
+    /// the reason why the application fails.
     fn on_download_failed(&mut self, link: LinkId, cause: LedgerProgress) {
         if let Some(peer) = self.peers.get_mut(&link) {
             debug!(peer = %peer.id, "peer cannot supply the checkpoint");
@@ -522,23 +579,30 @@ impl Membership {
     /// Handles a verified ledger that ends at the checkpoint of the owner or of the invitation.
     fn on_downloaded(&mut self, now: Now, ledger: Ledger) {
         self.fetch = None;
+        let is_listed = ledger.state().member(&self.key.id).is_some();
+
+        // A newcomer has nothing to lose by following its invitation. A member that has lost its
+        // ledger could be led onto any member's branch, so its owner must confirm a recovery
+        // (M-54.2).
+        let Some(engine) = &mut self.engine else {
+            return match CheckpointPreview::of_recoveries(&ledger) {
+                Some(preview) if is_listed => self.stage(ledger, preview),
+                _ => self.adopt(now, ledger),
+            };
+        };
+
+        // The same holds for an applicant that already has a ledger, in which it is not a member.
         let has_invitation = self
             .applicant
             .as_ref()
             .is_some_and(|applicant| applicant.application.invitation.checkpoint() == ledger.tip());
-        // M-54: a newcomer has nothing to lose by following its invitation. A member that has lost
-        // its ledger could be led onto any member's branch.
-        let is_listed = ledger.state().member(&self.key.id).is_some();
-        let Some(engine) = &mut self.engine else {
-            return match CheckpointPreview::of_recoveries(&ledger).filter(|_| is_listed) {
-                Some(preview) => self.stage(ledger, preview),
-                None => self.adopt(now, ledger),
-            };
-        };
         let changes_branch = is_listed && ledger.branch() != engine.ledger.branch();
         if has_invitation && !engine.is_member() && !changes_branch {
             return self.adopt(now, ledger);
         }
+
+        // M-55.2: otherwise the owner must confirm the ledger, unless it reverts no block and adds
+        // only certified ones.
         let height = engine.ledger.tip().height;
         let is_plain_extension = ledger.contains(engine.ledger.tip())
             && !ledger
