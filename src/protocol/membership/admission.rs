@@ -61,7 +61,11 @@ impl JoinRequest {
     /// Returns the change that admits the applicant, and its reason. The applicant gets no name if
     /// the one that it chose is taken (M-62).
     pub(super) fn admission(&self, ledger: &Ledger, submissions: &Submissions) -> (Change, String) {
-        let (key, role, name) = (self.applicant, self.role, self.name.clone());
+        let key = self.applicant;
+        let role = self.role;
+        let name = self.name.clone();
+
+        // A name is also taken by a proposal of this bot that has yet to be committed.
         let pending = submissions.proposed_changes().filter_map(Change::naming);
         let holder = ledger
             .other_holder(&name, &key)
@@ -69,6 +73,7 @@ impl JoinRequest {
         if holder.is_none() {
             return (Change::SetRole { key, role, name }, self.reason.clone());
         }
+
         let reason = format!(
             "It asked for the name {name:?}, which another bot has or had. {}",
             self.reason
@@ -121,20 +126,22 @@ impl SignedJoinRequest {
             reason,
             ..
         } = &self.request;
-        state
+
+        let may_sponsor = state
             .role(sponsor)
-            .filter(|role| *role != MemberRole::Reader)
-            .ok_or(InvalidTransaction::NotAMember)?;
+            .is_some_and(|role| role != MemberRole::Reader);
+        if !may_sponsor {
+            return Err(InvalidTransaction::NotAMember.into());
+        }
         if !is_valid_text(name, MAX_NAME_LEN) || !is_valid_text(reason, MAX_REASON_LEN) {
             return Err(InvalidTransaction::InvalidText.into());
         }
-        if !crypto.verify(
-            sponsor.as_bytes(),
-            &signed_bytes(state.branch(), &self.request),
-            &self.signature,
-        ) {
+
+        let message = signed_bytes(state.branch(), &self.request);
+        if !crypto.verify(sponsor.as_bytes(), &message, &self.signature) {
             return Err(MembershipViolation::InvalidSignature);
         }
+
         if !is_valid_key(applicant) {
             return Err(InvalidTransaction::InvalidKey.into());
         }
@@ -217,18 +224,22 @@ impl Invitations {
         role: MemberRole,
         expires_at: UnixMillis,
     ) -> Result<(), InviteError> {
+        // A redeemed invitation is kept while its request has not expired or is being voted on.
         self.0.retain(|_, issued| match &issued.request {
             Some(request) => {
                 wall < request.expires_at || state.admissions_of(request.applicant).next().is_some()
             }
             None => wall < issued.expires_at,
         });
+
+        // Revoked invitations are kept only to inform their holders, so they make room first.
         if self.0.len() >= MAX_OPEN_INVITATIONS {
             self.0.retain(|_, issued| !issued.is_revoked);
         }
         if self.0.len() >= MAX_OPEN_INVITATIONS {
             return Err(InviteError::TooManyInvitations);
         }
+
         self.0.insert(
             token,
             IssuedInvitation {
@@ -280,6 +291,7 @@ impl Invitations {
                 JoinStatus::Pending | JoinStatus::Voting(_)
             ),
         };
+
         let open = self.0.iter().filter(move |(_, issued)| is_open(issued));
         open.map(move |(token, issued)| OpenInvitation {
             token: *token,
@@ -322,6 +334,8 @@ impl Invitations {
         if !self.is_redeemable(wall, token) || state.member(&applicant).is_some() {
             return None;
         }
+
+        // A key holds at most one invitation, so a new one replaces that of an earlier application.
         self.remove_holder(applicant);
         let issued = self.0.get_mut(token)?;
         let expires_at = after(wall, REQUEST_LIFETIME_PERIODS * state.rules().voting_period);
@@ -375,13 +389,17 @@ impl Invitations {
         if state.member(&applicant).is_some() {
             return JoinStatus::Member;
         }
+
         // A key that was proposed directly can wait for the result without a valid token.
         if let Some(proposal) = state.admissions_of(applicant).next() {
             return JoinStatus::Voting(proposal.id.number);
         }
+
         if !self.has_holder(applicant) {
             return JoinStatus::InvalidInvitation;
         }
+
+        // No admission is open. Either it has yet to be committed, or it has failed or lapsed.
         let is_pending = self
             .waiting(wall)
             .any(|request| request.applicant == applicant)
@@ -421,15 +439,19 @@ impl ForwardedRequests {
         request: &JoinRequest,
     ) -> bool {
         let period = state.rules().voting_period;
-        let occupied = self.0.iter().filter(|((sponsor, _), held)| {
-            *sponsor == request.sponsor && now.instant.since(held.received_at) < period
-        });
-        let is_known = self
+        let is_recent = |held: &ForwardedRequest| now.instant.since(held.received_at) < period;
+
+        let occupied = self
             .0
-            .get(&(request.sponsor, request.applicant))
-            .is_some_and(|held| {
-                held.signed.request == *request || now.instant.since(held.received_at) < period
-            });
+            .iter()
+            .filter(|((sponsor, _), held)| *sponsor == request.sponsor && is_recent(held));
+
+        // A sponsor can forward the same applicant again only with a new request, and only after a
+        // voting period.
+        let previous = self.0.get(&(request.sponsor, request.applicant));
+        let is_known =
+            previous.is_some_and(|held| held.signed.request == *request || is_recent(held));
+
         request.is_open(now.wall, state) && !is_known && occupied.count() < MAX_REQUESTS_PER_SPONSOR
     }
 

@@ -171,7 +171,8 @@ impl Applicant {
 
     pub(super) const fn handle_status(&mut self, status: JoinStatus) {
         self.status = Some(match (self.status, status) {
-            // The inviter keeps no record of a key that was proposed without an invitation.
+            // The inviter keeps no record of a key that was proposed without an invitation. When
+            // such a proposal fails, it reports an invalid invitation, which means a rejection.
             (Some(JoinStatus::Voting(_)), JoinStatus::InvalidInvitation) => JoinStatus::Rejected,
             _ => status,
         });
@@ -179,12 +180,17 @@ impl Applicant {
 
     /// Computes the state of the application, and returns it if it has changed.
     pub(super) fn update(&mut self, progress: LedgerProgress) -> Option<JoinState> {
+        // A failure is final for this run.
         if self.state().is_failure() {
             return None;
         }
+
+        // The first arm that matches wins: what ends or blocks the application comes before its
+        // ordinary progress.
         let state = match (progress, self.status) {
             (LedgerProgress::Staged, _) => JoinState::ConfirmationRequired,
-            // A stale ledger may still list a bot that has been removed since.
+            // A stale ledger may still list a bot that has been removed since, so a peer has to
+            // confirm the membership (M-54.5).
             (LedgerProgress::Member, Some(JoinStatus::Member)) => JoinState::Member,
             (LedgerProgress::Unsupported, _) => JoinState::UpgradeRequired,
             (_, Some(JoinStatus::InvalidInvitation)) => JoinState::InvalidInvitation,
@@ -201,6 +207,8 @@ impl Applicant {
             }
             (_, Some(JoinStatus::Member)) => self.state(),
         };
-        (self.state.replace(state) != Some(state)).then_some(state)
+
+        let previous = self.state.replace(state);
+        (previous != Some(state)).then_some(state)
     }
 }

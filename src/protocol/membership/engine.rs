@@ -171,8 +171,10 @@ impl Engine {
     pub(super) fn create(now: Now, key: LocalKey, ledger: Ledger, out: &mut ActionQueue) -> Self {
         let anchor = ledger.tip();
         write_ledger(&ledger, 0, out);
-        // The genesis comes last, because the other items are ignored without it.
+        // The genesis is written last. The other items are ignored without it, so a crash cannot
+        // leave a partial ledger.
         out.persist(store::GENESIS_KEY, ledger.genesis());
+
         let mut engine = Self::with_ledger(key, ledger, anchor);
         engine.begin_height(now, out);
         engine
@@ -199,13 +201,18 @@ impl Engine {
         mut stored: StoredMembership,
         out: &mut ActionQueue,
     ) -> Result<Self, RestoreError> {
-        // The anchor is written before the genesis. Without it, a recovery would be undone.
+        // The anchor is written before the genesis, so it can only be missing if it was lost. A
+        // recovery block counts only at or below the anchor, so starting without it would undo any
+        // recovery.
         let anchor = stored.anchor.ok_or_else(|| {
             RestoreError::Missing(String::from_utf8_lossy(store::ANCHOR_KEY).into())
         })?;
         let chain = stored.take_chain(genesis.checkpoint(), anchor)?;
         let mut engine = Self::with_ledger(key, Ledger::new(genesis), anchor);
-        // A crash can separate the write of a block or anchor from that of the local state.
+
+        // A block or an anchor is written before the local state that reflects it, and a crash can
+        // come in between. The local state then either lacks the blocks above `observed_height`, or
+        // still belongs to the ledger that ended at `abandoned_tip`.
         let mut observed_height = u64::MAX;
         let mut abandoned_tip = None;
         if let Some(local) = stored.local {
@@ -221,13 +228,17 @@ impl Engine {
             engine.discarded_proposals = local.discarded_proposals;
             engine.evidence = local.evidence;
         }
+
         engine.is_restored = stored.is_restored;
         if engine.is_restored {
-            // They may have been used or revoked since the backup.
+            // Invitations that are unused in the backup may have been used or revoked since.
             engine.invitations.revoke_unused();
         }
+
+        // Replay the ledger, and bring the local state up to date with it.
         for committed in chain {
-            let (height, id) = (committed.block.height(), committed.block.id());
+            let height = committed.block.height();
+            let id = committed.block.id();
             let corrupted =
                 |_| RestoreError::Corrupted(String::from_utf8_lossy(&store::block_key(id)).into());
             let events = engine
@@ -242,11 +253,16 @@ impl Engine {
             debug!(?tip, "completing the adoption of a checkpoint");
             engine.forget_branch(out);
         }
+
+        // The remaining blocks were left by a crash during the adoption of a checkpoint.
         for id in stored.blocks.into_keys() {
             out.delete(&store::block_key(id));
         }
+
         engine.begin_height(now, out);
-        // M-31: entries of other heights are left over from a crash.
+
+        // M-31: resume consensus from the log entries of the current height. Those of other heights
+        // are left over from a crash, and are deleted together with any corrupted ones.
         let mut log = Vec::new();
         for (key, record) in stored.log {
             match record.filter(|(parent, _)| *parent == engine.ledger.tip().id) {
@@ -300,7 +316,9 @@ impl Engine {
     pub(super) fn adopt(&mut self, now: Now, ledger: Ledger, out: &mut ActionQueue) {
         let common_height = self.ledger.common_height(&ledger);
         let old = core::mem::replace(&mut self.ledger, ledger);
-        // M-50: the owner may still refer to these proposals by their numbers.
+
+        // M-50: the new ledger reuses the numbers of the discarded proposals. They are remembered,
+        // so that the owner does not vote on a different proposal than the one it means.
         let proposals = old
             .decisions()
             .map(|decision| &decision.proposal)
@@ -311,14 +329,18 @@ impl Engine {
                 self.discarded_proposals.push(entry);
             }
         }
+
         // Those numbers must be durable before the new ledger is, so they are saved with the old
         // tip.
         self.save(old.tip(), out);
+
+        // Writing the anchor switches the stored ledger. Only then are the old blocks deleted.
         write_ledger(&self.ledger, common_height, out);
         self.anchor = self.ledger.tip();
         for committed in old.blocks_after(common_height) {
             out.delete(&store::block_key(committed.block.id()));
         }
+
         self.forget_branch(out);
         self.clear_restored(out);
         self.begin_height(now, out);
@@ -332,8 +354,9 @@ impl Engine {
         self.mempool = Mempool::default();
         self.forwarded = ForwardedRequests::default();
         self.observer = Observer::default();
-        // This bot may have signed at the new height before, if it has followed this branch
-        // earlier.
+
+        // If this bot has followed the new branch before, it may already have signed messages at
+        // the new height. It repeats the startup check to fetch them before it signs (M-33).
         self.startup = Startup::Waiting;
         self.is_dirty = true;
     }
@@ -347,7 +370,9 @@ impl Engine {
     ) -> Result<(), InvalidBlock> {
         let events = self.ledger.append(committed, &*self.key.crypto)?;
         self.on_committed(now, events, out);
-        // M-33: more blocks may follow. Only proven progress extends the wait.
+
+        // M-33: a starting bot waits for further blocks. Only a verified block extends that wait,
+        // so a peer cannot keep the bot from signing by merely claiming a higher tip.
         self.prolong_startup(now.instant);
         Ok(())
     }
@@ -375,15 +400,18 @@ impl Engine {
             return;
         };
         let state = self.ledger.state();
+
         let results = self.submissions.handle_block(
             &entry.committed.block,
             &events,
             &self.ledger,
             &self.key.id,
         );
+
         for event in &events {
             self.observer.handle_event(event);
             match event {
+                // A bot that has become a member no longer needs its invitation.
                 MembershipEvent::MemberChanged {
                     member,
                     status: Some(_),
@@ -391,7 +419,8 @@ impl Engine {
                 } => {
                     self.invitations.remove_holder(*member);
                 }
-                // M-53: a voter has taken up a request that this bot forwarded.
+                // M-53: a learner cannot propose, so it forwards its applicants' requests. It stops
+                // once a voter has proposed the admission.
                 MembershipEvent::Proposed(proposal) if !state.is_voter(&self.key.id) => {
                     if let Change::SetRole { key, .. } = proposal.change {
                         self.invitations.set_proposed(key);
@@ -400,6 +429,7 @@ impl Engine {
                 _ => {}
             }
         }
+
         for event in events.into_iter().chain(results) {
             out.notify(event);
         }
@@ -409,6 +439,8 @@ impl Engine {
     /// Prepares consensus and gossip for the height above the tip.
     fn begin_height(&mut self, now: Now, out: &mut ActionQueue) {
         let state = self.ledger.state();
+
+        // The previous height is over, so its log and its unsent messages are obsolete (M-31).
         for key in self.log_keys.drain(..) {
             out.delete(&key);
         }
@@ -419,6 +451,8 @@ impl Engine {
             self.driver
                 .enable_signing(now.instant, self.key.signer.clone());
         }
+
+        // Peers are offered only what is still valid at the new tip (M-34).
         self.mempool.revalidate(state);
         self.forwarded.revalidate(now, state);
         self.inventory = Inventory::default();
@@ -430,6 +464,8 @@ impl Engine {
         for item in self.mempool.items().chain(forwarded) {
             self.inventory.insert(&item);
         }
+
+        // The proposals, the members and the quorum may have changed, and the timers with them.
         self.observer.advance(now.instant, state);
         self.observer.update(now.instant, state, &self.reachable);
         out.push(MembershipAction::LedgerChanged);
@@ -451,13 +487,17 @@ impl Engine {
         item: GossipItem,
         out: &mut ActionQueue,
     ) -> Result<(), MembershipViolation> {
-        let (state, crypto) = (self.ledger.state(), &*self.key.crypto);
+        let state = self.ledger.state();
+        let crypto = &*self.key.crypto;
+
         let is_new = match item {
+            // The driver decides what is relayed, so `run_consensus` adds these to the inventory.
             GossipItem::Consensus(message) => {
                 let round = self.driver.round();
                 self.driver.handle_message(now.instant, message, crypto)?;
                 if self.driver.round() > round {
-                    // M-33: this bot's own messages may be in a still later round.
+                    // M-33: a starting bot catches up one round at a time. Its own earlier messages
+                    // may be in a still later round, so it keeps listening.
                     self.prolong_startup(now.instant);
                 }
                 return Ok(());
@@ -479,11 +519,9 @@ impl Engine {
                     .voter_index(signer)
                     .ok_or(InvalidTransaction::NotAVoter)?;
                 state.check_period_over(*proposal)?;
-                if !crypto.verify(
-                    signer.as_bytes(),
-                    &Attestation::signed_bytes(state.branch(), *proposal),
-                    signature,
-                ) {
+
+                let message = Attestation::signed_bytes(state.branch(), *proposal);
+                if !crypto.verify(signer.as_bytes(), &message, signature) {
                     return Err(MembershipViolation::InvalidSignature);
                 }
                 self.mempool.insert_attestation(attestation)
@@ -491,6 +529,7 @@ impl Engine {
             GossipItem::JoinRequest(ref signed) => {
                 signed.verify(state, crypto)?;
                 let is_new = self.forwarded.insert(now, state, signed);
+                // M-53: only a voter's owner can propose the admission.
                 if is_new && state.is_voter(&self.key.id) {
                     out.notify(MembershipEvent::JoinRequested(Box::new(
                         signed.request.clone(),
@@ -499,6 +538,8 @@ impl Engine {
                 is_new
             }
         };
+
+        // An item is offered to other peers only if there was room to store it.
         if is_new {
             self.inventory.insert(&item);
         }
@@ -514,7 +555,8 @@ impl Engine {
         name: String,
         reason: String,
     ) {
-        let (state, local) = (self.ledger.state(), self.key.id);
+        let state = self.ledger.state();
+        let local = self.key.id;
         let Some(request) =
             self.invitations
                 .redeem(now.wall, state, token, (local, applicant), (name, reason))
@@ -522,7 +564,9 @@ impl Engine {
             return;
         };
         self.is_dirty = true;
-        // A second proposal for the same admission would only split the vote.
+
+        // If the same admission is already open, a second proposal would only split the vote. The
+        // invitation's yes (M-61) goes to the open one instead.
         let (change, _) = request.admission(&self.ledger, &self.submissions);
         if let Some(proposal) = Consent::Exact.find_open(&self.ledger, &change) {
             if self.invitations.includes_vote_for(&self.ledger, applicant) {
@@ -557,15 +601,20 @@ impl Engine {
     /// consensus. Call it after every input.
     pub(super) fn run(&mut self, now: Now, reconciliation: Reconciliation, out: &mut ActionQueue) {
         self.observer.advance(now.instant, self.ledger.state());
+
         if self.is_participant() {
             self.update_startup(now.instant, reconciliation, out);
             self.driver.handle_timeout(now.instant);
+
+            // A committed block can make further work due at once, so repeat until none is.
             loop {
                 self.sponsor_applicants(now);
                 if !self.is_starting() {
                     self.act_on_timers(now, out);
                 }
                 self.sign_operations();
+
+                // M-29: an idle community signs nothing, so the start needs a transaction.
                 if self.mempool.has_transaction(self.ledger.state()) {
                     self.driver.start(now.instant);
                 }
@@ -574,6 +623,7 @@ impl Engine {
                 }
             }
         }
+
         if self.is_dirty || self.observer.needs_saving(self.ledger.state()) {
             self.save(self.ledger.tip(), out);
         }
@@ -589,22 +639,30 @@ impl Engine {
         if self.startup == Startup::Complete {
             return;
         }
+
         let state = self.ledger.state();
         let is_heard =
             |key: &&BotId| self.reachable.contains(key) || self.driver.has_recent_vote(key);
         let has_quorum =
             state.voters().iter().filter(is_heard).count() >= state.thresholds().quorum;
+        // A sole voter is a quorum by itself, and does not wait for another member's messages.
         let has_source = reconciliation != Reconciliation::None || state.voters() == [self.key.id];
+
         self.startup = match self.startup {
-            // The backup may be from before the admission of all other members.
+            // A restored sole voter that knows no other member has nobody to wait for. It waits
+            // nevertheless, because its backup may be from before all their admissions.
             _ if self.awaits_all_members() && state.members().len() == 1 => Startup::Waiting,
+            // M-33.1: every member that could know this bot's earlier messages has been heard.
             _ if reconciliation == Reconciliation::Complete => Startup::Complete,
+            // A restored sole voter could fork the ledger alone, so nothing less suffices.
             _ if self.awaits_all_members() => Startup::Waiting,
+            // M-33.2: otherwise the bot listens for a while, and needs a quorum before and after.
             Startup::Waiting if has_quorum && has_source => Startup::Listening(now + STARTUP_DELAY),
             Startup::Listening(until) if until <= now && has_quorum => Startup::Complete,
             Startup::Listening(until) if until <= now => Startup::Waiting,
             unchanged => unchanged,
         };
+
         if self.startup == Startup::Complete {
             self.clear_restored(out);
             self.driver.enable_signing(now, self.key.signer.clone());
@@ -614,25 +672,27 @@ impl Engine {
     /// Proposes the admission of the bots that have redeemed an invitation or, on a learner,
     /// forwards their requests to the voters (M-52, M-53).
     fn sponsor_applicants(&mut self, now: Now) {
-        let (state, local) = (self.ledger.state(), self.key.id);
+        let state = self.ledger.state();
+        let local = self.key.id;
         let waiting: Vec<JoinRequest> = self.invitations.waiting(now.wall).cloned().collect();
+
         for request in waiting {
             if state.is_voter(&local) {
                 let (change, reason) = request.admission(&self.ledger, &self.submissions);
-                let consent = if self
+                let includes_vote = self
                     .invitations
-                    .includes_vote_for(&self.ledger, request.applicant)
-                {
+                    .includes_vote_for(&self.ledger, request.applicant);
+                let consent = if includes_vote {
                     Consent::Exact
                 } else {
                     Consent::None
                 };
+
                 // If all proposal slots are taken, the request waits for the next free one.
-                if self
+                let submitted = self
                     .submissions
-                    .propose(state, &local, change, &reason, consent)
-                    .is_ok()
-                {
+                    .propose(state, &local, change, &reason, consent);
+                if submitted.is_ok() {
                     self.invitations.set_proposed(request.applicant);
                     self.is_dirty = true;
                 }
@@ -648,31 +708,46 @@ impl Engine {
 
     /// Signs the attestations, and makes the reminders and proposals, whose timers have expired.
     fn act_on_timers(&mut self, now: Now, out: &mut ActionQueue) {
-        let (state, local) = (self.ledger.state(), self.key.id);
-        if !state.is_voter(&local) || !self.observer.is_online() {
+        if !self.state().is_voter(&self.key.id) || !self.observer.is_online() {
             return;
         }
-        for proposal in self
-            .observer
-            .take_reminders(state)
-            .into_iter()
-            .filter_map(|number| state.proposal(number))
-        {
-            if self
+
+        self.remind_owner(out);
+        self.attest_expired_periods();
+        self.propose_removal_of_absentees(now);
+    }
+
+    /// Reminds the owner of the proposals whose voting periods end soon, unless it has voted.
+    fn remind_owner(&mut self, out: &mut ActionQueue) {
+        let state = self.ledger.state();
+        for number in self.observer.take_reminders(state) {
+            let Some(proposal) = state.proposal(number) else {
+                continue;
+            };
+            let own_vote = self
                 .submissions
-                .latest_vote(state, &local, proposal.id)
-                .is_none()
-            {
+                .latest_vote(state, &self.key.id, proposal.id);
+            if own_vote.is_none() {
                 out.notify(MembershipEvent::Reminder(Box::new(proposal.clone())));
             }
         }
+    }
+
+    /// Signs an attestation for each voting period that has expired on this bot (M-40).
+    fn attest_expired_periods(&mut self) {
+        let state = self.ledger.state();
+        let local = self.key.id;
+
+        // A leader could end a period and leave out a transaction that arrived in time. This bot
+        // therefore withholds its attestation while a vote on the proposal waits for a block, or
+        // any transaction that was already waiting when the period expired.
         let mut expired = self.observer.expired_proposals(state);
-        // M-40: a period does not end while a vote is waiting to be committed.
         expired.retain(|&proposal| {
             !self.mempool.has_attestation(&local, &proposal)
                 && !self.mempool.has_older_transaction(state, proposal)
                 && !self.mempool.has_vote_on(proposal.number)
         });
+
         for proposal in expired {
             let message = Attestation::signed_bytes(state.branch(), proposal);
             let signature = self.key.signer.sign(&message);
@@ -684,18 +759,28 @@ impl Engine {
             self.mempool.insert_attestation(&attestation);
             self.inventory.insert(&GossipItem::Attestation(attestation));
         }
-        // M-42: the proposal carries no vote, and leaves slots for the owner's own proposals.
+    }
+
+    /// Proposes the removal of the members that have been unreachable for too long (M-42).
+    fn propose_removal_of_absentees(&mut self, now: Now) {
+        let state = self.ledger.state();
+        let local = self.key.id;
+
         for key in self.observer.due_removals(state, &local) {
+            // The remaining slots are left for the owner's own proposals.
+            if self.submissions.used_slots(state, &local) >= MAX_AUTOMATIC_PROPOSALS {
+                continue;
+            }
+
+            // A bot votes only on its owner's command, so no yes follows this proposal.
             let change = Change::Remove {
                 key,
                 cutoff: now.wall,
             };
-            if self.submissions.used_slots(state, &local) < MAX_AUTOMATIC_PROPOSALS
-                && self
-                    .submissions
-                    .propose(state, &local, change, ABSENCE_REASON, Consent::None)
-                    .is_ok()
-            {
+            let submitted =
+                self.submissions
+                    .propose(state, &local, change, ABSENCE_REASON, Consent::None);
+            if submitted.is_ok() {
                 self.observer.set_removal_proposed(&key);
                 self.is_dirty = true;
             }
@@ -705,18 +790,21 @@ impl Engine {
     /// Signs this bot's submissions, and its activation if it is not a voter yet, unless the
     /// mempool already holds them (M-43, M-49).
     fn sign_operations(&mut self) {
-        let (state, local) = (self.ledger.state(), self.key.id);
+        let state = self.ledger.state();
+        let local = self.key.id;
+
         let mut operations = self
             .submissions
             .ready(state, &local, self.durable_submission);
-        if let Some(member) = state
-            .member(&local)
-            .filter(|_| self.startup == Startup::Complete)
+        // An Activate is valid only for a candidate. For any other member, the check below fails.
+        if self.startup == Startup::Complete
+            && let Some(member) = state.member(&local)
         {
             operations.push(Operation::Activate {
                 stamp: member.stamp,
             });
         }
+
         for operation in operations {
             if self.mempool.has_room_for(local, &operation)
                 && state.check_operation(&local, &operation).is_ok()
@@ -763,14 +851,18 @@ impl Engine {
         signed: ConsensusMessage,
         out: &mut ActionQueue,
     ) {
-        // A list has a 16-bit length. Old rounds matter least, and peers supply them again.
+        // An encoded list has a 16-bit length, which must leave room for `signed`. If there are
+        // more messages, the oldest are left out: they matter least, and peers supply them again.
         messages.drain(..messages.len().saturating_sub(usize::from(u16::MAX) - 1));
         messages.push(signed.clone());
-        // A corrupted entry may have left a gap, so the number of entries can be a key in use.
+
+        // Entries are numbered in sequence. A corrupted one that `restore` has deleted leaves a
+        // gap, so the number of entries can be a key in use. Take the first key after the last.
         let key = (self.log_keys.len() as u64..)
             .map(store::log_key)
             .find(|key| self.log_keys.last().is_none_or(|last| key > last))
             .expect("the range is unbounded");
+
         let write = out.persist(&key, &(self.ledger.tip().id, messages));
         self.log_keys.push(key);
         self.writes
@@ -783,6 +875,7 @@ impl Engine {
         let state = self.ledger.state();
         self.evidence
             .retain(|voter, _| state.member(voter).is_some());
+
         let local = LocalState {
             anchor: self.anchor,
             tip,
@@ -792,6 +885,8 @@ impl Engine {
             discarded_proposals: self.discarded_proposals.clone(),
             evidence: self.evidence.clone(),
         };
+
+        // The submissions may be signed once this write is durable.
         let write = out.persist(store::LOCAL_KEY, &local);
         self.writes
             .push(write, PendingWrite::Local(self.submissions.last_id()));

@@ -74,6 +74,7 @@ impl Health {
         f: &mut dyn fmt::Write,
         name: &dyn Fn(&BotId) -> String,
     ) -> fmt::Result {
+        // A bot that takes no part in decisions has nothing to report about the voters.
         if self.next_step == NextStep::Rejoin {
             return f
                 .write_str("This bot is not a member. Joining takes an invitation and a vote.");
@@ -81,6 +82,7 @@ impl Health {
         if self.next_step == NextStep::Upgrade {
             return f.write_str("This bot takes no part in decisions until it is upgraded.");
         }
+
         let Thresholds { voters, quorum, .. } = self.thresholds;
         write!(
             f,
@@ -101,6 +103,8 @@ impl Health {
                 f.write_str(" Decisions are possible.")?
             }
         }
+
+        // A member on another history is listed only as that, even if it is unreachable too.
         let mut absent = self.unreachable.clone();
         absent.retain(|key| !self.diverged.contains(key));
         write_list(f, "Unreachable", &absent, name)?;

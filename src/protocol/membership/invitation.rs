@@ -225,12 +225,14 @@ impl Codec for Invitation {
         let inviter = BotId::from_bytes(*reader.array()?).map_err(|_| DecodeError)?;
         let token = Token::from_bytes(*reader.array()?);
         let (expires_at, checkpoint) = Codec::decode(reader)?;
+
         let addresses = reader.bytes(reader.rest().len())?;
         let addresses = core::str::from_utf8(addresses).map_err(|_| DecodeError)?;
         let addresses: Vec<&str> = match addresses {
             "" => Vec::new(),
             _ => addresses.split(' ').collect(),
         };
+
         Self::new(
             community, inviter, &addresses, token, expires_at, checkpoint,
         )

@@ -202,16 +202,19 @@ impl Membership {
         crypto: &Arc<dyn CryptoProvider>,
         items: impl IntoIterator<Item = (Bytes, Bytes)>,
     ) -> Result<(Self, Vec<String>), RestoreError> {
-        let (community, id) = (bootstrap.community(), identity.id());
+        let community = bootstrap.community();
+        let id = identity.id();
         let key = LocalKey {
             id,
             signer: identity.signer(&**crypto).into(),
             crypto: crypto.clone(),
             version,
         };
+
         let mut stored = StoredMembership::decode(&id, items)?;
         let corrupted_keys = core::mem::take(&mut stored.corrupted_keys);
         let mut application = stored.application.take();
+
         let stored_communities = [
             stored.genesis.as_ref().map(Genesis::community),
             application
@@ -225,6 +228,8 @@ impl Membership {
         {
             return Err(RestoreError::WrongCommunity);
         }
+
+        // Continue from the stored ledger, if there is one.
         let mut out = ActionQueue::new(id);
         let mut engine = match stored.genesis.take() {
             Some(genesis) => Some(Engine::restore(
@@ -234,7 +239,8 @@ impl Membership {
                 stored,
                 &mut out,
             )?),
-            // The local state is written after the genesis.
+            // The local state is written after the genesis, so this is not an interrupted first
+            // start. The genesis has been lost.
             None if stored.local.is_some() => {
                 return Err(RestoreError::Missing(
                     String::from_utf8_lossy(store::GENESIS_KEY).into(),
@@ -242,6 +248,8 @@ impl Membership {
             }
             None => None,
         };
+
+        // `bootstrap` supplies what the storage lacks: the first ledger, or an application.
         match bootstrap {
             Bootstrap::Storage(_) if engine.is_none() && application.is_none() => {
                 return Err(RestoreError::NoLedger);
@@ -271,21 +279,28 @@ impl Membership {
             }
             Bootstrap::Storage(_) | Bootstrap::Genesis(_) => {}
         }
+
         let invitation_addresses = application
             .iter()
             .flat_map(|application| application.invitation.addresses().map(Into::into))
             .collect();
+
+        // A completed application is not repeated, unless there is no ledger to continue from.
         let application =
             application.filter(|application| !application.is_complete || engine.is_none());
-        let fetch = application
-            .as_ref()
-            .map(|application| application.invitation.checkpoint())
-            .filter(|checkpoint| {
-                !engine
-                    .as_ref()
-                    .is_some_and(|engine| engine.ledger.contains(*checkpoint))
-            })
-            .map(|checkpoint| Fetch::new(checkpoint, None));
+
+        // M-54.1: an applicant first downloads the ledger up to its invitation's checkpoint.
+        let mut fetch = None;
+        if let Some(application) = &application {
+            let checkpoint = application.invitation.checkpoint();
+            let has_checkpoint = engine
+                .as_ref()
+                .is_some_and(|engine| engine.ledger.contains(checkpoint));
+            if !has_checkpoint {
+                fetch = Some(Fetch::new(checkpoint, None));
+            }
+        }
+
         let mut membership = Self {
             key,
             community,
@@ -313,8 +328,9 @@ impl Membership {
     /// Handles a link that has opened with `peer`.
     pub fn handle_link_up(&mut self, now: Now, link: LinkId, peer: BotId, access: LinkAccess) {
         let mut state = Peer::new(now.instant, peer, access);
+
         let is_inviter = self.inviter() == Some(peer);
-        if let Some(applicant) = self.applicant.as_mut().filter(|_| is_inviter) {
+        if is_inviter && let Some(applicant) = &mut self.applicant {
             let Application {
                 name,
                 reason,
@@ -324,6 +340,8 @@ impl Membership {
             match access {
                 // The inviter opens a member link only with a bot that its ledger lists.
                 LinkAccess::Member => applicant.handle_status(JoinStatus::Member),
+                // M-52: the applicant sends one JOIN on each restricted link that it keeps with its
+                // inviter.
                 LinkAccess::Restricted if self.target == Some(peer) => {
                     state.requests.push_back(MembershipMessage::Join {
                         name: name.clone(),
@@ -334,6 +352,7 @@ impl Membership {
                 LinkAccess::Restricted => {}
             }
         }
+
         self.peers.insert(link, state);
         self.is_reachable_stale = true;
         self.run(now);
@@ -374,10 +393,15 @@ impl Membership {
         let Some(peer) = self.peers.remove(&link) else {
             return;
         };
-        // A download from the inviter or the owner's source continues on the next link.
-        if let Some(fetch) = self.fetch.as_mut().filter(|_| self.target != Some(peer.id)) {
+
+        // A download from the inviter or the owner's source continues on the next link. No other
+        // peer is dialled again for it, so its partial ledger is discarded.
+        if self.target != Some(peer.id)
+            && let Some(fetch) = &mut self.fetch
+        {
             fetch.forget(&peer.id);
         }
+
         self.is_reachable_stale = true;
         self.run(now);
     }
@@ -412,6 +436,8 @@ impl Membership {
         result
     }
 
+    /// Applies one message to the state of its link. Responses are not built here, but when the
+    /// link has room for them; see [`next_message_for`].
     fn dispatch(
         &mut self,
         now: Now,
@@ -423,6 +449,7 @@ impl Membership {
             .peers
             .get_mut(&link)
             .ok_or(MembershipViolation::Unexpected)?;
+
         match message {
             MembershipMessage::Status { tip, round, resend } => {
                 let previous = peer.status.replace(PeerStatus { tip, round });
@@ -431,6 +458,9 @@ impl Membership {
                     self.is_reachable_stale = true;
                     peer.sync.reconsider();
                 }
+
+                // M-36: the peer is offered everything again after it has forgotten the earlier
+                // offers. A new round only lets it accept more consensus messages.
                 match &mut peer.gossip {
                     Some(gossip) if is_new_tip || resend => gossip.offer_again(),
                     Some(gossip) if previous != peer.status => gossip.handle_new_round(),
@@ -439,6 +469,7 @@ impl Membership {
                 Ok(())
             }
             MembershipMessage::GetBlocks { from, anchor } => {
+                // M-38: a peer may have only one block request in flight.
                 match peer.sync.requested.replace((from, anchor)) {
                     None => Ok(()),
                     Some(_) => Err(MembershipViolation::Unexpected),
@@ -450,10 +481,12 @@ impl Membership {
                 reason,
                 token,
             } => {
+                // JOIN is allowed only on a restricted link (M-46), and only once (M-52).
                 let token = token.hash();
                 if peer.gossip.is_some() || peer.token.replace(token).is_some() {
                     return Err(MembershipViolation::Unexpected);
                 }
+
                 let applicant = peer.id;
                 let engine = self
                     .engine
@@ -497,12 +530,15 @@ impl Membership {
             .gossip
             .as_mut()
             .ok_or(MembershipViolation::Unexpected)?;
+
         match message {
             MembershipMessage::Have {
                 lane,
                 ids,
                 is_complete,
             } => {
+                // M-36.5: an offer uses credit even if it is ignored, so that both ends agree on
+                // the credit whatever their tips are.
                 gossip.charge_offer(lane, ids.len())?;
                 if has_same_tip {
                     gossip.handle_have(now.instant, lane, ids, is_complete, &engine.inventory);
@@ -514,17 +550,21 @@ impl Membership {
             MembershipMessage::Want(ids) => gossip.handle_want(ids)?,
             MembershipMessage::Items { answered, items } => {
                 let ids = gossip.handle_response(now.instant, answered)?;
-                for bytes in items.iter().filter(|_| has_same_tip) {
-                    let item = GossipItem::decode_exact(bytes)?;
-                    let id = item.id();
-                    if !ids.contains(&id) {
-                        return Err(MembershipViolation::Unexpected);
-                    }
-                    if !engine.inventory.contains(&id) {
-                        engine.handle_item(now, item, &mut self.out)?;
+                if has_same_tip {
+                    for bytes in &items {
+                        let item = GossipItem::decode_exact(bytes)?;
+                        let id = item.id();
+                        if !ids.contains(&id) {
+                            return Err(MembershipViolation::Unexpected);
+                        }
+                        if !engine.inventory.contains(&id) {
+                            engine.handle_item(now, item, &mut self.out)?;
+                        }
                     }
                 }
-                // Consensus messages enter the inventory when the engine runs.
+
+                // The link forgets the answered ids whose items were not stored. Consensus messages
+                // enter the inventory only when the engine runs, so it runs first.
                 self.run(now);
                 let gossip = self
                     .peers
@@ -605,8 +645,11 @@ impl Membership {
     /// Returns the inviter and the hash of the token, unless this bot's application has ended.
     #[must_use]
     pub(crate) fn open_application(&self) -> Option<(BotId, [u8; 32])> {
-        let applicant = self.applicant.as_ref();
-        let applicant = applicant.filter(|applicant| !applicant.state().is_failure())?;
+        let applicant = self.applicant.as_ref()?;
+        if applicant.state().is_failure() {
+            return None;
+        }
+
         let invitation = &applicant.application.invitation;
         Some((invitation.inviter(), invitation.token().hash().0))
     }
@@ -624,16 +667,21 @@ impl Membership {
         if self.inviter() == Some(peer) && self.invitation_addresses.is_empty() {
             return Some(SlotPriority::Expected);
         }
+
         let engine = self.engine.as_ref()?;
         let state = engine.state();
         let as_member = state.status(&peer).map(|status| match status {
             MemberStatus::Reader | MemberStatus::Learner => SlotPriority::Learner,
             _ => SlotPriority::Expected,
         });
+
+        // M-46.3: a bot that is not a member accepts a link only if it is a former member and the
+        // peer is a member. It may be the only bot that has the block which ended its membership.
         if !engine.is_member() {
-            // This bot may be the only one that has the block which ended its membership.
             return as_member.filter(|_| state.former_members.contains_key(&self.key.id));
         }
+
+        // M-57: a peer can have a claim both as a member and as an applicant. The stronger counts.
         let status = engine
             .invitations
             .status(wall, state, &engine.submissions, peer);
@@ -675,7 +723,10 @@ impl Membership {
 
     /// Does everything that has become possible after an input.
     fn run(&mut self, now: Now) {
+        // The input itself may have changed the tip, by block sync or by a checkpoint.
         self.handle_new_tip();
+
+        // Bring the engine up to date with the links, and run it. It may commit further blocks.
         if core::mem::take(&mut self.is_reachable_stale) {
             let reachable = self.reachable(&self.present);
             if let Some(engine) = &mut self.engine {
@@ -687,9 +738,12 @@ impl Membership {
             engine.run(now, reconciliation, &mut self.out);
         }
         self.handle_new_tip();
+
         self.update_fetch(now.instant);
         self.update_application();
         self.update_target();
+
+        // Decide what to send on each link.
         let sync_deadline = self.request_blocks(now.instant);
         let gossip_deadline = self.schedule_gossip(now.instant);
         self.link_deadline = sync_deadline.into_iter().chain(gossip_deadline).min();
@@ -702,13 +756,17 @@ impl Membership {
         if core::mem::replace(&mut self.last_tip, tip) == tip {
             return;
         }
+
         if let Some(engine) = &self.engine {
             self.branches.revalidate(&engine.ledger);
         }
+
         for peer in self.peers.values_mut() {
             if let Some(gossip) = &mut peer.gossip {
                 gossip.reset();
-                // The tip could return to its previous value before the next STATUS is sent.
+                // This bot has just forgotten the peer's offers. The peer repeats them when it sees
+                // a new tip, but the tip could return to its previous value before the next STATUS
+                // is sent. That STATUS therefore asks for them explicitly (M-36.3).
                 peer.needs_resend = true;
             }
         }
@@ -747,12 +805,13 @@ impl Membership {
     fn reconciled(&self, engine: &Engine) -> BTreeMap<BotId, u32> {
         let mut reconciled = BTreeMap::new();
         for peer in self.peers.values() {
-            let round = peer
-                .round_at(engine.ledger.tip())
-                .filter(|round| *round <= engine.driver.round());
-            if let (Some(round), Some(true)) =
-                (round, peer.gossip.as_ref().map(GossipLink::is_reconciled))
-            {
+            let Some(round) = peer.round_at(engine.ledger.tip()) else {
+                continue;
+            };
+
+            // A peer in a later round holds messages that this bot has yet to fetch.
+            let has_caught_up = round <= engine.driver.round();
+            if has_caught_up && peer.gossip.as_ref().is_some_and(GossipLink::is_reconciled) {
                 reconciled.insert(peer.id, round);
             }
         }
@@ -762,13 +821,15 @@ impl Membership {
     /// Returns the members that may know earlier messages of this bot which it lacks (M-33.1).
     fn unheard(&self, engine: &Engine, reconciled: &BTreeMap<BotId, u32>) -> Vec<BotId> {
         let mut members: Vec<BotId> = match engine.state().voters() {
-            // A sole voter's earlier blocks can only be with the learners.
+            // A sole voter has no other voter to ask, and any member may hold blocks that it lacks.
             [sole] if *sole == self.key.id => {
                 engine.state().members().map(|(key, _)| key).collect()
             }
             voters => voters.to_vec(),
         };
-        // A peer beyond round 0 may have left later rounds out of its offer.
+
+        // A peer does not offer messages that are more than one round above this bot's (M-36.1).
+        // One that is beyond round 0 may have left some out, so it does not count as heard.
         members.retain(|key| *key != self.key.id && reconciled.get(key) != Some(&0));
         members
     }
@@ -777,11 +838,14 @@ impl Membership {
     fn schedule_gossip(&mut self, now: Instant) -> Option<Instant> {
         let engine = self.engine.as_ref()?;
         let tip = engine.ledger.tip();
+
         let links = self
             .peers
             .values_mut()
             .filter_map(|peer| peer.gossip.as_mut());
         let retry_at = gossip::schedule_requests(now, links, &engine.inventory);
+
+        // M-35: items are offered only to peers with the same tip.
         let mut waiting = self
             .peers
             .values_mut()
@@ -792,6 +856,8 @@ impl Membership {
         if waiting.peek().is_none() {
             return retry_at;
         }
+
+        // All links share one interval between offers, so that an offer covers several items.
         if now < self.next_offer_at {
             return Some(retry_at.map_or(self.next_offer_at, |at| at.min(self.next_offer_at)));
         }
@@ -807,28 +873,27 @@ impl Membership {
     fn update_peers(&mut self, wall: UnixMillis) {
         for (&link, peer) in &mut self.peers {
             if let Some(engine) = &self.engine {
-                let join_status = peer.token.map(|token| {
-                    let invitations = &engine.invitations;
-                    match invitations.status(wall, engine.state(), &engine.submissions, peer.id) {
-                        JoinStatus::InvalidInvitation if invitations.is_revoked(&token) => {
-                            JoinStatus::Revoked
-                        }
-                        status => status,
-                    }
-                });
+                // Only a peer that has sent a JOIN on this link is told about its application.
+                let join_status = peer
+                    .token
+                    .map(|token| join_status(wall, engine, peer.id, &token));
                 if join_status != peer.join_status.map(|(status, _)| status) {
-                    peer.join_status = join_status.map(|status| (status, true));
+                    let is_unsent = true;
+                    peer.join_status = join_status.map(|status| (status, is_unsent));
                 }
                 peer.visible_status = visible_status(engine, peer);
             }
+
+            // The caller is not told again until it has fetched all messages. The link with the
+            // inviter or the owner's source is not closed here, but when `update_target` releases
+            // it.
             if peer.has_message() {
-                if !core::mem::replace(&mut peer.is_notified, true) {
+                if !peer.is_notified {
+                    peer.is_notified = true;
                     self.out.push(MembershipAction::HasMessages(link));
                 }
-            } else if peer.is_finished()
-                && self.target != Some(peer.id)
-                && !core::mem::replace(&mut peer.is_closing, true)
-            {
+            } else if peer.is_finished() && self.target != Some(peer.id) && !peer.is_closing {
+                peer.is_closing = true;
                 self.out.push(MembershipAction::Close(link));
             }
         }
@@ -853,6 +918,7 @@ impl Membership {
         else {
             return;
         };
+
         if self
             .ledger()
             .is_some_and(|ledger| ledger.contains(checkpoint))
@@ -865,7 +931,8 @@ impl Membership {
                 checkpoint,
                 later_version,
             });
-            (self.fetch, self.source) = (None, None);
+            self.fetch = None;
+            self.source = None;
         }
     }
 
@@ -876,6 +943,8 @@ impl Membership {
             Some(engine) => engine.adopt(now, ledger, &mut self.out),
             None => self.engine = Some(Engine::join(now, self.key.clone(), ledger, &mut self.out)),
         }
+
+        // The peers' ledgers have only been compared with the one that was replaced.
         for peer in self.peers.values_mut() {
             peer.sync.reconsider();
         }
@@ -889,29 +958,32 @@ impl Membership {
         let Some(applicant) = &mut self.applicant else {
             return;
         };
+
+        // The state of the application follows from the local ledger and the inviter's reports.
         let checkpoint = applicant.application.invitation.checkpoint();
-        let progress = match self
-            .engine
+        let is_staged = self
+            .staged
             .as_ref()
-            .filter(|engine| engine.ledger.contains(checkpoint))
-        {
-            Some(engine) if engine.is_member() => LedgerProgress::Member,
-            Some(engine) if engine.is_outdated() => LedgerProgress::Unsupported,
-            Some(_) => LedgerProgress::NotAMember,
-            None if self
-                .staged
-                .as_ref()
-                .is_some_and(|staged| staged.ledger.tip() == checkpoint) =>
-            {
-                LedgerProgress::Staged
+            .is_some_and(|staged| staged.ledger.tip() == checkpoint);
+        let progress = match &self.engine {
+            Some(engine) if engine.ledger.contains(checkpoint) => {
+                if engine.is_member() {
+                    LedgerProgress::Member
+                } else if engine.is_outdated() {
+                    LedgerProgress::Unsupported
+                } else {
+                    LedgerProgress::NotAMember
+                }
             }
-            None => self.inviter_failure.unwrap_or(LedgerProgress::Missing),
+            _ if is_staged => LedgerProgress::Staged,
+            _ => self.inviter_failure.unwrap_or(LedgerProgress::Missing),
         };
-        // Any member with the same tip can confirm the admission, in case the inviter is gone.
-        if let Some(engine) = self
-            .engine
-            .as_ref()
-            .filter(|_| progress == LedgerProgress::Member)
+
+        // A stale ledger may list a bot that has been removed since, so the admission needs a
+        // confirmation. In case the inviter is gone, any member with the same tip gives one
+        // (M-54.5).
+        if progress == LedgerProgress::Member
+            && let Some(engine) = &self.engine
         {
             let confirms = |peer: &Peer| {
                 engine.state().member(&peer.id).is_some()
@@ -921,10 +993,12 @@ impl Membership {
                 applicant.handle_status(JoinStatus::Member);
             }
         }
+
         let Some(state) = applicant.update(progress) else {
             return;
         };
         self.out.notify(MembershipEvent::JoinProgress(state));
+
         if state == JoinState::Member {
             applicant.application.is_complete = true;
             self.out
@@ -932,7 +1006,10 @@ impl Membership {
             self.applicant = None;
         } else if state.is_failure() {
             self.fetch.take_if(|fetch| fetch.checkpoint == checkpoint);
-            // A member loses nothing by a bad invitation, and does not try it again.
+
+            // A bot that is a member anyway loses nothing by a failed application, so it does not
+            // repeat it after a restart. The exception is an application that only needs an
+            // upgrade.
             if state != JoinState::UpgradeRequired
                 && self.engine.as_ref().is_some_and(Engine::is_member)
             {
@@ -949,6 +1026,8 @@ impl Membership {
         if self.fetch.is_none() && self.staged.is_none() {
             self.source = None;
         }
+
+        // The owner's source takes precedence over the inviter of an application in progress.
         let applicant = self
             .applicant
             .as_ref()
@@ -962,6 +1041,8 @@ impl Membership {
         if self.target == target {
             return;
         }
+
+        // The caller keeps only one such link, so the old one is released first.
         if core::mem::replace(&mut self.target, target).is_some() {
             self.out.push(MembershipAction::Release);
         }
@@ -985,6 +1066,20 @@ impl Membership {
     }
 }
 
+/// Returns the state of the application of `applicant`, which has presented `token` (M-52).
+fn join_status(
+    wall: UnixMillis,
+    engine: &Engine,
+    applicant: BotId,
+    token: &TokenHash,
+) -> JoinStatus {
+    let invitations = &engine.invitations;
+    match invitations.status(wall, engine.state(), &engine.submissions, applicant) {
+        JoinStatus::InvalidInvitation if invitations.is_revoked(token) => JoinStatus::Revoked,
+        status => status,
+    }
+}
+
 /// Returns the position up to which `peer` may read the ledger, or `None` if it may not (M-47).
 fn visible_status(engine: &Engine, peer: &Peer) -> Option<PeerStatus> {
     let state = engine.state();
@@ -993,13 +1088,16 @@ fn visible_status(engine: &Engine, peer: &Peer) -> Option<PeerStatus> {
             peer.join_status,
             Some((JoinStatus::Pending | JoinStatus::Voting(_), _))
         );
+
     let tip = if state.member(&peer.id).is_some() || is_invited {
         state.tip()
     } else {
-        engine
-            .ledger
-            .checkpoint_at(state.former_members.get(&peer.id)?.height)?
+        // A former member may read up to the block that removed it, and any other key nothing.
+        let removed_at = state.former_members.get(&peer.id)?.height;
+        engine.ledger.checkpoint_at(removed_at)?
     };
+
+    // A restricted link carries no consensus messages, so it is not told about new rounds.
     let round = if peer.gossip.is_some() {
         engine.driver.round()
     } else {
@@ -1014,29 +1112,41 @@ fn next_message_for(peer: &mut Peer, engine: Option<&Engine>) -> Option<Membersh
     if let Some(request) = peer.requests.pop_front() {
         return Some(request);
     }
+
     if let Some((status, is_unsent @ true)) = &mut peer.join_status {
         *is_unsent = false;
         return Some(MembershipMessage::JoinStatus(*status));
     }
-    if let Some(PeerStatus { tip, round }) = peer.visible_status.filter(|_| peer.is_status_due()) {
+
+    if peer.is_status_due()
+        && let Some(PeerStatus { tip, round }) = peer.visible_status
+    {
         peer.sent_status = peer.visible_status;
         let resend = core::mem::take(&mut peer.needs_resend);
         return Some(MembershipMessage::Status { tip, round, resend });
     }
+
+    // M-44.1: every block request gets a response. It is empty if the peer may not read the ledger.
     if let Some((from, anchor)) = peer.sync.requested.take() {
-        let blocks = engine.zip(peer.visible_status).map(|(engine, visible)| {
-            sync::respond(&engine.ledger, from, anchor, visible.tip.height)
-        });
-        return Some(MembershipMessage::Blocks(blocks.unwrap_or_default()));
+        let blocks = match (engine, peer.visible_status) {
+            (Some(engine), Some(visible)) => {
+                sync::respond(&engine.ledger, from, anchor, visible.tip.height)
+            }
+            _ => Vec::new(),
+        };
+        return Some(MembershipMessage::Blocks(blocks));
     }
-    let engine = engine?;
-    let peer_round = peer.round_at(engine.ledger.tip());
+
     // M-46: a removed peer gets no item, even before the caller has restricted its link.
-    let gossip = peer
-        .gossip
-        .as_mut()
-        .filter(|_| engine.state().member(&peer.id).is_some())?;
-    gossip.next_message(&engine.inventory, peer_round)
+    let engine = engine?;
+    let is_member = engine.state().member(&peer.id).is_some();
+    if !is_member {
+        return None;
+    }
+    let peer_round = peer.round_at(engine.ledger.tip());
+    peer.gossip
+        .as_mut()?
+        .next_message(&engine.inventory, peer_round)
 }
 
 impl StateMachine for Membership {

@@ -109,12 +109,16 @@ impl Observer {
             opened,
             absences,
         } = &mut self.timers;
+
+        // Each proposal in the state has a timer, including void ones, whose periods must end too.
         opened.retain(|number, _| state.proposals.contains_key(number));
         self.reminded
             .retain(|number| state.proposals.contains_key(number));
         for number in state.proposals.keys() {
             opened.entry(*number).or_insert(*online_time);
         }
+
+        // Each member that is unreachable has a timer, which is discarded when it returns.
         absences.retain(|key, _| state.member(key).is_some() && !reachable.contains(key));
         for (key, _) in state.members().filter(|(key, _)| !reachable.contains(key)) {
             absences.entry(key).or_insert(Absence {
@@ -122,6 +126,8 @@ impl Observer {
                 is_removal_proposed: false,
             });
         }
+
+        // M-39.3: online time runs only while a quorum of voters is reachable.
         let voters = state
             .voters()
             .iter()
@@ -204,7 +210,13 @@ impl Observer {
 
     /// Returns the next tick or expiry of a timer, or `None` if no timer is running.
     pub(super) fn wake_at(&self, state: &MembershipState) -> Option<Instant> {
-        let counted_until = self.counted_until.filter(|_| self.has_timers())?;
+        let counted_until = self.counted_until?;
+        if !self.has_timers() {
+            return None;
+        }
+
+        // Each timer is a start and a duration: the reminder and the end of each voting period, and
+        // the next write of the timers. Absences are only checked at each tick.
         let period = state.rules().voting_period;
         let proposals = self.timers.opened.values();
         let delay = proposals

@@ -62,8 +62,9 @@ impl Membership {
 
     /// Returns the role with which a voter proposes the bot `applicant` by default (M-53).
     ///
-    /// A learner can invite for any role, so a join request never suffices for the vote. An open
-    /// admission counts too, because it replaces the request.
+    /// That is the role learner, or reader if a join request or an open admission asks for that. A
+    /// learner can invite for any role, so its request never suffices to grant the vote. Open
+    /// admissions count too, because a request is closed once its admission has been proposed.
     pub(crate) fn default_role(&self, wall: UnixMillis, applicant: BotId) -> MemberRole {
         let requested = self
             .join_requests(wall)
@@ -77,6 +78,7 @@ impl Membership {
             Change::SetRole { role, .. } => Some(role),
             _ => None,
         });
+
         requested
             .chain(proposed)
             .fold(MemberRole::Learner, Ord::min)
@@ -160,6 +162,7 @@ impl Membership {
         }
     }
 
+    /// Lets `add` make a submission, and persists it. It is signed once it is durable (M-49).
     fn submit(
         &mut self,
         now: Now,
@@ -173,6 +176,7 @@ impl Membership {
         if engine.is_outdated() {
             return Err(MembershipError::UnsupportedVersion(engine.ledger.version()));
         }
+
         let id = add(&mut engine.submissions, engine.ledger.state(), &self.key.id)?;
         engine.is_dirty = true;
         self.run(now);
@@ -201,6 +205,7 @@ impl Membership {
         if expires_at <= now.wall {
             return Err(InviteError::ZeroLifetime);
         }
+
         let addresses: Vec<&str> = options.addresses.iter().map(String::as_str).collect();
         let invitation = Invitation::new(
             self.community,
@@ -210,16 +215,20 @@ impl Membership {
             expires_at,
             engine.ledger.tip(),
         )?;
+
+        // An invitation without a role admits nobody. It only tells a bot where to download the
+        // ledger, so it is not recorded and needs no quorum.
         let Some(role) = options.role else {
             return Ok(invitation);
         };
+
+        // Refuse an invitation that could not lead to an admission at present.
         if addresses.is_empty() {
             return Err(InviteError::ClientOnly);
         }
         let state = engine.state();
-        if state.members().len() >= MAX_MEMBERS
-            || (role == MemberRole::Voter && state.voter_seats() >= MAX_VOTERS)
-        {
+        let lacks_seat = role == MemberRole::Voter && state.voter_seats() >= MAX_VOTERS;
+        if state.members().len() >= MAX_MEMBERS || lacks_seat {
             return Err(InviteError::CommunityFull);
         }
         let health = self.health_of(now.instant, engine, &engine.reachable);
@@ -229,6 +238,8 @@ impl Membership {
                 quorum: health.thresholds.quorum,
             });
         }
+
+        // Only the hash of the token is stored.
         let engine = self.engine.as_mut().ok_or(InviteError::NotAMember)?;
         engine.invitations.issue(
             now.wall,
@@ -280,6 +291,7 @@ impl Membership {
         if current.contains(ledger.tip()) {
             return Err(MembershipError::CheckpointKnown);
         }
+
         let preview = CheckpointPreview::new(current, &ledger);
         self.staged = Some(StagedLedger::new(ledger, &preview));
         Ok(preview)
@@ -297,13 +309,11 @@ impl Membership {
         checkpoint: Checkpoint,
         source: Option<(BotId, String)>,
     ) -> Result<(), MembershipError> {
-        if self
-            .ledger()
-            .ok_or(MembershipError::NoLedger)?
-            .contains(checkpoint)
-        {
+        let ledger = self.ledger().ok_or(MembershipError::NoLedger)?;
+        if ledger.contains(checkpoint) {
             return Err(MembershipError::CheckpointKnown);
         }
+
         self.staged = None;
         self.begin_fetch(Fetch::new(checkpoint, Some(now.instant + FETCH_TIMEOUT)));
         self.source = source
@@ -328,16 +338,21 @@ impl Membership {
         if current.is_some_and(|current| current.contains(checkpoint)) {
             return Err(MembershipError::CheckpointKnown);
         }
+
         let staged = self
             .staged
             .as_mut()
             .filter(|staged| staged.ledger.tip() == checkpoint);
         let staged = staged.ok_or(MembershipError::CheckpointNotFetched)?;
+
+        // M-55.2: the current ledger may have grown since the preview. If the checkpoint would now
+        // undo a removal that the owner has not seen, the owner is asked again.
         if let Some(preview) = current.and_then(|current| staged.renewed_preview(current)) {
             self.out
                 .notify(MembershipEvent::CheckpointFetched(Box::new(preview)));
             return Err(MembershipError::PreviewOutdated);
         }
+
         if let Some(staged) = self.staged.take() {
             self.adopt(now, staged.ledger);
         }
@@ -355,10 +370,10 @@ impl Membership {
     /// Returns the members for which a [paused](Self::is_paused) voter waits.
     #[must_use]
     pub fn unheard_members(&self) -> Vec<BotId> {
-        let engine = self.engine.as_ref().filter(|_| self.is_paused());
-        engine.map_or(Vec::new(), |engine| {
-            self.unheard(engine, &self.reconciled(engine))
-        })
+        match &self.engine {
+            Some(engine) if self.is_paused() => self.unheard(engine, &self.reconciled(engine)),
+            _ => Vec::new(),
+        }
     }
 
     /// Ends the [pause](Self::is_paused) at the owner's request. The community forks if an unheard
@@ -379,7 +394,10 @@ impl Membership {
     /// Returns the number and the version of an open proposal that would make this bot outdated.
     pub(crate) fn proposed_upgrade(&self) -> Option<(u64, u16)> {
         let mut open = self.ledger()?.state().proposals();
-        open.find_map(|open| Some((open.id.number, open.change.version_above(self.key.version)?)))
+        open.find_map(|open| {
+            let version = open.change.version_above(self.key.version)?;
+            Some((open.id.number, version))
+        })
     }
 
     pub(crate) const fn local_id(&self) -> BotId {
@@ -410,11 +428,13 @@ impl Membership {
             .proposal(number)
             .ok_or(InvalidTransaction::ProposalNotOpen(number))?
             .id;
-        if engine
+
+        // The owner may mean a proposal with this number that a checkpoint has discarded.
+        let is_ambiguous = engine
             .discarded_proposals
             .iter()
-            .any(|&(other, hash)| other == number && hash != id.hash)
-        {
+            .any(|&(other, hash)| other == number && hash != id.hash);
+        if is_ambiguous {
             return Err(MembershipError::AmbiguousNumber(id));
         }
         Ok(id)
@@ -466,19 +486,25 @@ impl Membership {
         Some(self.health_of(now, self.engine.as_ref()?, &self.reachable(present)))
     }
 
+    /// Builds the health report, given the members that are `reachable` by M-39.
     fn health_of(&self, now: Instant, engine: &Engine, reachable: &BTreeSet<BotId>) -> Health {
         let state = engine.state();
+
+        // A voter can be linked and still take no part in consensus. Once a height has been open
+        // for too long, only the voters that have recently voted count as reachable.
         let is_stalled = engine.driver.started_at().is_some_and(|at| {
             now.since(at) >= UNRESPONSIVE_AFTER * timeout_factor(state.voters().len())
         });
+        let is_responsive = |key: &BotId| !is_stalled || engine.driver.has_recent_vote(key);
         let (reachable, unreachable): (Vec<BotId>, Vec<BotId>) =
             state.voters().iter().partition(|key| {
-                **key == self.key.id
-                    || (reachable.contains(key)
-                        && (!is_stalled || engine.driver.has_recent_vote(key)))
+                **key == self.key.id || (reachable.contains(key) && is_responsive(key))
             });
+
+        // A problem of this bot itself takes precedence over missing voters.
         let thresholds = state.thresholds();
-        let next_step = match thresholds.quorum.saturating_sub(reachable.len()) {
+        let missing_voters = thresholds.quorum.saturating_sub(reachable.len());
+        let next_step = match missing_voters {
             _ if engine.is_outdated() => NextStep::Upgrade,
             _ if !engine.is_member() => NextStep::Rejoin,
             _ if engine.awaits_all_members() => NextStep::StartMembers,
@@ -489,20 +515,20 @@ impl Membership {
             missing => NextStep::StartVoters(missing),
         };
 
-        let diverged = self
+        // A member can have both a forked ledger and another branch, and is listed once.
+        let diverged: BTreeSet<BotId> = self
             .peers
             .values()
-            .filter(|peer| peer.sync.is_diverged() && state.member(&peer.id).is_some());
+            .filter(|peer| peer.sync.is_diverged() && state.member(&peer.id).is_some())
+            .map(|peer| peer.id)
+            .chain(self.branches.members())
+            .collect();
+
         Health {
             thresholds,
             reachable,
             unreachable,
-            diverged: diverged
-                .map(|peer| peer.id)
-                .chain(self.branches.members())
-                .collect::<BTreeSet<_>>()
-                .into_iter()
-                .collect(),
+            diverged: diverged.into_iter().collect(),
             pending_submissions: engine.submissions.len(),
             next_step,
         }
@@ -511,6 +537,7 @@ impl Membership {
 
 /// Returns what an owner agrees to who proposes `change` at `now`.
 fn consent_to(now: Now, change: &Change) -> Consent {
+    // A cutoff that equals the time of the command is the default, and not the owner's choice.
     if change.cutoff() == Some(now.wall) {
         Consent::AnyDefaultCutoff
     } else {

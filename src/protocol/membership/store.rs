@@ -92,7 +92,8 @@ impl ActionQueue {
     }
 
     fn write(&mut self, key: &[u8], value: Bytes) -> u64 {
-        let (write, key) = (self.writes.issue(), Bytes::copy_from_slice(key));
+        let write = self.writes.issue();
+        let key = Bytes::copy_from_slice(key);
         self.push(MembershipAction::Persist { write, key, value });
         write
     }
@@ -120,12 +121,16 @@ impl StoredMembership {
         items: impl IntoIterator<Item = (Bytes, Bytes)>,
     ) -> Result<Self, RestoreError> {
         let mut stored = Self::default();
+        // An empty value marks a deleted item.
         for (key, value) in items.into_iter().filter(|(_, value)| !value.is_empty()) {
             let item = StoredItem {
                 local,
                 key: &key,
                 value: &value,
             };
+
+            // Damage to an essential item is an error, and damage to an optional one is only
+            // reported. The module's documentation lists which is which.
             if key == GENESIS_KEY {
                 stored.genesis = Some(item.essential()?);
             } else if key == ANCHOR_KEY {
@@ -157,12 +162,15 @@ impl StoredMembership {
         anchor: Checkpoint,
     ) -> Result<Vec<CommittedBlock>, RestoreError> {
         let mut chain = self.take_path(genesis, anchor)?;
-        // The local state names the tip of the last run. It distinguishes that run's blocks from
-        // those of a checkpoint whose adoption was interrupted.
+
+        // An interrupted adoption can leave blocks of another ledger that also descend from the
+        // anchor. The local state names the tip of the last run, which selects the right ones.
         let local = self.local.as_ref().filter(|local| local.anchor == anchor);
         let mut tip = local.map_or(anchor, |local| local.tip);
         chain.extend(self.take_path(anchor, tip)?);
-        // M-23: a recovery block above the anchor was never confirmed.
+
+        // Further blocks may have been written after the local state. Follow them from parent to
+        // child, except for a recovery block: above the anchor, it was never adopted (M-23).
         let certified = self
             .blocks
             .iter()
@@ -170,9 +178,8 @@ impl StoredMembership {
         let children: BTreeMap<Checkpoint, BlockId> = certified
             .map(|(id, committed)| (committed.block.parent, *id))
             .collect();
-        while let Some((&id, committed)) = children
-            .get(&tip)
-            .and_then(|id| Some((id, self.blocks.remove(id)?)))
+        while let Some(&id) = children.get(&tip)
+            && let Some(committed) = self.blocks.remove(&id)
         {
             tip = Checkpoint {
                 height: committed.block.height(),
@@ -223,9 +230,10 @@ impl StoredCommunity {
         let items = [GENESIS_KEY, APPLICATION_KEY, LOCAL_KEY].into_iter();
         let items = items.filter_map(|key| Some((Bytes::from_static(key), find(key)?.clone())));
         let stored = StoredMembership::decode(local, items)?;
+
         Ok(match (stored.genesis, stored.application) {
             (Some(genesis), _) => Some(Self::Ledger(genesis.community())),
-            // The local state is written after the genesis.
+            // The local state is written after the genesis, so the genesis has been lost.
             (None, _) if stored.local.is_some() => {
                 return Err(RestoreError::Missing(
                     String::from_utf8_lossy(GENESIS_KEY).into(),

@@ -42,28 +42,34 @@ impl Consent {
     /// Returns the oldest open proposal that asks for the same as `wanted` (M-63).
     pub(super) fn find_open(self, ledger: &Ledger, wanted: &Change) -> Option<ProposalId> {
         let found = ledger.state().proposals().find(|open| {
-            // The subject could collect the votes for its own removal, and then withdraw it.
+            // A Remove or Restrict by its own subject does not count. The subject could collect the
+            // votes for it, and then withdraw it.
             let is_by_subject = open.change.subject() == Some(open.author);
-            !(is_by_subject && open.change.cutoff().is_some())
-                && self.covers(ledger, wanted, &open.change)
+            let is_own_sanction = is_by_subject && open.change.cutoff().is_some();
+            !is_own_sanction && self.covers(ledger, wanted, &open.change)
         })?;
         Some(found.id)
     }
 
+    /// Returns `true` if the owner's consent to `wanted` extends to the proposed change `open`.
     fn covers(self, ledger: &Ledger, wanted: &Change, open: &Change) -> bool {
         let state = ledger.state();
         if self == Self::None || wanted.subject() != open.subject() {
             return false;
         }
+
         match (wanted, open) {
             _ if wanted == open => true,
-            // An admission is about a key. Only a name that is taken needs the owner's attention.
+            // M-63.1: two admissions of one key with one role are the same, whatever their names.
+            // The exception is a name that belongs to another key, which the owner has to see.
             (Change::SetRole { role: wanted, .. }, Change::SetRole { key, role, name }) => {
                 wanted == role
                     && state.member(key).is_none()
                     && ledger.other_holder(name, key).is_none()
             }
-            // The default cutoff of an open proposal is about one voting period old at most.
+            // M-63.2: a default cutoff is the time of the command, so it differs between owners.
+            // That of an open proposal is at most about one voting period older than this one, and
+            // is newer only by the difference between the clocks.
             (Change::Remove { cutoff: own, .. }, Change::Remove { cutoff, .. })
             | (Change::Restrict { cutoff: own, .. }, Change::Restrict { cutoff, .. }) => {
                 let max_age = state.rules().voting_period + MAX_CLOCK_DIFFERENCE;
@@ -139,6 +145,9 @@ impl Submissions {
         if self.proposed_changes().any(|other| *other == change) {
             return Err(MembershipError::AlreadySubmitted);
         }
+
+        // The ledger counts only committed proposals, so the pending ones are added here. The last
+        // slot is reserved for a change with a cutoff, which is a Remove or Restrict (M-49.5).
         let used_slots = self.used_slots(state, local);
         if used_slots >= MAX_PROPOSALS_PER_AUTHOR {
             return Err(InvalidTransaction::TooManyProposals.into());
@@ -146,6 +155,7 @@ impl Submissions {
         if used_slots >= UNRESERVED_SLOTS && change.cutoff().is_none() {
             return Err(MembershipError::SlotReserved);
         }
+
         if !state.is_applicable(&change) {
             return Err(MembershipError::Inapplicable);
         }
@@ -196,6 +206,7 @@ impl Submissions {
         let open = state
             .proposal(proposal.number)
             .filter(|open| open.id == proposal)?;
+
         let recorded = open
             .votes
             .get(local)
@@ -211,6 +222,7 @@ impl Submissions {
                 } if other == proposal => Some((revision, choice)),
                 _ => None,
             });
+
         pending
             .chain(recorded)
             .max_by_key(|(revision, _)| *revision)
@@ -224,6 +236,8 @@ impl Submissions {
         operation: Operation,
     ) -> Result<SubmissionId, MembershipError> {
         state.check_operation(local, &stamped(&operation, state, local))?;
+
+        // Only one departure can be pending, whether it is a resignation or an exit.
         let is_duplicate = self
             .pending
             .iter()
@@ -300,22 +314,57 @@ impl Submissions {
         ledger: &Ledger,
         local: &BotId,
     ) -> Vec<MembershipEvent> {
+        let mut results = Vec::new();
+
+        // This comes first, so that no yes vote follows an overtaken proposal even if this very
+        // block has opened it.
+        self.fail_overtaken(events, ledger.state(), &mut results);
+        self.complete_committed(block, events, ledger, local, &mut results);
+        self.fail_invalid(ledger.state(), local, &mut results);
+
+        results
+    }
+
+    /// Gives up each SetRole whose subject `events` have removed or given another role (M-49.2).
+    fn fail_overtaken(
+        &mut self,
+        events: &[MembershipEvent],
+        state: &MembershipState,
+        results: &mut Vec<MembershipEvent>,
+    ) {
+        self.pending.retain(|submission| {
+            let is_outdated = is_overtaken(&submission.operation, events, state);
+            if is_outdated {
+                results.push(MembershipEvent::SubmissionFailed {
+                    submission: submission.id,
+                    error: InvalidTransaction::Outdated,
+                });
+            }
+            !is_outdated
+        });
+    }
+
+    /// Completes the submissions that `block` contains, and submits the yes votes that follow from
+    /// the proposals among them.
+    fn complete_committed(
+        &mut self,
+        block: &Block,
+        events: &[MembershipEvent],
+        ledger: &Ledger,
+        local: &BotId,
+        results: &mut Vec<MembershipEvent>,
+    ) {
         let state = ledger.state();
+
+        // A proposal gets its id only when it is executed. The events have the ids of this bot's
+        // proposals, in the order of its Propose operations in the block.
         let mut opened = events.iter().filter_map(|event| match event {
             MembershipEvent::Proposed(proposal) if proposal.author == *local => Some(proposal.id),
             _ => None,
         });
-        let mut results = Vec::new();
-        // This comes first, so that no yes follows even if the block has opened the proposal.
-        self.pending.retain(|submission| {
-            let is_outdated = is_overtaken(&submission.operation, events, state);
-            results.extend(is_outdated.then_some(MembershipEvent::SubmissionFailed {
-                submission: submission.id,
-                error: InvalidTransaction::Outdated,
-            }));
-            !is_outdated
-        });
+
         for transaction in block.transactions() {
+            // Submissions are stored with a stamp of 0, so they are compared in that form.
             let operation = match transaction {
                 Transaction::Signed(signed) if signed.author == *local => {
                     with_stamp(&signed.operation, 0)
@@ -329,6 +378,7 @@ impl Submissions {
                 }
                 Operation::Leave { .. } | Operation::Activate { .. } => None,
             };
+
             let Some(index) = self
                 .pending
                 .iter()
@@ -341,16 +391,28 @@ impl Submissions {
                 submission: submission.id,
                 proposal,
             });
+
+            // Proposing is not a vote (M-10), so the owner's yes is submitted separately.
             if let (Operation::Propose { change, .. }, Some(own)) = (&operation, proposal)
                 && submission.consent != Consent::None
             {
                 self.support(state, local, own);
-                // M-63: other owners may have proposed the same at the same time.
+                // M-63: another owner may have proposed the same at the same time. This bot also
+                // votes on the oldest such proposal, so that the votes are not split.
                 if let Some(oldest) = submission.consent.find_open(ledger, change) {
                     self.support(state, local, oldest);
                 }
             }
         }
+    }
+
+    /// Fails the submissions that are no longer valid in `state`.
+    fn fail_invalid(
+        &mut self,
+        state: &MembershipState,
+        local: &BotId,
+        results: &mut Vec<MembershipEvent>,
+    ) {
         self.pending.retain(|submission| {
             let result =
                 state.check_operation(local, &stamped(&submission.operation, state, local));
@@ -362,7 +424,6 @@ impl Submissions {
             }
             result.is_ok()
         });
-        results
     }
 
     /// Fails all submissions, because the ledger for which they were made has been replaced.
@@ -391,7 +452,8 @@ fn is_overtaken(
     else {
         return false;
     };
-    // A candidate's activation changes no role.
+
+    // A member gets the status voter by activating as a candidate, which does not change its role.
     let is_about_key = |event: &MembershipEvent| {
         matches!(event, MembershipEvent::MemberChanged { member, status, .. }
             if member == key && *status != Some(MemberStatus::Voter))

@@ -61,13 +61,17 @@ pub(super) fn decode(
     let mut code = strip_irc_formatting(text);
     code.retain(|character| character.is_ascii_alphanumeric());
     code.make_ascii_lowercase();
+
     if !code.starts_with(start) {
         return Err(ParseCodeError::WrongPrefix(start));
     }
+
     let checked =
         CheckedHrpstring::new::<LongBech32m>(&code).map_err(|_| ParseCodeError::InvalidChecksum)?;
     let bytes: Vec<u8> = checked.byte_iter().collect();
-    // Encoding again rejects non-zero padding bits.
+
+    // The decoder ignores the padding bits, which must be zero (M-51). They are if encoding the
+    // bytes again gives the same text.
     if !bech32::encode::<LongBech32m>(prefix, &bytes).is_ok_and(|canonical| canonical == code) {
         return Err(DecodeError.into());
     }
