@@ -13,7 +13,7 @@ use super::adversary::{Actor, Adversary, AdversaryConfig, Attack};
 use super::contract::NodeContract;
 use super::host::RestartOutcome;
 use super::network::{BotRef, Network};
-use super::observation::{Probe, SimObservation};
+use super::observation::SimObservation;
 use crate::api::{self, Error, ErrorKind, Method, NamedBot, Request, RequestId, Response, Rules};
 use crate::node::{Node, Options, Start};
 use crate::protocol::membership::{Genesis, Invitation};
@@ -117,7 +117,7 @@ impl Network {
             .map(|index| (Self::identity_of(index), default_name(index)))
             .collect();
         let founders: Vec<_> = founders.iter().map(|(key, name)| (key, &**name)).collect();
-        let genesis = Genesis::create(rules, [0; 16], "simulation", &founders, &*self.crypto)
+        let genesis = Genesis::create(rules, [0; 16], "simulation", &founders, &**self.crypto())
             .unwrap_or_else(|error| panic!("cannot create the community: {error}"));
         self.open_all(
             count,
@@ -248,7 +248,7 @@ impl Network {
         Options {
             name: default_name(bot.0),
             addresses: [self.address(bot)].into(),
-            crypto: Some(Arc::clone(&self.crypto)),
+            crypto: Some(Arc::clone(self.crypto())),
             ..Options::default()
         }
     }
@@ -257,11 +257,8 @@ impl Network {
     pub(super) fn open_node(&mut self, bot: BotRef, mut options: Options) -> Result<Node, Error> {
         let (seed, now) = (*self.rng.secret(), self.clocks(bot.0));
         let host = &self.hosts[bot.0].cold;
-        options.monitors.push(Arc::new(Probe {
-            bot: bot.0,
-            id: host.identity.id(),
-            sink: self.probes.0.clone(),
-        }));
+        let probe = self.observations.probe(bot.0, host.identity.id());
+        options.monitors.push(Arc::new(probe));
         let contract = Arc::new(NodeContract::default());
         options.monitors.push(Arc::clone(&contract) as _);
         let items = host.disk.values().cloned();
@@ -283,7 +280,7 @@ impl Network {
         };
         self.distrust(bot);
         self.checker.get_mut().distrust(identity.id());
-        let config = AdversaryConfig::new(&options, Arc::clone(&self.crypto), now.wall);
+        let config = AdversaryConfig::new(&options, Arc::clone(self.crypto()), now.wall);
         let mut adversary = Adversary::new(attack, config, &identity, &seed, now.instant);
         for (peer, address) in options.peers {
             adversary.dial(now.instant, peer, address);

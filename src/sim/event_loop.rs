@@ -1,44 +1,28 @@
 //! The discrete-event loop, which feeds inputs to nodes and executes their actions.
 
-use alloc::format;
-use core::cmp::Reverse;
-
 use bytes::Bytes;
-use sha2::Digest;
 
 use super::adversary::Actor;
 use super::bots::Delivered;
 use super::host::FaultPoint;
-use super::network::{BotRef, Network, SimEvent};
+use super::network::{BotRef, Network};
 use super::observation::SimObservation;
+use super::queue::SimEvent;
 use super::random_index;
 use super::stream::{Pipe, Stream, StreamEnd};
 use crate::node::{Action, Input, LinkId, Output};
 use crate::protocol::link::ChannelBinding;
 use crate::time::{Instant, Now, UnixMillis};
 
-/// The simulator reports a livelock if it processes this many events without virtual time
-/// advancing.
-const MAX_EVENTS_PER_INSTANT: u64 = 10_000_000;
-
 impl Network {
     pub(super) fn run_until(&mut self, end: Instant) {
-        while let Some(Reverse((at, _))) = self.queue.peek().filter(|Reverse((at, _))| *at <= end) {
-            let at = *at;
+        while let Some(at) = self.queue.next_at()
+            && at <= end
+        {
             self.inject_spurious_wakeup(at);
-            let Some(Reverse((at, event))) = self.queue.pop() else {
+            let Some((at, event)) = self.queue.pop(self.now) else {
                 break;
             };
-            self.events_this_instant = if at > self.now {
-                0
-            } else {
-                self.events_this_instant + 1
-            };
-            assert!(
-                self.events_this_instant < MAX_EVENTS_PER_INSTANT,
-                "livelock: virtual time does not advance beyond {:?}",
-                self.now
-            );
             self.now = self.now.max(at);
             self.dispatch(at, event);
         }
@@ -47,11 +31,11 @@ impl Network {
 
     /// Returns the time of the next event, or `None` if nothing will ever happen.
     pub(super) fn next_event_at(&self) -> Option<Instant> {
-        self.queue.peek().map(|Reverse((at, _))| self.now.max(*at))
+        self.queue.next_at().map(|at| self.now.max(at))
     }
 
     pub(super) fn schedule(&mut self, at: Instant, event: SimEvent) {
-        self.queue.push(Reverse((at, event)));
+        self.queue.push(at, event);
     }
 
     fn dispatch(&mut self, at: Instant, event: SimEvent) {
@@ -163,8 +147,8 @@ impl Network {
 
     /// Retries the delivery of buffered bytes on the simulated connections that match `filter`.
     pub(super) fn wake_streams(&mut self, filter: impl Fn(&Stream) -> bool) {
-        for stream in 0..self.streams.len() {
-            if self.streams[stream].as_ref().is_some_and(&filter) {
+        for stream in self.streams.indices() {
+            if self.streams.get(stream).is_some_and(&filter) {
                 for side in 0..2 {
                     self.schedule(self.now, SimEvent::arrival(stream, side));
                 }
@@ -173,10 +157,11 @@ impl Network {
     }
 
     fn deliver_pending(&mut self, bot: usize) {
-        for stream in 0..self.streams.len() {
+        for stream in self.streams.indices() {
             for side in 0..2 {
-                if self.streams[stream]
-                    .as_ref()
+                if self
+                    .streams
+                    .get(stream)
                     .is_some_and(|stream| stream.ends[1 - side].bot == bot)
                 {
                     self.deliver(stream, side);
@@ -193,19 +178,20 @@ impl Network {
         let reads = !to.paused
             && !host.paused
             && (host.reads_paused_from.is_empty() || !host.reads_paused_from.contains(&from.bot));
-        to.alive && reads && self.is_reachable(from.bot, to.bot)
+        to.alive && reads && self.topology.is_reachable(from.bot, to.bot)
     }
 
     /// Delivers the bytes that have arrived from endpoint `side` of a simulated connection to the
     /// other endpoint, followed by EOF if the writer has closed.
     fn deliver(&mut self, index: usize, side: usize) {
         let now = self.now;
-        while let Some(stream) = self.streams[index]
-            .as_ref()
+        while let Some(stream) = self
+            .streams
+            .get(index)
             .filter(|stream| self.can_deliver(stream, side))
         {
             let to = stream.ends[1 - side];
-            let Some(stream) = &mut self.streams[index] else {
+            let Some(stream) = self.streams.get_mut(index) else {
                 return;
             };
             let Some(segment) = stream.pipes[side].pop_arrived(now) else {
@@ -215,19 +201,15 @@ impl Network {
                 return;
             };
             // A stream does not preserve write boundaries, so split the segment at random.
-            let len = segment.bytes.len();
-            let cut = if self.split_reads {
-                random_index(&mut self.rng, len + 1)
-            } else {
-                0
-            };
+            let cut = self.aids.split_offset(&mut self.rng, segment.bytes.len());
             let mut rest = segment.bytes;
             if cut > 0 {
                 self.feed_bytes(to, rest.split_to(cut));
             }
             self.feed_bytes(to, rest);
-            if self.streams[index]
-                .as_ref()
+            if self
+                .streams
+                .get(index)
                 .is_some_and(|stream| stream.pipes[side].has_backlog())
                 && let Some(writer) = self.pump(index, side, None)
             {
@@ -254,7 +236,7 @@ impl Network {
     }
 
     fn on_eof(&mut self, index: usize, side: usize) {
-        let Some(stream) = &mut self.streams[index] else {
+        let Some(stream) = self.streams.get_mut(index) else {
             return;
         };
         let to = stream.ends[1 - side];
@@ -262,7 +244,7 @@ impl Network {
         stream.pipes[1 - side].closing = true;
         self.hosts[to.bot].streams.remove(to.link);
         self.notify_disconnected(to.bot, to.link);
-        self.drop_stream_if_done(index);
+        self.streams.remove_if_done(index);
     }
 
     fn notify_disconnected(&mut self, bot: usize, link: LinkId) {
@@ -271,27 +253,17 @@ impl Network {
     }
 
     pub(super) fn break_stream(&mut self, index: usize) {
-        let Some(stream) = &mut self.streams[index] else {
+        let Some(stream) = self.streams.get_mut(index) else {
             return;
         };
         let ends = stream.ends;
         for end in &mut stream.ends {
             end.alive = false;
         }
-        self.drop_stream_if_done(index);
+        self.streams.remove_if_done(index);
         for end in ends.into_iter().filter(|end| end.alive) {
             self.hosts[end.bot].streams.remove(end.link);
             self.notify_disconnected(end.bot, end.link);
-        }
-    }
-
-    pub(super) fn drop_stream_if_done(&mut self, index: usize) {
-        if self.streams[index]
-            .as_ref()
-            .is_some_and(|stream| stream.ends.iter().all(|end| !end.alive))
-        {
-            self.streams[index] = None;
-            self.free_streams.push(index);
         }
     }
 
@@ -301,11 +273,10 @@ impl Network {
     /// Returns the writer's index if the caller must drain it.
     fn pump(&mut self, index: usize, side: usize, written: Option<Bytes>) -> Option<usize> {
         let now = self.now;
-        let stream = self.streams[index].as_mut()?;
+        let stream = self.streams.get_mut(index)?;
         let from = stream.ends[side];
         let accepted = stream.pipes[side].pump(now, written, &mut self.rng, |arrives| {
-            self.queue
-                .push(Reverse((arrives, SimEvent::arrival(index, side))));
+            self.queue.push(arrives, SimEvent::arrival(index, side));
         });
         if accepted == 0 || !from.alive {
             return None;
@@ -325,13 +296,8 @@ impl Network {
             alive: true,
             paused: false,
         });
-        let pipes = [self.path_between(from, to), self.path_between(to, from)].map(Pipe::new);
-        let stream = Stream { ends, pipes };
-        let index = self.free_streams.pop().unwrap_or_else(|| {
-            self.streams.push(None);
-            self.streams.len() - 1
-        });
-        self.streams[index] = Some(stream);
+        let pipes = [self.topology.path(from, to), self.topology.path(to, from)].map(Pipe::new);
+        let index = self.streams.insert(Stream { ends, pipes });
         self.hosts[from].streams.insert(link, index, 0);
         self.hosts[to].streams.insert(accepted_link, index, 1);
         self.drain(to);
@@ -358,14 +324,14 @@ impl Network {
         let streams = core::mem::take(&mut self.hosts[bot].streams);
         self.hosts[bot].power_off();
         for (index, side) in streams.into_streams() {
-            let Some(stream) = &mut self.streams[index] else {
+            let Some(stream) = self.streams.get_mut(index) else {
                 continue;
             };
             stream.ends[side].alive = false;
             stream.pipes[side].abort();
             let when = stream.pipes[side].last_arrival.max(self.now);
             self.schedule(when, SimEvent::arrival(index, side));
-            self.drop_stream_if_done(index);
+            self.streams.remove_if_done(index);
         }
     }
 
@@ -377,19 +343,19 @@ impl Network {
                 Some(Actor::Adversary(adversary)) => {
                     let events = adversary.events.drain(..).map(|event| (self.now, event));
                     let events: alloc::vec::Vec<_> =
-                        events.filter(|_| self.observations.is_none()).collect();
+                        events.filter(|_| !self.observations.has_sim()).collect();
                     let output = adversary.poll();
                     self.hosts[bot].cold.events.extend(events);
                     output
                 }
                 None => return,
             };
-            while let Ok((bot, observation)) = self.probes.1.try_recv() {
+            while let Some((bot, observation)) = self.observations.pop_probed() {
                 self.observe(bot, observation);
             }
             match output {
                 Output::Do(action) => {
-                    self.update_transcript(bot, &action);
+                    self.aids.record(bot, self.now, &action);
                     self.execute(bot, action);
                 }
                 Output::Idle { wake_at } => {
@@ -398,23 +364,6 @@ impl Network {
                     return self.arm_timer(bot);
                 }
             }
-        }
-    }
-
-    fn update_transcript(&mut self, bot: usize, action: &Action) {
-        let Some(transcript) = &mut self.transcript else {
-            return;
-        };
-        match action {
-            Action::Send { link, bytes } => {
-                transcript.update(format!(
-                    "{bot} {:?} send {link:?} {}\n",
-                    self.now,
-                    bytes.len()
-                ));
-                transcript.update(bytes);
-            }
-            other => transcript.update(format!("{bot} {:?} {other:?}\n", self.now)),
         }
     }
 
@@ -444,7 +393,7 @@ impl Network {
                 let Some((index, side)) = self.hosts[bot].streams.remove(link) else {
                     return;
                 };
-                let Some(stream) = &mut self.streams[index] else {
+                let Some(stream) = self.streams.get_mut(index) else {
                     return;
                 };
                 stream.ends[side].alive = false;
@@ -455,7 +404,7 @@ impl Network {
                     .max(now + pipe.path.latency.sample(&mut self.rng));
                 let when = pipe.last_arrival;
                 self.schedule(when, SimEvent::arrival(index, side));
-                self.drop_stream_if_done(index);
+                self.streams.remove_if_done(index);
             }
             Action::Dial {
                 link, addresses, ..
@@ -474,7 +423,7 @@ impl Network {
                 let at = last.max(now + self.sample_disk_latency());
                 self.hosts[bot].cold.pending_writes.push((at, id, item));
                 self.schedule(at, SimEvent::write_done(bot));
-                if self.ack_before_durable {
+                if self.aids.ack_before_durable {
                     self.input(bot, Input::Persisted(id));
                 }
             }
@@ -503,7 +452,7 @@ impl Network {
 
     /// Queues `observation` for the `Sim`, or else adds it to the history of `bot`.
     fn record(&mut self, bot: usize, observation: SimObservation) {
-        if let Some(observations) = &mut self.observations {
+        if let Some(observations) = self.observations.sim_queue() {
             return observations.push_back((bot, observation));
         }
         let (at, host) = (self.now, &mut self.hosts[bot].cold);
@@ -520,7 +469,7 @@ impl Network {
             }
             SimObservation::Protocol(event) => host.events.push((at, event)),
             SimObservation::Violation(violation) => {
-                let (seed, cause) = (self.seed, self.checker.get_mut().describe(&violation));
+                let (seed, cause) = (self.seed(), self.checker.get_mut().describe(&violation));
                 panic!("simulation with seed {seed} failed at {at:?}: {cause}");
             }
             _ => {}
@@ -531,7 +480,7 @@ impl Network {
         let Some((index, side)) = self.hosts[bot].streams.get(link) else {
             return;
         };
-        if let Some(stream) = &mut self.streams[index] {
+        if let Some(stream) = self.streams.get_mut(index) {
             stream.ends[side].paused = paused;
             if !paused {
                 self.schedule(self.now, SimEvent::arrival(index, 1 - side));
@@ -540,7 +489,7 @@ impl Network {
     }
 
     fn inject_spurious_wakeup(&mut self, before: Instant) {
-        let Some(rng) = &mut self.spurious_wakeup_rng else {
+        let Some(rng) = self.aids.spurious_wakeup_rng() else {
             return;
         };
         let gap_nanos = before.as_nanos().saturating_sub(self.now.as_nanos());

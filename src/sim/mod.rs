@@ -123,11 +123,13 @@
 //! [FoundationDB]: https://apple.github.io/foundationdb/testing.html
 
 mod adversary;
+mod aids;
 mod app;
 mod bots;
 mod clock;
 mod conformance;
 mod contract;
+mod disturbances;
 mod event_loop;
 #[cfg(feature = "arbitrary")]
 mod fuzz;
@@ -137,10 +139,12 @@ mod network;
 mod observation;
 mod panics;
 mod path;
+mod queue;
 mod routes;
 #[cfg(feature = "proptest")]
 pub mod strategies;
 mod stream;
+mod topology;
 
 #[doc(hidden)]
 pub use adversary::Adversary;

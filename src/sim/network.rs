@@ -1,24 +1,23 @@
 //! The simulated network: its hosts, its settings and the fault injection API.
 
-use alloc::collections::{BTreeMap, BTreeSet, BinaryHeap, VecDeque};
+use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::cell::RefCell;
-use core::cmp::Reverse;
 use core::time::Duration;
-use std::sync::mpsc;
-
-use sha2::{Digest, Sha256};
 
 use super::adversary::{Actor, Adversary, Attack};
+use super::aids::TestAids;
+use super::disturbances::Disturbances;
 use super::host::{FaultPoint, SimHost};
 use super::invariants::Checker;
-use super::observation::{BotObservation, SimObservation};
+use super::observation::{ObservationQueues, SimObservation};
 use super::path::{Latency, PathConfig};
-use super::routes::AddressRoute;
-use super::stream::Stream;
+use super::queue::{EventQueue, SimEvent};
+use super::stream::{Stream, Streams};
+use super::topology::Topology;
 use crate::api::{self, Json, RequestId};
 use crate::crypto::{CryptoProvider, InsecureCrypto, Random};
 use crate::identity::{BotId, Identity};
@@ -48,48 +47,6 @@ impl BotRef {
     }
 }
 
-/// An event in the simulator's discrete-event queue.
-///
-/// The derived order breaks ties between simultaneous events, so a run does not depend on the order
-/// in which they were scheduled. Indices are `u32` to keep the queue compact.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum SimEvent {
-    WriteDone { bot: u32 },
-    DialDone { bot: u32 },
-    Timer { bot: u32 },
-    Resume { bot: u32 },
-    Arrival { stream: u32, side: u8 },
-}
-
-impl SimEvent {
-    pub(super) fn write_done(bot: usize) -> Self {
-        Self::WriteDone { bot: to_u32(bot) }
-    }
-
-    pub(super) fn dial_done(bot: usize) -> Self {
-        Self::DialDone { bot: to_u32(bot) }
-    }
-
-    pub(super) fn timer(bot: usize) -> Self {
-        Self::Timer { bot: to_u32(bot) }
-    }
-
-    pub(super) fn resume(bot: usize) -> Self {
-        Self::Resume { bot: to_u32(bot) }
-    }
-
-    pub(super) fn arrival(stream: usize, side: usize) -> Self {
-        Self::Arrival {
-            stream: to_u32(stream),
-            side: side as u8,
-        }
-    }
-}
-
-fn to_u32(index: usize) -> u32 {
-    u32::try_from(index).expect("bot and stream indices fit in 32 bits")
-}
-
 /// A set of [`Node`]s with simulated connections, disks and clocks, running in virtual time.
 ///
 /// This is the engine under [`Sim`](super::Sim), for tests that need no async code. It checks the
@@ -100,46 +57,26 @@ fn to_u32(index: usize) -> u32 {
 /// they are given a [`BotRef`] that is out of range. See the [module documentation](super) for an
 /// example.
 pub struct Network {
-    pub(super) seed: u64,
+    seed: u64,
+    pub(super) rng: Random,
+    pub(super) now: Instant,
+    pub(super) queue: EventQueue,
+
+    pub(super) hosts: Vec<SimHost>,
+    index_by_id: BTreeMap<BotId, usize>,
+    crypto: Arc<dyn CryptoProvider>,
+    disk_latency: Latency,
+
+    pub(super) topology: Topology,
+    pub(super) streams: Streams,
+
     /// It is in a cell so that it can update its models with only read access to the network.
     pub(super) checker: RefCell<Checker>,
     #[cfg(test)]
     pub(super) interceptor: super::invariants::tests::Interceptor,
-    pub(super) now: Instant,
-    pub(super) rng: Random,
-    pub(super) crypto: Arc<dyn CryptoProvider>,
-    /// What has happened on each bot and waits for a [`Sim`](super::Sim) to process it. Without
-    /// one this is `None`, and the hosts keep a history instead.
-    pub(super) observations: Option<VecDeque<BotObservation>>,
-    /// The channel through which the monitors of the nodes report.
-    pub(super) probes: (mpsc::Sender<BotObservation>, mpsc::Receiver<BotObservation>),
-    pub(super) hosts: Vec<SimHost>,
-    pub(super) index_by_id: BTreeMap<BotId, usize>,
-    /// The open simulated connections. Vacant indices are listed in `free_streams` and reused.
-    pub(super) streams: Vec<Option<Stream>>,
-    pub(super) free_streams: Vec<usize>,
-    pub(super) queue: BinaryHeap<Reverse<(Instant, SimEvent)>>,
-    pub(super) default_path: PathConfig,
-    paths: BTreeMap<(usize, usize), PathConfig>,
-    /// The addresses whose route is not the default.
-    pub(super) routes: BTreeMap<String, AddressRoute>,
-    pub(super) disk_latency: Latency,
-    /// The partition number of each bot. Only bots with the same number can communicate.
-    partitions: Vec<usize>,
-    /// The pairs of bot indices `(from, to)` for which traffic is blocked in that direction.
-    blocked: BTreeSet<(usize, usize)>,
-    pub(super) split_reads: bool,
-    /// Makes the hosts break their contract, to test that the invariants notice.
-    pub(super) ack_before_durable: bool,
-    pub(super) spurious_wakeup_rng: Option<Random>,
-    pub(super) transcript: Option<Sha256>,
-    /// How often a fault has begun or ended, or a bot has started or stopped.
-    pub(super) disturbances: u64,
-    pub(super) disturbed_at: Instant,
-    /// `true` once any clock has been set, or has drifted.
-    pub(super) has_had_wrong_clock: bool,
-    /// Number of events processed without time advancing, used to detect livelocks.
-    pub(super) events_this_instant: u64,
+    pub(super) observations: ObservationQueues,
+    disturbances: Disturbances,
+    pub(super) aids: TestAids,
 }
 
 impl Network {
@@ -151,33 +88,24 @@ impl Network {
     pub fn new(seed: u64) -> Self {
         Self {
             seed,
+            rng: Random::derive(&seed_bytes(0, seed), "lab"),
+            now: START_INSTANT,
+            queue: EventQueue::default(),
+
+            hosts: Vec::new(),
+            index_by_id: BTreeMap::new(),
+            crypto: Arc::new(InsecureCrypto),
+            disk_latency: Latency::Fixed { ms: 1 },
+
+            topology: Topology::default(),
+            streams: Streams::default(),
+
             checker: RefCell::default(),
             #[cfg(test)]
             interceptor: Default::default(),
-            now: START_INSTANT,
-            rng: Random::derive(&seed_bytes(0, seed), "lab"),
-            crypto: Arc::new(InsecureCrypto),
-            observations: None,
-            probes: mpsc::channel(),
-            hosts: Vec::new(),
-            index_by_id: BTreeMap::new(),
-            streams: Vec::new(),
-            free_streams: Vec::new(),
-            queue: BinaryHeap::new(),
-            default_path: PathConfig::default(),
-            paths: BTreeMap::new(),
-            routes: BTreeMap::new(),
-            disk_latency: Latency::Fixed { ms: 1 },
-            partitions: Vec::new(),
-            blocked: BTreeSet::new(),
-            split_reads: true,
-            ack_before_durable: false,
-            spurious_wakeup_rng: None,
-            transcript: Some(Sha256::new()),
-            disturbances: 0,
-            disturbed_at: START_INSTANT,
-            has_had_wrong_clock: false,
-            events_this_instant: 0,
+            observations: ObservationQueues::new(),
+            disturbances: Disturbances::new(START_INSTANT),
+            aids: TestAids::new(),
         }
     }
 
@@ -193,13 +121,13 @@ impl Network {
     /// Sets the latency and bandwidth of new connections, unless [`set_path`](Self::set_path)
     /// overrides them.
     pub fn set_default_path(&mut self, path: PathConfig) {
-        self.default_path = path;
+        self.topology.set_default_path(path);
     }
 
     /// Sets the latency and bandwidth from `from` to `to` for new connections. The reverse
     /// direction is unaffected.
     pub fn set_path(&mut self, from: BotRef, to: BotRef, path: PathConfig) {
-        self.paths.insert((from.0, to.0), path);
+        self.topology.set_path(from.0, to.0, path);
     }
 
     /// Sets a fixed latency for all open connections, and as the default for new ones.
@@ -207,10 +135,10 @@ impl Network {
         self.set_latency_distribution(PathConfig::fixed(latency).latency);
     }
 
-    pub(super) fn set_latency_distribution(&mut self, latency: Latency) {
+    fn set_latency_distribution(&mut self, latency: Latency) {
         self.disturb();
-        self.default_path.latency = latency;
-        for stream in self.streams.iter_mut().flatten() {
+        self.topology.set_default_latency(latency);
+        for stream in self.streams.iter_mut() {
             for pipe in &mut stream.pipes {
                 pipe.path.latency = latency;
             }
@@ -224,18 +152,29 @@ impl Network {
         self.disk_latency = PathConfig::fixed(latency).latency;
     }
 
+    /// Returns the latencies of new connections and of the disks.
+    pub(super) fn latencies(&self) -> (Latency, Latency) {
+        (self.topology.default_latency(), self.disk_latency)
+    }
+
+    /// Returns to earlier [`latencies`](Self::latencies), also on the open connections.
+    pub(super) fn restore_latencies(&mut self, (network, disk): (Latency, Latency)) {
+        self.set_latency_distribution(network);
+        self.disk_latency = disk;
+    }
+
     /// Makes the simulator also call `Node::handle` with [`Input::Timeout`] at random times, to
     /// test that spurious wake-ups do not change a node's output.
     #[doc(hidden)]
     pub fn enable_spurious_wakeups(&mut self, seed: u64) {
-        self.spurious_wakeup_rng = Some(Random::derive(&seed_bytes(1, seed), "early"));
+        let rng = Random::derive(&seed_bytes(1, seed), "early");
+        self.aids.enable_spurious_wakeups(rng);
     }
 
     /// Speeds up the simulation by disabling two aids for testing the library itself: hashing every
     /// output, and splitting received bytes at random offsets.
     pub fn enable_fast_mode(&mut self) {
-        self.transcript = None;
-        self.split_reads = false;
+        self.aids.enable_fast_mode();
     }
 
     /// Adds a bot that is down and has an empty disk. To start it, [`reconfigure`](Self::reconfigure)
@@ -244,7 +183,7 @@ impl Network {
         let index = self.hosts.len();
         self.index_by_id.insert(identity(index).id(), index);
         self.hosts.push(SimHost::new(identity(index)));
-        self.partitions.push(0);
+        self.topology.add_host();
         BotRef(index)
     }
 
@@ -369,12 +308,7 @@ impl Network {
     /// This replaces any earlier partitioning.
     pub fn partition(&mut self, partitions: &[&[BotRef]]) {
         self.disturb();
-        self.partitions.fill(0);
-        for (index, partition) in partitions.iter().enumerate() {
-            for bot in *partition {
-                self.partitions[bot.0] = index + 1;
-            }
-        }
+        self.topology.partition(partitions);
         self.wake_streams(|_| true);
     }
 
@@ -384,9 +318,9 @@ impl Network {
     pub fn set_blocked(&mut self, from: BotRef, to: BotRef, blocked: bool) {
         self.disturb();
         if blocked {
-            self.blocked.insert((from.0, to.0));
+            self.topology.block(from.0, to.0);
         } else {
-            self.blocked.remove(&(from.0, to.0));
+            self.topology.unblock(from.0, to.0);
             self.wake_streams(|stream| stream.ends.iter().any(|end| end.bot == to.0));
         }
     }
@@ -395,17 +329,16 @@ impl Network {
     /// the bytes that were held up by them.
     pub fn heal(&mut self) {
         self.disturb();
-        self.partitions.fill(0);
-        self.blocked.clear();
+        self.topology.heal();
         self.wake_streams(|_| true);
     }
 
     /// Resets the open connections of `bot`, losing the bytes in flight.
     pub(super) fn break_links_of(&mut self, bot: BotRef) {
         self.disturb();
-        for stream in 0..self.streams.len() {
+        for stream in self.streams.indices() {
             let is_own = |stream: &Stream| stream.ends.iter().any(|end| end.bot == bot.0);
-            if self.is_breakable(stream) && self.streams[stream].as_ref().is_some_and(is_own) {
+            if self.is_breakable(stream) && self.streams.get(stream).is_some_and(is_own) {
                 self.break_stream(stream);
             }
         }
@@ -416,14 +349,14 @@ impl Network {
     pub fn drop_packets(&mut self, bot: BotRef) {
         self.disturb();
         for (index, _) in core::mem::take(&mut self.hosts[bot.0].streams).into_streams() {
-            let Some(stream) = &mut self.streams[index] else {
+            let Some(stream) = self.streams.get_mut(index) else {
                 continue;
             };
             for end in stream.ends.iter_mut().filter(|end| end.alive) {
                 end.alive = false;
                 self.hosts[end.bot].streams.remove(end.link);
             }
-            self.drop_stream_if_done(index);
+            self.streams.remove_if_done(index);
         }
     }
 
@@ -445,7 +378,7 @@ impl Network {
     fn is_breakable(&self, stream: usize) -> bool {
         let is_running =
             |stream: &Stream| stream.ends.iter().all(|end| !self.hosts[end.bot].paused);
-        self.streams[stream].as_ref().is_some_and(is_running)
+        self.streams.get(stream).is_some_and(is_running)
     }
 
     /// Makes the host of `bot` stop or resume reading from `peer`, without notifying either node.
@@ -708,9 +641,24 @@ impl Network {
     #[doc(hidden)]
     #[must_use]
     pub fn transcript(&self) -> [u8; 32] {
-        self.transcript
-            .as_ref()
-            .map_or([0; 32], |hash| hash.clone().finalize().into())
+        self.aids.transcript()
+    }
+
+    pub(super) const fn seed(&self) -> u64 {
+        self.seed
+    }
+
+    pub(super) const fn crypto(&self) -> &Arc<dyn CryptoProvider> {
+        &self.crypto
+    }
+
+    pub(super) const fn disturbances(&self) -> &Disturbances {
+        &self.disturbances
+    }
+
+    /// Returns the index of the bot that was added with the key `id`.
+    pub(super) fn index_of(&self, id: &BotId) -> Option<usize> {
+        self.index_by_id.get(id).copied()
     }
 
     /// Returns the reading of a host's monotonic clock.
@@ -760,26 +708,11 @@ impl Network {
 
     /// Notes that a fault begins or ends.
     pub(super) fn disturb(&mut self) {
-        self.disturbances += 1;
-        self.disturbed_at = self.now;
+        self.disturbances.record(self.now);
     }
 
     fn disturb_clock(&mut self, is_wrong: bool) {
-        self.has_had_wrong_clock |= is_wrong;
-        self.disturb();
-    }
-
-    pub(super) fn path_between(&self, from: usize, to: usize) -> PathConfig {
-        self.paths
-            .get(&(from, to))
-            .copied()
-            .unwrap_or(self.default_path)
-    }
-
-    /// Returns `true` if no network partition or one-way block stops traffic from `from` to `to`.
-    pub(super) fn is_reachable(&self, from: usize, to: usize) -> bool {
-        self.partitions[from] == self.partitions[to]
-            && (self.blocked.is_empty() || !self.blocked.contains(&(from, to)))
+        self.disturbances.record_clock_change(self.now, is_wrong);
     }
 
     pub(super) fn sample_disk_latency(&mut self) -> Duration {

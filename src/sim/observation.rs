@@ -1,5 +1,6 @@
 //! What the simulator sees of its bots: their requests, their actions, and what a [`Monitor`] sees.
 
+use alloc::collections::VecDeque;
 use std::sync::mpsc;
 
 use bytes::Bytes;
@@ -38,12 +39,57 @@ pub(super) enum SimObservation {
     Violation(Violation),
 }
 
+/// The observations that are on their way from the [`Probe`]s to the checker, and from there to a
+/// [`Sim`](super::Sim).
+pub(super) struct ObservationQueues {
+    probe_sink: mpsc::Sender<BotObservation>,
+    from_probes: mpsc::Receiver<BotObservation>,
+    /// `None` without a `Sim`. The hosts then keep a history instead.
+    for_sim: Option<VecDeque<BotObservation>>,
+}
+
+impl ObservationQueues {
+    pub(super) fn new() -> Self {
+        let (probe_sink, from_probes) = mpsc::channel();
+        Self {
+            probe_sink,
+            from_probes,
+            for_sim: None,
+        }
+    }
+
+    /// Returns a monitor for the node with the key `id` on the host of `bot`.
+    pub(super) fn probe(&self, bot: usize, id: BotId) -> Probe {
+        let sink = self.probe_sink.clone();
+        Probe { bot, id, sink }
+    }
+
+    /// Removes the oldest observation that a probe has reported.
+    pub(super) fn pop_probed(&self) -> Option<BotObservation> {
+        self.from_probes.try_recv().ok()
+    }
+
+    /// Makes later observations wait for a `Sim`, instead of going into the hosts' histories.
+    pub(super) fn attach_sim(&mut self) {
+        self.for_sim = Some(VecDeque::new());
+    }
+
+    pub(super) fn has_sim(&self) -> bool {
+        self.for_sim.is_some()
+    }
+
+    /// Returns the observations that wait for the `Sim` to process them, if one is attached.
+    pub(super) fn sim_queue(&mut self) -> Option<&mut VecDeque<BotObservation>> {
+        self.for_sim.as_mut()
+    }
+}
+
 /// The monitor that the simulator attaches to every node.
 #[derive(Debug)]
 pub(super) struct Probe {
-    pub(super) bot: usize,
-    pub(super) id: BotId,
-    pub(super) sink: mpsc::Sender<(usize, SimObservation)>,
+    bot: usize,
+    id: BotId,
+    sink: mpsc::Sender<BotObservation>,
 }
 
 impl Probe {

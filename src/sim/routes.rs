@@ -5,7 +5,8 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::network::{BotRef, Network, SimEvent};
+use super::network::{BotRef, Network};
+use super::queue::SimEvent;
 use crate::node::{DialAddress, Input, LinkId};
 use crate::protocol::link::ChannelBinding;
 use crate::protocol::link_table::LinkPath;
@@ -45,7 +46,7 @@ impl Network {
     /// unreachable. A dial connects to the first of its addresses that accepts.
     pub fn set_route(&mut self, address: impl Into<String>, route: AddressRoute) {
         self.disturb();
-        self.routes.insert(address.into(), route);
+        self.topology.set_route(address.into(), route);
     }
 
     /// Lets the host of `bot` dial only URLs with one of `schemes`, such as `tcp`. It reports a dial
@@ -68,7 +69,7 @@ impl Network {
             (bot.0 < self.hosts.len() && self.address(bot) == address)
                 .then_some(AddressRoute::To(bot))
         };
-        let route = self.routes.get(address).copied();
+        let route = self.topology.route(address);
         route.or_else(default).unwrap_or(AddressRoute::Unreachable)
     }
 
@@ -77,8 +78,8 @@ impl Network {
         match self.route(address) {
             AddressRoute::To(BotRef(peer))
                 if peer >= self.hosts.len()
-                    || !self.is_reachable(bot, peer)
-                    || !self.is_reachable(peer, bot)
+                    || !self.topology.is_reachable(bot, peer)
+                    || !self.topology.is_reachable(peer, bot)
                     || self.hosts[peer].paused =>
             {
                 AddressRoute::Unreachable
@@ -96,14 +97,14 @@ impl Network {
         };
         let all = addresses.iter().map(|one| one.address.clone());
         let supported: Vec<_> = all.filter(is_supported).collect();
-        if self.observations.is_none() {
+        if !self.observations.has_sim() {
             host.dials.push(addresses);
         }
         let path = supported.iter().find_map(|one| match self.route(one) {
-            AddressRoute::To(peer) => Some(self.path_between(bot, peer.0)),
+            AddressRoute::To(peer) => Some(self.topology.path(bot, peer.0)),
             AddressRoute::Silent | AddressRoute::Refused | AddressRoute::Unreachable => None,
         });
-        let latency = path.unwrap_or(self.default_path).latency;
+        let latency = path.map_or(self.topology.default_latency(), |path| path.latency);
         let done_at = self.now + latency.sample(&mut self.rng);
         self.continue_dial(bot, done_at, link, supported);
     }

@@ -3,6 +3,8 @@
 
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
+use alloc::vec::Vec;
+use core::ops::Range;
 
 use bytes::Bytes;
 
@@ -172,4 +174,49 @@ pub(super) struct StreamEnd {
 pub(super) struct Stream {
     pub(super) ends: [StreamEnd; 2],
     pub(super) pipes: [Pipe; 2],
+}
+
+/// The open connections of a network, by index. The index of a closed connection is reused.
+#[derive(Default)]
+pub(super) struct Streams {
+    slots: Vec<Option<Stream>>,
+    vacant: Vec<usize>,
+}
+
+impl Streams {
+    /// Adds `stream`, and returns its index.
+    pub(super) fn insert(&mut self, stream: Stream) -> usize {
+        let index = self.vacant.pop().unwrap_or_else(|| {
+            self.slots.push(None);
+            self.slots.len() - 1
+        });
+        self.slots[index] = Some(stream);
+        index
+    }
+
+    /// Removes the connection at `index` if neither of its ends is open any more.
+    pub(super) fn remove_if_done(&mut self, index: usize) {
+        let is_done = |stream: &Stream| stream.ends.iter().all(|end| !end.alive);
+        if self.get(index).is_some_and(is_done) {
+            self.slots[index] = None;
+            self.vacant.push(index);
+        }
+    }
+
+    pub(super) fn get(&self, index: usize) -> Option<&Stream> {
+        self.slots[index].as_ref()
+    }
+
+    pub(super) fn get_mut(&mut self, index: usize) -> Option<&mut Stream> {
+        self.slots[index].as_mut()
+    }
+
+    /// Returns all indices, including the vacant ones.
+    pub(super) fn indices(&self) -> Range<usize> {
+        0..self.slots.len()
+    }
+
+    pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Stream> {
+        self.slots.iter_mut().flatten()
+    }
 }

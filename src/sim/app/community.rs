@@ -44,7 +44,7 @@ impl Sim {
                 [0; 16],
                 "simulation",
                 &founders,
-                &*world.net.crypto,
+                &**world.net.crypto(),
             )
         };
         let genesis =

@@ -340,9 +340,8 @@ impl Sim {
         world.faults.cut_off.clear();
         let net = &mut world.net;
         net.heal();
-        if let Some((network, disk)) = world.faults.latencies.take() {
-            net.set_latency_distribution(network);
-            net.disk_latency = disk;
+        if let Some(latencies) = world.faults.latencies.take() {
+            net.restore_latencies(latencies);
         }
         for bot in net.bots() {
             net.hosts[bot.0].cold.crash_at = None;
@@ -356,7 +355,7 @@ impl Sim {
     fn slow_down(&self, text: impl fmt::Display, fault: impl FnOnce(&mut Network)) {
         let world = &mut *self.world();
         world.note(None, text);
-        let latencies = (world.net.default_path.latency, world.net.disk_latency);
+        let latencies = world.net.latencies();
         world.faults.latencies.get_or_insert(latencies);
         fault(&mut world.net);
     }

@@ -92,7 +92,7 @@ impl World {
             max_ms: 50,
         }));
         net.set_disk_latency(Duration::from_millis(2));
-        net.observations = Some(VecDeque::new());
+        net.observations.attach_sim();
         Self {
             net,
             processes: Vec::new(),
@@ -120,8 +120,8 @@ impl World {
 
     #[track_caller]
     pub(super) fn index_of(&self, bot: &Bot) -> usize {
-        let index = self.net.index_by_id.get(&bot.id());
-        *index.expect("the bot is not part of this simulation")
+        let index = self.net.index_of(&bot.id());
+        index.expect("the bot is not part of this simulation")
     }
 
     /// Adds a line to the timeline, about the bot with index `bot` or about the network.
@@ -208,7 +208,11 @@ impl World {
     /// anything.
     pub(super) fn process_observations(&mut self) -> bool {
         let mut has_progressed = false;
-        while let Some((index, seen)) = self.net.observations.as_mut().and_then(VecDeque::pop_front)
+        while let Some((index, seen)) = self
+            .net
+            .observations
+            .sim_queue()
+            .and_then(VecDeque::pop_front)
         {
             has_progressed = true;
             // The timeline ends at the first violation.

@@ -32,8 +32,8 @@ pub(super) fn groups(net: &mut Network) -> Vec<Group> {
         let bots = closure(first, &remaining, |from, to| {
             net.node(BotRef(from)).community() == net.node(BotRef(to)).community()
                 && ![from, to].iter().any(|bot| needs_upgrade(net, *bot))
-                && net.is_reachable(from, to)
-                && net.is_reachable(to, from)
+                && net.topology.is_reachable(from, to)
+                && net.topology.is_reachable(to, from)
         });
         remaining.retain(|bot| !bots.contains(bot));
         groups.push(Group::new(net, bots));

@@ -89,7 +89,7 @@ struct SlotHistory {
     writes: Vec<Write>,
     /// The writes that each bot knows, and that its next write supersedes.
     known: BTreeMap<usize, BTreeSet<usize>>,
-    /// The value of [`Network::disturbances`] when the slot was checked, unless it has changed.
+    /// The count of [`Network::disturbances`] when the slot was checked, unless it has changed.
     checked: Option<u64>,
 }
 
@@ -152,7 +152,7 @@ impl DataModel {
             }
             SimObservation::Protocol(Event::Membership(event)) => {
                 if let MembershipEvent::MemberChanged { member, status, .. } = &**event
-                    && let Some(&member) = net.index_by_id.get(member)
+                    && let Some(member) = net.index_of(member)
                 {
                     if status.is_some() {
                         // Other bots report this later, or again when they replay old blocks.
@@ -329,7 +329,9 @@ impl DataModel {
         }
         for (slot, history) in &self.slots {
             let is_held = |write: &Write| bots.iter().any(|bot| write.holders.contains(bot));
-            if history.checked == Some(net.disturbances) || !history.writes.iter().any(is_held) {
+            if history.checked == Some(net.disturbances().count())
+                || !history.writes.iter().any(is_held)
+            {
                 continue;
             }
             let candidates = history.candidates(net.now(), is_held);
@@ -362,7 +364,7 @@ impl DataModel {
         if !groups.iter().all(|bots| self.is_decidable(net, bots)) {
             return;
         }
-        let disturbances = Some(net.disturbances);
+        let disturbances = Some(net.disturbances().count());
         for history in self.slots.values_mut() {
             if core::mem::replace(&mut history.checked, disturbances) == disturbances {
                 continue;

@@ -268,7 +268,7 @@ fn check_removal(
     let community = subjects.bots[&bot].community;
     let version = ledger.map_or(0, |ledger| ledger.version());
     let proof = file.and_then(|file| {
-        Proof::verify_as(version, &file, community, checkpoint, &*net.crypto).ok()
+        Proof::verify_as(version, &file, community, checkpoint, &**net.crypto()).ok()
     });
     let is_proved = proof.as_ref().map(Proof::decision).is_some_and(|decision| {
         decision.outcome == ProposalOutcome::Passed

@@ -158,7 +158,7 @@ impl Subjects {
 
     /// Returns the index of the bot with the key `id`, unless it is unknown or Byzantine.
     fn honest(&self, net: &Network, id: &BotId) -> Option<usize> {
-        let index = net.index_by_id.get(id).copied();
+        let index = net.index_of(id);
         index.filter(|_| !self.byzantine.contains(id))
     }
 
@@ -263,7 +263,7 @@ impl Checker {
             self.unless_ignored(self.posts.check_complete(net, subjects, bots))?;
             self.unless_ignored(self.posts.check_links(net, subjects, &self.links, bots))?;
             self.unless_ignored(self.data.check_reads(net, subjects, bots))?;
-            if net.now().since(net.disturbed_at) >= overlay::REPAIR_TIME {
+            if net.now().since(net.disturbances().latest_at()) >= overlay::REPAIR_TIME {
                 self.unless_ignored(overlay::check_heads(net, subjects, bots))?;
                 self.unless_ignored(overlay::check_degree(net, &self.links, bots))?;
             }

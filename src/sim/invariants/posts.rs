@@ -141,7 +141,7 @@ impl PostModel {
             handled.retain(|(at, _)| net.now().since(*at) < MAX_TRANSIT_TIME);
         }
         self.settled = Some(Settled {
-            disturbances: net.disturbances,
+            disturbances: net.disturbances().count(),
             groups,
             owed: BTreeMap::new(),
         });
@@ -193,7 +193,7 @@ impl PostModel {
         };
         let can_deliver = |receiver: usize| {
             let uptime = net.now().since(self.receivers[&receiver].started_at);
-            let can_date = !net.has_had_wrong_clock || uptime > MISDATING_PERIOD;
+            let can_date = !net.disturbances().has_had_wrong_clock() || uptime > MISDATING_PERIOD;
             can_date && !net.is_disk_full(BotRef(receiver))
         };
         let group = groups.iter().find(|group| group.contains(&bot));
@@ -234,7 +234,7 @@ impl PostModel {
         post: &Post,
     ) -> Verdict {
         let (id, receiver) = (post.id(), self.receivers.entry(bot).or_default());
-        if !net.index_by_id.contains_key(&id.author) {
+        if net.index_of(&id.author).is_none() {
             return Invariant::Authentic.violated(bot, format!("delivered {id:?} of a stranger"));
         }
         receiver.accepted.insert(id, net.now());
@@ -262,7 +262,7 @@ impl PostModel {
         }
         let settled = self.settled.iter();
         let mut owed = settled
-            .filter(|settled| settled.disturbances == net.disturbances)
+            .filter(|settled| settled.disturbances == net.disturbances().count())
             .flat_map(|settled| settled.owed.keys());
         let is_due = |bot: &usize| bots.contains(bot) && subjects.is_honest(net, *bot);
         match owed.find(|(bot, author, _)| is_due(bot) && is_due(author)) {

@@ -311,7 +311,7 @@ fn host_that_confirms_writes_early_repeats_posts() {
         sim.sleep(400 * SECOND).await;
         let post = sim.with_network(|net| {
             subscribe(net, "*");
-            net.ack_before_durable = true;
+            net.aids.ack_before_durable = true;
             net.set_disk_latency(600 * SECOND);
             net.with_adversary(BotRef(2), |adversary, _| adversary.sign(b"once", false))
         });
