@@ -4,6 +4,7 @@
 //! dependency, because an applicant needs its inviter to be online anyway.
 
 use std::collections::HashMap;
+use std::fmt;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -39,11 +40,27 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a bot remains connected after its removal, so that it learns of it (rule M-48).
 const REMOVAL_GRACE: Duration = Duration::from_secs(5);
 
-const NOT_A_MEMBER: &str = "it is not a member";
-const INVALID_INVITATION: &str = "its invitation has expired or was already used";
-const INVITATION_IN_USE: &str = "another bot is connected with the same invitation";
-const INVITER_UNREACHABLE: &str = "its inviter is not connected to this relay";
-const TOO_MANY_CONNECTIONS: &str = "it has too many connections";
+/// Why a client is refused or disconnected. A refused client receives the text.
+#[derive(Clone, Copy, Debug)]
+enum Refusal {
+    NotAMember,
+    InvalidInvitation,
+    InvitationInUse,
+    InviterUnreachable,
+    TooManyConnections,
+}
+
+impl fmt::Display for Refusal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::NotAMember => "it is not a member",
+            Self::InvalidInvitation => "its invitation has expired or was already used",
+            Self::InvitationInUse => "another bot is connected with the same invitation",
+            Self::InviterUnreachable => "its inviter is not connected to this relay",
+            Self::TooManyConnections => "it has too many connections",
+        })
+    }
+}
 
 #[derive(Clone, Copy, Debug)]
 struct Client {
@@ -56,13 +73,13 @@ struct Client {
 
 impl Client {
     /// Applies the `result` of a repeated check, and fails if the client is to be disconnected.
-    fn review(&mut self, now: Instant, result: Authorisation) -> Result<(), &'static str> {
+    fn review(&mut self, now: Instant, result: Authorisation) -> Result<(), Refusal> {
         let grace = match result {
             Ok(referral) => {
                 (self.referral, self.confirmed_at) = (referral, now);
                 return Ok(());
             }
-            Err(INVITER_UNREACHABLE) => UNCONFIRMED_GRACE,
+            Err(Refusal::InviterUnreachable) => UNCONFIRMED_GRACE,
             Err(_) => REMOVAL_GRACE + CHECK_INTERVAL,
         };
         if now < self.confirmed_at + grace {
@@ -73,7 +90,7 @@ impl Client {
 }
 
 /// The referral on which a client's admission depends, or the reason for refusing it.
-type Authorisation = Result<Option<Referral>, &'static str>;
+type Authorisation = Result<Option<Referral>, Refusal>;
 
 /// Why a client is checked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -111,11 +128,11 @@ impl MemberAccess {
         referral: Option<Referral>,
         occasion: Occasion,
     ) -> Authorisation {
-        let peer = bot_id(key).map_err(|_| NOT_A_MEMBER)?;
+        let peer = bot_id(key).map_err(|_| Refusal::NotAMember)?;
         if peer == self.bot.id() || self.bot.expects(peer, None).await {
             return Ok(None);
         }
-        let referral = referral.ok_or(NOT_A_MEMBER)?;
+        let referral = referral.ok_or(Refusal::NotAMember)?;
         let is_valid = if referral.inviter == self.bot.id() {
             referral.is_valid(&self.bot, peer, &self.pin).await
         } else {
@@ -123,9 +140,11 @@ impl MemberAccess {
                 && self
                     .ask(referral, peer, occasion)
                     .await
-                    .ok_or(INVITER_UNREACHABLE)?
+                    .ok_or(Refusal::InviterUnreachable)?
         };
-        is_valid.then_some(Some(referral)).ok_or(INVALID_INVITATION)
+        is_valid
+            .then_some(Some(referral))
+            .ok_or(Refusal::InvalidInvitation)
     }
 
     /// Returns the inviter's answer, or `None` if there is none in time.
@@ -143,7 +162,7 @@ impl MemberAccess {
         timeout(REFERRAL_TIMEOUT, exchange).await.ok()?.ok()
     }
 
-    async fn admit(&self, request: &ClientRequest) -> Result<(), &'static str> {
+    async fn admit(&self, request: &ClientRequest) -> Result<(), Refusal> {
         let key = request.endpoint_id();
         let referral = request
             .auth_token()
@@ -184,7 +203,8 @@ impl MemberAccess {
         let result = self.authorise(&key, referral, Occasion::Review).await;
         let verdict =
             (lock(&self.clients).get_mut(&id)).map(|it| it.review(Instant::now(), result));
-        if let Some(Err(reason)) = verdict {
+        if let Some(Err(refusal)) = verdict {
+            let reason = refusal.to_string();
             debug!(client = %key, reason, "disconnecting client of the relay");
             connected.disconnect(key, Some(id));
         }
@@ -195,20 +215,20 @@ impl MemberAccess {
 fn check_limits<'a>(
     new: &Client,
     connected: impl Iterator<Item = &'a Client>,
-) -> Result<(), &'static str> {
+) -> Result<(), Refusal> {
     let (mut same_key, mut same_inviter) = (0, 0);
     for client in connected {
         same_key += usize::from(client.key == new.key);
         if let (Some(one), Some(other)) = (client.referral, new.referral) {
             // An unused invitation is valid with any key, but admits only one at a time.
             if one == other && client.key != new.key {
-                return Err(INVITATION_IN_USE);
+                return Err(Refusal::InvitationInUse);
             }
             same_inviter += usize::from(one.inviter == other.inviter);
         }
     }
     if same_key >= MAX_CONNECTIONS_PER_KEY || same_inviter >= MAX_CONNECTIONS_PER_INVITER {
-        return Err(TOO_MANY_CONNECTIONS);
+        return Err(Refusal::TooManyConnections);
     }
     Ok(())
 }
@@ -217,9 +237,10 @@ impl AccessControl for MemberAccess {
     async fn on_connect(&self, request: &ClientRequest) -> Access {
         match self.admit(request).await {
             Ok(()) => Access::Allow,
-            Err(reason) => {
+            Err(refusal) => {
+                let reason = refusal.to_string();
                 debug!(client = %request.endpoint_id(), reason, "refusing client of the relay");
-                let reason = Some(reason.into());
+                let reason = Some(reason);
                 Access::Deny { reason }
             }
         }
@@ -268,7 +289,7 @@ mod tests {
             let result = if second == 45 {
                 confirmed
             } else {
-                Err(INVITER_UNREACHABLE)
+                Err(Refusal::InviterUnreachable)
             };
             client
                 .review(start + Duration::from_secs(second), result)
