@@ -78,6 +78,7 @@ impl ChallengeCache {
         self.clients.retain(|client, _| keep(client));
     }
 
+    /// Forgets the client that has been absent for longest.
     fn evict(&mut self) {
         let clients = self.clients.iter();
         if let Some((&oldest, _)) = clients.min_by_key(|(_, client)| client.last_insertion) {

@@ -100,7 +100,9 @@ impl LinkConfig {
                 "the credentials exceed 1,024 bytes",
             ));
         }
-        (self.params_bytes, self.params) = (params.encode(), params);
+
+        self.params_bytes = params.encode();
+        self.params = params;
         Ok(self)
     }
 

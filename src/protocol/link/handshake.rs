@@ -2,8 +2,7 @@
 //!
 //! The client goes through [`WaitConnectAck`] and [`WaitVerdict`]. The server goes through
 //! [`ConnectReceived`], [`WaitAck`], [`WaitChallenge`] and [`PeerAuthenticated`]. Each transition
-//! consumes its state, so a
-//! handshake cannot continue after an error. Variable names such as `th2`
+//! consumes its state, so a handshake cannot continue after an error. Variable names such as `th2`
 //! and `ee` are those of sections 5 and 6 of the [specification](crate::manual::protocol).
 
 use alloc::boxed::Box;
@@ -84,13 +83,19 @@ fn write_proof(
     config: &LinkConfig,
     suite: CipherSuite,
     key: &[u8; 32],
-    (kind, head): (FrameKind, &[u8]),
+    kind: FrameKind,
+    head: &[u8],
     signature: &[u8; 64],
     out: &mut BytesMut,
 ) {
+    // The frame header is the associated data of the encryption (L-33), so its length field must be
+    // known first.
     let sealed_len = 32 + config.params_bytes.len() + 64 + crate::crypto::TAG_LEN;
     let header = put_header(out, kind, head.len() + sealed_len);
     out.put_slice(head);
+
+    // Append the identity proof, and encrypt it in place. Each handshake key encrypts only this one
+    // plaintext, so the counter is 0.
     let start = out.len();
     out.put_slice(config.id.as_bytes());
     out.put_slice(&config.params_bytes);
@@ -117,10 +122,13 @@ fn open_proof<'a>(
         .open(0, header, sealed)
         .ok_or(PeerError::DecryptFailed)?;
     let (proof, params) = IdentityProof::decode(text)?;
-    // L-6: verifiers disagree about non-canonical keys, and anyone can sign for one of small order.
+
+    // L-6: anyone can forge a signature for a key of small order, and Ed25519 libraries disagree
+    // about keys that are not canonically encoded.
     if !is_wire_key(&proof.id) {
         return Err(PeerError::BadSignature);
     }
+
     let is_own_id = proof.id == *config.id.as_bytes();
     #[cfg(test)]
     let is_own_id = is_own_id && !config.skip_self_check;
@@ -151,7 +159,11 @@ impl WaitConnectAck {
         random: &mut Random,
         out: &mut BytesMut,
     ) -> Self {
-        let (prologue, kind) = (Prologue::new(binding, &config.community), config.kind);
+        let prologue = Prologue::new(binding, &config.community);
+        let kind = config.kind;
+
+        // The header has 32 random bytes of its own, which make the transcript unique. They are not
+        // the challenge `string`, which is kept until it can be sent encrypted, after ACK.
         let ephemeral = config.crypto.ephemeral(random.secret());
         let mut challenge = [0; 32];
         random.fill(&mut challenge);
@@ -163,12 +175,16 @@ impl WaitConnectAck {
             ephemeral_key: ephemeral.public(),
             challenge,
         };
+
+        // The tag proves that the client knows the community id. The server ignores a CONNECT
+        // without a valid one.
         let mut body1 = BytesMut::with_capacity(96);
         head1.encode(&mut body1);
         let tag = prologue.tag(&config.tag_key, &body1);
         body1.put_slice(&tag);
         put_header(out, FrameKind::Connect, body1.len());
         out.put_slice(&body1);
+
         Self {
             prologue,
             channel_bound: *binding != ChannelBinding::None,
@@ -191,12 +207,14 @@ impl WaitConnectAck {
         body: &mut [u8],
         out: &mut BytesMut,
     ) -> Result<WaitVerdict, PeerError> {
+        // The server must have chosen a version and a cipher suite that the client's offer allows.
         let (head2, head2_bytes, sealed) = ConnectAckHeader::split(body)?;
-        let suite = CipherSuite::from_wire(head2.suite)
-            .filter(|suite| self.is_suite_allowed(config, *suite));
-        let (Some(suite), VERSION) = (suite, head2.version) else {
+        let suite = CipherSuite::from_wire(head2.suite).ok_or(PeerError::BadOffer)?;
+        if head2.version != VERSION || !self.is_suite_allowed(config, suite) {
             return Err(PeerError::BadOffer);
-        };
+        }
+
+        // Complete the key exchange. Its keys encrypt the identity proofs of both sides.
         let th2 = self.prologue.th2(&self.connect_body, &head2_bytes);
         let ee = self
             .ephemeral
@@ -205,32 +223,36 @@ impl WaitConnectAck {
         let keys = HandshakeKeys::new(&th2, &ee, suite);
         // L-32: erase the shared secret as soon as the handshake keys exist.
         drop(ee);
+
+        // Authenticate the server: it must be the bot that was dialled, and must have signed the
+        // transcript, which includes both ephemeral keys.
         let (proof, params_bytes) = open_proof(config, suite, &keys.server, header, sealed)?;
         if proof.id != *self.peer.as_bytes() {
             return Err(PeerError::WrongPeer);
         }
-        if !config.crypto.verify(
-            &proof.id,
-            &server_signature_payload(&th2, &proof.id, params_bytes),
-            &proof.signature,
-        ) {
+        let signed = server_signature_payload(&th2, &proof.id, params_bytes);
+        if !config.crypto.verify(&proof.id, &signed, &proof.signature) {
             return Err(PeerError::BadSignature);
         }
         let th3 = extend_transcript(&th2, &proof.id, params_bytes, &proof.signature);
-        let signature = config.signer.sign(&client_signature_payload(
-            &th3,
-            config.id.as_bytes(),
-            &config.params_bytes,
-        ));
+
+        // Only now is it safe to reveal the client's identity, in ACK. Its signature covers the
+        // server's identity through `th3`.
+        let payload = client_signature_payload(&th3, config.id.as_bytes(), &config.params_bytes);
+        let signature = config.signer.sign(&payload);
         let th4 = extend_transcript(&th3, config.id.as_bytes(), &config.params_bytes, &signature);
         write_proof(
             config,
             suite,
             &keys.client,
-            (FrameKind::Ack, &[]),
+            FrameKind::Ack,
+            &[],
             &signature,
             out,
         );
+
+        // Switch to the application keys, and send the challenge string as the first record. By
+        // returning it reversed, the server will confirm that it has derived the same keys.
         let ApplicationKeys { client, server } = keys.application(config.crypto.clone(), &th4);
         let mut sealer = Sealer::new(client, now);
         sealer.seal(now, out, Plaintext::Challenge(&self.challenge_string));
@@ -238,6 +260,7 @@ impl WaitConnectAck {
             sealer,
             opener: Opener::new(server),
         };
+
         let authenticated = AuthenticatedPeer {
             challenge: self.challenge_string,
             // The reply arrives with the verdict.
@@ -292,7 +315,8 @@ impl WaitVerdict {
         let text = self.records.opener.open(header, body)?;
         match Plaintext::decode(text)? {
             Plaintext::Ok(returned) => {
-                // L-4, L-26: compare in constant time.
+                // L-26: the reversed string shows that the server can both decrypt and encrypt
+                // under the application keys. It is compared in constant time (L-4).
                 let expected = reverse(&self.authenticated.challenge);
                 if !bool::from(expected.as_bytes().ct_eq(returned.as_bytes())) {
                     return Err(PeerError::BadChallenge.into());
@@ -334,15 +358,20 @@ impl ConnectReceived {
             .split_last_chunk::<TAG_LEN>()
             .ok_or(PeerError::BadFrame)?;
         let head1 = ConnectHeader::decode(head1_bytes)?;
+
+        // The tag is checked before anything that could cause a response, so that the server stays
+        // hidden from a peer that does not know the community id.
         let prologue = Prologue::new(binding, &config.community);
         let is_tag_valid = bool::from(prologue.tag(&config.tag_key, head1_bytes).ct_eq(tag));
         if !is_tag_valid {
             return Err(PeerError::BadTag);
         }
+
         if !(head1.versions.0..=head1.versions.1).contains(&VERSION) {
             return Ok(Err(CloseCode::Version));
         }
         let suite = choose_suite(&config.suites, &head1.suites).ok_or(PeerError::BadOffer)?;
+
         Ok(Ok(Self {
             prologue,
             channel_bound: *binding != ChannelBinding::None,
@@ -370,25 +399,29 @@ impl ConnectReceived {
             challenge,
         }
         .encode();
+
+        // Complete the key exchange. Its keys encrypt the identity proofs of both sides.
         let th2 = self.prologue.th2(&self.connect_body, &head2);
         let ee = ephemeral
             .agree(&self.client_ephemeral)
             .ok_or(PeerError::LowOrderPoint)?;
         let keys = HandshakeKeys::new(&th2, &ee, self.suite);
-        let signature = config.signer.sign(&server_signature_payload(
-            &th2,
-            config.id.as_bytes(),
-            &config.params_bytes,
-        ));
+
+        // The server proves its identity first, by signing the transcript so far. The client
+        // reveals its own only after it has verified this signature.
+        let payload = server_signature_payload(&th2, config.id.as_bytes(), &config.params_bytes);
+        let signature = config.signer.sign(&payload);
         let th3 = extend_transcript(&th2, config.id.as_bytes(), &config.params_bytes, &signature);
         write_proof(
             config,
             self.suite,
             &keys.server,
-            (FrameKind::ConnectAck, &head2),
+            FrameKind::ConnectAck,
+            &head2,
             &signature,
             out,
         );
+
         Ok(WaitAck {
             channel_bound: self.channel_bound,
             kind: self.kind,
@@ -399,6 +432,7 @@ impl ConnectReceived {
     }
 }
 
+/// Writes the unauthenticated refusal that a server can send instead of CONNECT+ACK (L-28).
 /// `retry_after` is in seconds.
 pub(super) fn write_cleartext_ko(code: CloseCode, retry_after: u32, out: &mut BytesMut) {
     put_header(out, FrameKind::CleartextKo, 5);
@@ -406,7 +440,9 @@ pub(super) fn write_cleartext_ko(code: CloseCode, retry_after: u32, out: &mut By
     out.put_u32(retry_after);
 }
 
-/// Returns the close code and the capped retry delay.
+/// Decodes a cleartext KO, and returns its close code and retry delay.
+///
+/// An on-path attacker can forge the frame, so the delay has a low cap (L-29).
 pub(super) fn read_cleartext_ko(body: &[u8]) -> Result<(CloseCode, Duration), PeerError> {
     let &[code, ref retry_after_secs @ ..] = body else {
         return Err(PeerError::BadFrame);
@@ -416,12 +452,12 @@ pub(super) fn read_cleartext_ko(body: &[u8]) -> Result<(CloseCode, Duration), Pe
             .try_into()
             .map_err(|_| PeerError::BadFrame)?,
     );
+    let retry_after =
+        Duration::from_secs(u64::from(seconds)).min(super::MAX_UNAUTHENTICATED_RETRY_AFTER);
+
     // L-28: only these two codes are allowed before keys exist.
     match CloseCode::from_wire(code) {
-        code @ (CloseCode::Full | CloseCode::Version) => Ok((
-            code,
-            Duration::from_secs(u64::from(seconds)).min(super::MAX_UNAUTHENTICATED_RETRY_AFTER),
-        )),
+        code @ (CloseCode::Full | CloseCode::Version) => Ok((code, retry_after)),
         _ => Err(PeerError::BadFrame),
     }
 }
@@ -444,17 +480,19 @@ impl WaitAck {
         header: &[u8; HEADER_LEN],
         body: &mut [u8],
     ) -> Result<WaitChallenge, PeerError> {
+        // The signature proves only that the client holds the key that it presents. Whether that
+        // key is admitted is the caller's decision, after the challenge (L-23).
         let (proof, params_bytes) =
             open_proof(config, self.suite, &self.keys.client, header, body)?;
-        if !config.crypto.verify(
-            &proof.id,
-            &client_signature_payload(&self.th3, &proof.id, params_bytes),
-            &proof.signature,
-        ) {
+        let signed = client_signature_payload(&self.th3, &proof.id, params_bytes);
+        if !config.crypto.verify(&proof.id, &signed, &proof.signature) {
             return Err(PeerError::BadSignature);
         }
+
+        // The application keys depend on the complete transcript, and thus on both identities.
         let th4 = extend_transcript(&self.th3, &proof.id, params_bytes, &proof.signature);
         let ApplicationKeys { client, server } = self.keys.application(config.crypto.clone(), &th4);
+
         let authenticated = AuthenticatedPeer {
             // The challenge arrives in the next record.
             challenge: String::new(),
@@ -497,11 +535,13 @@ impl WaitChallenge {
         let Plaintext::Challenge(string) = Plaintext::decode(text)? else {
             return Err(PeerError::BadFrame);
         };
+
+        // L-24: a palindrome is its own reverse, so a mere reflection would pass as the reply.
         let reversed = reverse(string);
-        // L-24: a palindrome could be answered by reflecting it.
         if string == reversed {
             return Err(PeerError::BadChallenge);
         }
+
         self.authenticated.challenge = string.into();
         self.authenticated.reply = reversed;
         Ok(PeerAuthenticated {

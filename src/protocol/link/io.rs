@@ -103,26 +103,32 @@ impl Link {
         self.cold.unpolled.close_reason
     }
 
+    /// Processes all of `bytes`, and keeps the messages in them for the host to poll.
     fn read(&mut self, now: Instant, mut bytes: &[u8]) {
         while !bytes.is_empty() {
             match self.step(now, &mut bytes) {
                 LinkStep::Message(message) => self.cold.unpolled.messages.push_back(message),
-                // An honest client sends nothing more until it has the server's response.
+                // The server now has to respond, and an honest client sends nothing until it has
+                // that response (L-21). Further bytes are therefore a violation.
                 LinkStep::ConnectReceived | LinkStep::PeerAuthenticated if !bytes.is_empty() => {
                     self.end(PeerError::BadFrame.into());
                 }
+                // Without pacing, the host is not asked whether to answer CONNECT.
                 LinkStep::ConnectReceived if !self.config.is_paced => {
                     let answered = self.send_connect_ack();
                     invariant!(answered.is_ok(), "the link has no CONNECT to answer");
                 }
                 LinkStep::PeerAuthenticated => self.refuse_invalid_key(now),
+                // The link has already recorded for `next_action` that it has opened or closed.
                 _ => {}
             }
         }
     }
 
-    /// A valid signature does not prove that the client's key has prime order (L-5). Any other key
-    /// is no valid [`BotId`] and cannot be a member's, so the host never sees it.
+    /// Refuses the authenticated client unless its key has prime order (L-5).
+    ///
+    /// A key of mixed order can make valid signatures, but is not a valid [`BotId`] and cannot be a
+    /// member's. The link refuses it by itself, so that the host never sees such an id.
     fn refuse_invalid_key(&mut self, now: Instant) {
         let is_valid = |id: BotId| BotId::from_bytes(*id.as_bytes()).is_ok();
         if !self.peer_id().is_some_and(is_valid) {
@@ -131,6 +137,8 @@ impl Link {
         }
     }
 
+    /// Returns the first pending action, in this fixed order: the bytes to send, the request for an
+    /// admission decision, the opening, the received messages, and the close.
     fn next_action(&mut self) -> Option<LinkAction> {
         if !self.out.is_empty() {
             return Some(LinkAction::Send(self.take_output()));
@@ -138,10 +146,12 @@ impl Link {
 
         let unpolled = &mut self.cold.unpolled;
         if let State::PeerAuthenticated(pending) = &self.state {
+            // The link stays in this state until the host decides, but asks it only once.
             let AuthenticatedPeer { peer, kind, .. } = pending.authenticated;
             let was_requested = core::mem::replace(&mut unpolled.is_decision_requested, true);
             return (!was_requested).then_some(LinkAction::PeerAuthenticated { peer, kind });
         }
+
         if core::mem::take(&mut unpolled.has_opened)
             && let Some(AuthenticatedPeer { peer, kind, .. }) = self.cold.peer
         {

@@ -37,8 +37,8 @@ pub(super) struct Keepalive {
     /// The time after which an unanswered PING counts as missed.
     ping_timeout: Duration,
     last_received: Instant,
-    /// When this bot last sent anything on the link. An end that sends PINGs does so after a long
-    /// silence even if its peer is active.
+    /// When this bot last sent anything on the link. A peer that only sends would otherwise hear
+    /// nothing and time out, so a long silence in this direction also causes a PING (L-42).
     last_sent: Instant,
     /// When the latest keepalive PING was sent, or `None` if the peer has sent anything since.
     ping_sent_at: Option<Instant>,
@@ -46,6 +46,7 @@ pub(super) struct Keepalive {
     missed: u8,
     /// The nonces of the PINGs that have not been echoed, oldest first.
     outstanding: VecDeque<[u8; 16]>,
+    /// When the link closes unless a record arrives, if a probe is in progress (L-48).
     probe_deadline: Option<Instant>,
     /// `true` while the link's keepalive timeouts are suspended, because this bot has paused
     /// reading or has a backlog of messages to send.
@@ -59,13 +60,16 @@ pub(super) struct Keepalive {
 impl Keepalive {
     pub(super) fn new(idle_timeout: Duration, side: Side, is_mobile: bool, now: Instant) -> Self {
         let sends_pings = side == Side::Server || idle_timeout < DEFAULT_IDLE_TIMEOUT;
-        // By default, 35 s are an interval of 20 s and three PINGs of 5 s each.
+
+        // An end that sends PINGs divides the idle timeout into a silent interval and the timeouts
+        // of its PINGs. The default of 35 s gives an interval of 20 s and three PINGs of 5 s each.
         let ping_timeout = idle_timeout / 7;
         let interval = if sends_pings {
             idle_timeout - ping_timeout * MAX_MISSED_PINGS.into()
         } else {
             idle_timeout
         };
+
         Self {
             sends_pings,
             // L-44: both ends use the longer intervals if either is mobile.
@@ -139,15 +143,19 @@ impl Keepalive {
             let may_ping = self.sends_pings && self.outstanding.len() < MAX_OUTSTANDING_PINGS;
             return may_ping.then(|| self.last_sent + self.interval);
         }
+
         let regular = match (self.sends_pings, self.ping_sent_at) {
+            // The idle timeout of an end that only listens.
             (false, _) => self.last_received + self.interval,
+            // The next PING, after a silence in either direction.
             (true, None) => self.last_received.min(self.last_sent) + self.interval,
+            // The timeout of the latest PING.
             (true, Some(sent_at)) => sent_at + self.ping_timeout,
         };
-        Some(
-            self.probe_deadline
-                .map_or(regular, |probe| probe.min(regular)),
-        )
+        match self.probe_deadline {
+            Some(probe) => Some(probe.min(regular)),
+            None => Some(regular),
+        }
     }
 
     /// Handles expired timers. Returns `Ok(true)` if the caller must send a PING.
@@ -155,29 +163,37 @@ impl Keepalive {
         let Some(due) = self.wake_at().filter(|due| *due <= now) else {
             return Ok(false);
         };
+
+        // A paused end applies no timeouts. Its only timer is the one for its next PING.
         if self.paused {
             return Ok(true);
         }
-        // L-49: if the local process was suspended, the response may be waiting unread.
-        if now.since(due) > LATE_TIMER_THRESHOLD
-            && !self.late_timer_ignored
-            && (self.ping_sent_at.is_some() || !self.sends_pings || self.probe_deadline.is_some())
-        {
+
+        // L-49.4: a timer that fires late suggests that this process was suspended, and the peer's
+        // response may be waiting unread. Instead of blaming the peer, restart the timers once.
+        let is_late = now.since(due) > LATE_TIMER_THRESHOLD;
+        let is_waiting_for_peer =
+            self.ping_sent_at.is_some() || !self.sends_pings || self.probe_deadline.is_some();
+        if is_late && is_waiting_for_peer && !self.late_timer_ignored {
             self.late_timer_ignored = true;
             self.last_sent = now;
             self.restart_timers(now);
             return Ok(false);
         }
-        // L-47, L-48: the peer has not answered a probe, or too many PINGs.
-        if self.probe_deadline.is_some_and(|probe| probe <= now)
-            || self.outstanding.len() >= MAX_OUTSTANDING_PINGS
-        {
+
+        // L-47, L-48: give up on a peer that is silent after a probe, or that keeps the link alive
+        // with other records but never echoes a PING.
+        let has_probe_failed = self.probe_deadline.is_some_and(|probe| probe <= now);
+        if has_probe_failed || self.outstanding.len() >= MAX_OUTSTANDING_PINGS {
             return Err(PeerError::IdleTimeout);
         }
-        // L-42, L-43: an end that sends no PINGs gives up when it hears nothing.
+
         match (self.sends_pings, self.ping_sent_at) {
+            // L-43: an end that sends no PINGs has heard nothing for its whole idle timeout.
             (false, _) => Err(PeerError::IdleTimeout),
+            // L-42: the link has been idle for one interval, so the first PING is due.
             (true, None) => Ok(true),
+            // L-42: the latest PING was missed. Send another, unless too many were missed in a row.
             (true, Some(_)) => {
                 self.missed += 1;
                 if self.missed >= MAX_MISSED_PINGS {
@@ -192,7 +208,8 @@ impl Keepalive {
     /// Restarts the keepalive timeouts at `now`, after a local delay for which the peer is not to
     /// blame.
     ///
-    /// `last_sent` is kept, because the client's idle timeout runs on regardless.
+    /// `last_sent` is kept. The peer's idle timeout keeps running during a local delay, so repeated
+    /// pauses must not postpone the next PING (L-49.3).
     fn restart_timers(&mut self, now: Instant) {
         self.last_received = now;
         self.ping_sent_at = self.ping_sent_at.map(|_| now);

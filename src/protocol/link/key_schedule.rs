@@ -147,10 +147,8 @@ impl HandshakeKeys {
     /// Derives the handshake keys from the transcript hash `th2` and the X25519 shared secret `ee`.
     pub(super) fn new(th2: &[u8; 32], ee: &[u8; 32], suite: CipherSuite) -> Self {
         let prk0 = Hkdf::<Sha256>::new(Some(th2), ee);
-        let (server, client) = (
-            derive(&prk0, b"hs server", suite),
-            derive(&prk0, b"hs client", suite),
-        );
+        let server = derive(&prk0, b"hs server", suite);
+        let client = derive(&prk0, b"hs client", suite);
         Self {
             prk0,
             suite,
@@ -167,6 +165,7 @@ impl HandshakeKeys {
     ) -> ApplicationKeys {
         let chain = derive(&self.prk0, b"chain", self.suite);
         let master = Hkdf::<Sha256>::new(Some(th4), &chain[..]);
+
         let key = |label| {
             RecordKey::new(
                 crypto.clone(),

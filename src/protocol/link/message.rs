@@ -119,13 +119,16 @@ impl PeerParams {
     }
 
     fn decode(r: &mut FixedReader<'_>) -> Result<Self, DecodeError> {
-        let (capabilities, branch_height, branch_id) =
-            (Capabilities(r.u32()?), r.u32()?, *r.array()?);
+        let capabilities = Capabilities(r.u32()?);
+        let branch_height = r.u32()?;
+        let branch_id = *r.array()?;
+
         let len = usize::from(r.u16()?);
         if len > MAX_CREDENTIALS_LEN {
             return Err(DecodeError);
         }
         let credentials = Bytes::copy_from_slice(r.bytes(len)?);
+
         Ok(Self {
             capabilities,
             branch_height,
@@ -157,30 +160,37 @@ impl ConnectHeader {
         out.put_slice(&self.challenge);
     }
 
+    /// Decodes the header and checks its layout (L-17.1). Unknown versions and cipher suites are
+    /// not errors here, because a later release may offer them.
     pub(super) fn decode(bytes: &[u8]) -> Result<Self, PeerError> {
-        let parse = |mut r: FixedReader<'_>| {
-            let versions = (r.u8()?, r.u8()?);
-            let kind = match r.u8()? {
-                0 => LinkKind::Member,
-                1 => LinkKind::Restricted,
-                _ => return Err(DecodeError),
-            };
-            let count = usize::from(r.u8()?);
-            let suites = r.bytes(count)?.to_vec();
-            let has_duplicate = (1..count).any(|index| suites[..index].contains(&suites[index]));
-            if versions.0 > versions.1 || !(1..=4).contains(&count) || has_duplicate {
-                return Err(DecodeError);
-            }
-            let head = Self {
-                versions,
-                kind,
-                suites,
-                ephemeral_key: *r.array()?,
-                challenge: *r.array()?,
-            };
-            r.end().map(|()| head)
+        Self::parse(FixedReader::new(bytes)).map_err(|DecodeError| PeerError::BadFrame)
+    }
+
+    fn parse(mut r: FixedReader<'_>) -> Result<Self, DecodeError> {
+        let min_version = r.u8()?;
+        let max_version = r.u8()?;
+        let kind = match r.u8()? {
+            0 => LinkKind::Member,
+            1 => LinkKind::Restricted,
+            _ => return Err(DecodeError),
         };
-        parse(FixedReader::new(bytes)).map_err(|DecodeError| PeerError::BadFrame)
+        let count = usize::from(r.u8()?);
+        let suites = r.bytes(count)?.to_vec();
+
+        let has_duplicate = (1..count).any(|index| suites[..index].contains(&suites[index]));
+        if min_version > max_version || !(1..=4).contains(&count) || has_duplicate {
+            return Err(DecodeError);
+        }
+
+        let head = Self {
+            versions: (min_version, max_version),
+            kind,
+            suites,
+            ephemeral_key: *r.array()?,
+            challenge: *r.array()?,
+        };
+        r.end()?;
+        Ok(head)
     }
 }
 
@@ -211,6 +221,7 @@ impl ConnectAckHeader {
         let (head, sealed) = body
             .split_first_chunk_mut::<CONNECT_ACK_HEADER_LEN>()
             .ok_or(PeerError::BadFrame)?;
+
         let parse = |mut r: FixedReader<'_>| {
             Ok::<_, DecodeError>(Self {
                 version: r.u8()?,
@@ -241,9 +252,12 @@ impl IdentityProof {
 
     fn parse(mut r: FixedReader<'_>) -> Result<(Self, &[u8]), DecodeError> {
         let id = *r.array()?;
+
+        // The transcript covers the parameters as they were transmitted, never a new encoding.
         let before = r.rest();
         let params = PeerParams::decode(&mut r)?;
         let params_bytes = &before[..before.len() - r.rest().len()];
+
         let proof = Self {
             id,
             params,

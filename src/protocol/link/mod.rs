@@ -177,13 +177,15 @@ impl Link {
         challenges: &mut ChallengeCache,
     ) -> Self {
         let mut link = Self::new(config, now, seed);
-        // L-24: never reuse a recent challenge string.
+
+        // L-24: a server closes the link if a member repeats one of its recent challenge strings.
         let string = loop {
             let string = generate_challenge_string(&mut link.cold.random);
             if challenges.insert(link.config.id(), &string) {
                 break string;
             }
         };
+
         let wait = WaitConnectAck::start(
             &link.config,
             &binding,
@@ -245,8 +247,11 @@ impl Link {
         }
     }
 
+    /// Reads frames from `input` and passes each to the current state, until there is something to
+    /// report to the caller. An error is the reason for which the link must close.
     fn try_step(&mut self, now: Instant, input: &mut &[u8]) -> Result<LinkStep, CloseReason> {
         loop {
+            // A server that waits for its caller's decision reads no further frame.
             match &self.state {
                 State::ConnectReceived(_) => return Ok(LinkStep::ConnectReceived),
                 State::PeerAuthenticated(_) => return Ok(LinkStep::PeerAuthenticated),
@@ -257,6 +262,9 @@ impl Link {
                 }
                 _ => {}
             }
+
+            // The state limits the kind and the size of the next frame, so that a peer cannot cause
+            // a large allocation before the link is open (L-14).
             let state = &self.state;
             let frame = self
                 .reader
@@ -268,18 +276,23 @@ impl Link {
             let Some(frame) = frame else {
                 return Ok(LinkStep::NeedMore);
             };
+
+            // On an open link, only messages are reported. Control records are handled internally.
             if let State::Open(open) = &mut self.state {
-                if let Some(message) =
-                    open.handle_record(now, frame.header, frame.body, &mut self.out)?
-                {
+                let message = open.handle_record(now, frame.header, frame.body, &mut self.out)?;
+                if let Some(message) = message {
                     return Ok(LinkStep::Message(message));
                 }
                 continue;
             }
+
+            // Any other frame advances the handshake. Each transition consumes its state, and
+            // `Closed` stands in for it, so an early return with an error leaves the link closed.
             let config = &*self.config;
-            let (header, body) = (frame.header, &mut frame.body[..]);
-            // The state is moved out, so an early return with an error leaves the link closed.
+            let header = frame.header;
+            let body = &mut frame.body[..];
             match core::mem::replace(&mut self.state, State::Closed) {
+                // The client receives CONNECT+ACK or a cleartext KO, and then the verdict.
                 State::WaitConnectAck(_) if frame.kind == FrameKind::CleartextKo => {
                     let (code, retry_after) = read_cleartext_ko(body)?;
                     return Err(CloseReason::UnauthenticatedReject { code, retry_after });
@@ -295,6 +308,8 @@ impl Link {
                     self.open(now, authenticated, records);
                     return Ok(LinkStep::Open);
                 }
+
+                // The server receives CONNECT, ACK and the challenge string.
                 State::WaitConnect(binding) => {
                     match ConnectReceived::handle_connect(config, &binding, body)? {
                         Ok(connect) => {
@@ -316,6 +331,8 @@ impl Link {
                     let next = wait.handle_challenge(&header, body)?;
                     self.state = State::PeerAuthenticated(Box::new(next));
                 }
+
+                // These states were handled above.
                 State::ConnectReceived(_)
                 | State::PeerAuthenticated(_)
                 | State::Open(_)
@@ -362,8 +379,9 @@ impl Link {
         challenges: &mut ChallengeCache,
     ) -> Result<(), UsageError> {
         if let State::PeerAuthenticated(pending) = &self.state {
-            // L-24 covers only member links. The client chooses the kind, so this keeps strangers
-            // out of the cache only if the host refuses their member links.
+            // Only the challenges of member links are remembered (L-24). The client chooses the
+            // kind of link, so a stranger stays out of the cache only if the host refuses its
+            // member link instead of calling this.
             let client = &pending.authenticated;
             if client.kind == LinkKind::Member && !challenges.insert(client.peer, &client.challenge)
             {
@@ -410,6 +428,7 @@ impl Link {
                 "a cleartext refusal must have the code `Full` or `Version`",
             ));
         }
+
         debug!(peer = ?self.peer_id(), %code, "refusing client");
         let seconds = u32::try_from(retry_after.as_secs()).unwrap_or(u32::MAX);
         match core::mem::replace(&mut self.state, State::Closed) {
@@ -457,6 +476,7 @@ impl Link {
                 "the message exceeds `MAX_MESSAGE_LEN`",
             ));
         }
+
         let State::Open(open) = &mut self.state else {
             return self.fail_unless_closed(NOT_OPEN);
         };
@@ -529,17 +549,21 @@ impl Link {
         if self.wake_at().is_none_or(|due| now < due) {
             return None;
         }
+
         let error = match &mut self.state {
             State::Open(open) => match open.keepalive.handle_timeout(now) {
-                Ok(false) => return None,
-                Ok(true) => {
-                    open.send_ping(now, &mut self.cold.random, &mut self.out);
+                Ok(is_ping_due) => {
+                    if is_ping_due {
+                        open.send_ping(now, &mut self.cold.random, &mut self.out);
+                    }
                     return None;
                 }
                 Err(error) => error,
             },
+            // Before the link is open, its only timer is the deadline of the handshake (L-51).
             _ => PeerError::HandshakeTimeout,
         };
+
         debug!(peer = ?self.peer_id(), %error, "link timed out");
         self.end(error.into());
         Some(error.into())
@@ -631,24 +655,29 @@ impl Link {
             .any(|params| params.capabilities.contains(Capabilities::MOBILE));
         let idle_timeout = self.config.idle_timeout;
         let keepalive = Keepalive::new(idle_timeout, authenticated.side, is_mobile, now);
+
         self.state = State::Open(OpenState { records, keepalive });
         self.cold.peer = Some(authenticated);
         self.cold.unpolled.has_opened = true;
     }
 
+    /// Closes the link without sending anything, and keeps `reason` for the host to poll.
     fn end(&mut self, reason: CloseReason) {
         self.state = State::Closed;
         self.cold.unpolled.close_reason = Some(reason);
     }
 
-    /// Puts back a state that a call has moved out but cannot use, and ends that call.
+    /// Undoes the `mem::replace` of a command that has found the link in the wrong `state`, and
+    /// returns that command's result.
     fn restore(&mut self, state: State, mistake: &'static str) -> Result<(), UsageError> {
         self.state = state;
         self.fail_unless_closed(mistake)
     }
 
-    /// Returns the result of a call that is not possible in the present state. The peer can close
-    /// the link before the host has polled an earlier action, so that state is no mistake.
+    /// Returns the result of a command that is not possible in the present state.
+    ///
+    /// The peer can close the link while the host is still responding to an earlier action. A
+    /// command to a closed link is therefore not the host's mistake, and succeeds.
     const fn fail_unless_closed(&self, mistake: &'static str) -> Result<(), UsageError> {
         match self.state {
             State::Closed => Ok(()),
@@ -687,9 +716,14 @@ impl OpenState {
     ) -> Result<Option<Bytes>, CloseReason> {
         let text = self.records.opener.open(&header, &mut body[..])?;
         let parsed = Plaintext::decode(text)?;
+
+        // Any well-formed record shows that the peer is alive, not only an ECHO.
         self.keepalive.handle_received(now);
+
         match parsed {
             Plaintext::Message(message) => {
+                // The record was decrypted in place. Without its type byte and its AEAD tag, the
+                // buffer is the message.
                 let len = message.len();
                 body.truncate(1 + len);
                 body.advance(1);

@@ -99,13 +99,15 @@ impl Sealer {
         out: &mut BytesMut,
         write: impl FnOnce(&mut BytesMut),
     ) {
-        // L-40: the last counter value of a key is reserved for its REKEY.
-        if self.key.counter + 1 >= RECORDS_PER_KEY || now.since(self.key_created_at) >= KEY_LIFETIME
-        {
+        // L-40: REKEY is itself encrypted under the old key, so the last counter value is reserved
+        // for it.
+        let is_exhausted = self.key.counter + 1 >= RECORDS_PER_KEY;
+        if is_exhausted || now.since(self.key_created_at) >= KEY_LIFETIME {
             self.seal_one(out, |out| Plaintext::Rekey.encode(out));
             self.key.ratchet();
             self.key_created_at = now;
         }
+
         self.seal_one(out, write);
     }
 
@@ -128,8 +130,8 @@ impl Sealer {
 
     /// Appends one record under the current key, encrypting in place.
     fn seal_one(&mut self, out: &mut BytesMut, write: impl FnOnce(&mut BytesMut)) {
+        // Write the plaintext behind a header whose length field is still a placeholder.
         let start = out.len();
-        // The length field is filled in once the plaintext length is known.
         put_header(out, FrameKind::Record, 0);
         write(out);
         let len = out.len() - start - HEADER_LEN;
@@ -137,9 +139,13 @@ impl Sealer {
             (1..=MAX_PLAINTEXT).contains(&len),
             "record plaintext is empty or too long"
         );
+
+        // The header is the associated data (L-33), so it must be complete before the encryption.
+        // Its length counts the frame kind, the ciphertext and the tag.
         let length = u32::try_from(1 + len + TAG_LEN).expect("frame limits fit in a u32");
         let (header, text) = out[start..].split_at_mut(HEADER_LEN);
         header[..4].copy_from_slice(&length.to_be_bytes());
+
         let tag = self.key.aead.seal(self.key.counter, header, text);
         out.put_slice(&tag);
         self.key.counter += 1;
@@ -161,10 +167,11 @@ impl Opener {
         header: &[u8; HEADER_LEN],
         sealed: &'a mut [u8],
     ) -> Result<&'a [u8], PeerError> {
-        // L-41: the peer should have changed keys by now.
+        // L-41: the peer has used up its key without sending REKEY.
         if self.0.counter >= RECORDS_PER_KEY {
             return Err(PeerError::KeyLimitExceeded);
         }
+
         let text = self
             .0
             .aead
@@ -223,6 +230,7 @@ pub(super) mod record_type {
 }
 
 impl<'a> Plaintext<'a> {
+    /// Decodes a decrypted record. The caller checks that its state allows the record's type.
     pub(super) fn decode(bytes: &'a [u8]) -> Result<Self, PeerError> {
         let (&kind, body) = bytes.split_first().ok_or(PeerError::BadFrame)?;
         match kind {
@@ -262,10 +270,13 @@ impl<'a> Plaintext<'a> {
             record_type::CLOSE => Self::Close(CloseCode::from_wire(r.u8()?), r.u32()?),
             _ => return Err(DecodeError),
         };
+
         r.end()?;
         Ok(plaintext)
     }
 
+    /// Appends the record's type byte and payload to `out`. OK and KO are padded with zeros to
+    /// [`VERDICT_LEN`], so that their size does not reveal the verdict.
     pub(super) fn encode(&self, out: &mut BytesMut) {
         let start = out.len();
         match self {
