@@ -25,12 +25,13 @@ pub(super) struct ClockCheck {
 }
 
 impl ClockCheck {
+    /// Schedules a check, unless one is already pending.
     pub(super) fn schedule(&mut self, now: Instant) {
-        let next = self
-            .last_check_at
-            .map_or(now, |last| last + CHECK_INTERVAL)
-            .max(now + CHECK_DELAY);
-        self.check_at.get_or_insert(next);
+        let earliest = match self.last_check_at {
+            Some(last) => last + CHECK_INTERVAL,
+            None => now,
+        };
+        self.check_at.get_or_insert(earliest.max(now + CHECK_DELAY));
     }
 
     /// Returns when the next check for local clock skew is due, or `None` if none is pending.
@@ -52,16 +53,20 @@ impl Heads {
 
     /// Returns `true` if the other members confirm the local wall clock (E-7.1).
     ///
-    /// The greater middle offset decides, because a fast clock would erase the history for good.
+    /// A bot that trusts a fast clock would delete its history for good. Of two middle offsets, the
+    /// one by which the local clock is further ahead therefore decides.
     pub(crate) fn is_clock_confirmed(&self) -> bool {
         self.middle_offsets_secs()
             .is_some_and(|[_, greater]| !Self::is_skewed(greater))
     }
 
-    /// Returns the two middle offsets in ascending order. They are equal for an odd count.
+    /// Returns the two middle ones of the offsets by which the local clock is ahead of the other
+    /// members' clocks, in ascending order. They are equal for an odd count.
     fn middle_offsets_secs(&self) -> Option<[i64; 2]> {
         let secs = |millis: u64| i64::try_from(millis / 1000).unwrap_or(i64::MAX);
         let local_secs = secs(self.now.wall.0);
+
+        // A member's clock now shows the signing time of its HEAD plus the age of that HEAD.
         let others = self.iter().filter(|entry| {
             entry.head.author() != self.local_id && entry.freshness() == Freshness::Fresh
         });
@@ -70,6 +75,7 @@ impl Heads {
                 local_secs - secs(entry.head.time().0) - secs(entry.age.as_millis() as u64)
             })
             .collect();
+
         offsets.sort_unstable();
         let last = offsets.len().checked_sub(1)?;
         Some([offsets[last / 2], offsets[offsets.len() / 2]])
@@ -91,6 +97,7 @@ impl Heads {
         }
         self.clock.check_at = None;
         self.clock.last_check_at = Some(now);
+
         let Some(ahead_secs) = self.clock_offset_secs() else {
             return;
         };

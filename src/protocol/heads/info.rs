@@ -177,7 +177,10 @@ impl BotInfo {
         if longest_list > MAX_LIST_LEN {
             return Err(BotInfoError::ListTooLong(longest_list));
         }
-        let mut texts = (self.commands.iter())
+
+        let mut texts = self
+            .commands
+            .iter()
             .flat_map(|command| [&command.name, &command.help])
             .chain(&self.endpoints)
             .chain([&self.software]);

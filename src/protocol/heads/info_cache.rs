@@ -57,6 +57,7 @@ impl InfoCache {
         if hash == BotInfoHash::NONE || self.known.contains_key(&hash) {
             return;
         }
+
         let new = || PendingInfo {
             first_source: Some(from),
             attempts: 0,
@@ -65,6 +66,8 @@ impl InfoCache {
             waiting: Vec::new(),
         };
         let pending = self.pending.entry(hash).or_insert_with(new);
+
+        // A request that has run out of attempts starts again, for all that were waiting for it.
         if pending.attempts >= MAX_ATTEMPTS {
             *pending = PendingInfo {
                 waiting: core::mem::take(&mut pending.waiting),
@@ -72,6 +75,7 @@ impl InfoCache {
                 ..new()
             };
         }
+
         if !pending.authors.contains(&member) {
             pending.authors.push(member);
         }
@@ -128,7 +132,10 @@ impl InfoCache {
         if links.is_empty() {
             return requests;
         }
+
         for (hash, pending) in &mut self.pending {
+            // H-12.3: the first request goes to the preferred link, if that is still open. Retries
+            // rotate through all links, so that one neighbour cannot withhold the bot info.
             let first_source = pending.first_source.take();
             let is_due = pending.retry_at <= now && pending.attempts < MAX_ATTEMPTS;
             let target = match first_source {
@@ -136,6 +143,7 @@ impl InfoCache {
                 _ if is_due => links[pending.attempts as usize % links.len()],
                 _ => continue,
             };
+
             pending.retry_at =
                 now + INFO_REQUEST_TIMEOUT * (1 << pending.attempts.min(MAX_ATTEMPTS));
             pending.attempts += 1;

@@ -1,7 +1,8 @@
 //! Remembers a HEAD of each member's greatest incarnation across restarts (H-8).
 //!
-//! Delivery cursors are stored (P-7). An author whose state was restored can start below them, and
-//! all its posts are dropped until one of its own HEADs shows it that.
+//! Every bot stores a delivery cursor for the posts of each author (P-7). An author that is
+//! restored from a backup can start with an incarnation below those cursors, and all its posts are
+//! then dropped. The remembered HEAD shows it its earlier incarnation, which it then supersedes.
 
 use bytes::Bytes;
 
@@ -21,8 +22,9 @@ impl Heads {
     /// Loads the items under [`Self::MEMBER_PREFIX`]. An unreadable one counts as absent.
     pub(crate) fn restore_latest_runs(&mut self, items: impl IntoIterator<Item = (Bytes, Bytes)>) {
         for (key, value) in items {
-            let body = storage::decode_item(&self.local_id, &key, &value);
-            if let Ok(Ok(bytes)) = body.as_deref().map(<[u8; HEAD_LEN]>::try_from) {
+            if let Ok(body) = storage::decode_item(&self.local_id, &key, &value)
+                && let Ok(bytes) = <[u8; HEAD_LEN]>::try_from(&body[..])
+            {
                 let head = RawHead(bytes).into_head();
                 self.latest_runs.insert(head.author(), head);
             }
@@ -43,7 +45,8 @@ impl Heads {
         }
     }
 
-    /// Sends the stored HEAD of `member` on `link`, if its current one has a smaller incarnation.
+    /// Sends the remembered HEAD of `member` on `link`, if the member's HEAD in the table has a
+    /// smaller incarnation.
     pub(super) fn report_later_run(&mut self, link: LinkId, member: &BotId) {
         if let (Some(latest), Some(current)) = (self.latest_runs.get(member), self.get(member))
             && incarnation(latest) > incarnation(&current.head)

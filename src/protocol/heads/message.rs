@@ -89,13 +89,17 @@ impl HeadMessage {
     /// Returns [`CborError`] if `bytes` is malformed or is another kind of message.
     pub fn decode(bytes: &Bytes) -> Result<Self, CborError> {
         let mut r = CborReader::new(bytes);
-        let (items, kind) = (r.array()?, r.uint()?);
-        let message = match (kind, items) {
+        let items = r.array()?;
+        let number = r.uint()?;
+
+        let message = match (number, items) {
+            // Each HEAD adds three items to the message number: its hop count, age and bytes.
             (HEADS, 4..=MAX_HEADS_ITEMS) if items % 3 == 1 => Self::Heads(
                 (0..items / 3)
                     .map(|_| read_relayed_head(&mut r))
                     .collect::<Result<_, _>>()?,
             ),
+            // A list of ids or hashes is packed into one byte string.
             (ANNOUNCE, 2) => {
                 Self::Announce(read_list(r.bytes()?, 1..=MAX_ANNOUNCED, |id| HeadId(*id))?)
             }
@@ -119,6 +123,7 @@ impl HeadMessage {
             }
             _ => return Err(CborError::OutOfRange),
         };
+
         r.end()?;
         Ok(message)
     }

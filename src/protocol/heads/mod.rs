@@ -133,24 +133,30 @@ impl Heads {
     pub fn handle_link_up(&mut self, now: Now, link: LinkId, peer: BotId) {
         self.advance_time(now);
         self.set_link_lost(&peer, false);
-        // H-12.5: other peers may have used up the attempts by withholding the peer's bot info.
-        let info_hash = self.get(&peer).map(|entry| entry.head.state().info_hash);
-        let mut peer = HeadPeer::new(peer);
+
+        // Push this bot's own HEAD, and the peer's, which it needs to detect a rollback of its
+        // stored state (H-13). The others are only announced, and the peer requests those it lacks.
+        let mut state = HeadPeer::new(peer);
         for (index, entry) in self.table.iter() {
-            // The peer needs its own HEAD to detect a rollback (H-13).
-            if [self.local_id, peer.id].contains(&entry.head.author()) {
-                peer.heads.ready.insert(index);
+            if [self.local_id, peer].contains(&entry.head.author()) {
+                state.heads.ready.insert(index);
             } else {
-                peer.announcements.ready.insert(index);
+                state.announcements.ready.insert(index);
             }
             self.links_with_output.insert(link);
         }
-        let member = peer.id;
-        self.peers.insert(link, peer);
-        self.report_later_run(link, &member);
-        if let Some(hash) = info_hash.filter(|hash| self.info_cache.is_pending(hash)) {
+        self.peers.insert(link, state);
+        self.report_later_run(link, &peer);
+
+        // H-12.5: the peer's bot info may still be missing because other neighbours have withheld
+        // it until no attempts were left. Its author can now be asked directly.
+        let info_hash = self.get(&peer).map(|entry| entry.head.state().info_hash);
+        if let Some(hash) = info_hash
+            && self.info_cache.is_pending(&hash)
+        {
             self.send(link, HeadMessage::GetInfo([hash].into()));
         }
+
         self.run_due_tasks();
     }
 
@@ -177,12 +183,14 @@ impl Heads {
         message: HeadMessage,
     ) -> Result<ReceiveStats, ForgedHead> {
         self.advance_time(now);
+
         let stats = if self.peers.contains_key(&link) {
             self.dispatch(link, message)
         } else {
             debug!(?link, "dropping HEAD message from unknown link");
             Ok(ReceiveStats::default())
         };
+
         self.expire_rollback_detection();
         self.run_due_tasks();
         stats
@@ -207,12 +215,16 @@ impl Heads {
     /// identifies that list. `members` must be sorted and should include this bot.
     pub fn set_members(&mut self, now: Now, epoch: Epoch, members: Arc<[BotId]>) {
         self.advance_time(now);
-        // H-10.3: HEADs of the new members may have been dropped before they were known.
+
+        // H-10.3: any HEAD of a new member that has already arrived was dropped as a stranger's, so
+        // it must be requested on every link.
         let added: Vec<MemberIndex> = (0..)
             .zip(members.iter())
             .filter(|(_, member)| self.table.index_of(member).is_none())
             .map(|(index, _)| index)
             .collect();
+
+        // The queues of the links refer to members by their index, which the new list changes.
         let remap = self.table.set_members(members);
         for (link, peer) in &mut self.peers {
             peer.remap(&remap);
@@ -221,6 +233,8 @@ impl Heads {
                 self.links_with_output.insert(*link);
             }
         }
+
+        // Forget the proofs and the bot info of former members, and report the new list in a HEAD.
         let table = &self.table;
         self.proofs
             .retain(|member, _| table.index_of(member).is_some());
@@ -246,6 +260,7 @@ impl Heads {
     pub(crate) fn shut_down(&mut self, now: Now) {
         self.advance_time(now);
         self.local.update(|state| state.is_stopped = true);
+        // H-3.3: the last HEAD is exempt from the limit of one per second.
         self.local.rate_limited_until = self.now.instant;
         self.run_due_tasks();
     }
@@ -256,7 +271,8 @@ impl Heads {
         self.advance_time(now);
         if now.wall.0.abs_diff(previous.0) > Self::MAX_SILENT_CLOCK_STEP_MS {
             self.local.is_changed = true;
-            // The next HEAD of another member may be five minutes away.
+            // A check for clock skew normally follows a received HEAD, but the next one may be five
+            // minutes away.
             self.clock.schedule(now.instant);
         }
         self.run_due_tasks();
@@ -300,11 +316,12 @@ impl Heads {
     /// Returns when [`Heads::handle_timeout`] is next due, or `None` if no timer is running.
     #[must_use]
     pub fn wake_at(&self) -> Option<Instant> {
-        let publish_at = self
-            .table
-            .index_of(&self.local_id)
-            .and_then(|_| self.local.wake_at());
+        // A bot that is not on its member list publishes no HEAD.
+        let is_member = self.table.index_of(&self.local_id).is_some();
+        let publish_at = self.local.wake_at().filter(|_| is_member);
+        // Without a link, there is nobody to ask for missing bot info.
         let info_retry_at = self.info_cache.wake_at().filter(|_| !self.peers.is_empty());
+
         [
             self.timers.wake_at(),
             info_retry_at,
@@ -331,7 +348,8 @@ impl Heads {
     /// Returns the newest HEAD of `member`, or `None` if none has been received.
     #[must_use]
     pub fn get(&self, member: &BotId) -> Option<HeadEntry> {
-        Some(self.to_entry(self.table.get(self.table.index_of(member)?)?))
+        let entry = self.table.get(self.table.index_of(member)?)?;
+        Some(self.to_entry(entry))
     }
 
     /// Returns the bot info that `member` publishes, or `None` if the member publishes none, or the
@@ -360,7 +378,7 @@ impl Heads {
         &self.local.state
     }
 
-    /// Adds the HEAD's age as of the last input.
+    /// Returns the public view of a table entry, with the HEAD's age as of the last input.
     fn to_entry(&self, entry: &TableEntry) -> HeadEntry {
         let age = Duration::from_secs(entry.age_at(self.now.instant).into());
         let offset = Duration::from_millis(self.now.wall.0.abs_diff(entry.head.time().0));

@@ -16,10 +16,13 @@ const MAX_QUEUED_MESSAGES: usize = 32;
 /// Maximum number of INFO messages that are queued per link.
 const MAX_QUEUED_INFO: usize = 1_024;
 
-/// The members about which a peer is to be sent something. It is looked up only when the link has
-/// capacity, so it is never outdated, and the queue cannot outgrow the member list.
+/// The members whose HEADs are to be sent, announced or requested on one link.
+///
+/// It holds indices instead of HEADs, and a HEAD is looked up only when the link has capacity. What
+/// is sent is thus never outdated, and the queue cannot outgrow the member list.
 #[derive(Default)]
 pub(super) struct MemberQueue {
+    /// The members that go into the next messages.
     pub(super) ready: BTreeSet<MemberIndex>,
     /// The members that wait for a timer.
     pub(super) waiting: BTreeSet<MemberIndex>,
@@ -55,8 +58,8 @@ pub(super) struct HeadPeer {
     pub(super) announcements: MemberQueue,
     /// The members whose HEADs are to be requested.
     pub(super) requests: MemberQueue,
-    /// The state of each recent author's rate limit on this link: the theoretical arrival time of
-    /// its next HEAD, ignoring the burst allowance (H-6.4).
+    /// The rate limit of each recent author on this link (H-6.4), as in the generic cell rate
+    /// algorithm: the time from which its next HEAD would be accepted if no burst were allowed.
     pub(super) next_accept_at: BTreeMap<BotId, Instant>,
     messages: VecDeque<HeadMessage>,
     info_queue: VecDeque<BotInfoHash>,
@@ -120,27 +123,29 @@ impl HeadPeer {
         if let Some(heads) = self.heads.take(MAX_HEADS_PER_MESSAGE, relayed) {
             return Some(HeadMessage::Heads(heads));
         }
+
         if let Some(authors) = self
             .requests
             .take(MAX_REQUESTED, |index| table.member(index))
         {
             return Some(HeadMessage::GetHeads(authors));
         }
-        // H-10.1: bots may hold different HEADs of an equivocator for good.
-        let id = |index| {
-            Some(
-                table
-                    .get(index)
-                    .filter(|entry| !entry.has_equivocated)?
-                    .id(),
-            )
+
+        // H-10.1: the HEAD of an incarnation that has equivocated is not announced. The peer may
+        // hold a different one for good, and would then request a HEAD that it has to refuse.
+        let announced_id = |index| match table.get(index) {
+            Some(entry) if !entry.has_equivocated => Some(entry.id()),
+            _ => None,
         };
-        if let Some(ids) = self.announcements.take(MAX_ANNOUNCED, id) {
+        if let Some(ids) = self.announcements.take(MAX_ANNOUNCED, announced_id) {
             return Some(HeadMessage::Announce(ids));
         }
+
         if let Some(message) = self.messages.pop_front() {
             return Some(message);
         }
+
+        // Skip bot info that has been evicted from the cache since it was queued.
         loop {
             let hash = self.info_queue.pop_front()?;
             if let Some(info) = info_cache.get(&hash) {

@@ -32,9 +32,12 @@ impl Heads {
         if *member == self.local_id || self.is_linked(member) {
             return Some(now);
         }
-        let by_head = (self.get(member))
+
+        // Otherwise it is the later of the time when the member sent its HEAD, and the time that
+        // this bot has noted. A noted time in the future comes from a wrong clock, and is ignored.
+        let by_head = self
+            .get(member)
             .map(|entry| UnixMillis(now.0.saturating_sub(entry.age.as_secs() * 1_000)));
-        // A time in the future was noted while the clock was wrong.
         let noted = self.local.last_seen.get(member).filter(|at| **at <= now);
         by_head.max(noted.copied())
     }
@@ -46,9 +49,11 @@ impl Heads {
         }
     }
 
-    /// Updates the times that are persisted, and forgets former members.
+    /// Updates the times at which the members were last seen, before those times are persisted, and
+    /// forgets former members.
     pub(super) fn note_last_seen(&mut self) {
-        // There is no member list before the first call of `set_members`, or during a recovery.
+        // There is no member list before the first call of `set_members`, or during a recovery. The
+        // stored times must survive that, although every bot then looks like a former member.
         if !self.members().is_empty() {
             let others = self.members().iter().filter(|id| **id != self.local_id);
             self.local.last_seen = others
@@ -66,7 +71,8 @@ impl HeadEntry {
     /// Returns `true` if the HEAD is recent, is not its author's last, and this bot has not lost
     /// its link with the author since. No relay can make this `false` (M-39).
     pub(crate) fn is_current(&self) -> bool {
-        // The first relay of a HEAD can overstate its age, but not change its signing time.
+        // The age is an unsigned hint, which the relay that delivers the HEAD can overstate. The
+        // signing time cannot be changed, so a recent one is accepted too.
         let is_recent = self.freshness() == Freshness::Fresh || self.is_dated_recently;
         is_recent && !self.is_link_lost && !self.head.state().is_stopped
     }

@@ -25,8 +25,10 @@ const REFRESH_INTERVAL: Duration = Duration::from_secs(300);
 const MIN_PUBLISH_INTERVAL: Duration = Duration::from_secs(1);
 /// Allowance for the error in the age of a HEAD, which each relay rounds down (H-8.1).
 const AGE_ERROR_SECS: u64 = 3;
-/// How long this bot waits before it supersedes another process with its key. That process must
-/// have run for longer than [`AGE_ERROR_SECS`] to recognise a duplicate in turn (H-8.2).
+/// How long this bot waits before it supersedes another process with its key (H-8.2).
+///
+/// The takeover also tells that process of the duplicate. If it had run for no longer than
+/// [`AGE_ERROR_SECS`], it would mistake the new HEAD for one from before its own start.
 const TAKEOVER_DELAY: Duration = Duration::from_secs(10);
 /// Minimum interval between two such takeovers (H-8.2).
 const TAKEOVER_INTERVAL: Duration = Duration::from_secs(600);
@@ -106,21 +108,28 @@ impl LocalHead {
             last_seen,
             ..
         } = stored.unwrap_or_default();
-        // Keep the oldest ranges, because a rollback precedes the restarts that follow it.
-        unknown_ranges.truncate(MAX_UNKNOWN_RANGES - 1);
+
         let last_incarnation = previous.map_or(0, |previous| previous.incarnation);
         let incarnation = next_incarnation(now.wall, last_incarnation, random);
-        // H-13: skip the next version, because that HEAD may have been sent before it was
-        // persisted.
-        let next = previous.map(|previous| HeadVersion {
-            seq: previous.seq.saturating_add(2),
-            ..previous
-        });
         let version = HeadVersion {
             incarnation,
             seq: 0,
         };
-        unknown_ranges.push(next.unwrap_or_default()..version);
+
+        // H-13: according to its stored state, this bot has signed nothing between the stored
+        // version and the new incarnation, so a HEAD in that range reveals a rollback. The version
+        // directly after the stored one is exempt: it may have been sent before it was persisted.
+        let first_unknown = match previous {
+            Some(previous) => HeadVersion {
+                seq: previous.seq.saturating_add(2),
+                ..previous
+            },
+            None => HeadVersion::default(),
+        };
+        // At the limit, keep the oldest ranges, because a rollback precedes the restarts after it.
+        unknown_ranges.truncate(MAX_UNKNOWN_RANGES - 1);
+        unknown_ranges.push(first_unknown..version);
+
         Self {
             state: HeadState::default(),
             version,
@@ -146,12 +155,16 @@ impl LocalHead {
 
     /// Returns when the next HEAD is due, or `None` while the incarnation is not durable.
     pub(super) fn wake_at(&self) -> Option<Instant> {
-        let at = if self.is_changed {
-            self.rate_limited_until
-        } else {
-            self.publish_at
-        };
-        self.is_durable.then_some(self.takeover_at.unwrap_or(at))
+        if !self.is_durable {
+            return None;
+        }
+
+        Some(match self.takeover_at {
+            // H-8.2: no HEAD is signed before a pending takeover.
+            Some(takeover_at) => takeover_at,
+            None if self.is_changed => self.rate_limited_until,
+            None => self.publish_at,
+        })
     }
 }
 
@@ -165,6 +178,7 @@ impl Heads {
         self.persist_version();
     }
 
+    /// Requests a write of the current [`StoredHead`].
     fn persist_version(&mut self) {
         self.note_last_seen();
         let stored = StoredHead {
@@ -189,18 +203,29 @@ impl Heads {
         if self.local.wake_at().is_none_or(|at| at > now) {
             return;
         }
+
+        // H-8.2: what is due is the takeover from another process with this bot's key, whose HEAD
+        // is in the table. The next HEAD follows once the new incarnation is durable.
         if self.local.takeover_at.is_some() {
             self.local.last_takeover_at = Some(now);
-            let other = self.table.get(index).map(|entry| entry.head.version());
-            return self.start_incarnation_after(other.unwrap_or(self.local.version).incarnation);
+            let superseded = match self.table.get(index) {
+                Some(entry) => entry.head.version(),
+                None => self.local.version,
+            };
+            self.start_incarnation_after(superseded.incarnation);
+            return;
         }
+
         self.local.is_changed = false;
         self.local.version.seq = self.local.version.seq.saturating_add(1);
-        // From 90 % to 110 % of the interval, so that bots which started together drift apart.
+
+        // Schedule the next refresh after 90 % to 110 % of the interval, so that bots which started
+        // together drift apart.
         let jitter_range = u64::try_from(REFRESH_INTERVAL.as_nanos() / 5).unwrap_or(u64::MAX);
         self.local.publish_at =
             now + REFRESH_INTERVAL * 9 / 10 + Duration::from_nanos(self.random.below(jitter_range));
         self.local.rate_limited_until = now + MIN_PUBLISH_INTERVAL;
+
         let LocalHead { version, state, .. } = &self.local;
         let head = Head::sign(
             self.local_id,
@@ -211,14 +236,19 @@ impl Heads {
             &*self.signer,
         );
         self.table
-            .set(index, TableEntry::new(head, now, (0, 0), None));
-        // H-2.3: the HEAD does not wait for this write, on which no guarantee depends.
+            .set(index, TableEntry::new(head, now, 0, 0, None));
+
+        // H-2.3: the HEAD does not wait for this write. A restart begins a new incarnation, so it
+        // cannot repeat this version even if the write is lost.
         self.persist_version();
+
         // H-4.1: even a refresh is pushed, because no neighbour can have it yet.
         for (link, peer) in &mut self.peers {
             peer.heads.ready.insert(index);
             self.links_with_output.insert(*link);
         }
+
+        // The replaced HEAD may have been the last reference to this bot's previous bot info.
         self.evict_unreferenced_info();
     }
 
@@ -228,6 +258,7 @@ impl Heads {
         if self.local.unknown_ranges.is_empty() {
             return;
         }
+
         let now = self.now.instant;
         let ends_at = *self
             .local
@@ -259,11 +290,14 @@ impl Heads {
         if !is_unknown {
             return Ok(());
         }
+
+        // Any peer can make up a HEAD with such a version, so it counts only if it is authentic.
         let head = raw.into_head();
         if !head.verify(&self.community, &*self.crypto) {
             debug!("rejecting HEAD with own id and invalid signature");
             return Err(ForgedHead);
         }
+
         warn!(?head, "stored state was rolled back or lost");
         // One report covers all that the bot has forgotten so far.
         self.local.unknown_ranges.clear();
@@ -288,16 +322,21 @@ impl Heads {
     pub(super) fn handle_newer_own_head(&mut self, head: Head, age: u32) {
         let HeadVersion { incarnation, .. } = head.version();
         let uptime_secs = self.now.instant.since(self.local.started_at).as_secs();
-        if u64::from(age) + AGE_ERROR_SECS >= uptime_secs {
-            // H-8.1: the HEAD predates this run, so the state was lost and the clock went back.
+        let predates_this_run = u64::from(age) + AGE_ERROR_SECS >= uptime_secs;
+
+        if predates_this_run {
+            // H-8.1: an earlier run had a greater incarnation, so the stored state was lost and the
+            // clock went back. The members ignore this run's HEADs until it supersedes that one.
             warn!(?head, "stored state was rolled back or lost");
             self.start_incarnation_after(incarnation);
             self.notify(HeadEvent::RollbackDetected { head: head.into() });
         } else if head.state().is_stopped {
-            // H-8.3
+            // H-8.3: another process has used the key during this run, but it has stopped, so there
+            // is no reason to wait.
             self.start_incarnation_after(incarnation);
         } else {
-            // H-8.2: the HEAD was signed during this run.
+            // H-8.2: another process is running with this key. Takeovers are delayed and spaced
+            // out, or the two processes would supersede each other without pause.
             warn!(?head, "another process is using this bot's key");
             let earliest = self.local.last_takeover_at.map(|at| at + TAKEOVER_INTERVAL);
             let takeover_at = (self.now.instant + TAKEOVER_DELAY).max(earliest.unwrap_or_default());

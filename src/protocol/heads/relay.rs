@@ -42,7 +42,8 @@ impl RelayTimers {
 
 /// Returns `true` if `new` changes nothing that other bots need to know at once (H-7.1).
 ///
-/// A new epoch is no news: every member has one after each block.
+/// A new epoch does not count as such a change. Every member has one after each block of the
+/// ledger, so each block would otherwise flood a HEAD of every member.
 pub(super) fn is_refresh(previous: &HeadEntry, new: &HeadEntry) -> bool {
     previous.is_online()
         && new.is_online()
@@ -54,9 +55,11 @@ pub(super) fn is_refresh(previous: &HeadEntry, new: &HeadEntry) -> bool {
 impl Heads {
     /// Queues the new HEAD of the member at `index` on all links except `from`.
     pub(super) fn schedule_relay(&mut self, from: LinkId, index: MemberIndex, is_refresh: bool) {
-        let (now, author) = (self.now.instant, self.table.member(index));
+        let now = self.now.instant;
+        let author = self.table.member(index);
         for (_, peer) in self.peers.iter_mut().filter(|(link, _)| **link != from) {
-            // The author lacks the HEAD only if another process has signed it (H-8).
+            // A HEAD is never pushed to its own author, which normally has it. It is announced to
+            // the author all the same, in case another process with that key has signed it (H-8).
             if is_refresh || Some(peer.id) == author {
                 peer.announcements.waiting.insert(index);
                 self.timers.announce_at.get_or_insert_with(|| {
@@ -82,6 +85,8 @@ impl Heads {
     /// Releases the batches whose delay has elapsed.
     pub(super) fn relay(&mut self) {
         let now = self.now.instant;
+
+        // If `timer` has expired, clears it and releases the queue that `of` selects, on each link.
         let mut release = |timer: &mut Option<Instant>,
                            of: fn(&mut HeadPeer) -> &mut MemberQueue| {
             if timer.take_if(|at| *at <= now).is_none() {
@@ -93,6 +98,7 @@ impl Heads {
                 }
             }
         };
+
         release(&mut self.timers.push_at, |peer| &mut peer.heads);
         release(&mut self.timers.announce_at, |peer| &mut peer.announcements);
         release(&mut self.timers.retry_at, |peer| &mut peer.requests);
@@ -100,15 +106,18 @@ impl Heads {
 
     /// Requests the announced HEADs that differ from the stored ones (H-10.2).
     ///
-    /// Each announcer is asked until the HEAD has arrived, so no request needs a timeout.
+    /// Every neighbour that announces a missing HEAD is asked for it, even if another already was.
+    /// One that does not respond thus holds nothing up, and no request needs a timeout.
     pub(super) fn handle_announcement(&mut self, from: LinkId, ids: &[HeadId]) {
         for id in ids {
+            // An id has only a prefix of its author's id, which several members may share.
             for index in self.table.indices_with_prefix(id.author_prefix()) {
                 let stored = self.table.get(index);
                 let has_equivocated = stored.is_some_and(|entry| entry.has_equivocated);
                 let Some(peer) = self.peers.get_mut(&from) else {
                     return;
                 };
+
                 if stored.map(TableEntry::id) != Some(*id) {
                     peer.requests.ready.insert(index);
                     self.links_with_output.insert(from);
@@ -116,6 +125,7 @@ impl Heads {
                     // H-9.3: a peer that announces an equivocator's HEAD lacks the proof.
                     self.send_proof(from, index);
                 } else {
+                    // H-7.4: the peer has the stored HEAD, so it need not be told of it.
                     peer.mark_as_known(index);
                 }
             }

@@ -78,8 +78,9 @@ pub struct HeadState {
 
 /// The part of a HEAD that its signature covers.
 struct HeadBody {
-    /// A prefix would not do: an attacker can generate two keys that share one, and a valid HEAD of
-    /// one key would then look forged to a bot that takes it for the other's.
+    /// The full id, although a prefix would be shorter. An attacker can generate two keys with the
+    /// same prefix. A valid HEAD of one would look forged to a bot that knows only the other, and
+    /// that bot would close its link with an honest relay.
     author: BotId,
     version: HeadVersion,
     epoch: Epoch,
@@ -128,6 +129,7 @@ impl Head {
             last_post: state.last_post,
         }
         .encoded();
+
         let signature = signer.sign(&signed_bytes(community, &body));
         body.extend_from_slice(&signature);
         Self {

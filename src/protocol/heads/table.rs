@@ -34,15 +34,14 @@ pub(super) struct TableEntry {
 }
 
 impl TableEntry {
-    /// Creates a table entry for a HEAD. `hints` holds the hop count and the age in seconds with
-    /// which it arrived.
+    /// Creates a table entry for a HEAD that has arrived with this hop count and age in seconds.
     pub(super) fn new(
         head: Head,
         received_at: Instant,
-        hints: (u8, u32),
+        hops: u8,
+        age: u32,
         via: Option<BotId>,
     ) -> Self {
-        let (hops, age) = hints;
         Self {
             head,
             received_at,
@@ -69,10 +68,13 @@ impl TableEntry {
     /// Returns the HEAD with the hop count and age to send to a peer at `now` (H-14).
     pub(super) fn to_relayed(&self, now: Instant) -> RelayedHead {
         let hops = if self.via.is_none() {
+            // This bot is the author.
             0
         } else if self.is_link_lost || self.hops == RelayedHead::NO_ROUTE {
+            // Tell the peer that this bot, or an earlier relay, has lost its link with the author.
             RelayedHead::NO_ROUTE
         } else {
+            // A long route must not be mistaken for a lost link.
             (self.hops + 1).min(RelayedHead::NO_ROUTE - 1)
         };
         RelayedHead {
@@ -101,6 +103,8 @@ impl HeadTable {
     ) -> impl Fn(MemberIndex) -> Option<MemberIndex> + use<> {
         invariant!(members.is_sorted(), "members must be sorted by id");
         let previous = core::mem::replace(&mut self.members, members.clone());
+
+        // Move each remaining member's HEAD to its index in the new list.
         let mut entries: Vec<Option<Box<TableEntry>>> = Vec::new();
         entries.resize_with(members.len(), || None);
         for entry in core::mem::take(&mut self.entries).into_iter().flatten() {
@@ -109,6 +113,7 @@ impl HeadTable {
             }
         }
         self.entries = entries;
+
         move |index| {
             let member = previous.get(index as usize)?;
             members

@@ -53,6 +53,7 @@ impl Heads {
             }
             HeadMessage::GetInfo(hashes) => {
                 for hash in hashes {
+                    // Bot info that this bot is still fetching is forwarded when it arrives.
                     if self.info_cache.serve(&hash, from).is_some() {
                         self.send_info(from, hash);
                     }
@@ -63,81 +64,122 @@ impl Heads {
         Ok(ReceiveStats::default())
     }
 
-    /// Validates each HEAD of a HEADS message, running the cheapest checks first (H-6).
+    /// Handles each HEAD of a HEADS message, and counts the new ones and the duplicates.
     fn handle_heads(
         &mut self,
         from: LinkId,
-        relayed: &[RelayedHead],
+        heads: &[RelayedHead],
     ) -> Result<ReceiveStats, ForgedHead> {
-        let mut stats = ReceiveStats::default();
+        // Forget the rate limits that have fully recovered. A time in the past would otherwise
+        // credit its author with more than one burst.
         if let Some(peer) = self.peers.get_mut(&from) {
             let now = self.now.instant;
             peer.next_accept_at.retain(|_, at| *at > now);
         }
-        for relayed in relayed {
-            // H-6.1: an unknown author is not an error, because member lists can differ briefly.
-            let Some(index) = self.table.index_of(&relayed.head.author()) else {
-                debug!(?from, "dropping HEAD from non-member");
-                continue;
-            };
-            let version = relayed.head.version();
-            if self.table.member(index) == Some(self.local_id) {
-                self.check_for_rollback(&relayed.head)?;
-                if version < self.local.version {
-                    trace!(?from, "dropping superseded own HEAD");
-                    continue;
-                }
-            }
-            if self.has_equivocated(index, version) {
-                // H-6.2, H-9.3: a peer that still relays this incarnation does not have the proof.
-                debug!(?from, "dropping HEAD of an incarnation that equivocated");
-                self.send_proof(from, index);
-                continue;
-            }
-            let stored = self.table.get(index).map(|entry| entry.head.version());
-            if stored <= Some(version)
-                && let Some(peer) = self.peers.get_mut(&from)
-            {
-                peer.mark_as_known(index);
-            }
-            let stored = self
-                .table
-                .get(index)
-                .map(|entry| (entry.head.version(), Some(entry.hops)));
-            let ordering = compare_heads(stored, (version, Some(relayed.hops)));
-            match self.table.get(index) {
-                // H-6.3: only a newer HEAD can be accepted.
-                Some(_) if ordering == HeadOrder::Older => {
-                    trace!(?from, ?version, "dropping outdated HEAD");
-                }
-                Some(entry) if ordering != HeadOrder::Newer => {
-                    trace!(?from, ?version, "dropping HEAD with known version");
-                    stats.duplicates += 1;
-                    let other = relayed.head.into_head();
-                    if other.body() != entry.head.body() {
-                        // H-9: the same version with different contents is equivocation.
-                        let proof = [*entry.head.as_bytes(), relayed.head.0].map(RawHead);
-                        self.handle_proof(from, proof)?;
-                        self.send_proof(from, index);
-                    } else if ordering == HeadOrder::FewerHops
-                        && let Some(entry) = self.table.get_mut(index)
-                    {
-                        // H-14.1: remember the shorter route, but do not relay a duplicate.
-                        entry.hops = relayed.hops;
-                    }
-                }
-                _ if self.is_within_rate_limit(from, index, &relayed.head.author()) => {
-                    self.accept_head(from, index, relayed)?;
-                    stats.new += 1;
-                }
-                _ => {
-                    // H-6.4: the author publishes too often.
-                    debug!(?from, ?version, "dropping HEAD: author exceeds rate limit");
-                    self.schedule_retry(from, index);
-                }
-            }
+
+        let mut stats = ReceiveStats::default();
+        for relayed in heads {
+            self.handle_head(from, relayed, &mut stats)?;
         }
         Ok(stats)
+    }
+
+    /// Validates one received HEAD, and accepts it if it is newer than the stored one (H-6).
+    ///
+    /// The cheapest checks run first, so most HEADs that are dropped cost no verification of a
+    /// signature.
+    fn handle_head(
+        &mut self,
+        from: LinkId,
+        relayed: &RelayedHead,
+        stats: &mut ReceiveStats,
+    ) -> Result<(), ForgedHead> {
+        // H-6.1: an unknown author is not an error, because member lists can differ briefly.
+        let author = relayed.head.author();
+        let Some(index) = self.table.index_of(&author) else {
+            debug!(?from, "dropping HEAD from non-member");
+            return Ok(());
+        };
+        let version = relayed.head.version();
+
+        // An old HEAD of this bot matters only as evidence that its stored state was rolled back
+        // (H-13). A newer one is accepted like any other, and then leads to a takeover (H-8).
+        if author == self.local_id {
+            self.check_for_rollback(&relayed.head)?;
+            if version < self.local.version {
+                trace!(?from, "dropping superseded own HEAD");
+                return Ok(());
+            }
+        }
+
+        // H-6.2, H-9.3: the HEADs of an incarnation that has equivocated are refused. A peer that
+        // still relays one does not have the proof yet.
+        if self.has_equivocated(index, version) {
+            debug!(?from, "dropping HEAD of an incarnation that equivocated");
+            self.send_proof(from, index);
+            return Ok(());
+        }
+
+        let stored = self
+            .table
+            .get(index)
+            .map(|entry| (entry.head.version(), Some(entry.hops)));
+        let ordering = compare_heads(stored, (version, Some(relayed.hops)));
+
+        // H-7.4: a peer that has the stored version or a newer one need not be told of it.
+        if ordering != HeadOrder::Older
+            && let Some(peer) = self.peers.get_mut(&from)
+        {
+            peer.mark_as_known(index);
+        }
+
+        // H-6.3: only a newer HEAD can be accepted.
+        match ordering {
+            HeadOrder::Older => {
+                trace!(?from, ?version, "dropping outdated HEAD");
+            }
+            HeadOrder::Duplicate | HeadOrder::FewerHops => {
+                trace!(?from, ?version, "dropping HEAD with known version");
+                stats.duplicates += 1;
+                self.handle_known_version(from, index, relayed)?;
+            }
+            HeadOrder::Newer if self.is_within_rate_limit(from, index, &author) => {
+                self.accept_head(from, index, relayed)?;
+                stats.new += 1;
+            }
+            HeadOrder::Newer => {
+                // H-6.4, H-10.4: the peer will not offer this HEAD again, although it may be the
+                // author's latest. It is therefore requested later.
+                debug!(?from, ?version, "dropping HEAD: author exceeds rate limit");
+                self.schedule_retry(from, index);
+            }
+        }
+        Ok(())
+    }
+
+    /// Handles a HEAD that has the same version as the stored one of the member at `index`.
+    fn handle_known_version(
+        &mut self,
+        from: LinkId,
+        index: MemberIndex,
+        relayed: &RelayedHead,
+    ) -> Result<(), ForgedHead> {
+        let Some(entry) = self.table.get_mut(index) else {
+            return Ok(());
+        };
+
+        let received = relayed.head.into_head();
+        if received.body() != entry.head.body() {
+            // H-9: the same version with different contents is equivocation. `handle_proof` floods
+            // the proof on the other links only, but the sender may know just one of the two HEADs.
+            let proof = [*entry.head.as_bytes(), relayed.head.0].map(RawHead);
+            self.handle_proof(from, proof)?;
+            self.send_proof(from, index);
+        } else if relayed.hops < entry.hops {
+            // H-14.1: remember the shorter route, but do not relay a duplicate.
+            entry.hops = relayed.hops;
+        }
+        Ok(())
     }
 
     /// Returns `true` if the rate limit allows accepting another HEAD of `author`, the member at
@@ -147,31 +189,39 @@ impl Heads {
     /// forgeries nor replays of old HEADs can silence a member.
     fn is_within_rate_limit(&self, from: LinkId, index: MemberIndex, author: &BotId) -> bool {
         let now = self.now.instant;
+
+        // H-9.2: an author that has just equivocated is suspended on all links.
+        let entry = self.table.get(index);
+        if entry.is_some_and(|entry| entry.suspended_until > now) {
+            return false;
+        }
+
+        // Each accepted HEAD moves `next_accept_at` one interval ahead. A burst is allowed by
+        // letting that time run a few intervals ahead of the clock.
         let peer = self.peers.get(&from);
         let next_accept_at = peer.and_then(|peer| peer.next_accept_at.get(author));
-        let entry = self.table.get(index);
-        entry.is_none_or(|entry| entry.suspended_until <= now)
-            && next_accept_at.is_none_or(|at| *at <= now + ACCEPT_INTERVAL * (ACCEPT_BURST - 1))
+        let burst_allowance = ACCEPT_INTERVAL * (ACCEPT_BURST - 1);
+        next_accept_at.is_none_or(|at| *at <= now + burst_allowance)
     }
 
     /// Returns `true` if this bot holds proof that the member at `index` equivocated in the given
     /// incarnation (run between restarts) or a later one.
     fn has_equivocated(&self, index: MemberIndex, version: HeadVersion) -> bool {
-        let proof = self
-            .table
-            .member(index)
-            .and_then(|member| self.proofs.get(&member));
-        proof.is_some_and(|([one, _], _)| version.incarnation <= one.version().incarnation)
+        self.proof_against(index)
+            .is_some_and(|[one, _]| version.incarnation <= one.version().incarnation)
+    }
+
+    /// Returns the stored equivocation proof against the member at `index`.
+    fn proof_against(&self, index: MemberIndex) -> Option<&[Head; 2]> {
+        let (proof, _) = self.proofs.get(&self.table.member(index)?)?;
+        Some(proof)
     }
 
     /// Sends the stored equivocation proof against the member at `index` on the link `to`, if there
     /// is one.
     pub(super) fn send_proof(&mut self, to: LinkId, index: MemberIndex) {
-        let proof = self
-            .table
-            .member(index)
-            .and_then(|member| self.proofs.get(&member));
-        if let Some(proof) = proof.map(|(proof, _)| proof.map(|head| RawHead(*head.as_bytes()))) {
+        if let Some(proof) = self.proof_against(index) {
+            let proof = proof.map(|head| RawHead(*head.as_bytes()));
             self.send(to, HeadMessage::Proof(proof.into()));
         }
     }
@@ -195,9 +245,12 @@ impl Heads {
             debug!(?from, author = %member, "rejecting HEAD with invalid signature");
             return Err(ForgedHead);
         }
+
+        // Store the HEAD. A hop count of `NO_ROUTE` would make its author count as offline, but is
+        // only a relay's unsigned claim. It is believed only if this bot has no other HEAD of that
+        // author (H-14.3).
         let now = self.now.instant;
         let previous = self.get(&member);
-        // H-14.3: only a bot that knows nothing of the author itself believes that it has gone.
         let hops = match previous {
             Some(_) => relayed.hops.min(RelayedHead::NO_ROUTE - 1),
             None => relayed.hops,
@@ -205,12 +258,18 @@ impl Heads {
         let via = self.peers.get(&from).map_or(member, |peer| peer.id);
         self.table.set(
             index,
-            TableEntry::new(head, now, (hops, relayed.age), Some(via)),
+            TableEntry::new(head, now, hops, relayed.age, Some(via)),
         );
+
+        // H-6.4: the HEAD counts towards its author's rate limit on this link.
         if let Some(peer) = self.peers.get_mut(&from) {
             let at = peer.next_accept_at.entry(member).or_insert(now);
             *at = *at + ACCEPT_INTERVAL;
         }
+
+        // A newer HEAD with this bot's own key means that its state was lost, or that another
+        // process uses the key (H-8). Another member's HEAD is a sample for the check of the local
+        // clock, and may show that its author has restarted with too small an incarnation.
         if member == self.local_id {
             self.handle_newer_own_head(head, relayed.age);
         } else {
@@ -218,6 +277,8 @@ impl Heads {
             self.note_run(head);
             self.report_later_run(from, &member);
         }
+
+        // Pass the HEAD on to the other neighbours, and report what it has changed.
         if let Some(entry) = self.get(&member) {
             let previous = previous.as_ref();
             let is_refresh = previous.is_some_and(|previous| is_refresh(previous, &entry));
@@ -235,8 +296,12 @@ impl Heads {
         previous: Option<&HeadEntry>,
         entry: &HeadEntry,
     ) {
-        let (member, state) = (entry.head.author(), entry.head.state());
+        let member = entry.head.author();
+        let state = entry.head.state();
         let old = previous.map(|previous| previous.head.state());
+
+        // A member's presence is the incarnation in which it is online, so a restart is a change
+        // even if the member was never seen offline.
         let online_run = |entry: &HeadEntry| {
             let incarnation = entry.head.version().incarnation;
             entry.is_online().then_some(incarnation)
@@ -244,10 +309,15 @@ impl Heads {
         if member != self.local_id && previous.and_then(online_run) != online_run(entry) {
             self.notify(HeadEvent::PresenceChanged { member });
         }
+
+        // P-19: the number of the member's latest post reveals posts that this bot has missed.
         if member != self.local_id && old.map_or(0, |old| old.last_post) != state.last_post {
             self.outbox
                 .push_back(HeadAction::PostsReported { author: member });
         }
+
+        // If the member refers to other bot info than before, the previous one may now be unused.
+        // The new one is reported here if it is already cached, and otherwise when it arrives.
         if old.is_none_or(|old| old.info_hash != state.info_hash) {
             if old.is_some_and(|old| old.info_hash != BotInfoHash::NONE) {
                 self.evict_unreferenced_info();
@@ -256,11 +326,16 @@ impl Heads {
                 self.notify(HeadEvent::InfoAvailable { member });
             }
         }
-        // H-12.5: a relay that is always first could otherwise withhold the bot info.
+
+        // Request the bot info unless it is cached, from its author if there is a link with it. A
+        // relay that always delivers the HEAD first could otherwise withhold it (H-12.5).
         let direct = self.peers.iter().find(|(_, peer)| peer.id == member);
         let source = direct.map_or(from, |(link, _)| *link);
         self.info_cache
             .request(self.now.instant, state.info_hash, source, member);
+
+        // A member at another ledger height is merely ahead or behind. Another id at the same
+        // height is a real disagreement, which is reported once for each epoch of that member.
         let local_epoch = self.local.state.epoch;
         let disagrees =
             state.epoch.height == local_epoch.height && state.epoch.id != local_epoch.id;
@@ -280,17 +355,20 @@ impl Heads {
     fn handle_proof(&mut self, from: LinkId, mut proof: [RawHead; 2]) -> Result<(), ForgedHead> {
         // H-9.1: the canonical order makes the proof identical at every bot.
         proof.sort_unstable_by_key(|head| head.0);
-        let index = self
-            .table
-            .index_of(&proof[0].author())
-            .filter(|_| proof[0].author() == proof[1].author());
-        let Some(member) = index.and_then(|index| self.table.member(index)) else {
-            debug!(?from, "dropping proof whose HEADs are not from one member");
-            return Ok(());
+
+        let member = proof[0].author();
+        let index = match self.table.index_of(&member) {
+            Some(index) if proof[1].author() == member => index,
+            _ => {
+                debug!(?from, "dropping proof whose HEADs are not from one member");
+                return Ok(());
+            }
         };
         let [one, other] = proof.map(RawHead::into_head);
         let now = self.now.instant;
-        // H-9.4: accept at most one proof per author and minute.
+
+        // H-9.4: an author can make any number of proofs against itself, and each would be flooded.
+        // A further one counts only if it is about a later incarnation, and at most once a minute.
         let is_known = self
             .proofs
             .get(&member)
@@ -298,7 +376,8 @@ impl Heads {
                 known.version().incarnation >= one.version().incarnation
                     || now < *received_at + EQUIVOCATION_PENALTY
             });
-        if is_known || one.version() != other.version() || one.body() == other.body() {
+        let is_conflict = one.version() == other.version() && one.body() != other.body();
+        if is_known || !is_conflict {
             trace!(?from, %member, "dropping known or non-conflicting proof");
             return Ok(());
         }
@@ -306,17 +385,23 @@ impl Heads {
             debug!(?from, %member, "dropping proof: too many are stored");
             return Ok(());
         }
+
+        // The signatures are verified last, because that is the expensive check.
         let verify = |head: &Head| head.verify(&self.community, &*self.crypto);
         if !verify(&one) || !verify(&other) {
             debug!(?from, %member, "rejecting proof with invalid signature");
             return Err(ForgedHead);
         }
+
+        // H-9.2: refuse the HEADs of this incarnation from now on. Also suspend the author for a
+        // minute, which it cannot evade by starting a new incarnation.
         self.proofs.insert(member, ([one, other], now));
-        // H-9.2: suspend the author for a minute, even if it starts a new incarnation.
-        if let Some(entry) = index.and_then(|index| self.table.get_mut(index)) {
+        if let Some(entry) = self.table.get_mut(index) {
             entry.has_equivocated |= entry.head.version().incarnation <= one.version().incarnation;
             entry.suspended_until = now + EQUIVOCATION_PENALTY;
         }
+
+        // H-9.1: flood the proof, so that every bot refuses this incarnation.
         let others: Vec<LinkId> = self
             .peers
             .keys()
@@ -340,6 +425,7 @@ impl Heads {
             debug!("dropping unrequested bot info");
             return;
         };
+
         for link in waiting {
             self.send_info(link, hash);
         }
