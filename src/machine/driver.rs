@@ -24,6 +24,7 @@ pub(super) trait Standalone: StateMachine + Sized {
     /// Starts to use a link, as far as its peer and kind allow. May set its deadline.
     fn open_link(&mut self, now: Now, id: LinkId, link: &mut PeerLink);
 
+    /// Decodes and handles a message from a link. An error closes that link.
     fn receive(
         &mut self,
         now: Now,
@@ -35,16 +36,20 @@ pub(super) trait Standalone: StateMachine + Sized {
     /// Notes that the host has lost its last member link with `peer`.
     fn lose_peer(&mut self, _peer: BotId) {}
 
-    /// Notes that the wall clock was expected to show another time than it does `now`.
+    /// Notes that the wall clock has jumped: it shows the time in `now` instead of `expected`.
     fn set_clock(&mut self, _now: Now, _expected: UnixMillis) {}
 
+    /// Queues the last messages and writes before the host drops the state machine.
     fn stop(&mut self, now: Now);
 
     /// Executes the state machine's next action. Returns `None` if it has none.
     fn step(driver: &mut Driver<Self>) -> Option<()>;
 }
 
-/// Keeps the clock below its maximum, so that a deadline that has saturated there never fires.
+/// Keeps the monotonic clock below its maximum.
+///
+/// A deadline that overflows saturates at that maximum. If the clock could reach it, such a
+/// deadline would be due again as soon as it was set.
 pub(super) fn clamp(now: Now) -> Now {
     let instant = now.instant.min(Instant::from_nanos(u64::MAX - 1));
     Now { instant, ..now }
@@ -59,12 +64,14 @@ pub(super) struct PeerLink {
     pub(super) closes_at: Option<Instant>,
 }
 
+/// A state machine with its open links, and the actions that its host has yet to poll.
 pub(super) struct Driver<M: Standalone> {
     pub(super) machine: M,
     pub(super) local_id: BotId,
     /// The time of the latest input.
     pub(super) now: Now,
     pub(super) links: BTreeMap<LinkId, PeerLink>,
+    /// The id of the latest write that was requested from the host.
     last_write: u64,
     has_stopped: bool,
     actions: VecDeque<GossipAction<M::Event>>,
@@ -81,10 +88,13 @@ impl<M: Standalone> Driver<M> {
             has_stopped: false,
             actions: VecDeque::new(),
         };
+        // Collect the actions that the state machine has queued while it was created.
         driver.run(now, |_| {});
         driver
     }
 
+    /// Checks an input, and applies it unless it is a mistake of the host or comes after the
+    /// shutdown. An input that is rejected changes nothing, not even the time.
     pub(super) fn handle(&mut self, now: Now, input: GossipInput) -> Result<(), UsageError> {
         match &input {
             GossipInput::Message(..) | GossipInput::Timeout | GossipInput::ShutDown
@@ -98,7 +108,7 @@ impl<M: Standalone> Driver<M> {
             GossipInput::LinkUp { peer, .. } if *peer == self.local_id => {
                 Err(UsageError::InvalidArgument("the peer is this bot itself"))
             }
-            // A handshake can complete at any time, so this is no mistake of the host.
+            // A handshake can complete just after the shutdown, so this is no mistake of the host.
             &GossipInput::LinkUp { link, .. } if self.has_stopped => {
                 let reason = CloseReason::Local(CloseCode::GoingAway);
                 self.actions
@@ -108,6 +118,7 @@ impl<M: Standalone> Driver<M> {
             GossipInput::Persisted(id) if id.0 > self.last_write => {
                 Err(UsageError::InvalidArgument("no write has this id"))
             }
+            // Backpressure: peers must not grow the queue of a host that does not poll.
             GossipInput::Message(..) if self.actions.len() >= MAX_UNPOLLED => Err(UsageError::Busy),
             _ => {
                 self.run(now, |driver| driver.apply(input));
@@ -137,15 +148,21 @@ impl<M: Standalone> Driver<M> {
 
     /// Advances the clocks, makes `call`, and queues all actions that result.
     pub(super) fn run<R>(&mut self, now: Now, call: impl FnOnce(&mut Self) -> R) -> R {
+        // The monotonic clock never moves backwards, whatever the host passes.
         let instant = self.now.instant.max(clamp(now).instant);
         let previous = WallClock {
             sampled_at: self.now.instant,
             sample: self.now.wall,
         };
         self.now = Now { instant, ..now };
-        if previous.at(instant) != now.wall {
-            self.machine.set_clock(self.now, previous.at(instant));
+
+        // Both clocks normally advance together. The state machine is told of any difference, and
+        // decides whether it is large enough to mean that the wall clock was set.
+        let expected = previous.at(instant);
+        if expected != now.wall {
+            self.machine.set_clock(self.now, expected);
         }
+
         let result = call(self);
         while M::step(self).is_some() {}
         result
@@ -172,6 +189,7 @@ impl<M: Standalone> Driver<M> {
         self.actions.push_back(GossipAction::Notify(event));
     }
 
+    /// Stops using `link` and asks the host to close it, unless it is already gone.
     pub(super) fn close(&mut self, link: LinkId, reason: CloseReason) {
         if self.links.remove(&link).is_some() {
             self.machine.handle_link_down(self.now, link);
@@ -185,6 +203,7 @@ impl<M: Standalone> Driver<M> {
         links.any(|link| link.peer == peer && link.kind == LinkKind::Member)
     }
 
+    /// Passes an input that [`Self::handle`] has checked to the state machine.
     fn apply(&mut self, input: GossipInput) {
         let now = self.now;
         match input {
@@ -197,40 +216,58 @@ impl<M: Standalone> Driver<M> {
                 self.machine.open_link(now, link, &mut state);
                 self.links.insert(link, state);
             }
-            GossipInput::LinkDown(id) => {
-                self.actions.retain(|action| match action {
-                    GossipAction::Send { link, .. } | GossipAction::CloseLink { link, .. } => {
-                        *link != id
-                    }
-                    _ => true,
-                });
-                if let Some(link) = self.links.remove(&id) {
-                    if link.kind == LinkKind::Member && !self.has_member_link(link.peer) {
-                        self.machine.lose_peer(link.peer);
-                    }
-                    self.machine.handle_link_down(now, id);
-                }
-            }
-            GossipInput::Message(id, bytes) => {
-                if let Some(&link) = self.links.get(&id)
-                    && !(link.kind == LinkKind::Member && MessageKind::is_unknown(&bytes))
-                    && let Err(error) = self.machine.receive(now, id, link, &bytes)
-                {
-                    self.close(id, error.into());
-                }
-            }
+            GossipInput::LinkDown(id) => self.handle_link_down(id),
+            GossipInput::Message(id, bytes) => self.handle_message(id, &bytes),
             GossipInput::Persisted(id) => self.machine.handle_persisted(now, id.0),
             GossipInput::Timeout => {
-                for (id, link) in self.links.clone() {
-                    if link.closes_at.is_some_and(|at| at <= now.instant) {
-                        self.close(id, CloseReason::Local(CloseCode::UnknownMember));
-                    }
-                }
+                self.close_expired_links();
                 self.machine.handle_timeout(now);
             }
             GossipInput::ShutDown => {
                 self.has_stopped = true;
                 self.machine.stop(now);
+            }
+        }
+    }
+
+    fn handle_link_down(&mut self, id: LinkId) {
+        // The host can no longer execute the actions for this link.
+        self.actions.retain(|action| match action {
+            GossipAction::Send { link, .. } | GossipAction::CloseLink { link, .. } => *link != id,
+            _ => true,
+        });
+
+        let Some(link) = self.links.remove(&id) else {
+            return;
+        };
+        // Two bots can have several links. The peer is lost only with the last member link.
+        if link.kind == LinkKind::Member && !self.has_member_link(link.peer) {
+            self.machine.lose_peer(link.peer);
+        }
+        self.machine.handle_link_down(self.now, id);
+    }
+
+    fn handle_message(&mut self, id: LinkId, bytes: &Bytes) {
+        // The link may have been closed by an action that the host has not executed yet.
+        let Some(&link) = self.links.get(&id) else {
+            return;
+        };
+
+        // P-1: a later release may add messages to member links, so unknown ones are dropped.
+        if link.kind == LinkKind::Member && MessageKind::is_unknown(bytes) {
+            return;
+        }
+
+        if let Err(error) = self.machine.receive(self.now, id, link, bytes) {
+            self.close(id, error.into());
+        }
+    }
+
+    /// Closes the links that carry only blocks and have reached their deadline (M-47, M-48).
+    fn close_expired_links(&mut self) {
+        for (id, link) in self.links.clone() {
+            if link.closes_at.is_some_and(|at| at <= self.now.instant) {
+                self.close(id, CloseReason::Local(CloseCode::UnknownMember));
             }
         }
     }

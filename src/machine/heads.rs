@@ -53,9 +53,11 @@ impl HeadGossip {
     ) -> Self {
         let now = clamp(now);
         let mut items: StoredState = items.into_iter().collect();
+
         let stored = items.get(Heads::STORAGE_KEY);
         let mut heads = Heads::new(crypto, identity, community, seed, now, stored);
         heads.restore_latest_runs(items.take(Heads::MEMBER_PREFIX.as_bytes()));
+
         Self {
             driver: Driver::new(heads, identity.id(), now),
             info: BotInfo::default(),
@@ -102,9 +104,10 @@ impl HeadGossip {
         if members.len() > MAX_MEMBERS {
             return Err(UsageError::InvalidArgument("there are too many members"));
         }
+
         self.driver.run(now, |driver| {
-            // The links come first, because the new list makes the bot ask on each of them for the
-            // HEADs that it has dropped so far.
+            // Start and stop gossip on the links before the list changes. The change requests the
+            // new members' HEADs on every link in use, which should include the links with them.
             for (&id, link) in &driver.links {
                 let was_used = is_used(link, driver.machine.members());
                 let will_be_used = link.kind == LinkKind::Member && members.contains(&link.peer);
@@ -186,6 +189,7 @@ impl HeadGossip {
         self.driver.machine.is_online(member)
     }
 
+    /// Replaces both parts of the published bot info, or neither if they are too large together.
     fn publish(&mut self, now: Now, info: BotInfo, state: Bytes) -> Result<(), UsageError> {
         self.driver.ensure_running()?;
         let encoded = info
@@ -198,7 +202,8 @@ impl HeadGossip {
         self.state = state;
         self.driver.run(now, |driver| {
             driver.machine.set_info_bytes(driver.now, encoded);
-            // A host may replace its state many times before the next HEAD is due.
+            // A host may replace its state many times before the next HEAD is due. The states that
+            // no HEAD refers to would otherwise pile up in the cache.
             driver.machine.evict_unreferenced_info();
         });
         Ok(())
@@ -232,8 +237,9 @@ impl Standalone for Heads {
         }
 
         let message = HeadMessage::decode(bytes).map_err(|_| PeerError::BadMessage)?;
-        let result = self.handle_message(now, id, message);
-        result.map(drop).map_err(|_| PeerError::BadSignature)
+        self.handle_message(now, id, message)
+            .map_err(|_| PeerError::BadSignature)?;
+        Ok(())
     }
 
     fn lose_peer(&mut self, peer: BotId) {
@@ -253,6 +259,7 @@ impl Standalone for Heads {
             HeadAction::HasMessages(link) => driver.fill(link),
             HeadAction::Persist { write, key, value } => driver.persist(write, key, value),
             HeadAction::Notify(event) => driver.notify(event),
+            // Only a node has posts.
             HeadAction::PostsReported { .. } => {}
         }
         Some(())

@@ -248,6 +248,7 @@ impl Voting {
         may_share(&self.0.machine, [self.id(), *peer])
     }
 
+    /// Runs a command that submits a transaction, and queues the actions that result.
     fn submit(
         &mut self,
         now: Now,
@@ -260,7 +261,8 @@ impl Voting {
     }
 }
 
-/// Tells an argument that no ledger would accept from a command that this ledger does not allow.
+/// Converts the error of a command. An argument that no ledger would accept is the host's mistake.
+/// Anything else depends on the state of the community, and is a refusal.
 fn command_error(error: MembershipError) -> UsageError {
     match error {
         MembershipError::InvalidTransaction(InvalidTransaction::InvalidText) => {
@@ -301,15 +303,17 @@ impl Standalone for Membership {
     type Event = VotingEvent;
 
     fn open_link(&mut self, now: Now, id: LinkId, link: &mut PeerLink) {
-        // M-47: a peer that asks for a member link may know of an admission that this bot has
-        // missed, or may have missed its own removal. Closing the link would leave it that way.
-        let access =
-            if link.kind == LinkKind::Member && may_share(self, [self.local_id(), link.peer]) {
-                LinkAccess::Member
-            } else {
-                link.closes_at = Some(now.instant + CATCH_UP_LINK_LIFETIME);
-                LinkAccess::Restricted
-            };
+        let is_member_link =
+            link.kind == LinkKind::Member && may_share(self, [self.local_id(), link.peer]);
+        let access = if is_member_link {
+            LinkAccess::Member
+        } else {
+            // M-47: this bot may have missed the peer's admission, or the peer its own removal. If
+            // the link were closed at once, neither would ever find out. It stays open for a while
+            // instead, and carries only blocks.
+            link.closes_at = Some(now.instant + CATCH_UP_LINK_LIFETIME);
+            LinkAccess::Restricted
+        };
         self.handle_link_up(now, id, link.peer, access);
     }
 
@@ -320,10 +324,14 @@ impl Standalone for Membership {
         link: PeerLink,
         bytes: &Bytes,
     ) -> Result<(), PeerError> {
+        // An honest peer can send messages on a member link that are of no use here. They are
+        // dropped, because treating them as violations would close the link.
         if link.kind == LinkKind::Member {
             let is_dropped = match MessageKind::of(bytes) {
+                // `None` is a malformed message, which the decoder rejects below.
                 None | Some(MessageKind::BlockSync | MessageKind::Join) => false,
-                // M-48: the peer may still take this for a link between members.
+                // M-48: if the link has a deadline, this bot uses it only for blocks. The peer's
+                // ledger may differ, so that it still sends gossip.
                 Some(MessageKind::MembershipGossip) => link.closes_at.is_some(),
                 // Another state machine shares the link.
                 Some(_) => true,
@@ -346,30 +354,22 @@ impl Standalone for Membership {
     }
 
     fn step(driver: &mut Driver<Self>) -> Option<()> {
-        let machine = &mut driver.machine;
-        match machine.poll()? {
+        match driver.machine.poll()? {
             MembershipAction::HasMessages(link) => driver.fill(link),
             MembershipAction::Persist { write, key, value } => driver.persist(write, key, value),
-            // M-46: this takes effect before the next message.
-            MembershipAction::LedgerChanged => {
-                for (id, link) in &mut driver.links {
-                    let is_member_link = link.kind == LinkKind::Member && link.closes_at.is_none();
-                    if is_member_link && !may_share(machine, [driver.local_id, link.peer]) {
-                        link.closes_at = Some(driver.now.instant + REVOKED_LINK_LIFETIME);
-                        machine.restrict_link(driver.now, *id);
-                    }
-                }
-            }
+            MembershipAction::LedgerChanged => restrict_revoked_links(driver),
             MembershipAction::Close(id) => {
+                // A link that carried only blocks has served its purpose. If both ends have turned
+                // out to be members, the code tells the peer that a member link should follow.
                 let code = match driver.links.get(&id) {
-                    Some(link) if may_share(machine, [driver.local_id, link.peer]) => {
+                    Some(link) if may_share(&driver.machine, [driver.local_id, link.peer]) => {
                         CloseCode::Replaced
                     }
                     _ => CloseCode::UnknownMember,
                 };
                 driver.close(id, CloseReason::Local(code));
             }
-            // These serve invitations and recovery.
+            // These serve invitations and recovery, which only a node offers.
             MembershipAction::Connect { .. } | MembershipAction::Release => {}
             MembershipAction::Notify(event) => {
                 if let Some(event) = public_event(event) {
@@ -381,7 +381,22 @@ impl Standalone for Membership {
     }
 }
 
-/// Returns `None` for an event about what only a node offers.
+/// Limits to blocks each member link that the ledger no longer allows, and sets its deadline.
+///
+/// This runs as soon as the ledger has changed, so that no further message of a removed member is
+/// handled as a member's (M-46, M-48).
+fn restrict_revoked_links(driver: &mut Driver<Membership>) {
+    for (id, link) in &mut driver.links {
+        let is_member_link = link.kind == LinkKind::Member && link.closes_at.is_none();
+        if is_member_link && !may_share(&driver.machine, [driver.local_id, link.peer]) {
+            link.closes_at = Some(driver.now.instant + REVOKED_LINK_LIFETIME);
+            driver.machine.restrict_link(driver.now, *id);
+        }
+    }
+}
+
+/// Converts an event of the membership state machine to its public form. Returns `None` for an
+/// event about a feature that only a node offers.
 fn public_event(event: MembershipEvent) -> Option<VotingEvent> {
     Some(match event {
         MembershipEvent::Proposed(proposal) => VotingEvent::Proposed(proposal),
