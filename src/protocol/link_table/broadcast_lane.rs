@@ -54,12 +54,16 @@ struct FlowQueue {
 }
 
 impl FlowQueue {
-    /// A flood advances the virtual time of all flows, so the tag alone would also hold the others.
+    /// Returns `true` if the flow has a message, and `hold` does not apply to it.
+    ///
+    /// A flood advances the virtual time of all flows, so they all reach the hold's tag. A flow
+    /// with little waiting is exempt, or a quiet author would be held together with the flooder.
     fn can_send(&self, hold: Option<&Hold>) -> bool {
-        self.messages.front().is_some_and(|next| {
-            let backlog = (self.bytes - next.bytes.len()) as u64;
-            backlog <= BYTES_BEFORE_HOLD || hold.is_none_or(|hold| self.tag < hold.tag)
-        })
+        let Some(next) = self.messages.front() else {
+            return false;
+        };
+        let backlog = (self.bytes - next.bytes.len()) as u64;
+        backlog <= BYTES_BEFORE_HOLD || hold.is_none_or(|hold| self.tag < hold.tag)
     }
 }
 
@@ -85,14 +89,17 @@ impl BroadcastLane {
         self.bytes
     }
 
-    /// If the lane overflows, this drops the newest messages of the flow that has most waiting.
+    /// Appends a message to its flow. If the lane overflows, this drops the newest messages of the
+    /// flow that has most waiting.
     pub(super) fn push(&mut self, now: Instant, message: QueuedMessage) {
         let flow = self.flows.entry(Flow::of(&message.bytes)).or_default();
+        // A flow that was idle resumes at the current virtual time, so idling earns it no credit.
         flow.tag = flow.tag.max(self.current_tag);
         flow.bytes += message.bytes.len();
         self.bytes += message.bytes.len();
         flow.messages.push_back(message);
         self.backlog_since.get_or_insert(now);
+
         while self.bytes > BROADCAST_QUEUE_MAX_BYTES
             && let Some(flow) = self.flows.values_mut().max_by_key(|flow| flow.bytes)
             && let Some(dropped) = flow.messages.pop_back()
@@ -108,16 +115,21 @@ impl BroadcastLane {
         self.flows.values().any(|flow| flow.can_send(hold))
     }
 
+    /// Removes the message with the lowest start tag among the flows that are not held.
     pub(super) fn pop(&mut self) -> Option<QueuedMessage> {
         let hold = self.hold.as_ref();
         let ready = self.flows.values_mut().filter(|flow| flow.can_send(hold));
         let flow = ready.min_by_key(|flow| flow.tag)?;
         let message = flow.messages.pop_front()?;
-        // A flow earns no credit while it is held.
+
+        // The flow's next message starts where this one ends in virtual time. The tag of a flow
+        // that was held lags behind, so count from the current tag: being held earns no credit.
         self.current_tag = self.current_tag.max(flow.tag);
         flow.tag = self.current_tag + message.bytes.len() as u64;
         flow.bytes -= message.bytes.len();
         self.bytes -= message.bytes.len();
+
+        // The backlog has ended, and with it the virtual time and any hold.
         if self.bytes == 0 {
             *self = Self::default();
         }
@@ -127,13 +139,17 @@ impl BroadcastLane {
     /// Lets each flow with a backlog send only a little more, for as long again as the lane has
     /// been busy. A short burst thus causes only a short hold.
     pub(super) fn hold(&mut self, now: Instant) {
-        if let Some(since) = self.backlog_since {
-            let first_held = self.current_tag + BYTES_BEFORE_HOLD;
-            self.hold = Some(Hold {
-                tag: self.hold.as_ref().map_or(first_held, |hold| hold.tag),
-                until: now + now.since(since).min(MAX_HOLD),
-            });
-        }
+        let Some(since) = self.backlog_since else {
+            return;
+        };
+
+        // A further ledger message extends a hold, but grants the flows no new allowance.
+        let tag = match &self.hold {
+            Some(hold) => hold.tag,
+            None => self.current_tag + BYTES_BEFORE_HOLD,
+        };
+        let until = now + now.since(since).min(MAX_HOLD);
+        self.hold = Some(Hold { tag, until });
     }
 
     pub(super) fn held_until(&self) -> Option<Instant> {
@@ -145,10 +161,12 @@ impl BroadcastLane {
     }
 }
 
-/// Posts and envelopes both start with a byte string that starts with the author's id.
+/// Returns the author of a post or an envelope. In both, the message number is followed by a byte
+/// string that starts with the author's id.
 fn author(message: &[u8]) -> Option<BotId> {
     let mut reader = CborReader::new(message);
-    reader.array().and_then(|_| reader.uint()).ok()?;
+    reader.array().ok()?;
+    reader.uint().ok()?;
     let id = reader.bytes().ok()?.first_chunk()?;
     Some(BotId::from_bytes_unchecked(*id))
 }

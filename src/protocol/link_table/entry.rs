@@ -24,7 +24,7 @@ use crate::util::token_bucket::TokenBucket;
     reason = "almost all entries are connected, so boxing would only add an indirection"
 )]
 pub(crate) enum LinkStage {
-    /// The host is opening the stream, and has time `until` then.
+    /// The host is opening the stream. The dial times out at `until`.
     Dialling { until: Instant },
     /// The stream exists. The handshake may not have completed.
     Connected(Link),
@@ -230,6 +230,7 @@ impl LinkEntry {
             .restricted
             .as_ref()
             .map(|restricted| restricted.deadline);
+
         [
             stage,
             self.send_queue.wake_at(),

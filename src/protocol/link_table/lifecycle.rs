@@ -8,7 +8,7 @@ use crate::crypto::Random;
 use crate::identity::BotId;
 use crate::ids::LinkId;
 use crate::macros::warn;
-use crate::protocol::link::{CloseReason, Link, PeerError};
+use crate::protocol::link::{CloseReason, PeerError};
 use crate::time::Instant;
 
 /// The node's output queue is full, so the input was rejected without any effect.
@@ -100,10 +100,11 @@ impl LinkTable {
     pub(crate) fn take_output(&mut self, id: LinkId) -> Option<Bytes> {
         let entry = self.get_mut(id)?;
         entry.send_queue.send_pending = false;
-        let bytes = entry
-            .link_mut()
-            .map(Link::take_output)
-            .filter(|bytes| !bytes.is_empty())?;
+        let bytes = entry.link_mut()?.take_output();
+        if bytes.is_empty() {
+            return None;
+        }
+
         entry.send_queue.in_flight += bytes.len();
         self.sent_bytes += bytes.len() as u64;
         Some(bytes)
@@ -117,7 +118,9 @@ impl LinkTable {
         reason: &CloseReason,
     ) -> Option<LinkEntry> {
         let entry = self.remove(id)?;
-        // L-61: penalise a member that relayed an invalid signature.
+
+        // L-61: an honest member never relays an invalid signature, so one that does is denied
+        // links for a while. That bounds the work that its forgeries cause.
         if let Some(member) = entry.authenticated
             && entry.is_member_link()
             && *reason == PeerError::BadSignature.into()

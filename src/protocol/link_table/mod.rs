@@ -51,7 +51,8 @@ pub struct LinkInfo {
 /// All links of a node.
 #[derive(Default)]
 pub(crate) struct LinkTable {
-    /// Boxed, because a node of the map has room for eleven values.
+    /// The entries are boxed because they are large, and a `BTreeMap` allocates room for eleven
+    /// values at a time.
     links: BTreeMap<LinkId, Box<LinkEntry>>,
     /// The links whose flow control and deadline have to be evaluated again.
     dirty: BTreeSet<LinkId>,
@@ -82,6 +83,7 @@ impl LinkTable {
         self.links.get(&id).map(Box::as_ref)
     }
 
+    /// Also marks the link as dirty, because the caller may change its deadline or flow control.
     pub(crate) fn get_mut(&mut self, id: LinkId) -> Option<&mut LinkEntry> {
         let entry = self.links.get_mut(&id)?;
         self.dirty.insert(id);
@@ -136,18 +138,20 @@ impl LinkTable {
     /// Selects the pending handshake to evict: the oldest in the older half that has not sent
     /// CONNECT, or else the oldest.
     ///
-    /// The newer half is exempt, or stalled handshakes would make each new stream evict the
-    /// previous one before its CONNECT can arrive.
+    /// A new stream has had no time to send CONNECT. If the table were full of handshakes that have
+    /// stalled after theirs, each new stream would evict the previous one. The newer half is
+    /// therefore exempt.
     pub(crate) fn oldest_pending_handshake(&self) -> Option<LinkId> {
         let pending = || {
             self.iter()
                 .filter(|(_, entry)| entry.is_pending_handshake())
         };
-        pending()
-            .take(self.pending_handshakes().div_ceil(2))
-            .find(|(_, entry)| entry.link().is_some_and(Link::is_waiting_for_connect))
-            .or_else(|| pending().next())
-            .map(|(id, _)| id)
+
+        let mut older_half = pending().take(self.pending_handshakes().div_ceil(2));
+        let silent =
+            older_half.find(|(_, entry)| entry.link().is_some_and(Link::is_waiting_for_connect));
+        let (id, _) = silent.or_else(|| pending().next())?;
+        Some(id)
     }
 
     /// Returns the open member link with `peer` other than `of`, and whether this bot is its client

@@ -18,15 +18,15 @@ pub(crate) struct Penalties(BTreeMap<BotId, (u32, Instant)>);
 impl Penalties {
     pub(crate) fn penalize(&mut self, now: Instant, peer: BotId) {
         let (offences, until) = self.0.entry(peer).or_default();
-        *until = now + (INITIAL_PENALTY * 2_u32.pow((*offences).min(10))).min(MAX_PENALTY);
+        // Ten doublings already exceed the maximum. Capping the exponent only avoids an overflow.
+        let doublings = (*offences).min(10);
+        *until = now + (INITIAL_PENALTY * 2_u32.pow(doublings)).min(MAX_PENALTY);
         *offences += 1;
     }
 
     /// Returns `None` if `peer` has no current penalty.
     pub(crate) fn remaining(&self, now: Instant, peer: &BotId) -> Option<Duration> {
-        self.0
-            .get(peer)
-            .map(|(_, until)| until.since(now))
-            .filter(|remaining| !remaining.is_zero())
+        let (_, until) = self.0.get(peer)?;
+        (*until > now).then(|| until.since(now))
     }
 }

@@ -119,13 +119,20 @@ impl SendQueue {
         receipt: Option<u64>,
     ) {
         use MessageKind::{BlockSync, Command, Envelope, Join, MembershipGossip, Plumtree, Post};
+
+        // If no other message waits, this one cannot overtake any, and needs no lane.
         let message = QueuedMessage { bytes, receipt };
-        if self.queued_bytes() + self.broadcasts.bytes() == 0 && self.is_window_open(link) {
-            return self.seal(now, link, &message);
+        let is_empty = self.queued_bytes() + self.broadcasts.bytes() == 0;
+        if is_empty && self.is_window_open(link) {
+            self.seal(now, link, &message);
+            return;
         }
+
         match MessageKind::of(&message.bytes) {
             Some(Post | Envelope | Plumtree | Command) => self.broadcasts.push(now, message),
             Some(BlockSync | MembershipGossip | Join) => {
+                // P-13.4: priority in this queue does not bypass a flood in the socket buffers, so
+                // hold the flood back until they have drained.
                 self.broadcasts.hold(now);
                 self.ledger.push(message);
             }
@@ -152,6 +159,7 @@ impl SendQueue {
 
     /// Returns `true` once when a lane that had no room has drained.
     pub(crate) fn take_awaited_room(&mut self) -> bool {
+        // Both lanes must be evaluated, because each call clears that lane's flag.
         self.ledger.take_awaited_room() | self.general.take_awaited_room()
     }
 
@@ -167,6 +175,7 @@ impl SendQueue {
         self.in_flight = self.in_flight.saturating_sub(bytes);
         self.written_since_check = self.written_since_check.saturating_add(bytes);
         self.total_written += bytes as u64;
+
         let had_backlog = self.has_backlog();
         if had_backlog && let Some(link) = link {
             self.fill_window(now, link);
@@ -176,10 +185,10 @@ impl SendQueue {
 
     /// Returns the next receipt whose message has been completely written to the stream.
     pub(crate) fn pop_receipt(&mut self) -> Option<u64> {
-        let (receipt, _) = *self
-            .receipts
-            .front()
-            .filter(|(_, end)| *end <= self.total_written)?;
+        let (receipt, end) = *self.receipts.front()?;
+        if end > self.total_written {
+            return None;
+        }
         self.receipts.pop_front();
         Some(receipt)
     }
@@ -189,17 +198,20 @@ impl SendQueue {
     ///
     /// Starts the next interval if the current one has ended.
     pub(crate) fn is_stalled(&mut self, now: Instant) -> bool {
-        let Some(since) = self
-            .queued_since
-            .filter(|since| now >= *since + self.stall_timeout)
-        else {
+        let Some(since) = self.queued_since else {
             return false;
         };
-        let made_progress = self.written_since_check >= STALL_MIN_BYTES;
+        let check_at = since + self.stall_timeout;
+        if now < check_at {
+            return false;
+        }
+
         // A late timer indicates that the local process was suspended, which is not the peer's
-        // fault.
-        let is_late = now > since + self.stall_timeout + Duration::from_secs(1);
+        // fault. That excuses one interval without progress, but not two in a row.
+        let made_progress = self.written_since_check >= STALL_MIN_BYTES;
+        let is_late = now > check_at + Duration::from_secs(1);
         let may_ignore = is_late && !self.late_timer_ignored;
+
         self.written_since_check = 0;
         self.queued_since = Some(now);
         self.late_timer_ignored = !made_progress && is_late;
@@ -225,31 +237,39 @@ impl SendQueue {
         self.in_flight + link.output_len() < SEND_WINDOW_BYTES
     }
 
-    /// Removes the next message to send. What the ledger leaves is shared equally (P-13).
+    /// Removes the next message to send. The ledger lane goes first. While both other lanes have
+    /// messages, each gets half of the remaining bytes (P-13.2).
     fn pop(&mut self) -> Option<QueuedMessage> {
         if let Some(message) = self.ledger.pop() {
             return Some(message);
         }
+
+        // The lanes compete only while both have something to send. A lane that has the link to
+        // itself must not build up a lead for which it would have to wait later.
         if self.general.bytes == 0 || !self.broadcasts.has_next() {
             self.broadcast_lead = 0;
         }
-        if (self.broadcast_lead < 0 || self.general.bytes == 0)
-            && let Some(message) = self.broadcasts.pop()
-        {
+
+        let is_turn_of_broadcasts = self.broadcast_lead < 0 || self.general.bytes == 0;
+        if is_turn_of_broadcasts && let Some(message) = self.broadcasts.pop() {
             self.broadcast_lead += message.bytes.len().cast_signed();
             return Some(message);
         }
+
         let message = self.general.pop()?;
         self.broadcast_lead -= message.bytes.len().cast_signed();
         Some(message)
     }
 
+    /// Encrypts `message` into the link's output, and notes where in the stream it ends if it has a
+    /// receipt.
     fn seal(&mut self, now: Instant, link: &mut Link, message: &QueuedMessage) {
         let was_sent = link.is_open() && link.send(now, &message.bytes).is_ok();
         invariant!(
             was_sent,
             "queued message is too long, or the link is not open"
         );
+
         if let Some(receipt) = message.receipt {
             let end = self.total_written + (self.in_flight + link.output_len()) as u64;
             self.receipts.push_back((receipt, end));
@@ -264,6 +284,9 @@ impl SendQueue {
         {
             self.seal(now, link, &message);
         }
+
+        // Stall detection runs only while messages wait for the peer to read. Held broadcasts wait
+        // by this bot's own choice, so they do not count (P-13.4).
         if self.queued_bytes() == 0 && !self.broadcasts.has_next() {
             self.queued_since = None;
             self.late_timer_ignored = false;
