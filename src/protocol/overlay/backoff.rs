@@ -36,6 +36,8 @@ impl Backoff {
         self.retry_at = retry_at;
     }
 
+    /// Schedules the next dial after a dial has failed, or after a link that was `open_for` that
+    /// long has ended. `wait` is the peer's retry-after or its penalty.
     pub(super) fn handle_end(
         &mut self,
         now: Instant,
@@ -45,17 +47,22 @@ impl Backoff {
     ) {
         if let Some(open_for) = open_for {
             self.probe_end = None;
+            // A link that closes again soon counts as a failure, so that it is not redialled at a
+            // high rate.
             if open_for >= RESET_AFTER {
                 self.failures = 0;
             }
         }
+
         self.is_unreachable = open_for.is_none() || !wait.is_zero();
         self.retry_at = now + backoff::delay(MIN_DELAY, MAX_DELAY, self.failures, random);
         self.not_before = now + wait;
         self.failures = self.failures.saturating_add(1);
     }
 
-    /// Further refusals do not restart the peer's probe (L-56), so only the first end counts.
+    /// Brings the next dial forward to the end of the peer's probe of its older link.
+    ///
+    /// Further refusals do not restart that probe (L-56), so only the first `probe_end` counts.
     pub(super) fn follow_probe(&mut self, now: Instant, probe_end: Instant) {
         let probe_end = *self.probe_end.get_or_insert(probe_end);
         if probe_end > now {

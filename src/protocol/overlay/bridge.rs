@@ -43,15 +43,23 @@ impl Bridge {
         is_linked: impl Fn(&BotId) -> bool,
         random: &mut Random,
     ) -> Option<Instant> {
-        self.linked = self.drawn.take_if(|peer| is_linked(peer)).or(self.linked);
+        // A drawn member that has been reached replaces the previous one.
+        if let Some(reached) = self.drawn.take_if(|peer| is_linked(peer)) {
+            self.linked = Some(reached);
+        }
+
+        // Only one member is dialled at a time.
         if unreachable.is_empty() || self.drawn.is_some() {
             return None;
         }
+
+        // If all of them are still in their backoff, this draw yields nobody.
         if self.draw_at.take_if(|at| *at <= now).is_some() {
             unreachable.retain(|peer| ready_at(peer) <= now);
             let index = random.below(unreachable.len().max(1) as u64);
             self.drawn = unreachable.get(index as usize).copied();
         }
+
         let next = || now + backoff::at_most(DRAW_INTERVAL, random);
         Some(*self.draw_at.get_or_insert_with(next))
     }

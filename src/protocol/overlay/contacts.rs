@@ -33,10 +33,13 @@ impl Contacts {
     /// Returns [`CborError`] if `bytes` is malformed or is another kind of message.
     pub fn decode(bytes: &[u8]) -> Result<Self, CborError> {
         let mut reader = CborReader::new(bytes);
-        let (items, number) = (reader.array()?, reader.uint()?);
+        let items = reader.array()?;
+        let number = reader.uint()?;
+        // Each contact adds two items to the message number: its id and its addresses.
         if number != CONTACTS || items % 2 != 1 || items / 2 > Self::MAX_LEN as u64 {
             return Err(CborError::OutOfRange);
         }
+
         let mut contacts = Vec::new();
         for _ in 0..items / 2 {
             contacts.push(Contact {
@@ -44,6 +47,7 @@ impl Contacts {
                 addresses: AddressList::decode(reader.bytes()?).ok_or(CborError::OutOfRange)?,
             });
         }
+
         reader.end()?;
         Ok(Self(contacts))
     }

@@ -47,8 +47,8 @@ pub(crate) enum PeerState {
 
 /// Chooses a bot's targets, and decides when they are dialled.
 ///
-/// It mirrors no links. After any input, and at [`Self::wake_at`], the caller passes their state to
-/// [`Self::update`].
+/// It keeps no record of the links. After any input, and at [`Self::wake_at`], the caller passes
+/// their current state to [`Self::update`].
 pub(crate) struct Overlay {
     local_id: BotId,
     random: Random,
@@ -57,7 +57,7 @@ pub(crate) struct Overlay {
     search: Search,
     /// The targets that the owner has asked for, and an applicant's inviter.
     pinned: BTreeSet<BotId>,
-    /// The root of a tree in hub mode is its own parent.
+    /// The bot's parent in hub mode (N-6). The root of a tree is its own parent.
     parent: Option<BotId>,
     backoffs: BTreeMap<BotId, Backoff>,
     wake_at: Option<Instant>,
@@ -128,7 +128,9 @@ impl Overlay {
     ) {
         let backoff = self.backoffs.entry(peer).or_default();
         backoff.handle_end(now, open_for, wait, &mut self.random);
-        // N-2: a lost link is dialled again once, so breaking it does not cause a new draw.
+
+        // N-2: a target loses its place only if a dial has failed or must wait. After a lost link
+        // it is dialled again, so an attacker that can break links cannot force a new draw.
         if backoff.is_unreachable {
             self.pools.values_mut().for_each(|pool| pool.vacate(&peer));
             self.bridge.retain(|target| *target != peer);
@@ -136,8 +138,10 @@ impl Overlay {
         }
     }
 
-    /// Lets the next dial follow the probe that `peer` has started by refusing a duplicate link,
-    /// and which ends at `probe_end` if it is the first (N-9.6).
+    /// Handles a dial that `peer` has refused because it still has a link with this bot.
+    ///
+    /// The peer then probes that link, and drops it at `probe_end` if it is dead. The backoff must
+    /// not delay the next dial beyond that time (N-9.6).
     pub(crate) fn handle_duplicate(&mut self, now: Instant, peer: BotId, probe_end: Instant) {
         let backoff = self.backoffs.entry(peer).or_default();
         backoff.follow_probe(now, probe_end);
@@ -149,60 +153,91 @@ impl Overlay {
         now: Instant,
         peers: &BTreeMap<BotId, PeerState>,
     ) -> Vec<BotId> {
-        let is_linked = |peer: &BotId| peers.get(peer) == Some(&PeerState::Linked);
-        let backoffs = &self.backoffs;
-        let ready_at = |peer: &BotId| match backoffs.get(peer) {
-            Some(backoff) if !peers.contains_key(peer) => backoff.dial_at(),
-            _ => Instant::ZERO,
-        };
-        let may_be_reached = |parent: &BotId| {
-            let has_failed = backoffs.get(parent).is_some_and(|one| one.is_unreachable);
-            self.is_candidate(parent) && !has_failed
-        };
-        let has_parent = (self.parent.iter())
-            .any(|one| *one == self.local_id || is_linked(one) || may_be_reached(one));
-        let mut deadlines = Vec::new();
-        if has_parent {
+        let deadlines = if self.relies_on_parent(peers) {
+            // N-6: the parent replaces all drawn targets.
             self.pools.values_mut().for_each(Pool::clear);
-            (self.bridge, self.search) = Default::default();
+            self.bridge = Bridge::default();
+            self.search = Search::default();
+            Vec::new()
         } else {
-            for pool in self.pools.values_mut() {
-                deadlines.extend(pool.fill(now, ready_at, is_linked, &mut self.random));
-            }
-            let pools = &self.pools;
-            let may_stay =
-                |peer: &BotId| is_linked(peer) || pools.values().any(|pool| pool.contains(peer));
-            self.bridge.retain(may_stay);
-            self.search.retain(may_stay);
-            if !peers.keys().any(is_linked) {
-                let members: BTreeSet<_> = pools.values().flat_map(Pool::others).copied().collect();
-                let others = members.into_iter().filter(|peer| !self.is_target(peer));
-                let others = others.collect();
-                deadlines.extend(self.search.fill(now, others, ready_at, &mut self.random));
-            } else if pools.values().flat_map(Pool::targets).all(is_linked) {
-                self.search = Search::default();
-            } else {
-                self.search.stop(is_linked);
-            }
-            let unreachable = (backoffs.iter())
-                .filter(|(peer, backoff)| backoff.is_unreachable && !peers.contains_key(peer))
-                .map(|(peer, _)| *peer)
-                .filter(|peer| self.is_candidate(peer) && !self.is_target(peer))
-                .collect();
-            let random = &mut self.random;
-            deadlines.extend(
-                self.bridge
-                    .fill(now, unreachable, ready_at, is_linked, random),
-            );
-        }
+            self.draw_targets(now, peers)
+        };
         self.pools.retain(|_, pool| !pool.is_empty());
+
+        // Each target that has neither a link nor a dial is dialled once its backoff has passed.
+        let backoffs = &self.backoffs;
+        let ready_at = |peer: &BotId| earliest_dial(backoffs, peers, peer);
         let can_dial = |peer: &BotId| self.is_candidate(peer) || self.pinned.contains(peer);
         let unlinked = self
             .targets()
             .filter(|peer| !peers.contains_key(peer) && can_dial(peer));
         let (due, waiting): (BTreeSet<_>, _) = unlinked.partition(|peer| ready_at(peer) <= now);
+
         self.wake_at = waiting.iter().map(ready_at).chain(deadlines).min();
         due.into_iter().collect()
+    }
+
+    /// Returns `true` if the bot is in hub mode and needs no other targets: it is the root, or its
+    /// parent is linked or may yet be reached (N-6).
+    fn relies_on_parent(&self, peers: &BTreeMap<BotId, PeerState>) -> bool {
+        let Some(parent) = &self.parent else {
+            return false;
+        };
+        let is_root = *parent == self.local_id;
+        let is_linked = peers.get(parent) == Some(&PeerState::Linked);
+        is_root || is_linked || (self.is_candidate(parent) && !self.is_unreachable(parent))
+    }
+
+    /// Draws the targets of the pools, of the search and of the bridge. Returns the times at which
+    /// any of them has to be updated again.
+    fn draw_targets(&mut self, now: Instant, peers: &BTreeMap<BotId, PeerState>) -> Vec<Instant> {
+        let is_linked = |peer: &BotId| peers.get(peer) == Some(&PeerState::Linked);
+        let backoffs = &self.backoffs;
+        let ready_at = |peer: &BotId| earliest_dial(backoffs, peers, peer);
+        let mut deadlines = Vec::new();
+
+        // N-1 to N-3: the regular targets.
+        for pool in self.pools.values_mut() {
+            deadlines.extend(pool.fill(now, ready_at, is_linked, &mut self.random));
+        }
+
+        // A member that is in no pool cannot be dialled, so it remains a target only while linked.
+        let pools = &self.pools;
+        let may_stay =
+            |peer: &BotId| is_linked(peer) || pools.values().any(|pool| pool.contains(peer));
+        self.bridge.retain(may_stay);
+        self.search.retain(may_stay);
+
+        // N-7: a bot without any link searches among all other members. The search stops growing
+        // with the first link, and its targets are dropped once all regular ones are linked.
+        if !peers.keys().any(is_linked) {
+            let members: BTreeSet<_> = pools.values().flat_map(Pool::others).copied().collect();
+            let others = members
+                .into_iter()
+                .filter(|peer| !self.is_target(peer))
+                .collect();
+            deadlines.extend(self.search.fill(now, others, ready_at, &mut self.random));
+        } else if pools.values().flat_map(Pool::targets).all(is_linked) {
+            self.search = Search::default();
+        } else {
+            self.search.stop(is_linked);
+        }
+
+        // N-5: members whose latest dial has failed may be across a partition. The bridge keeps
+        // trying them, so that the two sides merge soon after it heals.
+        let unreachable = backoffs
+            .iter()
+            .filter(|(peer, backoff)| backoff.is_unreachable && !peers.contains_key(peer))
+            .map(|(peer, _)| *peer)
+            .filter(|peer| self.is_candidate(peer) && !self.is_target(peer))
+            .collect();
+        let random = &mut self.random;
+        deadlines.extend(
+            self.bridge
+                .fill(now, unreachable, ready_at, is_linked, random),
+        );
+
+        deadlines
     }
 
     /// Returns when [`Self::update`] is next due without an input.
@@ -231,7 +266,7 @@ impl Overlay {
         backoff.map(Backoff::dial_at)
     }
 
-    /// A target that several pools have drawn is repeated.
+    /// Iterates over the targets of all kinds. One that several pools have drawn is repeated.
     fn targets(&self) -> impl Iterator<Item = BotId> {
         let drawn = self.pools.values().flat_map(Pool::targets);
         let listed = drawn
@@ -241,7 +276,21 @@ impl Overlay {
         listed.chain(self.bridge.targets()).chain(self.parent)
     }
 
+    /// Returns `true` if `peer` is in a pool, which means that it can be dialled.
     fn is_candidate(&self, peer: &BotId) -> bool {
         self.pools.values().any(|pool| pool.contains(peer))
+    }
+}
+
+/// Returns the time from which `peer` may be drawn or dialled. Its backoff does not apply while it
+/// has a link or a dial in progress.
+fn earliest_dial(
+    backoffs: &BTreeMap<BotId, Backoff>,
+    peers: &BTreeMap<BotId, PeerState>,
+    peer: &BotId,
+) -> Instant {
+    match backoffs.get(peer) {
+        Some(backoff) if !peers.contains_key(peer) => backoff.dial_at(),
+        _ => Instant::ZERO,
     }
 }

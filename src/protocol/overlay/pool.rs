@@ -17,8 +17,8 @@ const REPLACE_INTERVAL: Duration = Duration::from_secs(600);
 
 /// What the members of a pool have in common.
 ///
-/// Each pool is drawn independently. If a target counted for several, members could make sure of
-/// the places in one by being the only members of another.
+/// Each pool is drawn independently. If one target filled a place in several pools, attackers could
+/// become the only members of one, such as that of a rare scheme, and so take the others' places.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum PoolId {
     /// They have an address with this URL scheme.
@@ -62,7 +62,7 @@ impl Pool {
         self.members.insert(peer);
     }
 
-    /// A target keeps its place for as long as its link lasts.
+    /// Stops `peer` from being drawn. If it is a target, it keeps its place while its link lasts.
     pub(super) fn remove(&mut self, peer: &BotId) {
         self.members.remove(peer);
     }
@@ -93,22 +93,30 @@ impl Pool {
         is_linked: impl Fn(&BotId) -> bool,
         random: &mut Random,
     ) -> Option<Instant> {
+        // N-2: a target that has left the pool keeps its place only while it has a link.
         self.targets
             .retain(|target| self.members.contains(target) || is_linked(target));
+
+        // N-3: while a replacement is due, the pool has one additional place.
         let is_replacing = self.replace_at <= now;
         while self.targets.len() < TARGETS_PER_POOL + usize::from(is_replacing) {
             let ready: Vec<_> = self.others().filter(|one| ready_at(one) <= now).collect();
             if ready.is_empty() {
+                // The place stays vacant until the first backoff has passed.
                 return self.others().map(ready_at).min();
             }
             let drawn = *ready[random.below(ready.len() as u64) as usize];
             self.targets.push(drawn);
         }
+
+        // The oldest target goes only once the newest is linked, so a replacement costs no link.
         if is_replacing && self.targets.last().is_some_and(is_linked) {
             self.targets.remove(0);
             self.replace_at = next_replacement(now, random);
         }
-        Some(self.replace_at).filter(|at| *at > now)
+
+        // A replacement that is under way waits for a link, not for a time.
+        (self.replace_at > now).then_some(self.replace_at)
     }
 
     /// Returns the members that are not targets of this pool.
@@ -118,6 +126,8 @@ impl Pool {
     }
 }
 
+/// Returns when a pool next replaces its oldest target.
+///
 /// The jitter spreads the replacements of bots that have started together, so that the first one
 /// after a partition comes early.
 fn next_replacement(now: Instant, random: &mut Random) -> Instant {

@@ -46,10 +46,12 @@ impl Search {
         if others.is_empty() {
             return None;
         }
+
         let start_at = *self.start_at.get_or_insert(now + START_DELAY);
         if start_at > now {
             return Some(start_at);
         }
+
         let (mut ready, waiting): (Vec<_>, Vec<_>) =
             others.into_iter().partition(|peer| ready_at(peer) <= now);
         while self.targets.len() < MAX_DIALS && !ready.is_empty() {
@@ -66,8 +68,11 @@ impl Search {
         self.start_at = None;
         let mut linked = 0;
         self.retain(|peer| {
-            linked += usize::from(is_linked(peer));
-            !is_linked(peer) || linked <= TARGETS_PER_POOL
+            if !is_linked(peer) {
+                return true;
+            }
+            linked += 1;
+            linked <= TARGETS_PER_POOL
         });
     }
 }
