@@ -153,7 +153,8 @@ fn encode(prefix: Hrp, data: &[u8; 32]) -> String {
         .expect("32 bytes and a short prefix fit a Bech32m string")
 }
 
-/// Decodes 32 bytes from Bech32m (rule L-8). `what` and `shown` describe the value in errors.
+/// Decodes 32 bytes from Bech32m (rule L-8). `shown` is `prefix` as a string, and `what` names the
+/// kind of id or key in errors.
 fn decode(
     text: &str,
     what: &'static str,
@@ -161,16 +162,21 @@ fn decode(
     shown: &'static str,
 ) -> Result<Zeroizing<[u8; 32]>, IdError> {
     let text = text.trim();
-    let expected = shown.len() + 59;
-    let starts = text.get(..shown.len() + 1).is_some_and(|head| {
+
+    // The prefix and the length are checked before the checksum, so that the error can tell another
+    // kind of key, or a truncated one, from a typing error.
+    let has_prefix = text.get(..shown.len() + 1).is_some_and(|head| {
         head.as_bytes()[shown.len()] == b'1' && head[..shown.len()].eq_ignore_ascii_case(shown)
     });
-    if !starts {
+    if !has_prefix {
         return Err(IdError::InvalidPrefix {
             what,
             prefix: shown,
         });
     }
+
+    // The prefix is followed by the separator, 52 data characters and 6 checksum characters.
+    let expected = shown.len() + 59;
     let found = text.chars().count();
     if found != expected {
         return Err(IdError::InvalidLength {
@@ -179,6 +185,7 @@ fn decode(
             found,
         });
     }
+
     let checked = bech32::primitives::decode::CheckedHrpstring::new::<Bech32m>(text)
         .map_err(|_| IdError::InvalidChecksum { what })?;
     let mut out = Zeroizing::new([0; 32]);
@@ -188,7 +195,9 @@ fn decode(
             .ok_or(IdError::InvalidChecksum { what })? = byte;
         filled += 1;
     }
-    // L-8: re-encoding rejects non-zero padding bits.
+
+    // L-8: 52 characters hold four bits more than 32 bytes, and the decoder ignores them. Encoding
+    // the bytes again rejects a text in which these padding bits are not zero.
     if filled != 32 || encode(prefix, &out).as_str() != text.to_ascii_lowercase() {
         return Err(IdError::InvalidChecksum { what });
     }
@@ -232,8 +241,7 @@ impl fmt::Debug for BotId {
 /// A bot's Ed25519 key pair. Anyone who has the secret key can impersonate the bot.
 ///
 /// Use an identity in only one running bot at a time. Two processes with the same key block each
-/// other's
-/// links.
+/// other's links.
 pub struct Identity {
     seed: Zeroizing<[u8; 32]>,
     id: BotId,
@@ -352,8 +360,7 @@ impl CommunityId {
 
     /// Derives a community id from a name, as SHA-256 of `interbot community` ‖ 0x00 ‖ name.
     ///
-    /// An attacker who guesses the name can recognise the
-    /// community's bots.
+    /// An attacker who guesses the name can recognise the community's bots.
     #[must_use]
     pub fn from_name(name: &str) -> Self {
         let mut hash = Sha256::new();

@@ -90,6 +90,7 @@ pub(crate) fn item_name<const N: usize>(digits: &[u8]) -> Option<[u8; N]> {
     let (pairs, []) = digits.as_chunks::<2>() else {
         return None;
     };
+
     let digit = |digit: u8| u8::try_from(char::from(digit).to_digit(16)?).ok();
     let mut name = [0; N];
     for (byte, [high, low]) in name.iter_mut().zip(pairs) {
@@ -123,15 +124,18 @@ pub fn decode_item(local_id: &BotId, key: &[u8], value: &Bytes) -> Result<Bytes,
     let (contents, found) = value
         .split_last_chunk::<CHECKSUM_LEN>()
         .ok_or(ItemError::Corrupted)?;
-    if *found != checksum(key, contents)[..CHECKSUM_LEN]
-        || contents.first() != Some(&StorageItem::FORMAT_VERSION)
-    {
+    let is_intact = *found == checksum(key, contents)[..CHECKSUM_LEN];
+    if !is_intact || contents.first() != Some(&StorageItem::FORMAT_VERSION) {
         return Err(ItemError::Corrupted);
     }
+
     if contents.get(1..HEADER_LEN) == Some(local_id.as_bytes()) {
         return Ok(value.slice(HEADER_LEN..contents.len()));
     }
-    Err(item_bot_id(contents).map_or(ItemError::Corrupted, ItemError::WrongIdentity))
+    match item_bot_id(contents) {
+        Some(other) => Err(ItemError::WrongIdentity(other)),
+        None => Err(ItemError::Corrupted),
+    }
 }
 
 /// Decodes a value that [`encode_item`] has made from the encoding of a `T`.
@@ -146,12 +150,19 @@ pub(crate) fn decode_item_as<T: Codec>(
 /// Returns the format of an intact item, unless it is this library's.
 fn other_format(key: &[u8], value: &[u8]) -> Option<u8> {
     let (contents, found) = value.split_last_chunk::<CHECKSUM_LEN>()?;
-    contents.first().copied().filter(|version| {
-        *version != StorageItem::FORMAT_VERSION
-            // A blob has no header, and any member can choose its bytes.
-            && !key.starts_with(BLOB_PREFIX.as_bytes())
-            && *found == checksum(key, contents)[..CHECKSUM_LEN]
-    })
+    let version = *contents.first()?;
+    if version == StorageItem::FORMAT_VERSION {
+        return None;
+    }
+
+    // A blob has no header, and any member can choose its bytes. One that imitates an item of
+    // another format must not keep this bot from starting.
+    if key.starts_with(BLOB_PREFIX.as_bytes()) {
+        return None;
+    }
+
+    let is_intact = *found == checksum(key, contents)[..CHECKSUM_LEN];
+    is_intact.then_some(version)
 }
 
 /// Prefix of the storage keys of blobs, the values of shared data that are longer than 1 KiB, and of
@@ -269,12 +280,14 @@ impl StoredState {
 
     /// Removes and returns the storage items whose keys start with `prefix`, in key order.
     pub(crate) fn take(&mut self, prefix: &'static [u8]) -> Vec<(Bytes, Bytes)> {
+        // The matching keys are adjacent. Split off everything from the prefix on, and put back
+        // what follows them.
         let mut matching = self.0.split_off(prefix);
-        if let Some(end) = matching
+        let first_other = matching
             .keys()
             .find(|key| !key.starts_with(prefix))
-            .cloned()
-        {
+            .cloned();
+        if let Some(end) = first_other {
             self.0.append(&mut matching.split_off(&end));
         }
         matching.into_iter().collect()

@@ -114,7 +114,9 @@ impl HpkeSealer {
         plaintext: &[u8],
     ) -> Option<Vec<u8>> {
         let info = self.info(purpose, &self.local_id, recipient);
-        // two different messages never share an ephemeral key, even if `secret` is reused.
+
+        // the ephemeral key is derived from the whole message, so two different messages never
+        // share one, even if `self.secret` is reused.
         let message_hash = sha256(&[&sha256(&[&info]), plaintext]);
         let secret = extract(&self.secret[..], &message_hash);
         self.crypto.hpke_seal(recipient, &info, plaintext, &secret)

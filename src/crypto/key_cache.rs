@@ -60,10 +60,12 @@ impl CryptoProvider for CachingRustCrypto {
         if let Some(key) = self.get(key) {
             return verify_with_key(&key, message, signature);
         }
+
         let Ok(key) = VerifyingKey::from_bytes(key) else {
             return false;
         };
         let is_valid = verify_with_key(&key, message, signature);
+        // Only a key that has verified a signature is cached, so forgeries cannot evict any.
         if is_valid {
             self.insert(key);
         }

@@ -31,8 +31,10 @@ const SMALL_ORDER: [[u8; 32]; 5] = [
 ///
 /// Among such encodings, only points of small order can have more than one.
 pub(crate) fn is_canonical(bytes: &[u8; 32]) -> bool {
-    let top = bytes[31] & 0x7f;
-    !(top == 0x7f && bytes[1..31].iter().all(|b| *b == 0xff) && bytes[0] >= 0xed)
+    // The encoding is little-endian, and its top bit is the sign of x. 2^255 − 19 is 0x7fff…ffed,
+    // so y reaches it only if all its upper bytes are at their maximum.
+    let are_upper_bytes_max = bytes[31] & 0x7f == 0x7f && bytes[1..31].iter().all(|b| *b == 0xff);
+    !are_upper_bytes_max || bytes[0] < 0xed
 }
 
 /// Returns `true` if a canonical Ed25519 encoding denotes a point of small order.

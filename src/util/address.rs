@@ -45,16 +45,20 @@ pub fn is_public(address: IpAddr) -> bool {
 /// not [public](is_public). `address` is a URL or `HOST:PORT`. Names are not resolved.
 #[must_use]
 pub fn is_private_address(address: &str) -> bool {
+    // Strip the scheme, the port and the path. An IPv6 literal is in brackets, and may have a zone
+    // after `%`.
     let rest = address.split_once("://").map_or(address, |(_, rest)| rest);
     let host = match rest.strip_prefix('[') {
         Some(literal) => literal.split([']', '%']).next(),
         None => rest.split([':', '/']).next(),
     };
-    host.is_some_and(|host| {
-        let top_level = host.trim_end_matches('.').rsplit('.').next();
-        top_level.is_some_and(|label| label.eq_ignore_ascii_case("localhost"))
-            || host.parse().is_ok_and(|ip| !is_public(ip))
-    })
+    let Some(host) = host else {
+        return false;
+    };
+
+    let top_level = host.trim_end_matches('.').rsplit('.').next();
+    let is_localhost = top_level.is_some_and(|label| label.eq_ignore_ascii_case("localhost"));
+    is_localhost || host.parse().is_ok_and(|ip| !is_public(ip))
 }
 
 #[cfg(test)]

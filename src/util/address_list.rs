@@ -29,6 +29,8 @@ impl AddressList {
     /// exceeds a limit.
     #[must_use]
     pub fn decode(bytes: &[u8]) -> Option<Self> {
+        // Collecting skips every address that is invalid, repeated or too much, so the input is a
+        // valid list only if it comes out unchanged.
         let list = Self::from(core::str::from_utf8(bytes).ok()?);
         (!list.is_empty() && list.as_bytes() == bytes).then_some(list)
     }
@@ -53,11 +55,14 @@ impl AddressList {
 
 impl<T: AsRef<str>> FromIterator<T> for AddressList {
     fn from_iter<I: IntoIterator<Item = T>>(addresses: I) -> Self {
-        let (mut joined, mut count) = (String::new(), 0);
+        let mut joined = String::new();
+        let mut count = 0;
         for address in addresses {
-            let (address, separator) = (address.as_ref(), if count == 0 { "" } else { " " });
-            if count < Self::MAX_COUNT
-                && joined.len() + separator.len() + address.len() <= Self::MAX_LEN
+            let address = address.as_ref();
+            let separator = if count == 0 { "" } else { " " };
+            let fits = count < Self::MAX_COUNT
+                && joined.len() + separator.len() + address.len() <= Self::MAX_LEN;
+            if fits
                 && Self::is_valid_address(address)
                 && !joined.split(' ').any(|other| other == address)
             {

@@ -25,21 +25,18 @@ pub fn compare_heads<V: Ord, S: Ord>(
     stored: Option<(V, Option<S>)>,
     received: (V, Option<S>),
 ) -> HeadOrder {
-    let Some((version, hops)) = stored else {
+    let Some((stored_version, stored_hops)) = stored else {
         return HeadOrder::Newer;
     };
-    match received.0.cmp(&version) {
+    let (version, hops) = received;
+
+    match version.cmp(&stored_version) {
         Ordering::Greater => HeadOrder::Newer,
         Ordering::Less => HeadOrder::Older,
-        Ordering::Equal
-            if received
-                .1
-                .zip(hops)
-                .is_some_and(|(received, stored)| received < stored) =>
-        {
-            HeadOrder::FewerHops
-        }
-        Ordering::Equal => HeadOrder::Duplicate,
+        Ordering::Equal => match (hops, stored_hops) {
+            (Some(hops), Some(stored_hops)) if hops < stored_hops => HeadOrder::FewerHops,
+            _ => HeadOrder::Duplicate,
+        },
     }
 }
 

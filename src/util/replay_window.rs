@@ -47,10 +47,12 @@ impl ReplayWindow {
         if self.is_seen(seq) {
             return false;
         }
+
         if seq > self.highest {
             self.advance(seq - self.highest);
             self.highest = seq;
         }
+
         let back = self.highest - seq;
         self.bitmap[(back / 64) as usize] |= 1 << (back % 64);
         true
@@ -58,18 +60,20 @@ impl ReplayWindow {
 
     /// Slides the window forward by `by` sequence numbers.
     fn advance(&mut self, by: u64) {
-        let (words, bits) = (
-            usize::try_from(by / 64).unwrap_or(WORDS).min(WORDS),
-            by % 64,
-        );
+        // The bitmap is shifted like one long integer: first by whole words, then by the rest.
+        let words = usize::try_from(by / 64).unwrap_or(WORDS).min(WORDS);
         self.bitmap.copy_within(..WORDS - words, words);
         self.bitmap[..words].fill(0);
+
+        let bits = by % 64;
         if bits == 0 {
             return;
         }
         let mut carry = 0;
         for word in &mut self.bitmap {
-            (*word, carry) = (*word << bits | carry, *word >> (64 - bits));
+            let shifted_out = *word >> (64 - bits);
+            *word = *word << bits | carry;
+            carry = shifted_out;
         }
     }
 }

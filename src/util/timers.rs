@@ -32,6 +32,7 @@ impl<K: Copy + Ord> Deadlines<K> {
         if previous == deadline {
             return;
         }
+
         if let Some(previous) = previous {
             self.by_time.remove(&(previous, key));
         }

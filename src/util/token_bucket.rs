@@ -68,6 +68,8 @@ impl TokenBucket {
         if self.level >= 0 {
             return None;
         }
+
+        // The debt is in billionths of a token, so dividing it by the rate gives nanoseconds.
         let nanos = self
             .level
             .unsigned_abs()

@@ -110,10 +110,14 @@ impl<'a> CborReader<'a> {
     /// Reads the header of a CBOR item of the major type `major`, and returns the integer value or
     /// length that it encodes.
     fn head(&mut self, major: u8) -> Result<u64, CborError> {
+        // The first byte has the major type in its upper three bits.
         let (&first, rest) = self.0.split_first().ok_or(CborError::UnexpectedEnd)?;
         if first >> 5 != major {
             return Err(CborError::TypeMismatch);
         }
+
+        // Its lower five bits are the argument itself, or say that it follows in 1, 2, 4 or 8
+        // bytes. `min` is the smallest argument that needs that form.
         let additional_info = first & 0x1f;
         let (value, min, rest) = match additional_info {
             0..=23 => (u64::from(additional_info), 0, rest),
@@ -128,12 +132,15 @@ impl<'a> CborReader<'a> {
                 let min = [24, 1 << 8, 1 << 16, 1 << 32][usize::from(additional_info - 24)];
                 (value, min, rest)
             }
+            // The rest are reserved, or mark an indefinite length.
             _ => return Err(CborError::NonCanonical),
         };
+
         // P-1: the argument must not fit in a shorter form.
         if value < min {
             return Err(CborError::NonCanonical);
         }
+
         self.0 = rest;
         Ok(value)
     }

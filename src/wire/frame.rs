@@ -115,10 +115,13 @@ impl FrameReader {
         input: &mut &[u8],
         limit: impl FnOnce(FrameKind) -> Option<usize>,
     ) -> Result<Option<Frame<'a>>, FrameError> {
+        // Discard the frame that the previous call has returned.
         if core::mem::take(&mut self.done) {
             self.header_len = 0;
             self.body.clear();
         }
+
+        // Complete the header, unless an earlier call has already read and validated it.
         let is_new_frame = self.header_len < HEADER_LEN;
         if is_new_frame && !self.read_header(input) {
             return Ok(None);
@@ -126,8 +129,10 @@ impl FrameReader {
         let [a, b, c, d, number] = self.header;
         let length = u32::from_be_bytes([a, b, c, d]);
         let kind = FrameKind::from_wire(number).ok_or(FrameError::UnexpectedKind(number))?;
+
         if is_new_frame {
-            // L-2, L-14: validate the header before allocating.
+            // L-2, L-14: the peer chooses the length, so it is checked before anything is
+            // allocated. It counts the kind byte as well as the body.
             let limit = limit(kind)
                 .ok_or(FrameError::UnexpectedKind(number))?
                 .min(kind.max_body());
@@ -138,22 +143,29 @@ impl FrameReader {
                 });
             }
         }
+
+        // Reserve room for the body before its first byte.
         let body_len = length as usize - 1;
         let missing = body_len - self.body.len();
         if self.body.is_empty() {
-            // A small message that stays cached must not keep a large allocation alive.
+            // The caller may split the body off and cache it, which keeps the whole allocation
+            // alive. A small frame therefore does not reuse the buffer of a much larger one.
             if self.capacity > MAX_SLACK + 2 * body_len {
-                (self.body, self.capacity) = (BytesMut::new(), 0);
+                self.body = BytesMut::new();
+                self.capacity = 0;
             }
             self.body.reserve(body_len);
             self.capacity = self.capacity.max(body_len);
         }
+
+        // Take only this frame's bytes. The rest of `input` is left for the next call.
         let (chunk, rest) = input.split_at(missing.min(input.len()));
         self.body.extend_from_slice(chunk);
         *input = rest;
         if chunk.len() < missing {
             return Ok(None);
         }
+
         self.done = true;
         Ok(Some(Frame {
             kind,

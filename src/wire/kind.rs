@@ -75,13 +75,18 @@ impl MessageKind {
     /// Returns `true` if `message` has a number that no link of this version carries. A member link
     /// drops such a message, so that a later release can add one without negotiating it (P-1).
     pub(crate) fn is_unknown(message: &[u8]) -> bool {
+        // Claims travel only inside envelopes, and the cluster protocol has its own connections. A
+        // message without a readable number is malformed instead of unknown.
         matches!(Self::of(message), None | Some(Self::Claim | Self::Cluster))
             && number_of(message).is_some()
     }
 }
 
+/// Returns the message number, which is the first item of the message's array.
 fn number_of(message: &[u8]) -> Option<u64> {
     let mut reader = CborReader::new(message);
-    reader.array().ok().filter(|len| *len > 0)?;
+    if reader.array().ok()? == 0 {
+        return None;
+    }
     reader.uint().ok()
 }
