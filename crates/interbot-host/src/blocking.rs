@@ -79,7 +79,8 @@ impl Drop for HostThread {
     fn drop(&mut self) {
         if let Some((thread, keep_running)) = self.thread.take() {
             drop(keep_running);
-            // An async handler on that thread may have held the last clone.
+            // A thread cannot join itself. This runs on the bot's own thread if an async handler
+            // held the last clone.
             if thread.thread().id() != thread::current().id() {
                 let _ = thread.join();
             }
@@ -89,7 +90,11 @@ impl Drop for HostThread {
 
 impl Bot {
     pub(crate) fn start(builder: Builder) -> Result<Self, Error> {
-        let ((report, started), (keep_running, released)) = (mpsc::channel(), oneshot::channel());
+        let (report, started) = mpsc::channel();
+        let (keep_running, released) = oneshot::channel();
+
+        // The thread starts the bot and reports the result. It then drives the runtime until the
+        // last handle drops `keep_running`.
         let run = move || {
             let runtime = match tokio::runtime::Builder::new_current_thread()
                 .enable_all()
@@ -97,9 +102,11 @@ impl Bot {
             {
                 Ok(runtime) => runtime,
                 Err(error) => {
-                    return drop(report.send(Err(io_error("cannot start a runtime")(error))));
+                    let _ = report.send(Err(io_error("cannot start a runtime")(error)));
+                    return;
                 }
             };
+
             runtime.block_on(async {
                 let result = builder.start().await;
                 let _ = report.send(result.clone());
@@ -108,11 +115,13 @@ impl Bot {
                     let _ = bot.stop().await;
                 }
             });
-            // Do not wait for name lookups that are still running.
+
+            // Dropping the runtime would wait for name lookups that are still running.
             runtime.shutdown_background();
         };
         let thread = thread::Builder::new().name("interbot".into()).spawn(run);
         let thread = thread.map_err(io_error("cannot start a thread"))?;
+
         let bot = started.recv().map_err(|_| Error::stopped())??;
         Ok(Self(Arc::new(HostThread {
             bot,
@@ -137,15 +146,16 @@ impl Bot {
         A: DeserializeOwned + Send + 'static,
         R: Serialize + Send + 'static,
     {
-        let (handler, threads) = (
-            Arc::new(handler),
-            Arc::new(Semaphore::new(MAX_HANDLER_THREADS)),
-        );
+        let handler = Arc::new(handler);
+        let threads = Arc::new(Semaphore::new(MAX_HANDLER_THREADS));
+
         let run = move |caller, arguments| {
-            let (handler, permit) = (handler.clone(), threads.clone().try_acquire_owned());
+            let handler = handler.clone();
+            let permit = threads.clone().try_acquire_owned();
             async move {
                 let permit = permit.map_err(|_| "too many calls of this command are running")?;
                 let (sender, result) = oneshot::channel();
+                // The thread owns the permit, because it keeps running if the call is cancelled.
                 thread::Builder::new().spawn(move || {
                     let result = handler(caller, arguments);
                     drop(permit);

@@ -2,7 +2,7 @@
 
 use std::fmt;
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use interbot::api::{Error, ErrorKind, NamedBot, Rules, Warning, WarningKind};
@@ -48,20 +48,18 @@ impl Location {
     fn open(self, may_create: bool, control_dir: Option<PathBuf>) -> Result<Home, Error> {
         let dir = match self {
             Self::Custom(identity, storage) => {
-                let lock = control_dir.as_deref().map(|dir| {
-                    files::create_private_dir(dir).map_err(|error| files::error(dir, &error))?;
-                    DirLock::acquire(dir).inspect(|_| remove_temporary_backups(dir))
-                });
+                let lock = control_dir.as_deref().map(lock_control_dir).transpose()?;
                 return Ok(Home {
                     identity,
                     storage,
-                    lock: lock.transpose()?,
+                    lock,
                     dir: control_dir,
                 });
             }
             Self::Dir(path) if may_create => DataDir::open_or_create(path)?,
             Self::Dir(path) => DataDir::open(path)?,
         };
+
         Ok(Home {
             identity: dir.identity().duplicate(),
             storage: Box::new(dir.storage()?),
@@ -69,6 +67,14 @@ impl Location {
             lock: None,
         })
     }
+}
+
+/// Creates and locks the directory for the control socket of a bot with custom storage. Blocks.
+fn lock_control_dir(dir: &Path) -> Result<DirLock, Error> {
+    files::create_private_dir(dir).map_err(|error| files::error(dir, &error))?;
+    let lock = DirLock::acquire(dir)?;
+    remove_temporary_backups(dir);
+    Ok(lock)
 }
 
 /// Configures a bot, and starts it on tokio.
@@ -167,9 +173,10 @@ impl Builder {
     /// the previous certificate stays in use, and the bot emits a warning.
     #[cfg(feature = "websocket")]
     pub fn tls_certificate(mut self, chain: impl Into<PathBuf>, key: impl Into<PathBuf>) -> Self {
-        let (chain, key) = (chain.into(), key.into());
-        self.network.certificate =
-            Some(crate::transport::websocket::CertificateFiles { chain, key });
+        self.network.certificate = Some(crate::transport::websocket::CertificateFiles {
+            chain: chain.into(),
+            key: key.into(),
+        });
         self
     }
 
@@ -392,14 +399,21 @@ impl Builder {
             Start::Join { reason, .. } => reason.push_str(&self.reason),
             _ => {}
         }
+
+        // Check the network settings before anything is created or bound. A custom transport may
+        // have its own address syntax, so with one the peers' addresses cannot be checked here.
         let has_custom_transports = !self.transports.is_empty();
-        for (_, address) in options.peers.iter().filter(|_| !has_custom_transports) {
-            check_address(address)?;
+        if !has_custom_transports {
+            for (_, address) in &options.peers {
+                check_address(address)?;
+            }
         }
-        let (settings, advertised) = (self.network, std::mem::take(&mut options.addresses));
+        let settings = self.network;
+        let advertised = std::mem::take(&mut options.addresses);
         let plan = unblock(move || settings.check(advertised, has_custom_transports)).await?;
 
-        // The directory comes before the port: if a bot is started twice, it is the better clue.
+        // Lock the directory before binding the ports. If a bot is started twice both would fail,
+        // and the error about the directory tells the owner more.
         let may_create = !matches!(options.start, Start::Resume);
         let control_dir = self.control_dir;
         let Home {
@@ -408,15 +422,18 @@ impl Builder {
             dir,
             lock,
         } = unblock(move || location.open(may_create, control_dir)).await?;
-        let (advertised, endpoints) = (plan.advertised.clone(), plan.endpoints());
+
+        // Open the transports. An address is dialled with the first that supports it, so the custom
+        // ones take precedence.
+        let advertised = plan.advertised.clone();
+        let endpoints = plan.endpoints();
         let builtin = plan.open()?;
         let mut transports = Vec::new();
         for open in self.transports {
-            transports.push(
-                open(&identity)
-                    .await
-                    .map_err(io_error("cannot start a transport"))?,
-            );
+            let transport = open(&identity)
+                .await
+                .map_err(io_error("cannot start a transport"))?;
+            transports.push(transport);
         }
         transports.extend(builtin.transports);
         let mut network = Network {
@@ -427,6 +444,9 @@ impl Builder {
             addresses: Vec::new(),
         };
         network.refresh_addresses();
+
+        // Add what the host has found out to the options. The program's own changes come last, so
+        // that they can override it.
         options.addresses.clone_from(&network.addresses);
         options.prefer_aes |= has_aes();
         if !has_custom_transports && !builtin.is_reachable {
@@ -436,26 +456,34 @@ impl Builder {
             change(&mut options);
         }
 
-        let (clock, backed_up) = (Clock::start(), Arc::new(identity.duplicate()));
+        // Open the node from the stored state, and hand the storage to its thread.
+        let clock = Clock::start();
+        let backup_identity = Arc::new(identity.duplicate());
         let (mut node, storage) = unblock(move || {
             let failed = |error| storage_error("the stored state", &error);
             let items = storage.load().map_err(failed)?;
             let mut node = Node::open(options, &identity, random_seed(), clock.now(), items)?;
-            // An empty batch yields the reports of repairs.
-            for warning in StorageBatch::default()
+
+            // The storage may have repaired damage while it was opened or loaded. An empty batch
+            // writes nothing, and returns the warnings about that.
+            let warnings = StorageBatch::default()
                 .execute(&mut *storage)
-                .map_err(failed)?
-            {
+                .map_err(failed)?;
+            for warning in warnings {
                 node.handle(clock.now(), warning)?;
             }
             Ok((node, StorageThread::spawn(storage, lock)?))
         })
         .await?;
-        let signal = self.stops_on_signals.then(shutdown_signal).transpose();
-        let signal = signal
-            .map_err(io_error("cannot handle signals"))?
-            .map(|signal| Box::pin(signal) as _);
 
+        let signal: Option<BoxFuture<'static, ()>> = if self.stops_on_signals {
+            let signal = shutdown_signal().map_err(io_error("cannot handle signals"))?;
+            Some(Box::pin(signal))
+        } else {
+            None
+        };
+
+        // The bot works without its control socket, so a failure to open that is only a warning.
         let socket = dir.as_deref().map(ControlSocket::open);
         if let Some(Err(error)) = &socket {
             let warning = Warning {
@@ -469,11 +497,14 @@ impl Builder {
         let (bot, mut driver) = client::channel(&node);
         let backups = BackupSource {
             dir,
-            identity: backed_up,
+            identity: backup_identity,
             storage: storage.handle(),
         };
         let server = Server::new(&bot, socket, endpoints, backups);
         driver.set_spawner(|task| drop(tokio::spawn(task)));
+
+        // The registrations are queued before the event loop starts, so that the commands are
+        // served from the first link on. Their results arrive only once it runs.
         let registrations: Vec<_> = self
             .commands
             .into_iter()

@@ -51,25 +51,32 @@ impl Network {
     /// Updates [`addresses`](Self::addresses), and returns `true` if they have changed.
     pub(super) fn refresh_addresses(&mut self) -> bool {
         let addresses = |is_fallback| {
-            let transports = self.transports.iter();
-            let selected = transports.filter(move |one| one.is_fallback() == is_fallback);
-            selected.flat_map(|one| one.addresses())
+            self.transports
+                .iter()
+                .filter(move |transport| transport.is_fallback() == is_fallback)
+                .flat_map(|transport| transport.addresses())
         };
+
         let direct: Vec<_> = addresses(false).collect();
-        // While the network is down, the last addresses are the best guess.
+        // If the direct transports have no address at all, the network is probably down. Their last
+        // addresses are then the best guess, and stay advertised.
         if !direct.is_empty() {
             self.direct = direct;
         }
-        // Peers try the addresses in order.
+
+        // Peers try the addresses in order, so the owner's come first and the fallbacks last.
         let discovered = self.direct.iter().cloned().chain(addresses(true));
         let all: AddressList = self.advertised.iter().cloned().chain(discovered).collect();
-        // Discovered addresses that do not fit are dropped. The node refuses too many of the
-        // owner's.
+
+        // An `AddressList` silently omits what exceeds its limits. That is acceptable for
+        // discovered addresses only. The owner's are all passed on, so that the node can report an
+        // error if there are too many.
         let mut current = self.advertised.clone();
         let rest = all
             .iter()
             .filter(|one| !self.advertised.iter().any(|other| other == one));
         current.extend(rest.map(String::from));
+
         let has_changed = current != self.addresses;
         if has_changed {
             self.addresses = current;
@@ -99,10 +106,12 @@ pub(super) struct EventLoop {
     /// Completes when the process is asked to end.
     signal: Option<BoxFuture<'static, ()>>,
     timer: Pin<Box<Sleep>>,
-    /// The time for which `timer` is set. It is moved only to earlier times, which is rare.
+    /// The time for which `timer` is set. A running timer is reset only for an earlier deadline,
+    /// which is rare. For a later one it just fires early, and the node ignores that timeout.
     timer_at: Instant,
     /// The node's latest deadline.
     wake_at: Option<Instant>,
+    /// When the routes of the links and the addresses of the transports are next checked.
     check_at: Instant,
     is_stopped: bool,
 }
@@ -120,8 +129,10 @@ impl EventLoop {
         for transport in network.transports.iter() {
             transport.start(handle.clone());
         }
+
         let (sender, accepted) = mpsc::channel(ACCEPT_QUEUE_LEN);
         let serve = |transport: &Arc<_>| listener::serve(Arc::clone(transport), sender.clone());
+
         Self {
             listeners: network.transports.iter().map(serve).collect(),
             check_at: clock.now().instant + CHECK_INTERVAL,
@@ -166,11 +177,15 @@ impl EventLoop {
         while !self.is_stopped {
             self.storage.submit();
             poll_fn(|cx| self.poll_progress(cx)).await?;
+            // Under constant load `poll_progress` is always ready, so the task has to yield
+            // explicitly, or it would starve the other tasks of its thread.
             if self.clock.until(yield_at).is_zero() {
                 tokio::task::yield_now().await;
                 yield_at = self.clock.now().instant + TIME_SLICE;
             }
         }
+
+        // The node has stopped. Finish the storage actions that are running or queued.
         while self.storage.submit() {
             poll_fn(|cx| self.storage.poll_batch(cx)).await?;
         }
@@ -179,25 +194,29 @@ impl EventLoop {
 
     /// Polls each source of inputs once, so that none can starve another.
     fn poll_progress(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Error>> {
+        // Storage. An operation such as a backup must also see the writes that the node has
+        // postponed, so it is preceded by a flush.
         let mut inputs = match self.storage.poll_batch(cx) {
             Poll::Ready(inputs) => inputs?,
             Poll::Pending => Vec::new(),
         };
-
         if self.storage.poll_operation(cx) {
             inputs.push(Input::Flush);
         }
 
+        // Requests, signals, new connections and transports. Some of these call the node directly.
+        // Their actions are executed now, so that the streams can write the resulting bytes in the
+        // same round.
         let mut has_progress = !inputs.is_empty();
         has_progress |= self
             .driver
             .poll_requests(cx, &mut self.node, self.clock.now())
             .is_ready();
-        if self
+        let is_signalled = self
             .signal
             .as_mut()
-            .is_some_and(|signal| signal.as_mut().poll(cx).is_ready())
-        {
+            .is_some_and(|signal| signal.as_mut().poll(cx).is_ready());
+        if is_signalled {
             self.signal = None;
             self.request(api::Stop::new());
             has_progress = true;
@@ -207,12 +226,15 @@ impl EventLoop {
         if has_progress {
             self.drain();
         }
+
+        // The streams come before the timer. After the computer was suspended, the node must see
+        // the bytes that arrived meanwhile before the timeout, or it would close live links as
+        // idle.
         self.streams.poll(cx, &mut inputs);
-        // The timer comes last, so that bytes that arrived during a suspension keep their link
-        // alive.
         if self.poll_timer(cx, &mut inputs) {
             inputs.push(Input::Timeout);
         }
+
         if !has_progress && inputs.is_empty() {
             return Poll::Pending;
         }
@@ -244,6 +266,7 @@ impl EventLoop {
     /// Handles one accepted connection and one finished dial. Returns `false` if there is neither.
     fn poll_new_connections(&mut self, cx: &mut Context<'_>, inputs: &mut Vec<Input>) -> bool {
         let mut has_progress = false;
+
         if let Poll::Ready(Some(connection)) = self.accepted.poll_recv(cx) {
             has_progress = true;
             // If the node refuses the connection, dropping it closes it.
@@ -252,8 +275,11 @@ impl EventLoop {
                 inputs.push(self.add_connection(link, connection, path));
             }
         }
+
         if let Poll::Ready(Some(dial)) = self.dials.poll_join_next(cx) {
             has_progress = true;
+            // The node may have closed the link meanwhile. The result of its dial is then
+            // discarded.
             if let Ok((link, result)) = dial
                 && self.pending_dials.remove(&link).is_some()
             {
@@ -269,6 +295,7 @@ impl EventLoop {
                 }
             }
         }
+
         has_progress
     }
 
@@ -289,13 +316,16 @@ impl EventLoop {
         let deadline = self
             .wake_at
             .map_or(self.check_at, |at| at.min(self.check_at));
+
+        // The periodic check of routes and addresses. It also counts as a timeout, at which the
+        // node notices if the wall clock was set.
         if now >= self.check_at {
-            self.check_at = now
-                + if self.paths.is_empty() {
-                    CHECK_INTERVAL
-                } else {
-                    PATH_CHECK_INTERVAL
-                };
+            let interval = if self.paths.is_empty() {
+                CHECK_INTERVAL
+            } else {
+                PATH_CHECK_INTERVAL
+            };
+            self.check_at = now + interval;
             self.paths.refresh(inputs);
             if self.network.refresh_addresses() {
                 self.request(api::SetAddresses::new(self.network.addresses.clone()));
@@ -304,6 +334,9 @@ impl EventLoop {
         if now >= deadline {
             return true;
         }
+
+        // A timer that is running and fires no later than the deadline is left alone, which saves a
+        // reset for most inputs.
         if deadline < self.timer_at || self.timer.is_elapsed() {
             self.timer_at = deadline;
             self.timer
@@ -338,14 +371,12 @@ impl EventLoop {
                 peer,
                 addresses,
             } => {
-                let targets = addresses.into_iter().map(|one| {
-                    let Network {
-                        listeners,
-                        addresses,
-                        ..
-                    } = &self.network;
-                    let filter = AddressFilter::for_dial(one.is_untrusted, listeners, addresses);
-                    DialTarget::new(peer, one.address, filter)
+                let listeners = &self.network.listeners;
+                let advertised = &self.network.addresses;
+                let targets = addresses.into_iter().map(|candidate| {
+                    let filter =
+                        AddressFilter::for_dial(candidate.is_untrusted, listeners, advertised);
+                    DialTarget::new(peer, candidate.address, filter)
                 });
                 let dial = transport::dial(self.network.transports.clone(), targets.collect());
                 let task = self.dials.spawn(async move { (link, dial.await) });
@@ -377,16 +408,22 @@ impl EventLoop {
 
     /// Releases the port and the data directory, and then reports `outcome` to the handles.
     async fn close(mut self, outcome: Result<(), Error>) {
-        // Links remain only after a failure. What they are waiting for will never be durable.
+        // A node that has stopped has closed its links, so streams remain only after a storage
+        // failure. They are dropped at once, because the writes that they wait for will never be
+        // durable.
         drop((self.streams, self.paths));
         self.listeners.shutdown().await;
         self.dials.shutdown().await;
         drop((self.accepted, self.from_transports));
+
+        // The transports are closed only when their last streams have finished.
         while self.closing.join_next().await.is_some() {}
         for transport in self.network.transports.iter() {
             transport.close().await;
         }
         drop(self.network);
+
+        // The handles are told last, because the application may then start the bot again at once.
         self.storage.close().await;
         self.driver.close(outcome);
     }
@@ -401,8 +438,11 @@ impl EventLoop {
         block_on(self.storage.close());
     }
 
+    /// Executes the node's actions, and reports completed writes to it, until nothing is left to
+    /// do. Blocks on the storage, but never on a stream.
     fn flush_without_runtime(&mut self) -> Result<(), Error> {
         loop {
+            // Dialling and the graceful close of a stream would spawn tasks, which needs a runtime.
             while let Output::Do(action) = self.node.poll() {
                 match action {
                     Action::Dial { .. } => {}
@@ -410,6 +450,8 @@ impl EventLoop {
                     action => self.execute(action),
                 }
             }
+
+            // Received bytes are discarded, because they would only cause more work.
             let mut inputs = Vec::new();
             self.streams
                 .poll(&mut Context::from_waker(Waker::noop()), &mut inputs);
@@ -417,6 +459,7 @@ impl EventLoop {
             if self.storage.submit() {
                 inputs.extend(block_on(poll_fn(|cx| self.storage.poll_batch(cx)))?);
             }
+
             if inputs.is_empty() {
                 return Ok(());
             }

@@ -52,6 +52,8 @@ impl NetworkSettings {
             let message = "a custom transport would bypass the proxy";
             return Err(invalid(message, "use the built-in transports with a proxy"));
         }
+
+        // Every listener needs an enabled transport.
         let listen = self.listen.iter().map(|text| text.parse());
         let listen: Vec<ListenAddress> = listen.collect::<Result<_, _>>()?;
         let schemes = listen.iter().map(|address| address.scheme);
@@ -63,6 +65,9 @@ impl NetworkSettings {
                 "enable the transport, or drop the listener",
             ));
         }
+
+        // Every advertised address must lead to a listener. A URL that cannot be parsed here is
+        // accepted as it is if it may belong to a custom transport.
         let check = |text: String| match text.parse::<Address>() {
             Ok(address) => self.check_advertised(&address, &schemes, has_custom_transports),
             Err(_) if has_custom_transports && text.contains("://") => Ok(text),
@@ -72,12 +77,16 @@ impl NetworkSettings {
             .into_iter()
             .map(check)
             .collect::<Result<_, _>>()?;
+
+        // Without an advertised address the bot would announce its IP address, but clients verify
+        // the certificate of a wss:// listener against the host that they dial.
         let has_wss = schemes.contains(&"wss");
         if has_wss && advertised.is_empty() {
             let message = "a wss:// listener needs an advertised address";
             let hint = "advertise wss://NAME:PORT, with the name in its certificate";
             return Err(invalid(message, hint));
         }
+
         Ok(NetworkPlan {
             #[cfg(feature = "websocket")]
             certificate: has_wss.then(|| self.open_certificate()).transpose()?,
@@ -99,9 +108,11 @@ impl NetworkSettings {
         // A bot without listeners is not checked, so that its owner can turn them off for a while.
         let is_served =
             self.is_enabled(address.scheme()) && (schemes.is_empty() || schemes.iter().any(serves));
-        if is_served || (transport.is_none() && has_custom_transports) {
+        let may_be_custom = transport.is_none() && has_custom_transports;
+        if is_served || may_be_custom {
             return Ok(address.to_string());
         }
+
         let message = format!("`{address}` is advertised, but nothing listens for it");
         let hint = "a tcp:// address needs a listener on IP:PORT, and a ws:// or wss:// address one \
                     on ws://IP:PORT";
@@ -149,6 +160,9 @@ impl NetworkPlan {
         let adopted = self.settings.sockets.drain(..).map(Listener::adopt);
         let bound = self.listen.into_iter().map(Listener::bind);
         let mut listeners: Vec<_> = adopted.chain(bound).collect::<Result<_, _>>()?;
+
+        // The computer's IP address is advertised only by default: not if the owner has chosen
+        // addresses, and never with a proxy, which may be there to hide it.
         let advertises_ip = self.advertised.is_empty() && self.settings.proxy.is_none();
         for listener in &mut listeners {
             listener.is_advertised = advertises_ip;
@@ -156,6 +170,8 @@ impl NetworkPlan {
         let is_reachable = !listeners.is_empty() && (advertises_ip || !self.advertised.is_empty());
         let sockets = listeners.iter().map(|one| one.address.socket).collect();
 
+        // Each listener gets a transport of its own. An enabled scheme without a listener still
+        // needs one for dialling, for which `instances` yields a single `None`.
         let route = Route::new(self.settings.proxy.clone());
         let (tcp, websocket) = listeners
             .into_iter()
@@ -167,6 +183,7 @@ impl NetworkPlan {
                 .map(Some)
                 .chain(only_dials.then_some(None))
         };
+
         let mut transports = Vec::<Arc<dyn Transport>>::new();
         for listener in instances("tcp", tcp) {
             transports.push(Arc::new(TcpTransport::new(listener, route.clone())?));
@@ -182,6 +199,7 @@ impl NetworkPlan {
         }
         #[cfg(not(feature = "websocket"))]
         drop(websocket);
+
         Ok(BuiltinTransports {
             transports,
             is_reachable,

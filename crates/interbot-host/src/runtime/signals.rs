@@ -18,10 +18,10 @@ use std::io;
 pub fn shutdown_signal() -> io::Result<impl Future<Output = ()> + Send> {
     let mut signals = listen()?;
     Ok(std::future::poll_fn(move |cx| {
-        if signals
+        let is_signalled = signals
             .iter_mut()
-            .any(|signal| signal.poll_recv(cx).is_ready())
-        {
+            .any(|signal| signal.poll_recv(cx).is_ready());
+        if is_signalled {
             std::task::Poll::Ready(())
         } else {
             std::task::Poll::Pending
@@ -45,6 +45,8 @@ fn listen() -> io::Result<Vec<tokio::signal::windows::CtrlC>> {
     Ok(vec![tokio::signal::windows::ctrl_c()?])
 }
 
+/// Returns `true` if the process ignores SIGHUP, as under `nohup`. Installing a handler would undo
+/// that. The result is `false` on systems without Linux's `/proc`.
 #[cfg(unix)]
 fn is_hangup_ignored() -> bool {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();

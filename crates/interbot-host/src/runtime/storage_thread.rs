@@ -59,7 +59,9 @@ impl StorageThread {
         mut storage: Box<dyn Storage>,
         lock: Option<DirLock>,
     ) -> Result<Self, Error> {
-        let ((jobs, queue), (done, results)) = (mpsc::channel(), unbounded());
+        let (jobs, queue) = mpsc::channel();
+        let (done, results) = unbounded();
+
         let run = move || {
             for job in queue {
                 let batch = match job {
@@ -69,13 +71,17 @@ impl StorageThread {
                         continue;
                     }
                 };
+
+                // After a failed batch no later one may run, or the stored state would have holes.
                 let result = batch.execute(&mut *storage);
                 let has_failed = result.is_err();
                 if done.unbounded_send(result).is_err() || has_failed {
                     break;
                 }
             }
-            // Closing the channel signals that the storage is closed.
+
+            // `close` takes the end of this channel to mean that the storage is closed and the
+            // directory unlocked, so the channel is dropped last.
             drop((storage, lock));
             drop(done);
         };
@@ -83,6 +89,7 @@ impl StorageThread {
             .name("interbot-storage".into())
             .spawn(run);
         thread.map_err(io_error("cannot start a thread"))?;
+
         let (handle, operations) = unbounded();
         Ok(Self {
             jobs,
@@ -116,6 +123,7 @@ impl StorageThread {
         if self.is_busy {
             return true;
         }
+
         if !self.next.is_empty() {
             self.is_busy = true;
             // If the thread has ended, `poll_batch` reports it.

@@ -44,7 +44,8 @@ impl Streams {
     pub(super) fn remove(&mut self, link: LinkId) -> Option<LinkStream> {
         let index = self.streams.iter().position(|stream| stream.link == link)?;
         let mut stream = self.streams.remove(index)?;
-        // If the runtime is shutting down, the task that closes the stream never runs.
+        // The caller leaves the rest to a task that closes the stream. If the runtime is shutting
+        // down that task never runs, so as much as possible is written now.
         while let Poll::Ready(Ok(_)) = stream.poll_write(&mut Context::from_waker(Waker::noop())) {}
         Some(stream)
     }
@@ -91,16 +92,21 @@ pub(super) struct LinkStream {
 }
 
 impl LinkStream {
-    /// Writes, and reads once into `buffer`.
+    /// Writes what the stream accepts, reads once into `buffer`, and appends the results to
+    /// `inputs`.
     fn poll(&mut self, cx: &mut Context<'_>, buffer: &mut [u8], inputs: &mut Vec<Input>) {
+        // All streams share one task, so each has its own waker to record whether it was the one
+        // that woke the task. A stream that was not, and has nothing to send, is skipped.
         if !self.waker.task.will_wake(cx.waker()) {
             self.waker = FlagWaker::new(cx.waker().clone());
         }
-        if !self.waker.is_woken.swap(false, Ordering::AcqRel) && self.unsent.is_empty() {
+        let was_woken = self.waker.is_woken.swap(false, Ordering::AcqRel);
+        if !was_woken && self.unsent.is_empty() {
             return;
         }
         let waker = Waker::from(self.waker.clone());
         let cx = &mut Context::from_waker(&waker);
+
         let has_write_failed = loop {
             match self.poll_write(cx) {
                 Poll::Ready(Ok(len)) => inputs.push(Input::Written(self.link, len)),
@@ -108,18 +114,27 @@ impl LinkStream {
                 Poll::Pending => break false,
             }
         };
+
         let mut buffer = ReadBuf::new(buffer);
-        let read = (!self.is_paused).then(|| Pin::new(&mut self.stream).poll_read(cx, &mut buffer));
-        // Only a pending read has registered the waker.
+        let read = if self.is_paused {
+            None
+        } else {
+            Some(Pin::new(&mut self.stream).poll_read(cx, &mut buffer))
+        };
+        // Only a pending read registers the waker. In every other case nothing would announce
+        // further data, so the stream stays marked for the next round.
         if !matches!(read, Some(Poll::Pending)) {
             self.waker.is_woken.store(true, Ordering::Release);
         }
+
         match (read, buffer.filled()) {
-            // A peer that has closed the stream may have sent its reason, so that is read first.
+            // Received bytes are delivered even if the write has failed: a peer that has closed the
+            // stream may have sent its reason first.
             (Some(Poll::Ready(Ok(()))), bytes @ [_, ..]) => {
                 inputs.push(Input::Bytes(self.link, Bytes::copy_from_slice(bytes)));
             }
             (None | Some(Poll::Pending), _) if !has_write_failed => {}
+            // The stream has ended, or reading or writing has failed.
             _ => inputs.push(Input::Disconnected(self.link)),
         }
     }
@@ -137,6 +152,7 @@ impl LinkStream {
             }
             self.unsent.advance(self.unflushed);
         }
+
         ready!(Pin::new(&mut self.stream).poll_flush(cx))?;
         Poll::Ready(Ok(std::mem::take(&mut self.unflushed)))
     }
@@ -148,7 +164,8 @@ impl LinkStream {
             writer.write_all(&self.unsent).await?;
             writer.shutdown().await
         };
-        // Closing a TCP socket with unread data resets it, which discards the data in flight.
+        // Closing a TCP socket that has unread data resets the connection, which discards the bytes
+        // that are still in flight to the peer. So the stream is also read to its end.
         let drain = async { tokio::io::copy(&mut reader, &mut tokio::io::sink()).await };
         let _ = tokio::time::timeout(LINGER, async { tokio::join!(write, drain) }).await;
     }
