@@ -86,7 +86,10 @@ impl Backup {
     /// [`ErrorKind::StorageFull`] if its disk is full, and otherwise like [`open`](Self::open). No
     /// file remains then.
     pub fn save(mut source: impl Read, file: impl AsRef<Path>) -> Result<Self, Error> {
-        let (file, mut prefix) = (file.as_ref(), Vec::new());
+        let file = file.as_ref();
+
+        // The start of the backup has the secret key, which `create` writes last.
+        let mut prefix = Vec::new();
         let read = source
             .by_ref()
             .take(SECRET_PREFIX_LEN)
@@ -95,6 +98,7 @@ impl Backup {
         create(file, &Zeroizing::new(prefix), |output| {
             io::copy(&mut source, output).map(drop)
         })?;
+
         Self::open(file).inspect_err(|_| drop(fs::remove_file(file)))
     }
 
@@ -137,15 +141,19 @@ impl Backup {
         self.install(dir.as_ref(), true)
     }
 
+    /// Restores the bot in `dir`, and returns the path under which any previous state is kept.
     fn install(&self, dir: &Path, may_replace: bool) -> Result<Option<PathBuf>, Error> {
         let io_error = |error| files::error(dir, &error);
         let (mut reader, header) = Reader::open(&self.file)?;
         files::create_private_dir(dir).map_err(io_error)?;
         let lock = DirLock::acquire(dir)?;
         DataDir::check_format(dir)?;
+
+        // The directory must not belong to another bot.
         let has_key = exists(&dir.join(KEY))?;
         if has_key {
-            let (present, restored) = (read_key(dir.join(KEY))?.id(), header.identity.id());
+            let present = read_key(dir.join(KEY))?.id();
+            let restored = header.identity.id();
             if present != restored {
                 let message = format!(
                     "{} belongs to the bot {present}, but this is a backup of {restored}",
@@ -155,6 +163,9 @@ impl Backup {
                     .with_hint("restore it in an empty data directory; nothing was changed"));
             }
         }
+
+        // An earlier move or restore may have been committed but not completed. Complete it first,
+        // so that its state counts as the directory's stored state.
         install_next_state(dir).map_err(io_error)?;
         if !may_replace && exists(&dir.join(STATE))? {
             let message = format!(
@@ -165,12 +176,16 @@ impl Backup {
                 .with_hint("restore it in an empty data directory; nothing was changed"));
         }
 
+        // Build the state in a staging directory, so that an error or a crash leaves the current
+        // state alone. An interrupted restore may have left that directory behind.
         let staging = dir.join(STAGING);
-        // An interrupted restore leaves it behind.
         let _ = fs::remove_dir_all(&staging);
         FileStorage::open(staging.clone(), &header.identity, lock.clone())
             .and_then(|mut storage| reader.copy_items(&mut storage, &header.identity.id()))
             .inspect_err(|_| drop(fs::remove_dir_all(&staging)))?;
+
+        // The key comes before the state, because a directory with state but no key cannot be
+        // opened.
         if !has_key {
             write_key(dir.join(KEY), &header.identity)?;
         }
@@ -178,6 +193,9 @@ impl Backup {
             files::write_new(&dir.join(CONFIG), |file| file.write_all(&header.config))
                 .map_err(io_error)?;
         }
+
+        // This rename commits the restore. After a crash, the next use of the directory completes
+        // it.
         files::rename(&staging, &dir.join(NEXT_STATE)).map_err(io_error)?;
         install_next_state(dir).map_err(io_error)
     }
@@ -197,30 +215,47 @@ pub(crate) fn write(
     {
         config = fs::read(&path).map_err(|error| files::error(&path, &error))?;
     }
+
+    // The header has the secret key, so it is kept in memory and reaches the file last. The
+    // checksum still covers it first.
     let mut prefix = Zeroizing::new(Vec::new());
-    let mut header = Writer(&mut *prefix, blake3::Hasher::new());
+    let mut header = Writer {
+        output: &mut *prefix,
+        hasher: blake3::Hasher::new(),
+    };
     header
         .header(identity)
         .map_err(|cause| write_error(file, &cause))?;
-    let hasher = header.1;
+    let hasher = header.hasher;
+
     create(file, &prefix, |output| {
-        let mut writer = Writer(BufWriter::new(output), hasher);
+        let mut writer = Writer {
+            output: BufWriter::new(output),
+            hasher,
+        };
         writer.field(&config)?;
+
+        // Either the backup file or the stored state can fail here. Each error is wrapped where it
+        // occurs, so that the message blames the right one.
         let visited = for_each(&mut |key, value| {
             let written = writer.field(key).and_then(|()| writer.field(value));
             written.map_err(|cause| io::Error::other(write_error(file, &cause)))
         });
         visited
             .map_err(|cause| io::Error::other(files::storage_error("the stored state", &cause)))?;
+
+        // An empty key ends the items.
         writer.field(&[])?;
-        let checksum = writer.1.finalize();
-        writer.0.write_all(checksum.as_bytes())?;
-        writer.0.flush()
+        let checksum = writer.hasher.finalize();
+        writer.output.write_all(checksum.as_bytes())?;
+        writer.output.flush()
     })
 }
 
-/// Creates `file` from `prefix`, which has the secret key, and what `write_rest` appends. The
-/// prefix is written last, because some systems keep an [unfinished](files::write_new) file.
+/// Creates `file` from `prefix`, which has the secret key, and what `write_rest` appends.
+///
+/// On some systems a killed process leaves an [unfinished](files::write_new) file behind. The
+/// prefix is written last, so that such a file does not contain the key.
 fn create(
     file: &Path,
     prefix: &[u8],
@@ -231,6 +266,7 @@ fn create(
         return Err(Error::new(ErrorKind::InvalidArgument, message)
             .with_hint("a backup overwrites nothing; choose another name"));
     }
+
     let written = files::write_new(file, |output| {
         output.seek(SeekFrom::Start(prefix.len() as u64))?;
         write_rest(output)?;
@@ -243,8 +279,12 @@ fn create(
 
 fn write_error(file: &Path, cause: &io::Error) -> Error {
     let error = files::error(file, cause);
+    // A cause that wraps an `Error` has its final message already.
+    if cause.get_ref().is_some_and(|inner| inner.is::<Error>()) {
+        return error;
+    }
+
     let kind = match cause.kind() {
-        _ if cause.get_ref().is_some_and(|inner| inner.is::<Error>()) => return error,
         io::ErrorKind::NotFound => ErrorKind::NotFound,
         io::ErrorKind::PermissionDenied => ErrorKind::PermissionDenied,
         _ => error.kind,
@@ -252,7 +292,11 @@ fn write_error(file: &Path, cause: &io::Error) -> Error {
     Error::new(kind, format!("cannot write {}: {cause}", file.display()))
 }
 
-struct Writer<W>(W, blake3::Hasher);
+/// Writes the parts of a backup, and computes their checksum.
+struct Writer<W> {
+    output: W,
+    hasher: blake3::Hasher,
+}
 
 impl<W: Write> Writer<W> {
     fn header(&mut self, identity: &Identity) -> io::Result<()> {
@@ -263,8 +307,8 @@ impl<W: Write> Writer<W> {
     }
 
     fn bytes(&mut self, bytes: &[u8]) -> io::Result<()> {
-        self.1.update(bytes);
-        self.0.write_all(bytes)
+        self.hasher.update(bytes);
+        self.output.write_all(bytes)
     }
 
     fn field(&mut self, bytes: &[u8]) -> io::Result<()> {
@@ -288,6 +332,7 @@ struct Reader<'a> {
 }
 
 impl<'a> Reader<'a> {
+    /// Opens a backup and reads its header. The checksum is verified only after the last item.
     fn open(path: &'a Path) -> Result<(Self, Header), Error> {
         let file = File::open(path).map_err(|cause| read_error(path, &cause))?;
         let mut reader = Self {
@@ -295,6 +340,7 @@ impl<'a> Reader<'a> {
             input: BufReader::new(file),
             hasher: blake3::Hasher::new(),
         };
+
         if reader.up_to(MAGIC.len() as u64)? != MAGIC {
             let message = format!("{} is not a backup of a bot", path.display());
             return Err(Error::new(ErrorKind::InvalidArgument, message)
@@ -302,6 +348,7 @@ impl<'a> Reader<'a> {
         }
         let [version] = reader.array()?;
         check_format(path.display(), version.into())?;
+
         let created_at = UnixMillis(u64::from_be_bytes(reader.array()?));
         let secret = Zeroizing::new(reader.field()?);
         let identity = str::from_utf8(&secret).map(Identity::from_secret_text);
@@ -320,9 +367,14 @@ impl<'a> Reader<'a> {
     fn next_item(&mut self) -> Result<Option<StorageItem>, Error> {
         let key = self.field()?;
         if !key.is_empty() {
-            let (key, value) = (key.into(), self.field()?.into());
-            return Ok(Some(StorageItem { key, value }));
+            let value = self.field()?;
+            return Ok(Some(StorageItem {
+                key: key.into(),
+                value: value.into(),
+            }));
         }
+
+        // An empty key ends the items. The checksum follows, and then nothing.
         let checksum = self.hasher.finalize();
         if checksum == self.array::<{ blake3::OUT_LEN }>()? && self.up_to(1)?.is_empty() {
             return Ok(None);
@@ -330,18 +382,23 @@ impl<'a> Reader<'a> {
         Err(self.damaged())
     }
 
+    /// Writes the remaining items to `storage`, followed by the marks of a restore.
     fn copy_items(&mut self, storage: &mut FileStorage, bot: &BotId) -> Result<(), Error> {
         let failed = |error| files::storage_error("the restored state", &error);
-        let (mut batch, mut len) = (Vec::new(), 0);
+        let mut batch = Vec::new();
+        let mut len = 0;
         while let Some(item) = self.next_item()? {
             if len >= BATCH_LEN {
                 storage.write(&batch).map_err(failed)?;
-                (batch, len) = (Vec::new(), 0);
+                batch = Vec::new();
+                len = 0;
             }
             len += item.key.len() + item.value.len();
             batch.push(item);
         }
-        // The batch is empty only if the bot has never run.
+
+        // The loop leaves at least the last item in the batch. An empty one thus means that the bot
+        // had never run, and such a bot has forgotten nothing.
         if !batch.is_empty() {
             batch.extend(StorageItem::restore_marks(bot));
         }
@@ -362,7 +419,8 @@ impl<'a> Reader<'a> {
         bytes.try_into().map_err(|_| self.damaged())
     }
 
-    /// Allocates no more than the file holds, whatever a damaged length says.
+    /// Reads `len` bytes, or fewer at the end of the file. The buffer grows with what is read, so a
+    /// damaged length cannot cause a huge allocation.
     fn up_to(&mut self, len: u64) -> Result<Vec<u8>, Error> {
         let mut bytes = Vec::new();
         let read = self.input.by_ref().take(len).read_to_end(&mut bytes);

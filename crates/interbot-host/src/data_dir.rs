@@ -85,8 +85,13 @@ impl DataDir {
         files::create_private_dir(&path).map_err(io_error)?;
         let lock = DirLock::acquire(&path)?;
         Self::check_format(&path)?;
+
+        // Clean up after a process that was killed during a move, a restore or a backup.
         install_next_state(&path).map_err(io_error)?;
         remove_temporary_backups(&path);
+
+        // Stored state is usable only with the key that wrote it, so a missing key is generated
+        // only in a directory without state.
         let key = path.join(KEY);
         if !exists(&key)? {
             if exists(&path.join(STATE))? {
@@ -97,6 +102,7 @@ impl DataDir {
             }
             write_key(&key, &Identity::from_seed(random_seed()))?;
         }
+
         Ok(Self {
             identity: read_key(key)?,
             path,
@@ -164,11 +170,8 @@ pub(crate) fn exists(path: &Path) -> Result<bool, Error> {
 /// Removes the temporary backups that a killed bot has left in the locked directory `dir`.
 pub(crate) fn remove_temporary_backups(dir: &Path) {
     for entry in dir.read_dir().into_iter().flatten().flatten() {
-        if entry
-            .file_name()
-            .to_string_lossy()
-            .starts_with(TEMPORARY_BACKUP)
-        {
+        let name = entry.file_name();
+        if name.to_string_lossy().starts_with(TEMPORARY_BACKUP) {
             let _ = std::fs::remove_file(entry.path());
         }
     }
@@ -177,10 +180,14 @@ pub(crate) fn remove_temporary_backups(dir: &Path) {
 /// Replaces the state in the locked directory `dir` by [`NEXT_STATE`], if that exists.
 /// Returns the path under which the previous state is kept.
 pub(crate) fn install_next_state(dir: &Path) -> io::Result<Option<PathBuf>> {
-    let (state, next) = (dir.join(STATE), dir.join(NEXT_STATE));
+    let state = dir.join(STATE);
+    let next = dir.join(NEXT_STATE);
     if !next.try_exists()? {
         return Ok(None);
     }
+
+    // After a crash between the two renames there is no current state, and the next call performs
+    // only the second.
     let mut previous = None;
     if state.try_exists()? {
         let mut paths = (1_u32..).map(|number| dir.join(format!("{STATE}.previous-{number}")));

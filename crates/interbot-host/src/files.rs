@@ -8,8 +8,9 @@ use std::time::Duration;
 
 use interbot::api::{Error, ErrorKind};
 
-/// How often, and at which interval, a lock is tried. A child process that another thread spawns
-/// holds copies of all open files until it has started.
+/// How often, and at which interval, a lock is tried. A lock that was just released can still
+/// appear to be held: a child process that another thread spawns has copies of all open files until
+/// it has started.
 const LOCK_ATTEMPTS: u32 = 20;
 const LOCK_RETRY_INTERVAL: Duration = Duration::from_millis(10);
 
@@ -25,6 +26,7 @@ impl DirLock {
     pub(crate) fn acquire(dir: &Path) -> Result<Self, Error> {
         #[cfg(unix)]
         check_owner(dir)?;
+
         let path = dir.join("lock");
         let file = match create_private(&path) {
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
@@ -33,6 +35,7 @@ impl DirLock {
             created => created,
         };
         let file = file.map_err(|cause| error(&path, &cause))?;
+
         for _ in 0..LOCK_ATTEMPTS {
             match file.try_lock() {
                 Ok(()) => {
@@ -44,22 +47,28 @@ impl DirLock {
                 Err(TryLockError::Error(cause)) => return Err(error(&path, &cause)),
             }
         }
+
         let message = format!("{} is in use by a running bot", dir.display());
         Err(Error::new(ErrorKind::InUse, message)
             .with_hint("stop that bot first, or give each bot its own data directory"))
     }
 }
 
+/// Fails unless `dir` belongs to this process's user or to root.
+///
 /// The owner of a directory can replace its files with symbolic links, and would thus read and
-/// write with the privileges of this process. Root gains nothing by that, and often owns a mount.
+/// write with the privileges of this process. Root is exempt, because it has those privileges
+/// anyway, and often owns a mount point.
 #[cfg(unix)]
 fn check_owner(dir: &Path) -> Result<(), Error> {
     let metadata = dir.metadata().map_err(|cause| error(dir, &cause))?;
     let owner = std::os::unix::fs::MetadataExt::uid(&metadata);
-    let (user, dir) = (rustix::process::geteuid().as_raw(), dir.display());
+    let user = rustix::process::geteuid().as_raw();
     if owner == user || owner == 0 {
         return Ok(());
     }
+
+    let dir = dir.display();
     let message = format!("{dir} belongs to another user, whose id is {owner}");
     Err(Error::new(ErrorKind::Io, message).with_hint(format!(
         "run this as that user, for example with `sudo -u '#{owner}'`, or take the directory over \
@@ -84,6 +93,7 @@ pub(crate) fn write_new(
     path: &Path,
     write: impl FnOnce(&mut File) -> io::Result<()>,
 ) -> io::Result<()> {
+    // Where possible, the file has no name until it is complete.
     #[cfg(target_os = "linux")]
     if let Some((mut file, handle)) = create_unnamed(parent(path)) {
         use rustix::fs::{AtFlags, CWD, linkat};
@@ -92,6 +102,8 @@ pub(crate) fn write_new(
         linkat(CWD, handle, CWD, path, AtFlags::SYMLINK_FOLLOW)?;
         return sync_parent(path);
     }
+
+    // Otherwise it is written under a temporary name, and then renamed.
     let mut unfinished = path.as_os_str().to_owned();
     unfinished.push(".unfinished");
     let unfinished = Path::new(&unfinished);
@@ -166,12 +178,11 @@ pub(crate) fn error(path: &Path, cause: &io::Error) -> Error {
 /// `cause` wraps an [`Error`], that is the result.
 pub(crate) fn storage_error(subject: &str, cause: &io::Error) -> Error {
     use io::ErrorKind::{FileTooLarge, QuotaExceeded, StorageFull};
-    if let Some(error) = cause
-        .get_ref()
-        .and_then(|inner| inner.downcast_ref::<Error>())
-    {
+    let inner = cause.get_ref();
+    if let Some(error) = inner.and_then(|inner| inner.downcast_ref::<Error>()) {
         return error.clone();
     }
+
     let (kind, hint) = match cause.kind() {
         StorageFull | QuotaExceeded | FileTooLarge => (
             ErrorKind::StorageFull,

@@ -23,14 +23,18 @@ pub fn read_key(path: impl AsRef<Path>) -> Result<Identity, Error> {
     let path = path.as_ref();
     let bytes = Zeroizing::new(fs::read(path).map_err(|error| files::error(path, &error))?);
     let text = Zeroizing::new(String::from_utf8_lossy(&bytes).into_owned());
+
     let identity = if text.trim_start().starts_with("-----BEGIN") {
         Identity::from_pem(&text)
     } else {
+        // The file has the key twice, and any intact copy will do. If there is no copy at all,
+        // parsing the empty text yields the error.
         let lines = text.lines().map(str::trim);
         let copies = lines.filter(|line| !line.is_empty() && !line.starts_with('#'));
         let first_valid = copies.map(Identity::from_secret_text).reduce(Result::or);
         first_valid.unwrap_or_else(|| Identity::from_secret_text(""))
     };
+
     identity.map_err(|error| {
         Error::new(
             ErrorKind::StorageCorrupted,

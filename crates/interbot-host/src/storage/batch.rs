@@ -46,11 +46,14 @@ impl StorageBatch {
             storage.write(&self.writes)?;
             inputs.push(Input::Persisted(id));
         }
-        // Later writes may overtake a read, because the node does not change what it is reading.
+
+        // All reads follow all writes, even those that the node asked for later. That is safe
+        // because the node does not write a key while it is loading it.
         for key in self.reads {
             let value = storage.read(&key)?;
             inputs.push(Input::Loaded(key, value));
         }
+
         for message in storage.take_damage_reports() {
             inputs.push(Input::Warning(Warning {
                 kind: WarningKind::StorageCorrupted,

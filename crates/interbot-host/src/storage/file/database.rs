@@ -36,7 +36,8 @@ pub(super) const BLOB_PLACEHOLDER: &[u8] = &[0];
 
 /// Size in bytes of the deleted data below which compaction is not worth its flushes.
 const MIN_COMPACTION_GAIN: u64 = 1 << 20;
-/// Precision in bytes of the stored [`Occupancy`], which spares most small batches another page.
+/// Precision in bytes of the stored [`Occupancy`]. It is rewritten only when it crosses a multiple
+/// of this, so that most small batches need not write the header's page.
 const OCCUPANCY_STEP: u64 = 16 << 10;
 /// Size in bytes of redb's page cache. The node keeps its own index, so few pages are read twice.
 const CACHE_SIZE: usize = 4 << 20;
@@ -101,8 +102,10 @@ fn damaged_item(key: &[u8]) -> Failure {
     Failure::Damaged(format!("item `{}` is corrupted", key.escape_ascii()))
 }
 
-/// redb verifies its pages only when it opens a file. A write next to an item that was damaged
-/// later gives their page a valid checksum again, so each item needs its own.
+/// Returns the checksum of one item.
+///
+/// redb's own checksums are not enough, because it verifies them only when it opens a file. If an
+/// item is damaged after that, a write to the same page gives the page a valid checksum again.
 fn checksum(key: &[u8], value: &[u8]) -> u64 {
     let hash = blake3::Hasher::new().update(key).update(value).finalize();
     u64::from_be_bytes(std::array::from_fn(|index| hash.as_bytes()[index]))
@@ -118,7 +121,8 @@ struct Occupancy {
 }
 
 impl Occupancy {
-    /// Updates the peak. Returns `true`, and starts a new one, if a third of it has been deleted.
+    /// Updates the peak, and returns `true` if a compaction is due because a third of the peak has
+    /// been deleted. The peak then starts again from the current size.
     fn take_compaction(&mut self) -> bool {
         let gain = self.peak_bytes.saturating_sub(self.bytes);
         let is_due = gain >= MIN_COMPACTION_GAIN.max(self.peak_bytes / 3);
@@ -149,10 +153,9 @@ impl Database {
     /// Creates an empty database, replacing any file at `path`.
     pub(super) fn create(path: &Path, owner: BotId) -> Result<Self, Failure> {
         files::remove_if_exists(path)?;
-        let (redb, owner) = (
-            Self::open_redb(FileBackend::new(files::create_private(path)?))?,
-            *owner.as_bytes(),
-        );
+        let redb = Self::open_redb(FileBackend::new(files::create_private(path)?))?;
+        let owner = *owner.as_bytes();
+
         let transaction = redb.begin_write()?;
         for table in [ESSENTIAL, ENTRIES, ITEMS, BLOBS] {
             transaction.open_table(table)?;
@@ -161,6 +164,7 @@ impl Database {
             .open_table(HEADER)?
             .insert((), (owner, 0, 0, 0))?;
         transaction.commit()?;
+
         Ok(Self {
             redb,
             owner,
@@ -177,11 +181,13 @@ impl Database {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             file => file?,
         };
+
         catch_damage(|| {
             let redb = match access {
                 Access::ReadOnly => Self::open_redb(Overlay::new(file)?)?,
                 Access::ReadWrite => Self::open_redb(FileBackend::new(file))?,
             };
+
             let header = redb
                 .begin_read()?
                 .open_table(HEADER)?
@@ -219,15 +225,21 @@ impl Database {
 
     fn list_table(&self, table: Table) -> Result<Vec<StorageItem>, Failure> {
         let table = self.redb.begin_read()?.open_table(table)?;
-        let (mut items, mut buffer) = (Vec::new(), BytesMut::new());
+        let mut items = Vec::new();
+        let mut buffer = BytesMut::new();
         for row in table.iter()? {
             let (key, stored) = row?;
-            let (key, (expected, value)) = (key.value(), stored.value());
-            // The node verifies shared data itself, and drops only the damaged entry.
+            let key = key.value();
+            let (expected, value) = stored.value();
+
+            // Shared data is not verified here, because a failure would condemn the whole database.
+            // The node verifies it itself, and discards only the damaged entry.
             let is_data = key.starts_with(b"data/");
             if !is_data && checksum(key, value) != expected {
                 return Err(damaged_item(key));
             }
+
+            // Shared data is packed into large buffers; see `LOAD_BUFFER_LEN`.
             let mut copy = |bytes: &[u8]| {
                 if !is_data {
                     return Bytes::copy_from_slice(bytes);
@@ -251,6 +263,7 @@ impl Database {
     pub(super) fn for_each(&self, visit: Visit<'_>) -> Result<(), Failure> {
         let transaction = self.redb.begin_read()?;
         let miscounted = || Failure::Damaged("a table has the wrong number of items".into());
+
         for (table, has_blobs) in [
             (ENTRIES, false),
             (ITEMS, false),
@@ -262,11 +275,13 @@ impl Database {
             for row in table.iter()? {
                 remaining = remaining.checked_sub(1).ok_or_else(miscounted)?;
                 let (key, stored) = row?;
-                let (key, (expected, value)) = (key.value(), stored.value());
+                let key = key.value();
+                let (expected, value) = stored.value();
                 if checksum(key, value) != expected {
                     return Err(damaged_item(key));
                 }
-                // The other rows are placeholders.
+
+                // A blob also has a placeholder in `ITEMS`, which must not be visited.
                 if is_blob(key) == has_blobs {
                     visit(key, value).map_err(Failure::Io)?;
                 }
@@ -287,12 +302,12 @@ impl Database {
         } else {
             &[ENTRIES, ITEMS, ESSENTIAL]
         };
+
         for table in tables {
             if let Some(stored) = transaction.open_table(*table)?.get(key)? {
                 let (expected, value) = stored.value();
-                return Ok(
-                    (checksum(key, value) == expected).then(|| Bytes::copy_from_slice(value))
-                );
+                let is_intact = checksum(key, value) == expected;
+                return Ok(is_intact.then(|| Bytes::copy_from_slice(value)));
             }
         }
         Ok(None)
@@ -305,6 +320,7 @@ impl Database {
         sequence: u64,
         batch: impl IntoIterator<Item = &'a StorageItem>,
     ) -> Result<(), Failure> {
+        // Group the rows by table, so that each table is opened once. A blob has two rows.
         let [mut essential, mut entries, mut items, mut blobs] = [const { Vec::new() }; 4];
         for item in batch {
             let (key, value) = (&item.key[..], &item.value[..]);
@@ -324,10 +340,11 @@ impl Database {
                 items.push((key, value));
             }
         }
+        let has_essential = !essential.is_empty();
+
+        // Apply the rows, and keep count of the bytes that the file holds.
         let transaction = self.redb.begin_write()?;
         let mut occupancy = self.occupancy;
-        // The sequence number matters only for the essential items.
-        let mut is_header_due = !essential.is_empty();
         let tables = [
             (ESSENTIAL, essential),
             (ENTRIES, entries),
@@ -347,16 +364,22 @@ impl Database {
                 occupancy.bytes = occupancy.bytes.saturating_sub(freed as u64);
             }
         }
-        // The new peak is stored first, so that a compaction which fails does not fail every start.
+
+        // The header costs another page, so it is written only when it matters: the sequence number
+        // for essential items, and the occupancy after a large change. The new peak is committed
+        // before the compaction. Otherwise a compaction that fails would be tried again, and stop
+        // the bot, after every start.
         let is_compaction_due = occupancy.take_compaction();
-        is_header_due |= is_compaction_due
-            || occupancy.bytes / OCCUPANCY_STEP != self.occupancy.bytes / OCCUPANCY_STEP;
-        if is_header_due {
+        let has_crossed_step =
+            occupancy.bytes / OCCUPANCY_STEP != self.occupancy.bytes / OCCUPANCY_STEP;
+        if has_essential || is_compaction_due || has_crossed_step {
             let header = (self.owner, sequence, occupancy.bytes, occupancy.peak_bytes);
             transaction.open_table(HEADER)?.insert((), header)?;
         }
         transaction.commit()?;
-        (self.sequence, self.occupancy) = (sequence, occupancy);
+        self.sequence = sequence;
+        self.occupancy = occupancy;
+
         if is_compaction_due {
             self.redb.compact(CompactionMode::Maximum)?;
         }

@@ -69,7 +69,8 @@ impl FileStorage {
         files::create_private_dir(&dir.path).map_err(|error| dir.error(&error))?;
         check_state_format(&dir.path)?;
 
-        // A repair replaces the database, so this is checked first.
+        // Opening may repair the database, which creates a new file that would look like a copy. So
+        // the origin is checked first.
         let is_copy = dir.origin().is_copy();
         let mut damage_reports = Vec::new();
         let files = dir
@@ -82,7 +83,8 @@ impl FileStorage {
             _lock: lock,
         };
 
-        // The marks must be durable before the evidence for them is replaced.
+        // Renewing the origin erases the evidence that the files are copies. The restore marks must
+        // be durable before that, or a crash in between would lose both.
         if is_copy {
             let marked = storage.mark_as_restored();
             marked.map_err(|error| storage.dir.error(&error))?;
@@ -107,8 +109,11 @@ impl FileStorage {
         self.write(&StorageItem::restore_marks(&self.dir.owner.id()))
     }
 
-    /// Runs `operation`. If it finds damage, sets the damaged database aside unless it is
-    /// irreplaceable. If `loss` permits, then rebuilds it and runs the operation once more.
+    /// Runs `operation`, and repairs the database in which it finds damage, if that is safe.
+    ///
+    /// The damaged file is set aside, unless it has data that no other member can replace. It is
+    /// then rebuilt and the operation runs once more, unless that would lose items and `loss` is
+    /// [`ItemLoss::Fatal`]. If the repair is refused or fails, the storage stays closed.
     fn with_repair<T>(
         &mut self,
         loss: ItemLoss,
@@ -120,6 +125,8 @@ impl FileStorage {
             Err(Failure::Damaged(symptom)) => symptom,
             result => return result.map_err(Failure::into_io),
         };
+
+        // The backup can always be set aside, because it has only second copies.
         let damaged = files.last_used;
         self.close();
         let defect = Defect::Damaged(symptom);
@@ -131,12 +138,18 @@ impl FileStorage {
             self.dir
                 .set_aside(damaged, &defect, &mut self.damage_reports)?;
         }
+
+        // A running node relies on the items that it has stored, so it has to stop. The next start
+        // completes the repair, or explains why it cannot.
         if damaged == ITEMS && loss == ItemLoss::Fatal {
             let problem = self.dir.describe(ITEMS, &defect);
             let message = format!("{problem}; check the disk, and start the bot again");
             return Err(Failure::Damaged(message).into_io());
         }
         permission?;
+
+        // Opening rebuilds the file that was set aside. Without a new record of its origin, the
+        // next start would take it for a copy.
         let files = self.dir.open(&mut self.damage_reports)?;
         self.dir.origin().renew();
         catch_damage(|| operation(self.files.insert(files))).map_err(Failure::into_io)
@@ -173,6 +186,7 @@ impl Storage for FileStorage {
             }
             Ok(())
         };
+
         let pages = self.dir.pages();
         let reports = pages.write_around(items, || self.with_repair(ItemLoss::Fatal, commit))?;
         self.damage_reports.extend(reports);
@@ -193,7 +207,8 @@ impl Drop for FileStorage {
     fn drop(&mut self) {
         self.close();
 
-        // If the files were replaced while they were open, the next start must still notice that.
+        // Somebody may have copied other files over these while they were open. Renewing the origin
+        // would hide that from the next start.
         let origin = self.dir.origin();
         if !origin.is_copy() {
             origin.renew();
@@ -222,16 +237,22 @@ pub(crate) fn for_each_stored(
         return Ok(());
     }
     check_state_format(&dir.path).map_err(io::Error::other)?;
+
     let open = |name| {
         let database = dir.open_intact(name, Access::ReadOnly)?;
         database.map_err(|defect| corrupted(dir.describe(name, &defect), STOPPED_HINT))
     };
-    let (items, backup) = (open(ITEMS)?, open(BACKUP)?);
+    let items = open(ITEMS)?;
+    let backup = open(BACKUP)?;
+
+    // If the second copy is newer and differs, the first database was rolled back. A start would
+    // repair that, so the state is not fit for a backup.
     let essential = |database: &Database| database.list_essential().map_err(Failure::into_io);
     if backup.sequence > items.sequence && essential(&backup)? != essential(&items)? {
         let message = format!("{} is outdated", dir.file(ITEMS, "redb").display());
         return Err(corrupted(message, STOPPED_HINT));
     }
+
     let result = dir.for_each(&items, STOPPED_HINT, visit);
     close((items, backup));
     result
@@ -247,20 +268,22 @@ pub(crate) fn check_state_format(path: &Path) -> Result<(), Error> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         entries => entries.map_err(failed)?,
     };
+
     let version = |file: &Path| -> Option<u64> {
-        file.file_stem()?
-            .to_str()?
-            .rsplit_once(".v")?
-            .1
-            .parse()
-            .ok()
+        let stem = file.file_stem()?.to_str()?;
+        let (_name, version) = stem.rsplit_once(".v")?;
+        version.parse().ok()
     };
     let mut latest = None;
     for entry in entries {
         let file = entry.map_err(failed)?.path();
         latest = latest.max(version(&file));
     }
-    latest.map_or(Ok(()), |version| check_format(path.display(), version))
+
+    match latest {
+        Some(version) => check_format(path.display(), version),
+        None => Ok(()),
+    }
 }
 
 /// The advice after a backup has met damage.
@@ -288,14 +311,19 @@ fn close(databases: impl Sized) {
 }
 
 /// Returns `true` if a bot with the `essential` items has no other member from which it could
-/// fetch the shared data. The node that tells this is never connected, and stores nothing.
+/// fetch the shared data.
+///
+/// Only a node can interpret the items, so this opens a temporary one and asks for its status. That
+/// node is never connected, and its writes are not executed.
 fn is_alone(identity: &Identity, essential: Vec<StorageItem>) -> bool {
     let now = Clock::start().now();
-    // Another protocol may have written the items.
+    // If the node cannot open the items, another protocol may have written them. They then give no
+    // reason to refuse a repair.
     let Ok(mut node) = Node::open(Options::default(), identity, random_seed(), now, essential)
     else {
         return false;
     };
+
     node.request(now, GetStatus::new());
     while let Output::Do(action) = node.poll() {
         if let Action::Respond {
@@ -303,10 +331,15 @@ fn is_alone(identity: &Identity, essential: Vec<StorageItem>) -> bool {
             ..
         } = action
         {
-            return GetStatus::output(response).is_none_or(|status| match status.is_member {
-                true => status.members == 1,
-                false => status.joining.is_none(),
-            });
+            let Some(status) = GetStatus::output(response) else {
+                return true;
+            };
+            // A bot that is not a member gets the data only if it is about to become one.
+            return if status.is_member {
+                status.members == 1
+            } else {
+                status.joining.is_none()
+            };
         }
     }
     true
@@ -317,7 +350,7 @@ fn is_alone(identity: &Identity, essential: Vec<StorageItem>) -> bool {
 enum ItemLoss {
     /// The node has yet to start, and will treat the rest like a restored backup.
     Acceptable,
-    /// The running node would go on believing that they are durable.
+    /// The node is running, and would go on believing that the discarded items are durable.
     Fatal,
 }
 
@@ -382,32 +415,41 @@ impl StateDir {
     /// Opens both databases, rebuilds those that are damaged or missing, and makes their essential
     /// items equal.
     fn open(&self, reports: &mut Vec<String>) -> io::Result<Databases> {
+        // A refused repair must leave the backup as it is, so this is decided before the backup is
+        // opened for writing.
         let items = self.open_intact(ITEMS, Access::ReadWrite)?;
         if let Err(defect) = &items {
             self.permit_item_loss(defect)?;
         }
+
         let backup = self.open_intact(BACKUP, Access::ReadWrite)?;
         for (name, database) in [(BACKUP, &backup), (ITEMS, &items)] {
             if let Err(defect) = database {
                 self.set_aside(name, defect, reports)?;
             }
         }
+
         self.reconcile(items.ok(), backup.ok(), reports)
             .map_err(Failure::into_io)
     }
 
+    /// Rebuilds each database that is `None` from the other, and then copies the essential items
+    /// from the newer to the older. If both are `None`, the result is a new, empty storage.
     fn reconcile(
         &self,
         items: Option<Database>,
         backup: Option<Database>,
         reports: &mut Vec<String>,
     ) -> Result<Databases, Failure> {
+        // `set_aside` reports a damaged file. If there is no report, the file was already gone, for
+        // example after an interrupted repair, and the owner has yet to be told.
         if items.is_none() && backup.is_some() && reports.is_empty() {
             reports.push(format!(
                 "{} was missing or damaged, and has been rebuilt. Shared data is fetched from other members, if there are any.",
                 self.file(ITEMS, "redb").display()
             ));
         }
+
         let mut items = match items {
             Some(items) => items,
             None => self.rebuild(ITEMS, backup.as_ref())?,
@@ -416,8 +458,10 @@ impl StateDir {
             Some(backup) => backup,
             None => self.rebuild(BACKUP, Some(&items))?,
         };
-        // After a crash the backup can lack the last batch. If it is ahead, the other file was
-        // rolled back, or has not been written since the last copy.
+
+        // The backup is written second, so after a crash it can lack the last batch. If it is ahead
+        // instead, the first database may have been rolled back. It may also just have an old
+        // sequence number, which not every batch stores, so only a real difference is reported.
         if backup.sequence > items.sequence {
             if copy_essential(&backup, &mut items)? {
                 reports.push(format!(
@@ -429,6 +473,7 @@ impl StateDir {
             copy_essential(&items, &mut backup)?;
         }
         items.sequence = items.sequence.max(backup.sequence);
+
         Ok(Databases {
             items,
             backup,
@@ -436,16 +481,20 @@ impl StateDir {
         })
     }
 
-    /// Opens and verifies the database `name`. Fails if it belongs to another key.
+    /// Opens and verifies the database `name`.
+    ///
+    /// The inner error is a defect that a repair may cure. The outer one is fatal: the system has
+    /// refused an operation, or the database belongs to another key.
     fn open_intact(&self, name: &str, access: Access) -> io::Result<Result<Database, Defect>> {
         let opened = catch_damage(|| {
             let database = Database::open(&self.file(name, "redb"), access)?;
-            database
-                .as_ref()
-                .map(Database::list_essential)
-                .transpose()?;
+            // Listing the essential items verifies their checksums.
+            if let Some(database) = &database {
+                database.list_essential()?;
+            }
             Ok(database)
         });
+
         match opened {
             Ok(Some(database)) if database.owner != *self.owner.id().as_bytes() => {
                 let message = format!(
@@ -469,9 +518,11 @@ impl StateDir {
     fn permit_item_loss(&self, defect: &Defect) -> io::Result<()> {
         let is_missing = matches!(defect, Defect::Missing);
         let was_set_aside = |name| self.file(name, "damaged").exists();
+
+        // The membership can survive only in the backup.
         let backup = match self.open_intact(BACKUP, Access::ReadOnly)? {
             Ok(backup) => backup,
-            // The directory is new.
+            // Neither database exists or has been set aside, so the directory is new.
             Err(Defect::Missing)
                 if is_missing && !was_set_aside(ITEMS) && !was_set_aside(BACKUP) =>
             {
@@ -487,10 +538,14 @@ impl StateDir {
             }
         };
         let essential = backup.list_essential().map_err(Failure::into_io)?;
-        // An interrupted repair has renamed the file, or the owner has.
-        if is_missing && was_set_aside(ITEMS) || !is_alone(&self.owner, essential) {
+
+        // If the file has been set aside, the loss was accepted earlier: by a repair that was
+        // interrupted, or by the owner, who has followed the hint below.
+        let is_loss_accepted = is_missing && was_set_aside(ITEMS);
+        if is_loss_accepted || !is_alone(&self.owner, essential) {
             return Ok(());
         }
+
         let problem = self.describe(ITEMS, defect);
         let action = match is_missing {
             true => "create an empty file",
@@ -518,20 +573,25 @@ impl StateDir {
         self.pages().for_each(&self.owner.id(), visit)
     }
 
+    /// Renames the database `name` to the extension `damaged`, and reports that. Does nothing if
+    /// the database is merely missing.
     fn set_aside(&self, name: &str, defect: &Defect, reports: &mut Vec<String>) -> io::Result<()> {
         let Defect::Damaged(symptom) = defect else {
             return Ok(());
         };
-        let (path, damaged) = (self.file(name, "redb"), self.file(name, "damaged"));
-        // An earlier damaged file may hold the only copy of some writes.
-        let earlier = (1..).map(|number| self.file(name, &format!("damaged-{number}")));
-        if let Some(free) = earlier
-            .take_while(|_| damaged.exists())
-            .find(|it| !it.exists())
-        {
-            files::rename(&damaged, &free)?;
+        let path = self.file(name, "redb");
+        let damaged = self.file(name, "damaged");
+
+        // The file from an earlier repair may hold the only copy of some writes. It is moved to a
+        // free numbered name, so that it is not overwritten.
+        if damaged.exists() {
+            let mut numbered = (1..).map(|number| self.file(name, &format!("damaged-{number}")));
+            if let Some(free) = numbered.find(|file| !file.exists()) {
+                files::rename(&damaged, &free)?;
+            }
         }
         files::rename(&path, &damaged)?;
+
         let remedy = if name == ITEMS {
             "Shared data is fetched again from other members; writes that none of them has received \
              are lost. If a backup has those, run `interbot restore FILE --replace`."
@@ -570,10 +630,12 @@ fn copy_essential(source: &Database, target: &mut Database) -> Result<bool, Fail
             changes.push(StorageItem { key, value });
         }
     }
+    // The keys that remain are not in `source`. An empty value deletes them.
     changes.extend(outdated.into_keys().map(|key| StorageItem {
         key,
         value: Bytes::new(),
     }));
+
     if changes.is_empty() {
         return Ok(false);
     }

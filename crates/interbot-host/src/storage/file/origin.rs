@@ -41,8 +41,12 @@ impl Origin {
     pub(super) fn is_copy(&self) -> bool {
         let text = fs::read_to_string(&self.record).unwrap_or_default();
         let recorded = text.lines().map_while(|line| line.parse::<u128>().ok());
-        let mut files = [&self.record, &self.database].into_iter().zip(recorded);
-        files.any(|(file, recorded)| created_at(file).is_ok_and(|at| at.as_nanos() != recorded))
+        for (file, recorded) in [&self.record, &self.database].into_iter().zip(recorded) {
+            if created_at(file).is_ok_and(|at| at.as_nanos() != recorded) {
+                return true;
+            }
+        }
+        false
     }
 
     /// Records the present files as the originals. A failure, for example on a full disk, only

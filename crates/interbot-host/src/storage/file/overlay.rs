@@ -53,10 +53,15 @@ impl StorageBackend for Overlay {
         if len_before(contents.len, offset, out.len()) < out.len() {
             return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into());
         }
+
+        // Start from the file's own bytes, with zeros beyond its visible end.
         let (stored, added) = out.split_at_mut(len_before(contents.visible_len, offset, out.len()));
         contents.file.seek(SeekFrom::Start(offset))?;
         contents.file.read_exact(stored)?;
         added.fill(0);
+
+        // Replay the writes, oldest first. Each contributes the part that overlaps `out`, which may
+        // be empty.
         for (start, bytes) in &contents.writes {
             let source = &bytes[len_before(offset, *start, bytes.len())..];
             let skipped = len_before(*start, offset, out.len());
@@ -68,7 +73,8 @@ impl StorageBackend for Overlay {
 
     fn set_len(&self, len: u64) -> Result<(), BackendError> {
         let mut contents = self.contents();
-        (contents.len, contents.visible_len) = (len, contents.visible_len.min(len));
+        contents.len = len;
+        contents.visible_len = contents.visible_len.min(len);
         for (start, bytes) in &mut contents.writes {
             bytes.truncate(len_before(len, *start, bytes.len()));
         }

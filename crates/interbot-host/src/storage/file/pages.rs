@@ -35,6 +35,7 @@ impl PageDir {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
             entries => entries.map_err(|cause| io::Error::other(files::error(&self.0, &cause)))?,
         };
+
         let mut items = Vec::new();
         for entry in entries {
             let name = entry?.file_name();
@@ -57,10 +58,12 @@ impl PageDir {
         match fs::read(&path) {
             Ok(bytes) => Ok(Some(bytes.into())),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            // The page is intact, and the node would forget it for good.
+            // The process lacks resources, but the page may well be intact. If it were reported as
+            // missing, the node would delete it.
             Err(error) if is_shortage(&error) => Err(error),
             Err(error) => {
-                // If this fails, so does the deletion that follows, which is reported.
+                // A failure to rename needs no report here. The node deletes the missing page next,
+                // which then fails too, and is reported.
                 let _ = fs::rename(&path, path.with_extension("damaged"));
                 reports.push(format!(
                     "{} cannot be read ({error}), and is skipped. It held only overwritten or \
@@ -83,6 +86,7 @@ impl PageDir {
                      overwritten or voided values; nothing was changed",
                 ))
             };
+
             let page = match fs::read(&path) {
                 Err(error) if is_shortage(&error) => return Err(error),
                 page => page.map_err(|error| damaged(&error))?.into(),
@@ -101,12 +105,16 @@ impl PageDir {
         batch: &[StorageItem],
         commit: impl FnOnce() -> io::Result<()>,
     ) -> io::Result<Vec<String>> {
+        // Only the last write of each page counts.
         let mut latest = BTreeMap::new();
         for item in batch {
-            latest.extend(page_name(&item.key).map(|name| (self.0.join(name), &item.value)));
+            if let Some(name) = page_name(&item.key) {
+                latest.insert(self.0.join(name), &item.value);
+            }
         }
         let (deleted, written): (Vec<_>, Vec<_>) =
             latest.into_iter().partition(|(_, value)| value.is_empty());
+
         for (path, value) in &written {
             files::create_private_dir(&self.0)?;
             files::remove_if_exists(path)?;
@@ -114,10 +122,13 @@ impl PageDir {
             file.write_all(value)?;
             file.sync_all()?;
         }
+        // All pages are in one directory, so one flush makes all their names durable.
         if let Some((path, _)) = written.first() {
             files::sync_parent(path)?;
         }
+
         commit()?;
+
         let mut reports = Vec::new();
         for (path, _) in &deleted {
             if let Err(error) = files::remove_if_exists(path) {
