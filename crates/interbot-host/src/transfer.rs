@@ -44,7 +44,8 @@ pub async fn all_pages<T, M: Method<Output = Page<T>>>(
     bot: &impl Requester,
     request: impl Fn(Option<String>) -> M,
 ) -> Result<Vec<T>, Error> {
-    let (mut items, mut cursor) = (Vec::new(), None);
+    let mut items = Vec::new();
+    let mut cursor = None;
     loop {
         let page = bot.request(request(cursor)).await?;
         items.extend(page.items);
@@ -105,24 +106,23 @@ pub async fn export(
     prefix: &str,
 ) -> Result<Vec<Entry>, Error> {
     let mut entries = scan_entries(bot, namespace, kind, prefix).await?;
-    let (mut dates, mut logs) = (
-        HashSet::new(),
-        HashMap::<String, HashMap<String, usize>>::new(),
-    );
+
+    // Dates do not order the records that a log got within one millisecond. Only a scan of the log
+    // shows that order, so each scope in which two entries share a date is scanned once.
+    let mut dates = HashSet::new();
+    let mut logs = HashMap::<String, HashMap<String, usize>>::new();
     for entry in &entries {
         let (scope, _) = scope_and_id(&entry.key);
-        // Only a scan of the log shows the order within a millisecond.
         let is_tied = kind == MergeKind::LastWriterWins && !dates.insert((scope, entry.written_at));
         if is_tied && !logs.contains_key(scope) {
             logs.insert(scope.into(), positions(bot, namespace, scope).await?);
         }
     }
+
     entries.sort_by_cached_key(|entry| {
         let (scope, id) = scope_and_id(&entry.key);
-        (
-            entry.written_at,
-            logs.get(scope).and_then(|log| log.get(id)),
-        )
+        let position = logs.get(scope).and_then(|log| log.get(id));
+        (entry.written_at, position)
     });
     Ok(entries)
 }
@@ -166,7 +166,8 @@ async fn positions(
             .with_cursor(cursor)
     };
     match all_pages(bot, request).await {
-        // The start of a map's key can be too long for a scope.
+        // The namespace may be a map and not a log. What looks like the scope of a key can then be
+        // too long to be one.
         Err(error) if error.kind == ErrorKind::InvalidArgument => Ok(HashMap::new()),
         records => Ok(records?.into_iter().map(|it| it.id).zip(0..).collect()),
     }
@@ -186,6 +187,7 @@ pub(crate) async fn writable(
             .map(|counter| BatchEntry::new(counter.key, Json::from_raw(counter.total.to_string())));
         return Ok((totals.collect(), 0));
     }
+
     let own = bot.request(api::GetStatus::new()).await?.bot.id;
     let entries = export(bot, namespace, kind, "").await?;
     let (writable, others): (Vec<_>, Vec<_>) = entries
@@ -219,6 +221,7 @@ pub async fn import(
     mut batch: api::PutBatch,
     mut on_report: impl FnMut(api::BatchReport),
 ) -> Result<(), Error> {
+    // Number the entries that share a date, so that the records of a log keep their order.
     let mut entries = std::mem::take(&mut batch.entries);
     sort(&mut entries);
     for tied in entries.chunk_by_mut(|a, b| a.written_at == b.written_at) {
@@ -226,10 +229,12 @@ pub async fn import(
             entry.sequence = entry.written_at.map(|_| sequence);
         }
     }
+
     if batch.mode != WriteMode::Overwrite {
         return write(bot, &batch, &entries, on_report).await;
     }
 
+    // Skip the keys that already have the same value and expiry.
     let content = |entry: &BatchEntry| (entry.value.clone().normalised(), entry.expires_at);
     let (present, _) = writable(bot, &batch.namespace, batch.kind).await?;
     let present: HashMap<_, _> = present.iter().map(|it| (&it.key, content(it))).collect();
@@ -240,7 +245,8 @@ pub async fn import(
     report.skipped = equal.into_iter().map(|entry| entry.key).collect();
     on_report(report);
 
-    // A batch that overwrites can have no dates, so the new keys are written first.
+    // The node refuses dates in a batch that overwrites. So the dated entries are first written in
+    // a mode that only adds new keys, which keep their dates.
     let adding = batch.clone().with_mode(WriteMode::SkipExistingAndDeleted);
     let dated = entries.partition_point(|entry| entry.written_at.is_some());
     let mut taken = HashSet::new();
@@ -249,7 +255,12 @@ pub async fn import(
         on_report(report);
     })
     .await?;
-    entries.retain_mut(|entry| entry.written_at.take().is_none() || taken.contains(&entry.key));
+
+    // The keys that were taken, and the entries without a date, are then written as new values.
+    entries.retain_mut(|entry| {
+        let was_dated = entry.written_at.take().is_some();
+        !was_dated || taken.contains(&entry.key)
+    });
     write(bot, &batch, &entries, on_report).await
 }
 

@@ -16,11 +16,12 @@ const MARKERS: &str = "migrated-counters";
 ///
 /// `target` must be offline, and its state must be discarded after an error.
 pub(super) async fn copy_data(source: &Bot, target: &Bot) -> Result<MigrationReport, Error> {
-    let (community, markers) = (
-        source.status().await?.community,
-        target.per_author::<Json>(MARKERS),
-    );
+    // A bot that was restored from a backup can repeat its move. A marker shows that `target` has
+    // the counters of this community already, which must not be added twice.
+    let community = source.status().await?.community;
+    let markers = target.per_author::<Json>(MARKERS);
     let is_repeated = markers.get(target.id(), &community).await?.is_some();
+
     let mut report = MigrationReport::default();
     for api::NamespaceInfo {
         namespace, kind, ..
@@ -29,10 +30,14 @@ pub(super) async fn copy_data(source: &Bot, target: &Bot) -> Result<MigrationRep
         if (&*namespace, kind) == (MARKERS, MergeKind::PerAuthor) {
             continue;
         }
+
         let (mut entries, left_behind) = transfer::writable(source, &namespace, kind).await?;
         report.left_behind += left_behind;
         let (existing, _) = transfer::writable(target, &namespace, kind).await?;
         let existing: HashMap<_, _> = existing.into_iter().map(|it| (it.key, it.value)).collect();
+
+        // A batch sets the total of a counter, so adding to it means writing the sum. For
+        // everything else, the new community keeps its own values and deletions.
         let mode = if kind == MergeKind::Counter && !is_repeated {
             markers.put(&community, &Json::from_raw("{}")).await?;
             for entry in &mut entries {
@@ -43,10 +48,13 @@ pub(super) async fn copy_data(source: &Bot, target: &Bot) -> Result<MigrationRep
         } else {
             WriteMode::SkipExistingAndDeleted
         };
-        // An equal value is no conflict.
+
+        // A key that already has the same value would be skipped, and reported as a conflict. It
+        // counts as taken along instead.
         let count = entries.len();
         entries.retain(|entry| existing.get(&entry.key) != Some(&entry.value));
         report.taken += (count - entries.len()) as u64;
+
         let batch = api::PutBatch::new(namespace, entries)
             .with_kind(kind)
             .with_mode(mode);
@@ -57,16 +65,24 @@ pub(super) async fn copy_data(source: &Bot, target: &Bot) -> Result<MigrationRep
 
 /// Imports `batch`, and fails if an entry is rejected.
 async fn write(bot: &Bot, batch: api::PutBatch, report: &mut MigrationReport) -> Result<(), Error> {
-    let (namespace, mut rejected) = (batch.namespace.clone(), None);
+    let namespace = batch.namespace.clone();
     let locate = |key| ValueKey {
         namespace: namespace.clone(),
         key,
     };
+
+    let mut first_rejected: Option<api::RejectedEntry> = None;
     let on_report = |part: api::BatchReport| {
         report.taken += part.written;
         report.kept.extend(part.skipped.into_iter().map(locate));
-        rejected = rejected.take().or(part.rejected.into_iter().next());
+        if first_rejected.is_none() {
+            first_rejected = part.rejected.into_iter().next();
+        }
     };
     transfer::import(bot, batch, on_report).await?;
-    rejected.map_or(Ok(()), |entry| Err(entry.error.context(locate(entry.key))))
+
+    match first_rejected {
+        Some(entry) => Err(entry.error.context(locate(entry.key))),
+        None => Ok(()),
+    }
 }

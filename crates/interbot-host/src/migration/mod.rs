@@ -97,13 +97,17 @@ impl Migration {
         invitation: &str,
         configure: impl Fn(Builder) -> Builder + Send + Sync + 'static,
     ) -> Result<Self, Error> {
-        let (dir, status) = (dir.into(), bot.status().await?);
+        let dir = dir.into();
+        let status = bot.status().await?;
         let community = parse_invitation(invitation)?.community().to_string();
+
+        // The applicant gets its key from `dir`, so that must be the running bot's directory.
         let key = dir.join(KEY);
         if unblock(move || read_key(key)).await?.id() != bot.id() {
             let message = format!("{} does not belong to the running bot", dir.display());
             return Err(Error::new(ErrorKind::InvalidArgument, message));
         }
+
         let mut migration = Self {
             staging: dir.join(MIGRATION).join(&community),
             dir,
@@ -113,6 +117,9 @@ impl Migration {
             was_sole_member: is_sole_member(&status),
             configure: Box::new(configure),
         };
+
+        // Only another community needs a second node. A bot that returns to its own applies with
+        // its present state, after `finish`.
         if community != status.community {
             refuse_last_voter(bot, &status).await?;
             let builder = migration.staged(&migration.staging).await?;
@@ -173,30 +180,42 @@ impl Migration {
     /// copied, and it can be repeated with the same invitation.
     pub async fn finish(self) -> Result<MigrationReport, Error> {
         self.admitted(|_| {}).await?;
-        // The values are read from a private instance, so that the program cannot write after them.
+
+        // Stop the program's bot, and reopen its state in a node that only this function can reach.
+        // Otherwise the program could write values after they have been copied.
         let _ = self.current.stop().await;
         let dir = self.dir.clone();
         let lock = unblock(move || DirLock::acquire(&dir)).await?;
         let old = self.builder(&self.dir.join(STATE), lock.clone()).await?;
+
         let Some(applicant) = &self.applicant else {
-            // The node stores the application, and resumes it at its next start.
+            // The bot returns to its own community. The node only has to store the application,
+            // which it resumes at its next start.
             let old = offline(old).join(&self.invitation).start().await?;
             old.stop().await?;
             return Ok(without_data(MigrationOutcome::Reapplying));
         };
+
+        // The applicant's state is about to be copied or renamed, so it must be closed.
         let role = applicant.status().await?.status;
         applicant.stop().await?;
         let old = (self.configure)(old).start().await?;
         let result = self.switch(&old, role).await;
         let _ = old.stop().await;
+
+        // After a failure the bot stays in the old community, but the new one still lists it. As an
+        // absent voter it could cost that community its quorum.
         if result.is_err() && role.is_some_and(MemberStatus::is_voter) {
             let _ = self.resign().await;
         }
         let mut report = result?;
+
         unblock(move || {
-            // What remains there is the lock, and the state of applications that have ended.
+            // The new state has been moved out of this directory. Only the lock and the states of
+            // applications that have ended remain.
             let _ = fs::remove_dir_all(self.dir.join(MIGRATION));
-            // The move is committed. If this fails, the next start tries again.
+            // The move is committed, so a failure to install the new state is not an error. The
+            // next start tries again.
             report.previous_state = install_next_state(&self.dir).unwrap_or_default();
             drop(lock);
             Ok(report)
@@ -211,7 +230,10 @@ impl Migration {
         old: &Bot,
         role: Option<MemberStatus>,
     ) -> Result<MigrationReport, Error> {
-        let (status, mut state) = (old.status().await?, self.staging.clone());
+        let status = old.status().await?;
+
+        // Without data, the new state is the applicant's own. With data, it is a draft.
+        let mut state = self.staging.clone();
         let mut report = if !self.was_sole_member {
             without_data(MigrationOutcome::NotSoleMember)
         } else if !is_sole_member(&status) {
@@ -228,23 +250,32 @@ impl Migration {
                 error.context("this bot was admitted, but its data cannot be copied")
             })?
         };
+
+        // This rename is the commit point.
         let next = self.dir.join(NEXT_STATE);
         unblock(move || files::rename(&state, &next).map_err(|error| files::error(&state, &error)))
             .await?;
-        report.is_still_member = status.is_member && status.members > 1 && !leave(old).await;
+
+        // Leaving cannot be undone, so it comes after the commit.
+        let has_fellow_members = status.is_member && status.members > 1;
+        report.is_still_member = has_fellow_members && !leave(old).await;
         Ok(report)
     }
 
     /// Adds the data of `old` to a duplicate of the applicant's state. No member sees these writes
     /// before the commit, so a failed attempt leaves nothing to undo or to resume.
     async fn write_draft(&self, old: &Bot, draft: &Path) -> Result<MigrationReport, Error> {
-        let (from, to) = (self.staging.clone(), draft.to_owned());
+        let from = self.staging.clone();
+        let to = draft.to_owned();
         unblock(move || {
-            // Only one of the two will ever meet a member, so the duplicate is no old backup.
+            // The storage would treat a copy as a restored backup, which may have forgotten what
+            // the bot has signed. That cannot happen here, because only one of the two states will
+            // ever meet a member again.
             let copied = duplicate(&from, &to).and_then(|()| FileStorage::adopt_copy(&to));
             copied.map_err(|error| files::error(&to, &error))
         })
         .await?;
+
         let new = offline(self.staged(draft).await?).start().await?;
         let result = copy::copy_data(old, &new).await;
         new.stop().await.and(result)
@@ -274,7 +305,8 @@ impl Migration {
     }
 
     async fn builder(&self, state: &Path, lock: DirLock) -> Result<Builder, Error> {
-        let (key, state) = (self.dir.join(KEY), state.to_owned());
+        let key = self.dir.join(KEY);
+        let state = state.to_owned();
         unblock(move || {
             let identity = read_key(key)?;
             let storage = FileStorage::open(state, &identity, lock)?;
@@ -295,8 +327,12 @@ impl Migration {
 pub async fn wait_for_admission(bot: &Bot, mut on_delay: impl FnMut(&str)) -> Result<(), Error> {
     use JoinPhase::{ConfirmationRequired, Connecting, Downloading, Pending, Voting};
     let failure = Error::new(ErrorKind::NotAMember, "this bot's application has failed");
-    let (mut reported, mut quiet_until) = (String::new(), Instant::now() + QUIET_WAIT);
+    let mut reported = String::new();
+    let mut quiet_until = Instant::now() + QUIET_WAIT;
+
     loop {
+        // Return if the application has succeeded or failed. Otherwise find out what it is waiting
+        // for.
         let status = bot.status().await?;
         let obstacle = match &status.joining {
             Some(progress) => match progress.phase {
@@ -328,27 +364,29 @@ pub async fn wait_for_admission(bot: &Bot, mut on_delay: impl FnMut(&str)) -> Re
                  that a member is online, and that both clocks are right."
             }
         };
+
+        // The owner hears of an obstacle once, and of none that passes quickly after the start or
+        // the previous report.
         if Instant::now() >= quiet_until && obstacle != reported {
             on_delay(obstacle);
-            (reported, quiet_until) = (obstacle.into(), Instant::now() + QUIET_WAIT);
+            reported = obstacle.into();
+            quiet_until = Instant::now() + QUIET_WAIT;
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
-/// The last voter cannot leave (M-13), so its fellow members would need a recovery.
+/// Fails if `bot` is the only voter of a community with other members. The last voter cannot leave
+/// (M-13), so after its move they would need a recovery.
 async fn refuse_last_voter(bot: &Bot, status: &Status) -> Result<(), Error> {
     let is_voter = |status: Option<MemberStatus>| status.is_some_and(MemberStatus::is_voter);
-    if is_voter(status.status)
-        && status.members > 1
-        && bot
-            .members()
-            .await?
-            .iter()
-            .filter(|it| is_voter(it.status))
-            .count()
-            == 1
-    {
+    if !is_voter(status.status) || status.members <= 1 {
+        return Ok(());
+    }
+
+    let members = bot.members().await?;
+    let voters = members.iter().filter(|it| is_voter(it.status)).count();
+    if voters == 1 {
         let message =
             "this bot is the only voter, and its fellow members would be left without one";
         return Err(Error::new(ErrorKind::InvalidState, message)
@@ -361,7 +399,8 @@ const fn is_sole_member(status: &Status) -> bool {
     status.is_member && status.members == 1
 }
 
-/// A bot that reaches no other member may have been removed without knowing it.
+/// Returns `true` if the bot can be sure that it is a member. One that reaches no other member may
+/// have been removed without knowing it.
 fn is_confirmed_member(status: &Status) -> bool {
     status.is_member && status.data.phase != SyncPhase::NoPeers
 }
@@ -385,9 +424,11 @@ fn duplicate(from: &Path, to: &Path) -> io::Result<()> {
         fs::remove_dir_all(to)?;
     }
     files::create_private_dir(to)?;
+
     fs::read_dir(from)?.try_for_each(|entry| {
         let name = entry?.file_name();
-        let (from, to) = (from.join(&name), to.join(&name));
+        let from = from.join(&name);
+        let to = to.join(&name);
         if from.is_dir() {
             return duplicate(&from, &to);
         }
@@ -398,6 +439,7 @@ fn duplicate(from: &Path, to: &Path) -> io::Result<()> {
 
 /// Leaves the community of `bot`, and returns `true` if its members have confirmed that in time.
 async fn leave(bot: &Bot) -> bool {
+    // Subscribe before the request, so that the removal cannot be missed.
     let mut events = bot.events();
     let left = async {
         if bot.leave().await.ok()?.pending.is_none() {

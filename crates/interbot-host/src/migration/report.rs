@@ -65,12 +65,14 @@ impl fmt::Display for MigrationReport {
             MigrationOutcome::Reader => write!(f, "{without_data} a reader cannot write."),
             MigrationOutcome::Reapplying => f.write_str("The bot applies to its community again."),
         }?;
+
         if let count @ 1.. = self.left_behind {
             write!(
                 f,
                 "\nFormer members' own values, such as their bans, left behind: {count}."
             )?;
         }
+
         if let count @ 1.. = self.kept.len() {
             let listed = self.kept.iter().take(MAX_LISTED_KEYS);
             let keys = Vec::from_iter(listed.map(ToString::to_string)).join(", ");
@@ -80,9 +82,11 @@ impl fmt::Display for MigrationReport {
                 "\nKeys where the new community's version was kept: {count} ({keys}{rest})."
             )?;
         }
+
         if self.is_still_member {
             f.write_str("\nThe old community still lists this bot. Ask its members to remove it.")?;
         }
+
         if let Some(path) = &self.previous_state {
             write!(f, "\nThe previous data is in {}. ", path.display())?;
             f.write_str("In a shell, `interbot help migrate` says how to export it.")?;
