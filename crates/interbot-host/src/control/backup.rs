@@ -50,12 +50,14 @@ impl BackupSource {
         session: Session,
         request: WriteBackup,
     ) -> Result<String, Error> {
-        let (dir, identity) = (self.dir, self.identity);
+        let dir = self.dir;
+        let identity = self.identity;
         let (name, temporary) = match (request.file, &dir) {
             (Some(name), _) => (name, None),
             (None, Some(dir)) => {
                 let name = format!("{TEMPORARY_BACKUP}{}", hex::encode(&random_seed()[..8]));
                 let temporary = Arc::new(TemporaryFile(dir.join(&name)));
+                // The session keeps the file until the connection closes.
                 lock(&session.state::<Mutex<Vec<_>>>()).push(temporary.clone());
                 (name, Some(temporary))
             }
@@ -64,9 +66,11 @@ impl BackupSource {
                 return Err(Error::new(ErrorKind::InvalidArgument, message));
             }
         };
+
         let file = dir.clone().unwrap_or_default().join(&name);
         let written = self.storage.run(move |storage| {
-            // The connection may close before the file exists.
+            // If the connection closes before the file exists, its attempt to delete the file would
+            // come too early. This second reference delays that until the file is written.
             let _temporary = temporary;
             crate::backup::write(&file, dir.as_deref(), &identity, |visit| {
                 storage.for_each(visit)

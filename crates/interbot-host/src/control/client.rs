@@ -116,7 +116,11 @@ impl Client {
     ///
     /// Fails like [`request`](Self::request).
     pub async fn subscribe<M: Method>(&self, params: M) -> Result<Subscription, Error> {
-        let (open, (sender, events)) = (self.open_request(), mpsc::channel(EVENT_QUEUE_LEN));
+        let open = self.open_request();
+
+        // The subscriber is added before the request is sent, because events can follow the
+        // response immediately.
+        let (sender, events) = mpsc::channel(EVENT_QUEUE_LEN);
         let subscriber = Subscriber {
             events: sender,
             dropped: 0,
@@ -124,6 +128,7 @@ impl Client {
         lock(&self.receivers)
             .subscriptions
             .insert(open.id, subscriber);
+
         self.send(open.id, M::NAME, encode(params)?).await?;
         Ok(Subscription {
             events,
@@ -149,6 +154,7 @@ impl Client {
             }
             receivers.responses.insert(id, sender);
         }
+
         let request = Versioned::new(Outgoing { id, method, params });
         // If the connection is broken, the reader fails the request with the reason.
         let _ = self.output.send(message::line(&request)).await;
@@ -211,7 +217,10 @@ async fn read_messages(input: impl AsyncRead + Unpin, receivers: Arc<Mutex<Recei
 }
 
 impl Receivers {
+    /// Passes a line from the bot to the request or subscription that it belongs to.
     fn handle_line(&mut self, line: Line) {
+        // If the line is unusable but an id can be found in it, that request fails. It would
+        // otherwise wait forever.
         let line = match line {
             Line::Complete(line) => line,
             Line::TooLong { id } => {
@@ -223,6 +232,8 @@ impl Receivers {
             Ok(message) => message,
             Err(error) => return self.respond(&salvage_id(&line), Err(invalid_response(error))),
         };
+
+        // A message with an id is a response. A `null` result was decoded as `None`.
         if let Some(id) = id {
             let result = match error {
                 None => Ok(result.unwrap_or_else(|| RawValue::NULL.to_owned())),
@@ -230,7 +241,9 @@ impl Receivers {
             };
             return self.respond(&id, result);
         }
-        // A newer bot may send notifications and events that this program does not know.
+
+        // Anything else is a notification. A newer bot may send notifications and events that this
+        // program does not know, so those that cannot be decoded are ignored.
         match serde_json::from_slice(&line) {
             Ok(Notification::Event {
                 subscription,
@@ -256,6 +269,8 @@ impl Receivers {
         if event == Event::Ended {
             self.subscriptions.remove(&id);
         } else if let Some(Subscriber { events, dropped }) = self.subscriptions.get_mut(&id) {
+            // A gap must be reported before any later event. While the queue has no room for that
+            // report, further events are dropped too.
             if *dropped > 0 && events.try_send(Event::Lagged { count: *dropped }).is_ok() {
                 *dropped = 0;
             }

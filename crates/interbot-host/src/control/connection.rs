@@ -37,7 +37,8 @@ const MIN_REQUEST_SIZE: usize = 4 << 10;
 const OUTPUT_QUEUE_LEN: usize = 64;
 /// How long a closing connection waits for open requests, and then for the client to read.
 pub(super) const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
-/// RFC 8259, section 8.1, lets a parser ignore it. Windows tools write it.
+/// Some Windows tools start their output with this. A JSON parser may ignore it (RFC 8259, section
+/// 8.1).
 const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 
 /// Whether the bot outlives a connection.
@@ -62,7 +63,9 @@ pub(super) async fn serve(
         tasks: JoinSet::new(),
         capacity: Arc::new(Semaphore::new(MAX_OPEN_BYTES)),
     };
-    // The writer drops `lines` if it fails, which is how the connection learns of that.
+
+    // If the connection ends first, the writer gets some time for the remaining lines. If the
+    // writer fails, it drops `lines`. The connection notices that, and still has to clean up.
     let mut writer = pin!(write_lines(lines, output).fuse());
     let mut reader = pin!(connection.run(input, on_close));
     tokio::select! {
@@ -109,8 +112,10 @@ struct Connection {
 }
 
 impl Connection {
+    /// Greets the client, serves its requests, and then closes the connection in an orderly way.
     async fn run(mut self, input: impl AsyncRead + Unpin, on_close: OnClose) {
-        let (bot, output) = (self.session.bot().clone(), self.output.clone());
+        let bot = self.session.bot().clone();
+        let output = self.output.clone();
         let version = env!("CARGO_PKG_VERSION").into();
         output
             .notify(Notification::Started {
@@ -118,12 +123,17 @@ impl Connection {
                 version,
             })
             .await;
+
+        // A client that has closed its input may still read the responses to its open requests, so
+        // only its subscriptions, which would never end, are cancelled. If the output has failed,
+        // no response can be delivered at all.
         tokio::select! {
             () = self.read_requests(input) => self.session.requests.cancel_subscriptions(),
             () = output.0.closed() => self.session.requests.cancel_all(),
             _ = bot.stopped() => {}
         }
 
+        // Give the open requests some time to finish, and then cancel them.
         let requests = self.session.requests.clone();
         let deadline = async {
             sleep(CLOSE_TIMEOUT).await;
@@ -136,6 +146,7 @@ impl Connection {
             () = deadline => self.tasks.shutdown().await,
         }
 
+        // If the bot has stopped, or stops with this connection, the last line gives the outcome.
         let outcome = match on_close {
             OnClose::StopBot => Some(bot.stop().await),
             OnClose::KeepBot => bot.stopped().now_or_never(),
@@ -152,7 +163,8 @@ impl Connection {
         let mut input = LineReader::new(input, MAX_LINE_LEN);
         while let Ok(Some(line)) = input.next().await {
             while self.tasks.try_join_next().is_some() {}
-            // Accepts no more work while the client is behind with reading.
+            // Backpressure: wait for room in the output queue, so that a client that does not read
+            // cannot start more work.
             drop(self.output.0.reserve().await);
             if let Err(response) = self.handle_line(line) {
                 self.output.send(message::line(&response)).await;
@@ -176,6 +188,8 @@ impl Connection {
         if line.trim_ascii().is_empty() {
             return Ok(());
         }
+
+        // The line is one request, or an array of them: a batch.
         let message: &RawValue = serde_json::from_slice(line).map_err(|error| {
             let error = Error::new(ErrorKind::InvalidArgument, format!("invalid JSON: {error}"))
                 .with_hint("write one message per line, in UTF-8");
@@ -193,6 +207,9 @@ impl Connection {
             let error = ErrorObject::invalid(ErrorObject::INVALID_REQUEST, message);
             return Err(response(&Value::Null, Err(error)));
         }
+
+        // Each request is charged an equal share of the line against `MAX_OPEN_BYTES`. They start
+        // here, in order, and one task then waits for all their responses.
         let size = (line.len() / messages.len()).max(MIN_REQUEST_SIZE);
         let requests = messages
             .into_iter()
@@ -208,9 +225,11 @@ impl Connection {
         let Request { id, method, params } = Request::parse(message).map_err(Some)?;
         let fail = |error: ErrorObject| id.as_ref().map(|id| response(id, Err(error)));
         let method = self.session.methods.find(&method).map_err(fail)?;
+
         let is_subscription = method.event.is_some();
         match &id {
-            // Its events could not name it.
+            // Events refer to their subscription by the id of its request, so a subscription
+            // without an id is useless. As a notification, it gets no error response either.
             None if is_subscription => return Err(None),
             Some(id) if self.session.requests.contains(id) => {
                 let message = "an open request or subscription has the same id";
@@ -221,33 +240,29 @@ impl Connection {
             }
             _ => {}
         }
-        // `cancel` must work on a full connection, and completes at once.
-        let size = if method.name == <api::Cancel as api::Method>::NAME {
-            0
-        } else {
-            size
-        };
+
+        // Reserve the request's share of the connection's capacity. `cancel` is free, because it is
+        // how a client makes room on a full connection, and it completes at once.
+        let is_cancel = method.name == <api::Cancel as api::Method>::NAME;
+        let size = if is_cancel { 0 } else { size };
         let size = u32::try_from(size).unwrap_or(u32::MAX);
         let capacity = self
             .capacity
             .clone()
             .try_acquire_many_owned(size)
             .map_err(|_| {
-                fail(
-                    Error::new(
-                        ErrorKind::Busy,
-                        "this connection has too many open requests",
-                    )
-                    .into(),
-                )
+                let message = "this connection has too many open requests";
+                fail(Error::new(ErrorKind::Busy, message).into())
             })?;
 
         let mut replies = method
             .start(self.session.clone(), params)
             .map_err(fail)?
             .peekable();
-        // Runs the handler up to its first suspension, so that requests start in order.
+        // Tasks run in any order, but requests must start in the order of their arrival. So the
+        // handler is polled once here, which runs it up to its first suspension.
         Pin::new(&mut replies).peek().now_or_never();
+
         let open = self
             .session
             .requests
@@ -296,7 +311,9 @@ impl StartedRequest {
                 })
                 .await;
         }
-        // The client may reuse the id as soon as it has seen the last event.
+
+        // The client may reuse the id as soon as it has seen the last event, so the id is freed
+        // before that is sent.
         drop(self);
         let event = encode(api::Event::Ended).expect("the event has no content");
         output
@@ -321,12 +338,15 @@ async fn answer(
         }
     }));
     let (responses, subscriptions): (Vec<_>, Vec<_>) = outcomes.await.into_iter().unzip();
+
+    // Notifications have no response, and a line that has only those gets none at all.
     let responses: Vec<Response> = responses.into_iter().flatten().collect();
     match &responses[..] {
         [] => {}
         [response] if !is_batch => output.send(message::line(response)).await,
         batch => output.send(message::line(&batch)).await,
     }
+
     let subscriptions = subscriptions.into_iter().flatten();
     join_all(subscriptions.map(|subscription| subscription.forward_events(&output))).await;
 }

@@ -35,22 +35,30 @@ impl<R: AsyncRead + Unpin> LineReader<R> {
     ///
     /// Dropping the future discards the part of the line that it has read.
     pub(super) async fn next(&mut self) -> io::Result<Option<Line>> {
-        let (mut line, mut overflow) = (Vec::new(), None::<IdScanner>);
+        let mut line = Vec::new();
+        // Set once the line has exceeded the limit.
+        let mut overflow: Option<IdScanner> = None;
         loop {
             let available = self.input.fill_buf().await?;
             if available.is_empty() && line.is_empty() && overflow.is_none() {
                 return Ok(None);
             }
+
+            // Take the buffered bytes up to the end of the line.
             let line_feed = available.iter().position(|&byte| byte == b'\n');
             let is_last_part = line_feed.is_some() || available.is_empty();
             let len = line_feed.unwrap_or(available.len());
             line.extend_from_slice(&available[..len]);
             self.input.consume(len + usize::from(line_feed.is_some()));
+
+            // A line that is too long is not kept. It is still read to its end and scanned for its
+            // id, so that the error can be matched with the request.
             if overflow.is_some() || line.len() > self.max_len {
                 overflow
                     .get_or_insert_default()
                     .feed(&std::mem::take(&mut line));
             }
+
             if is_last_part {
                 return Ok(Some(match overflow {
                     Some(scanner) => Line::TooLong {
@@ -88,11 +96,14 @@ impl IdScanner {
     fn feed(&mut self, bytes: &[u8]) {
         for &byte in bytes {
             if self.is_in_string {
+                // A quote ends the string unless it is escaped. A backslash escapes the next byte
+                // unless it is escaped itself.
                 self.is_in_string = self.is_escaped || byte != b'"';
                 self.is_escaped = !self.is_escaped && byte == b'\\';
                 self.push(byte);
                 continue;
             }
+
             match byte {
                 b'{' | b'[' => self.depth += 1,
                 b'}' | b']' => {

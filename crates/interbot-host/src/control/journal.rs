@@ -37,7 +37,9 @@ impl Journal {
         if matches!(event, Event::SyncChanged(_) | Event::SyncProgress { .. }) {
             return;
         }
-        // Otherwise the failed dials of one absent member would displace everything else.
+
+        // A recurring event replaces its earlier occurrence. Otherwise the failed dials of one
+        // absent member would displace everything else.
         self.0.retain(|past| past.event != event);
         self.0.truncate(CAPACITY - 1);
         self.0.push_front(PastEvent {

@@ -100,11 +100,14 @@ impl<'a> Request<'a> {
         let Ok(mut members) = BTreeMap::<String, &RawValue>::deserialize(message) else {
             return invalid(&None, "a request must be an object");
         };
+
+        // The id comes first, so that the response to any other mistake can have it.
         let id = match members.remove("id").map(Value::deserialize) {
             None => None,
             Some(Ok(id @ (Value::Null | Value::Number(_) | Value::String(_)))) => Some(id),
             Some(_) => return invalid(&None, "`id` must be a number or a string"),
         };
+
         let mut string = |name| String::deserialize(members.remove(name)?).ok();
         if string("jsonrpc").is_none_or(|version| version != "2.0") {
             return invalid(&id, "`jsonrpc` must be \"2.0\"");
@@ -112,6 +115,7 @@ impl<'a> Request<'a> {
         let Some(method) = string("method") else {
             return invalid(&id, "`method` must be a string");
         };
+
         let params = match members.remove("params").map(RawValue::get) {
             None | Some("null") => "{}",
             // Some clients send an empty array for a method without parameters.
@@ -119,6 +123,8 @@ impl<'a> Request<'a> {
             Some(params) if params.starts_with(['{', '[']) => params,
             Some(_) => return invalid(&id, "`params` must be an object"),
         };
+
+        // Every known member has been removed.
         match members.keys().next() {
             Some(key) => invalid(
                 &id,

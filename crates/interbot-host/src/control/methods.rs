@@ -68,18 +68,15 @@ impl Methods {
     }
 
     pub(super) fn find(&self, name: &str) -> Result<&Method, ErrorObject> {
-        self.iter()
-            .find(|method| method.name == name)
-            .ok_or_else(|| {
-                let error = Error::new(
-                    ErrorKind::InvalidArgument,
-                    format!("unknown method `{name:.64}`"),
-                );
-                let error = error.with_hint(
-"`rpc.discover` describes this bot's methods; a Rust program may offer fewer than \
-                     the `interbot` program");
-                ErrorObject::new(ErrorObject::METHOD_NOT_FOUND, error)
-            })
+        if let Some(method) = self.iter().find(|method| method.name == name) {
+            return Ok(method);
+        }
+
+        let message = format!("unknown method `{name:.64}`");
+        let hint = "`rpc.discover` describes this bot's methods; a Rust program may offer fewer \
+                    than the `interbot` program";
+        let error = Error::new(ErrorKind::InvalidArgument, message).with_hint(hint);
+        Err(ErrorObject::new(ErrorObject::METHOD_NOT_FOUND, error))
     }
 
     /// Adds a method, unless there is one with this name. `P` is a struct, whose doc comment
@@ -146,12 +143,14 @@ struct ApiVisitor<'a>(&'a mut Methods);
 impl MethodVisitor for ApiVisitor<'_> {
     fn visit<M: api::Method>(&mut self) {
         if M::NAME == <api::Cancel as api::Method>::NAME {
-            // A client knows its requests by their JSON-RPC ids, and not by the node's.
+            // The node's `cancel` takes the node's own request ids. A client knows only its
+            // JSON-RPC ids, so the connection implements this method itself.
             return self.0.add(M::NAME, |session, Cancel { request }| {
                 session.requests.cancel(&request);
                 async { Ok(()) }
             });
         }
+
         let event = SchemaGenerator::subschema_for::<api::Event> as SchemaFn;
         let event = M::IS_SUBSCRIPTION.then_some(event);
         self.0
@@ -191,9 +190,11 @@ fn decode<P: DeserializeOwned>(params: &str) -> Result<P, ErrorObject> {
     if params.starts_with('[') {
         return Err(invalid("parameters must be given by name, in an object"));
     }
+
     let mut params = serde_json::Deserializer::from_str(params);
     serde_path_to_error::deserialize(&mut params).map_err(|error| {
-        // The path identifies the parameter better than a position in the line does.
+        // The message starts with the path of the parameter, which identifies it better than the
+        // line and column at the end. Those are cut off.
         let message = error.to_string();
         let without_position = message.rsplit_once(" at line ");
         invalid(without_position.map_or(&message, |(message, _)| message))

@@ -20,6 +20,7 @@ pub(super) fn document(methods: &Methods) -> Value {
     let mut settings = SchemaSettings::draft07().with_transform(RecursiveTransform(tidy));
     settings.definitions_path = "/components/schemas".into();
     let mut generator = settings.into_generator();
+
     let methods = methods.iter().filter(|method| method.name != DISCOVER);
     let methods: Vec<Value> = methods
         .map(|method| describe(method, &mut generator))
@@ -28,6 +29,7 @@ pub(super) fn document(methods: &Methods) -> Value {
         SchemaGenerator::subschema_for::<Notification>,
         &mut generator,
     );
+
     json!({
         "openrpc": "1.3.2",
         "info": { "title": "interbot", "version": env!("CARGO_PKG_VERSION") },
@@ -42,12 +44,14 @@ fn describe(method: &Method, generator: &mut SchemaGenerator) -> Value {
     let required = params["required"].as_array().map_or(&[][..], Vec::as_slice);
     let properties = params["properties"].as_object().into_iter().flatten();
     let mut properties: Vec<_> = properties.collect();
+
     // Required parameters come first, in the order of their declaration.
     let position = |name: &str| required.iter().position(|other| other == name);
     properties.sort_by_key(|(name, _)| position(name).unwrap_or(usize::MAX));
     let descriptors = properties.into_iter().map(|(name, schema)| {
         json!({ "name": name, "required": position(name).is_some(), "schema": schema })
     });
+
     let mut description = json!({
         "name": method.name,
         "description": params["description"],
@@ -71,10 +75,10 @@ fn schema(generate: fn(&mut SchemaGenerator) -> Schema, generator: &mut SchemaGe
 }
 
 /// Rewrites a doc comment for readers who do not use Rust: without sections such as examples,
-/// intra-doc links and line breaks
-/// inside paragraphs, and with `null` for `None`.
+/// intra-doc links and line breaks inside paragraphs, and with `null` for `None`.
 fn tidy(schema: &mut Schema) {
     if let Some(Value::String(text)) = schema.get_mut("description") {
+        // Take the text before the first heading, and replace each link with the name in it.
         let mut plain = String::new();
         let mut rest = text.split("\n\n# ").next().unwrap_or_default();
         while let Some((before, link)) = rest.split_once("[`")
@@ -87,6 +91,7 @@ fn tidy(schema: &mut Schema) {
             rest = target.map_or(after, |(_, after)| after);
         }
         let plain = (plain + rest).replace("`None`", "`null`");
+
         let paragraphs = plain
             .split("\n\n")
             .map(|paragraph| paragraph.replace('\n', " "));

@@ -57,8 +57,11 @@ impl Endpoints {
     pub(super) async fn check(self, bot: &Bot) -> Result<Reachability, Error> {
         let status = bot.status().await?;
         let community: CommunityId = status.community.parse()?;
+
         let probe = |address: String| async {
             let result = transport::probe(community, bot.id(), &address, self.proxy.clone()).await;
+            // An address that needs another transport or a proxy was not tried, so it has not
+            // failed either.
             let is_dialled =
                 !matches!(&result, Err(error) if error.kind() == io::ErrorKind::Unsupported);
             let error = result.err().filter(|_| is_dialled);
@@ -69,6 +72,7 @@ impl Endpoints {
             }
         };
         let addresses = join_all(status.addresses.into_iter().map(probe)).await;
+
         let proxy_error = match &self.proxy {
             Some(proxy) => proxy.check().await.err().map(|error| error.to_string()),
             None => None,

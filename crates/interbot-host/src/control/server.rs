@@ -47,7 +47,10 @@ impl Server {
         endpoints: Endpoints,
         backups: BackupSource,
     ) -> Self {
-        let (bot, journal) = (bot.detached(), Arc::<Mutex<Journal>>::default());
+        let bot = bot.detached();
+        let journal = Arc::<Mutex<Journal>>::default();
+
+        // Besides the node's requests, there are the methods that only the host can serve.
         let mut methods = Methods::of_api();
         methods.add("backup", move |session, request| {
             backups.clone().write(session, request)
@@ -63,7 +66,9 @@ impl Server {
                 async move { endpoints.check(session.bot()).await }
             },
         );
-        // The request fails only if the bot has stopped, and the stream is then empty.
+
+        // These events fill the journal. The response is ignored: the request fails only if the bot
+        // has stopped, and the stream is then empty.
         let (_, events) = bot.subscribe(api::ObserveEvents::new());
         Self {
             bot,
@@ -102,14 +107,18 @@ impl Server {
     ///
     /// Returns the error that stopped the bot, if any.
     pub async fn serve(mut self) -> Result<(), Error> {
-        let (bot, methods) = (self.bot, Arc::new(self.methods));
+        let bot = self.bot;
+        let methods = Arc::new(self.methods);
         let mut socket = self.socket.and_then(Result::ok);
         let session = || Session::new(bot.clone(), methods.clone());
         let mut connections = JoinSet::new();
         if self.uses_stdio {
             connections.spawn(stdio::serve(session()));
         }
+
         let outcome = loop {
+            // Wait for a client, and record the bot's events meanwhile. Without a socket, the last
+            // branch is disabled.
             let accepted = tokio::select! {
                 outcome = bot.stopped() => break outcome,
                 Some(Ok(event)) = self.events.next() => {
@@ -118,6 +127,8 @@ impl Server {
                 }
                 Some(accepted) = async { Some(socket.as_mut()?.accept().await) } => accepted,
             };
+
+            // Finished connections must not count towards the limit.
             while connections.try_join_next().is_some() {}
             match accepted {
                 Ok(stream) if connections.len() < MAX_CONNECTIONS => {
@@ -137,6 +148,8 @@ impl Server {
                 Err(_) => sleep(ACCEPT_RETRY_DELAY).await,
             }
         };
+
+        // Accept no more clients. Each connection notices the stop itself, and tells its client.
         drop(socket);
         while connections.join_next().await.is_some() {}
         outcome

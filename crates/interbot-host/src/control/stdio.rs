@@ -25,7 +25,10 @@ pub(super) async fn serve(session: Session) {
     if let Some((input, output, _mode)) = nonblocking::open() {
         return connection::serve(session, input, output, OnClose::StopBot).await;
     }
-    let ((input, from_stdin), (output, to_stdout)) = (duplex(BUFFER_SIZE), duplex(BUFFER_SIZE));
+
+    // One thread for each direction copies between the blocking handle and an in-memory pipe.
+    let (input, from_stdin) = duplex(BUFFER_SIZE);
+    let (output, to_stdout) = duplex(BUFFER_SIZE);
     let (done, is_written) = oneshot::channel();
     let runtime = Handle::current();
     thread::spawn(move || runtime.block_on(copy_stdin(from_stdin)));
@@ -33,6 +36,7 @@ pub(super) async fn serve(session: Session) {
     thread::spawn(move || done.send(runtime.block_on(copy_to_stdout(to_stdout))));
 
     connection::serve(session, input, output, OnClose::StopBot).await;
+    // The process does not wait for the threads, so it could exit before the last lines are out.
     let _ = timeout(CLOSE_TIMEOUT, is_written).await;
 }
 
@@ -82,22 +86,31 @@ mod nonblocking {
 
     /// Returns standard input and output, or `None` if either cannot be polled.
     pub(super) fn open() -> Option<(Receiver, Sender, NonblockingMode)> {
-        let (input, output) = (duplicate(stdin().as_fd())?, duplicate(stdout().as_fd())?);
+        let input = duplicate(stdin().as_fd())?;
+        let output = duplicate(stdout().as_fd())?;
+
+        // The guard comes first, so that it also undoes the change if a later step fails.
         let mode = NonblockingMode;
         ioctl_fionbio(&input, true).ok()?;
         ioctl_fionbio(&output, true).ok()?;
-        // These types only call `read` and `write`, so they also work for the sockets of Node.js.
+
+        // These types are meant for pipes, but only call `read` and `write`. So they also work for
+        // the sockets that Node.js gives its child processes.
         let input = Receiver::from_owned_fd_unchecked(input).ok()?;
-        Some((input, Sender::from_owned_fd_unchecked(output).ok()?, mode))
+        let output = Sender::from_owned_fd_unchecked(output).ok()?;
+        Some((input, output, mode))
     }
 
     /// Duplicates `fd` if it is a pipe or a socket. It must not be the one of standard error, whose
     /// writers expect it to block.
     fn duplicate(fd: BorrowedFd<'_>) -> Option<OwnedFd> {
-        let (file, errors) = (fstat(fd).ok()?, fstat(stderr()).ok()?);
+        let file = fstat(fd).ok()?;
+        let errors = fstat(stderr()).ok()?;
         let kind = FileType::from_raw_mode(file.st_mode);
         let is_shared = (file.st_dev, file.st_ino) == (errors.st_dev, errors.st_ino);
-        let is_usable = matches!(kind, FileType::Fifo | FileType::Socket) && !is_shared;
-        is_usable.then(|| fd.try_clone_to_owned().ok())?
+        if is_shared || !matches!(kind, FileType::Fifo | FileType::Socket) {
+            return None;
+        }
+        fd.try_clone_to_owned().ok()
     }
 }

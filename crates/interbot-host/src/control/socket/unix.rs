@@ -31,6 +31,8 @@ impl ControlSocket {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
             _ => {}
         }
+
+        // There must be no moment at which another user can connect.
         let socket = UnixSocket::new_stream()?;
         let mode = Mode::RUSR | Mode::WUSR;
         if cfg!(any(target_os = "linux", target_os = "android")) {
@@ -38,7 +40,8 @@ impl ControlSocket {
             fchmod(&socket, mode)?;
             socket.bind(&address.path)?;
         } else {
-            // No client can connect before `listen`.
+            // Elsewhere the mode is set after the file exists. That is safe, because no client can
+            // connect before `listen`.
             socket.bind(&address.path)?;
             chmodat(CWD, &address.path, mode, AtFlags::SYMLINK_NOFOLLOW)?;
         }
@@ -65,7 +68,8 @@ struct Address {
 
 impl Address {
     fn new(dir: &Path) -> io::Result<Self> {
-        let (mut path, dir) = (socket_path(dir), File::open(dir)?);
+        let mut path = socket_path(dir);
+        let dir = File::open(dir)?;
         if cfg!(target_os = "linux") && SocketAddr::from_pathname(&path).is_err() {
             path = format!("/proc/self/fd/{}/{FILE_NAME}", dir.as_raw_fd()).into();
         }

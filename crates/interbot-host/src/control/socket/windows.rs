@@ -44,6 +44,7 @@ impl ControlSocket {
     }
 
     pub(crate) async fn accept(&mut self) -> io::Result<NamedPipeServer> {
+        // Each instance of a pipe serves one client, so a new one takes its place.
         let connected = self.next.connect().await;
         let pipe = mem::replace(&mut self.next, ServerOptions::new().create(&self.name)?);
         connected.map(|()| pipe)
