@@ -125,7 +125,11 @@ impl AddressFilter {
             None if address.is_loopback() => self.permits(Ipv4Addr::LOCALHOST.into()),
             None => self == Self::Trusted || !label.starts_with(|c: char| c.is_ascii_digit()),
         };
-        is_permitted.then_some(()).ok_or_else(not_permitted)
+        if is_permitted {
+            Ok(())
+        } else {
+            Err(not_permitted())
+        }
     }
 
     /// Returns the permitted results of a name lookup, in the order in which to try them: IPv6 and
@@ -139,7 +143,9 @@ impl AddressFilter {
         self,
         resolved: impl IntoIterator<Item = SocketAddr>,
     ) -> io::Result<Vec<SocketAddr>> {
-        let (mut permitted, mut family_counts) = (Vec::new(), [0, 0]);
+        // Rank each permitted address within its family.
+        let mut permitted = Vec::new();
+        let mut family_counts = [0, 0];
         for address in resolved
             .into_iter()
             .filter(|address| self.permits(address.ip()))
@@ -151,7 +157,9 @@ impl AddressFilter {
         if permitted.is_empty() {
             return Err(not_permitted());
         }
-        // Sort by the rank within the address family. The resolver's order breaks ties.
+
+        // Sorting by rank interleaves the families. The sort is stable, so the resolver's order
+        // breaks ties.
         permitted.sort_by_key(|(rank, _)| *rank);
         if self != Self::Trusted {
             permitted.truncate(MAX_UNTRUSTED_CANDIDATES);

@@ -48,18 +48,25 @@ impl Address {
         let (scheme, default_port) = SCHEMES
             .into_iter()
             .find(|(known, _)| known.eq_ignore_ascii_case(scheme))?;
+
         let (authority, path) = rest.split_at(rest.find(['/', '?', '#']).unwrap_or(rest.len()));
+        // If the authority ends with a bracket, its last colon is part of an IPv6 address.
         let (host, port) = match authority.rsplit_once(':') {
             Some((host, port)) if !authority.ends_with(']') => (host, port.parse().ok()?),
             _ => (authority, default_port?),
         };
+
         let is_path_valid = match scheme {
             _ if path.is_empty() => true,
             "tcp" => false,
             "ws" | "wss" => path.starts_with('/') && !path.contains('#'),
             _ => true,
         };
-        (is_path_valid && path.bytes().all(|byte| byte.is_ascii_graphic())).then_some(Self {
+        if !is_path_valid || !path.bytes().all(|byte| byte.is_ascii_graphic()) {
+            return None;
+        }
+
+        Some(Self {
             scheme,
             host: normalise_host(host)?,
             port,
@@ -135,8 +142,8 @@ impl Address {
 
 /// Returns `host` in lower case, or `None` if it is malformed.
 ///
-/// Names have few characters, because a resolver may decode escapes and thereby see an onion name
-/// where this module sees none.
+/// A name may contain only letters, digits, `-`, `_` and `.`. If escapes were allowed, a resolver
+/// could decode them, and send an onion name to DNS that this module has not recognised as one.
 fn normalise_host(host: &str) -> Option<String> {
     let is_name = |name: &str| {
         let is_valid = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
@@ -145,6 +152,8 @@ fn normalise_host(host: &str) -> Option<String> {
     let Some(literal) = host.strip_prefix('[') else {
         return is_name(host).then(|| host.to_ascii_lowercase());
     };
+
+    // An IPv6 address, with an optional zone after `%`.
     let literal = literal.strip_suffix(']')?;
     let (ip, zone) = literal.split_at(literal.find('%').unwrap_or(literal.len()));
     let ip: Ipv6Addr = ip.parse().ok()?;
@@ -212,11 +221,14 @@ impl FromStr for ListenAddress {
     /// Fails with [`ErrorKind::InvalidArgument`] if `text` is malformed, or its host is a name.
     fn from_str(text: &str) -> Result<Self, Error> {
         let parse = || {
-            let address = Address::parse(text).filter(|address| address.scheme != "iroh")?;
+            let address = Address::parse(text)?;
+            if address.scheme == "iroh" || address.path.contains('?') {
+                return None;
+            }
             Some(Self {
                 scheme: address.scheme,
                 socket: address.authority().parse().ok()?,
-                path: Some(address.path).filter(|path| !path.contains('?'))?,
+                path: address.path,
             })
         };
         let hint = "write IP:PORT, such as 0.0.0.0:7700, or ws://IP:PORT or wss://IP:PORT";

@@ -55,12 +55,14 @@ impl TlsConfig {
             )?;
         // Links last for days, so resumption would save nothing and let observers correlate them.
         server.send_tls13_tickets = 0;
+
         let mut client = ClientConfig::builder_with_provider(provider.clone())
             .with_protocol_versions(&[&rustls::version::TLS13])?
             .dangerous()
             .with_custom_certificate_verifier(Arc::new(AnyCertificate(provider)))
             .with_no_client_auth();
         client.resumption = rustls::client::Resumption::disabled();
+
         Ok(Self {
             client: Arc::new(client),
             server: Arc::new(server),

@@ -91,27 +91,35 @@ impl<S: Read + Write> TlsStream<S> {
         })
     }
 
+    /// Like [`poll`](Self::poll), but returns the end or failure of the connection as an error.
     fn step(&mut self) -> io::Result<Option<StreamEvent>> {
         let mut buffer = [0; IO_CHUNK_LEN];
         loop {
             if !self.is_established && !self.session.is_handshaking() {
                 self.is_established = true;
-                return Ok(Some(StreamEvent::Established(match &self.session {
+                let binding = match &self.session {
                     Connection::Client(session) => TlsConfig::channel_binding(session)?,
                     Connection::Server(session) => TlsConfig::channel_binding(session)?,
-                })));
+                };
+                return Ok(Some(StreamEvent::Established(binding)));
             }
+
+            // A pause stops only reading, so writing comes first.
             if let Some(len) = self.write()? {
                 return Ok(Some(StreamEvent::Written(len)));
             }
             if self.is_paused {
                 return Ok(None);
             }
+
+            // Deliver the plaintext that is decrypted already, before reading more records.
             if let Some(len) = non_blocking(self.session.reader().read(&mut buffer))? {
-                return Ok(Some(StreamEvent::Received(Bytes::copy_from_slice(
-                    &buffer[..len],
-                ))));
+                let bytes = Bytes::copy_from_slice(&buffer[..len]);
+                return Ok(Some(StreamEvent::Received(bytes)));
             }
+
+            // New records may complete the handshake, need a response, or yield plaintext, which
+            // the next round finds out.
             if non_blocking(self.session.read_tls(&mut self.socket))?.is_none() {
                 return Ok(None);
             }
@@ -123,17 +131,22 @@ impl<S: Read + Write> TlsStream<S> {
 
     /// Writes pending TLS records. Returns the length of a chunk of plaintext once it is written.
     fn write(&mut self) -> io::Result<Option<usize>> {
+        // One chunk is encrypted at a time, so that the reports follow what the socket has
+        // accepted, and not what rustls has buffered.
         if self.is_established && self.in_flight == 0 {
             let chunk = &self.unsent[..self.unsent.len().min(IO_CHUNK_LEN)];
             self.in_flight = self.session.writer().write(chunk)?;
             self.unsent.advance(self.in_flight);
         }
+
         while self.session.wants_write() {
             if non_blocking(self.session.write_tls(&mut self.socket))?.is_none() {
                 return Ok(None);
             }
         }
-        Ok(Some(std::mem::take(&mut self.in_flight)).filter(|len| *len > 0))
+
+        let written = std::mem::take(&mut self.in_flight);
+        Ok((written > 0).then_some(written))
     }
 }
 

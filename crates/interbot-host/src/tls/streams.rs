@@ -41,13 +41,8 @@ impl<S: Read + Write> TlsStreams<S> {
     /// Fails if rustls cannot start a session.
     pub fn accept(&mut self, socket: S) -> io::Result<()> {
         let stream = TlsStream::accept(&self.config, socket)?;
-        if self
-            .streams
-            .iter()
-            .filter(|(link, _)| link.is_none())
-            .count()
-            >= MAX_HANDSHAKES
-        {
+        let handshakes = self.streams.iter().filter(|(link, _)| link.is_none());
+        if handshakes.count() >= MAX_HANDSHAKES {
             self.remove(None);
         }
         self.streams.push((None, stream));
@@ -61,10 +56,8 @@ impl<S: Read + Write> TlsStreams<S> {
     ///
     /// Fails if rustls cannot start a session.
     pub fn connect(&mut self, link: LinkId, address: &str, socket: S) -> io::Result<()> {
-        self.streams.push((
-            Some(link),
-            TlsStream::connect(&self.config, address, socket)?,
-        ));
+        let stream = TlsStream::connect(&self.config, address, socket)?;
+        self.streams.push((Some(link), stream));
         Ok(())
     }
 
@@ -107,17 +100,22 @@ impl<S: Read + Write> TlsStreams<S> {
                 return true;
             };
             has_progress = true;
+
             let input = match (event, *link) {
+                // An inbound stream gets its link now, unless the node refuses it.
                 (StreamEvent::Established(binding), None) => {
                     *link = node.accept(now, binding).ok();
                     return link.is_some();
                 }
+                // The handshake of an inbound stream has failed. The node never knew of it.
                 (_, None) => return false,
                 (StreamEvent::Established(binding), Some(link)) => Input::Dialled(link, binding),
                 (StreamEvent::Received(bytes), Some(link)) => Input::Bytes(link, bytes),
                 (StreamEvent::Written(len), Some(link)) => Input::Written(link, len),
                 (StreamEvent::Closed(cause), Some(link)) => Input::Failed(link, cause),
             };
+
+            // The stream is dropped if it has ended, or if the node rejects its input.
             let is_open = !matches!(input, Input::Failed(..));
             node.handle(now, input).is_ok() && is_open
         });

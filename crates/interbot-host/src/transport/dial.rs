@@ -30,19 +30,23 @@ pub(crate) async fn dial(
     targets: Vec<DialTarget>,
 ) -> Result<(Connection, LinkPath), DialError> {
     let attempts = targets.into_iter().map(|target| {
-        let (transports, address) = (Arc::clone(&transports), target.address.clone());
+        let transports = Arc::clone(&transports);
+        let address = target.address.clone();
         async move {
             attempt(&transports, target)
                 .await
                 .map_err(|error| (address, error))
         }
     });
+
     first_success(attempts.collect()).await.map_err(|errors| {
         let causes: Vec<_> = errors
             .iter()
             .map(|(address, error)| format!("{address}: {error}"))
             .collect();
-        // An error of the operating system may be temporary.
+
+        // The node stops dialling a member whose addresses are all unsupported. The operating
+        // system can report that kind too, but its errors may be temporary, so they do not count.
         let is_permanent = |(_, error): &(_, io::Error)| {
             error.kind() == io::ErrorKind::Unsupported && error.raw_os_error().is_none()
         };
@@ -82,9 +86,11 @@ pub(crate) async fn race<T>(attempts: Vec<impl Future<Output = io::Result<T>>>) 
 async fn first_success<T, E>(
     attempts: Vec<impl Future<Output = Result<T, E>>>,
 ) -> Result<T, Vec<E>> {
-    let (mut attempts, mut running) = (attempts.into_iter(), FuturesUnordered::new());
+    let mut attempts = attempts.into_iter();
+    let mut running = FuturesUnordered::new();
     let mut errors = Vec::new();
     loop {
+        // Each round starts one more attempt, if any is left, and ends with a result or the delay.
         running.extend(attempts.next());
         match timeout(CONNECTION_ATTEMPT_DELAY, running.next()).await {
             Ok(Some(Ok(winner))) => return Ok(winner),

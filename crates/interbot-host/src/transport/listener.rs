@@ -83,36 +83,61 @@ pub async fn serve_with<T, A, D>(
     A: Future<Output = io::Result<Incoming<T>>>,
     D: Future<Output = ()> + Send,
 {
-    let (limiter, mut tasks) = (HandshakeLimiter::new(), JoinSet::new());
-    let mut pending: Vec<(Option<IpAddr>, ForwardedFor, AbortHandle)> = Vec::new();
+    let limiter = HandshakeLimiter::new();
+    let mut tasks = JoinSet::new();
+    // In order of arrival.
+    let mut pending: Vec<PendingHandshake> = Vec::new();
     loop {
         let Ok(incoming) = accept().await else {
             sleep(ACCEPT_RETRY_DELAY).await;
             continue;
         };
+
+        // If there is no room, evict a pending handshake. Refusing the new connection instead would
+        // let a few idle attackers lock everyone out.
         while tasks.try_join_next().is_some() {}
-        pending.retain(|(.., task)| !task.is_finished());
+        pending.retain(|handshake| !handshake.task.is_finished());
         if pending.len() >= MAX_PENDING_HANDSHAKES {
-            let sources: Vec<_> = (pending.iter())
-                .map(|(source, forwarded_for, _)| forwarded_for.get().copied().or(*source))
-                .collect();
+            let sources: Vec<_> = pending.iter().map(PendingHandshake::client).collect();
             if let Some(index) = eviction_candidate(&sources) {
-                pending.remove(index).2.abort();
+                pending.remove(index).task.abort();
             }
         }
+
+        // All connections share the limiter's slots, but each has its own forwarded source.
         let forwarded_for = ForwardedFor::default();
         let handshake = (incoming.handshake)(HandshakeLimiter {
             slots: limiter.slots.clone(),
             forwarded_for: forwarded_for.clone(),
         });
         let handshake = timeout(time_limit, handshake);
-        let (deliver, source) = (deliver.clone(), incoming.source);
+        let deliver = deliver.clone();
+        let source = incoming.source;
         let task = tasks.spawn(async move {
             if let Ok(Ok(result)) = handshake.await {
                 deliver(source, result).await;
             }
         });
-        pending.push((source, forwarded_for, task));
+        pending.push(PendingHandshake {
+            source,
+            forwarded_for,
+            task,
+        });
+    }
+}
+
+/// An inbound connection whose task is still running.
+struct PendingHandshake {
+    source: Option<IpAddr>,
+    forwarded_for: ForwardedFor,
+    task: AbortHandle,
+}
+
+impl PendingHandshake {
+    /// Returns the address towards which the connection counts: the one that a reverse proxy has
+    /// reported, or else its source.
+    fn client(&self) -> Option<IpAddr> {
+        self.forwarded_for.get().copied().or(self.source)
     }
 }
 
@@ -131,6 +156,8 @@ fn eviction_candidate(sources: &[Option<IpAddr>]) -> Option<usize> {
     for network in sources.iter().copied().flat_map(networks) {
         *counts.entry(network).or_default() += 1;
     }
+
+    // `max_by_key` returns the last of equal elements, which in reverse order is the oldest.
     (0..sources.len()).rev().max_by_key(|&index| {
         let counts = networks(sources[index]).map(|network| counts[&network]);
         counts.into_iter().product::<usize>()

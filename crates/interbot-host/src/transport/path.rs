@@ -25,7 +25,8 @@ impl PathStatus {
         };
         let has_changed = !is_similar || self.is_relayed != path.is_relayed;
         if has_changed {
-            (path.is_relayed, path.round_trip) = (self.is_relayed, self.round_trip);
+            path.is_relayed = self.is_relayed;
+            path.round_trip = self.round_trip;
         }
         has_changed
     }

@@ -33,11 +33,16 @@ pub async fn probe(
         #[cfg(feature = "websocket")]
         &super::websocket::WebSocketTransport::new(None, None, route.clone()),
     ];
-    let transport =
-        (transports.iter().find(|one| one.supports(address))).ok_or(io::ErrorKind::Unsupported)?;
+    let transport = transports
+        .iter()
+        .find(|one| one.supports(address))
+        .ok_or(io::ErrorKind::Unsupported)?;
+
     let dial = transport.dial(DialTarget::new(bot, address.into(), AddressFilter::Trusted));
-    let connection = (timeout(route.connect_timeout(), dial).await)
+    let connection = timeout(route.connect_timeout(), dial)
+        .await
         .map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??;
+
     let handshake = authenticate(connection, community, bot);
     match timeout(route.connect_timeout(), handshake).await {
         Ok(Some(())) => Ok(()),
@@ -50,6 +55,8 @@ pub async fn probe(
 /// Returns `None` unless the server proves that it is `bot`.
 async fn authenticate(connection: Connection, community: CommunityId, bot: BotId) -> Option<()> {
     let (mut stream, binding) = connection.into_parts();
+
+    // A random key is enough, because the handshake ends before the client has to be a member.
     let identity = Identity::from_seed(random_seed());
     let config = LinkConfig::new(&identity, community);
     let mut link = Link::dial(config, Instant::ZERO, random_seed(), binding, bot);
@@ -58,12 +65,14 @@ async fn authenticate(connection: Connection, community: CommunityId, bot: BotId
     };
     stream.write_all(&connect).await.ok()?;
     stream.flush().await.ok()?;
+
     let mut buffer = vec![0; IO_CHUNK_LEN];
     loop {
         let len = stream.read(&mut buffer).await.ok().filter(|len| *len > 0)?;
         link.handle(Instant::ZERO, LinkInput::Bytes(&buffer[..len]))
             .ok()?;
-        // The client sends its ACK only after it has verified the server's signature.
+        // The link wants to send its ACK only after it has verified the server's signature, so that
+        // action is the proof. It is not executed.
         if let Output::Do(action) = link.poll() {
             return matches!(action, LinkAction::Send(_)).then_some(());
         }

@@ -41,6 +41,7 @@ impl Proxy {
             }
             None => Socks5Stream::connect_with_socket(stream, target).await,
         };
+
         tunnel.map(Socks5Stream::into_inner).map_err(|error| {
             use tokio_socks::Error as Socks;
             io::Error::other(match error {
@@ -82,6 +83,7 @@ impl Proxy {
 
     fn parse(text: &str) -> Option<Self> {
         let rest = (text.strip_prefix("socks5://")).or_else(|| text.strip_prefix("socks5h://"))?;
+
         let decode = |part| {
             let decoded = percent_decode_str(part).decode_utf8().ok()?;
             (1..=255).contains(&decoded.len()).then(|| decoded.into())
@@ -93,6 +95,7 @@ impl Proxy {
             }
             None => (None, rest),
         };
+
         let url = format!("tcp://{}", authority.trim_end_matches('/'));
         Some(Self {
             address: url.parse().ok()?,

@@ -20,9 +20,11 @@ const MAX_UNSENT_BYTES: u32 = 64 * 1024;
 const BACKLOG: u32 = 1024;
 /// How long opening a connection may take with a proxy. Tor has to build several circuits.
 const PROXY_CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
-/// The TCP keepalive of outbound connections. After a NAT router's public address has changed, a
-/// probe draws a reset, so that an idle link is redialled before its own timeout. The time exceeds
-/// the interval of PINGs (L-42), so that a healthy link is never probed.
+/// The TCP keepalive of outbound connections.
+///
+/// If a NAT router's public address changes, an idle connection is dead without either end knowing.
+/// The peer answers a keepalive probe with a reset, so the link is redialled before its own
+/// timeout. The time exceeds the interval of PINGs (L-42), so a healthy link is never probed.
 const KEEPALIVE: TcpKeepalive = TcpKeepalive::new()
     .with_time(Duration::from_secs(22))
     .with_interval(Duration::from_secs(2));
@@ -43,12 +45,14 @@ impl Listener {
             // On Windows this option would let a second process take over the port.
             socket.set_reuseaddr(cfg!(unix))?;
             if address.socket.is_ipv6() {
-                // The default differs between systems. If one refuses, only IPv6 is advertised.
+                // `[::]` is to accept IPv4 too, which is not the default on every system. If the
+                // system refuses, only IPv6 addresses are advertised.
                 let _ = SockRef::from(&socket).set_only_v6(false);
             }
             socket.bind(address.socket)?;
             Self::new(socket.listen(BACKLOG)?, address.scheme, &address.path)
         });
+
         listener.map_err(|error| {
             let (kind, hint) = match error.kind() {
                 io::ErrorKind::AddrInUse => (
@@ -98,6 +102,7 @@ impl Listener {
         if !self.is_advertised {
             return Vec::new();
         }
+
         let is_only_v6 =
             self.address.socket.is_ipv6() && SockRef::from(&self.socket).only_v6().unwrap_or(true);
         let url = |socket| {
@@ -149,7 +154,8 @@ impl Route {
                 handshake(proxy.connect(address).await?).await
             }
             Self::Direct(source) => {
-                let (ips, handshake) = (target.resolve(&address.authority()).await?, &handshake);
+                let ips = target.resolve(&address.authority()).await?;
+                let handshake = &handshake;
                 let attempt = |ip| async move { handshake(connect(ip, source).await?).await };
                 race(ips.into_iter().map(attempt).collect()).await
             }
@@ -175,10 +181,12 @@ pub(super) async fn read_client_hello(
 ) -> io::Result<StartHandshake<TcpStream>> {
     // Reading the ClientHello needs no cryptography, so idle connections do not delay others.
     let hello = LazyConfigAcceptor::new(Acceptor::default(), stream).await?;
+
+    // An honest client is silent until the server responds. So if the socket becomes readable, the
+    // client has left or misbehaves, and must not use up a slot of the limiter.
     let mut byte = [0];
     tokio::select! {
         biased;
-        // An honest client is silent until the server responds. One that has left loses its slot.
         _ = hello.io.peek(&mut byte) => return Err(io::ErrorKind::ConnectionAborted.into()),
         () = limiter.wait() => {}
     }

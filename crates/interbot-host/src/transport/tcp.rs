@@ -72,16 +72,14 @@ impl Transport for TcpTransport {
             let address: Address = target.address.parse().map_err(io::Error::other)?;
             let connector = &TlsConnector::from(self.tls.client());
             let name = &TlsConfig::server_name(&target.address);
-            let handshake =
-                move |stream| async move {
-                    let stream = connector.connect(name.clone(), stream).await.map_err(|error| {
-                    let problem =
-                        "the TLS handshake failed, so another program may be using that port";
-                    io::Error::new(error.kind(), format!("{problem} ({error})"))
-                })?;
-                    let binding = TlsConfig::channel_binding(stream.get_ref().1)?;
-                    Ok(Connection::new(stream, binding))
-                };
+            let handshake = move |stream| async move {
+                let stream = connector
+                    .connect(name.clone(), stream)
+                    .await
+                    .map_err(explain_tls_error)?;
+                let binding = TlsConfig::channel_binding(stream.get_ref().1)?;
+                Ok(Connection::new(stream, binding))
+            };
             self.route.open(&target, &address, handshake).await
         })
     }
@@ -91,7 +89,8 @@ impl Transport for TcpTransport {
             let Some(listener) = &self.listener else {
                 return std::future::pending().await;
             };
-            let ((stream, source), config) = (listener.accept().await?, self.tls.server());
+            let (stream, source) = listener.accept().await?;
+            let config = self.tls.server();
             Ok(Incoming::new(Some(source), |limiter| async {
                 let hello = read_client_hello(stream, limiter).await?;
                 let stream = hello.into_stream(config).await?;
@@ -108,4 +107,9 @@ impl Transport for TcpTransport {
     fn connect_timeout(&self) -> Duration {
         self.route.connect_timeout()
     }
+}
+
+fn explain_tls_error(error: io::Error) -> io::Error {
+    let problem = "the TLS handshake failed, so another program may be using that port";
+    io::Error::new(error.kind(), format!("{problem} ({error})"))
 }

@@ -44,12 +44,14 @@ impl CertificateFiles {
                 "give a certificate chain and its private key as PEM files that the bot may read",
             )
         }
+
         let read = |file| fs::read(file).map_err(|error| invalid(file, "cannot read it", error));
         let chain = CertificateDer::pem_slice_iter(&read(&self.chain)?)
             .collect::<Result<Vec<_>, _>>()
             .map_err(|error| invalid(&self.chain, "no certificate", error))?;
         let key = PrivateKeyDer::from_pem_slice(&zeroize::Zeroizing::new(read(&self.key)?))
             .map_err(|error| invalid(&self.key, "no private key", error))?;
+
         ServerConfig::builder_with_provider(crypto_provider())
             .with_safe_default_protocol_versions()
             .and_then(|builder| builder.with_no_client_auth().with_single_cert(chain, key))

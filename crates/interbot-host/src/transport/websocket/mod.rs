@@ -105,20 +105,29 @@ impl Transport for WebSocketTransport {
                 return std::future::pending().await;
             };
             let (stream, source) = listener.accept().await?;
-            let (path, certificate) = (listener.address.path.clone(), self.certificate.clone());
+            let path = listener.address.path.clone();
+            let certificate = self.certificate.clone();
+
             Ok(Incoming::new(Some(source), move |limiter| async move {
+                // wss:// begins with the TLS handshake, for which the limiter is awaited.
                 if let Some(certificate) = certificate {
                     let hello = read_client_hello(stream, limiter).await?;
                     let config = spawn_blocking(move || certificate.reload()).await?;
                     let stream = hello.into_stream(config).await?;
                     return Ok(accept_upgrade(&path, stream).await?.0);
                 }
+
                 let (connection, client) = accept_upgrade(&path, stream).await?;
-                // A reverse proxy is on this computer or its network. Others can claim anything.
-                if let Some(client) = client.filter(|_| !is_public(source)) {
+                // Anyone can send `X-Forwarded-For`, so it is believed only from this computer or
+                // its private network, where a reverse proxy would be.
+                if let Some(client) = client
+                    && !is_public(source)
+                {
                     limiter.set_source(client);
                 }
-                // Without TLS, the limiter paces the link handshakes of the node.
+
+                // There is no TLS handshake to pace, but the node's link handshake follows, which
+                // is expensive too.
                 limiter.wait().await;
                 Ok(connection)
             }))
@@ -189,8 +198,10 @@ async fn accept_upgrade(
         *refusal.status_mut() = StatusCode::NOT_FOUND;
         Err(refusal)
     };
-    // The stream is only borrowed, so that it can carry a response after a failure. No data is
-    // lost, because the handshake fails if the client has sent more than its request.
+
+    // The handshake only borrows the stream, so that a response can be written after a failure.
+    // Discarding its WebSocket loses no buffered data, because the handshake fails if the client
+    // has sent more than its request.
     if let Err(error) = accept_hdr_async(&mut stream, inspect).await.map(drop) {
         if matches!(error, tungstenite::Error::Protocol(_)) {
             stream.write_all(UPGRADE_REQUIRED).await?;
@@ -198,6 +209,7 @@ async fn accept_upgrade(
         stream.shutdown().await?;
         return Err(io::Error::other(error));
     }
+
     let socket = WebSocketStream::from_raw_socket(stream, Role::Server, Some(stream::config()));
     Ok((into_connection(socket.await), client))
 }

@@ -51,7 +51,9 @@ impl<S: ByteStream> AsyncRead for MessageStream<S> {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         while self.unread.is_empty() {
-            // The WebSocket buffers many small messages, which must not starve other streams.
+            // A peer can fill the WebSocket's buffer with empty messages or pings, which this loop
+            // would read without yielding. Charging each to tokio's budget keeps it from starving
+            // the other streams.
             let budget = ready!(tokio::task::coop::poll_proceed(cx));
             let message = ready!(self.socket.poll_next_unpin(cx));
             budget.made_progress();
@@ -65,6 +67,7 @@ impl<S: ByteStream> AsyncRead for MessageStream<S> {
                 Some(_) => {}
             }
         }
+
         let len = self.unread.len().min(buffer.remaining());
         buffer.put_slice(&self.unread.split_to(len));
         Poll::Ready(Ok(()))
