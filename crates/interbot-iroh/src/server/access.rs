@@ -27,7 +27,8 @@ use crate::session::Session;
 const MAX_CONNECTIONS_PER_KEY: usize = 8;
 /// Maximum number of connections of one member's applicants.
 const MAX_CONNECTIONS_PER_INVITER: usize = 32;
-/// Minimum time between two questions about new clients, which non-members can cause.
+/// Minimum time between two questions to inviters about new clients. Any non-member can cause such
+/// a question by connecting, so their rate is limited.
 const REFERRAL_INTERVAL: Duration = Duration::from_millis(100);
 /// How long an inviter may take to respond.
 const REFERRAL_TIMEOUT: Duration = Duration::from_secs(5);
@@ -72,14 +73,17 @@ struct Client {
 }
 
 impl Client {
-    /// Applies the `result` of a repeated check, and fails if the client is to be disconnected.
+    /// Applies the `result` of a repeated check, and fails if the client is to be disconnected: it
+    /// has been refused, and its last confirmation is older than the grace period for that refusal.
     fn review(&mut self, now: Instant, result: Authorisation) -> Result<(), Refusal> {
         let grace = match result {
             Ok(referral) => {
-                (self.referral, self.confirmed_at) = (referral, now);
+                self.referral = referral;
+                self.confirmed_at = now;
                 return Ok(());
             }
             Err(Refusal::InviterUnreachable) => UNCONFIRMED_GRACE,
+            // The last confirmation can be one check older than the removal.
             Err(_) => REMOVAL_GRACE + CHECK_INTERVAL,
         };
         if now < self.confirmed_at + grace {
@@ -95,8 +99,10 @@ type Authorisation = Result<Option<Referral>, Refusal>;
 /// Why a client is checked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Occasion {
+    /// The client is asking to be admitted.
     Connection,
-    /// The client is connected. Non-members must not be able to delay this check.
+    /// The client is already connected. This check does not queue with those of new clients, or a
+    /// flood of non-members could delay it until the client is disconnected.
     Review,
 }
 
@@ -122,6 +128,7 @@ impl MemberAccess {
         }
     }
 
+    /// Decides whether the client with `key` may use the relay.
     async fn authorise(
         &self,
         key: &EndpointId,
@@ -129,22 +136,26 @@ impl MemberAccess {
         occasion: Occasion,
     ) -> Authorisation {
         let peer = bot_id(key).map_err(|_| Refusal::NotAMember)?;
+        // The operator, the members, and bots with an open application are known by their keys.
         if peer == self.bot.id() || self.bot.expects(peer, None).await {
             return Ok(None);
         }
+
+        // Any other client needs an invitation, which only its inviter can confirm.
         let referral = referral.ok_or(Refusal::NotAMember)?;
         let is_valid = if referral.inviter == self.bot.id() {
             referral.is_valid(&self.bot, peer, &self.pin).await
+        } else if self.bot.expects(referral.inviter, None).await {
+            let answer = self.ask(referral, peer, occasion).await;
+            answer.ok_or(Refusal::InviterUnreachable)?
         } else {
-            self.bot.expects(referral.inviter, None).await
-                && self
-                    .ask(referral, peer, occasion)
-                    .await
-                    .ok_or(Refusal::InviterUnreachable)?
+            // The alleged inviter is not a member.
+            false
         };
-        is_valid
-            .then_some(Some(referral))
-            .ok_or(Refusal::InvalidInvitation)
+        if !is_valid {
+            return Err(Refusal::InvalidInvitation);
+        }
+        Ok(Some(referral))
     }
 
     /// Returns the inviter's answer, or `None` if there is none in time.
@@ -172,6 +183,7 @@ impl MemberAccess {
             referral: self.authorise(&key, referral, Occasion::Connection).await?,
             confirmed_at: Instant::now(),
         };
+
         let mut clients = lock(&self.clients);
         check_limits(&client, clients.values())?;
         clients.insert(request.connection_id(), client);
@@ -180,7 +192,8 @@ impl MemberAccess {
 
     /// Disconnects the clients that are no longer entitled to the relay. Never returns.
     pub(super) async fn enforce(self: Arc<Self>, connected: Clients) {
-        // Inviters can be slow, and must not delay the checks of members.
+        // Applicants are checked in a loop of their own, because their inviters can be slow to
+        // answer, and that must not delay the disconnection of a removed member.
         tokio::join!(
             self.check_clients(&connected, |client| client.referral.is_none()),
             self.check_clients(&connected, |client| {
@@ -201,8 +214,11 @@ impl MemberAccess {
     async fn check_client(&self, connected: &Clients, id: ConnectionId, client: Client) {
         let Client { key, referral, .. } = client;
         let result = self.authorise(&key, referral, Occasion::Review).await;
-        let verdict =
-            (lock(&self.clients).get_mut(&id)).map(|it| it.review(Instant::now(), result));
+
+        // The client may have disconnected during the check.
+        let verdict = lock(&self.clients)
+            .get_mut(&id)
+            .map(|it| it.review(Instant::now(), result));
         if let Some(Err(refusal)) = verdict {
             let reason = refusal.to_string();
             debug!(client = %key, reason, "disconnecting client of the relay");
@@ -216,7 +232,8 @@ fn check_limits<'a>(
     new: &Client,
     connected: impl Iterator<Item = &'a Client>,
 ) -> Result<(), Refusal> {
-    let (mut same_key, mut same_inviter) = (0, 0);
+    let mut same_key = 0;
+    let mut same_inviter = 0;
     for client in connected {
         same_key += usize::from(client.key == new.key);
         if let (Some(one), Some(other)) = (client.referral, new.referral) {
@@ -227,6 +244,7 @@ fn check_limits<'a>(
             same_inviter += usize::from(one.inviter == other.inviter);
         }
     }
+
     if same_key >= MAX_CONNECTIONS_PER_KEY || same_inviter >= MAX_CONNECTIONS_PER_INVITER {
         return Err(Refusal::TooManyConnections);
     }

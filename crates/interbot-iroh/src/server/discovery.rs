@@ -39,6 +39,8 @@ impl AddressDiscovery {
     pub(super) fn new(socket: UdpSocket, mut tls: rustls::ServerConfig) -> io::Result<Self> {
         tls.alpn_protocols = vec![ALPN_QUIC_ADDR_DISC.into()];
         let tls = QuicServerConfig::try_from(tls).map_err(io::Error::other)?;
+
+        // The connections carry no data, only QUIC's reports of the client's address.
         let mut transport = TransportConfig::default();
         transport
             .max_concurrent_bidi_streams(0u8.into())
@@ -47,6 +49,7 @@ impl AddressDiscovery {
             .send_observed_address_reports(true);
         let mut config = ServerConfig::with_crypto(Arc::new(tls));
         config.transport_config(Arc::new(transport));
+
         let tasks = Arc::new(Tasks::default());
         let endpoint = Endpoint::new(
             EndpointConfig::default(),
@@ -78,19 +81,24 @@ impl AddressDiscovery {
         let endpoint = lock(&self.endpoint)
             .clone()
             .ok_or(io::ErrorKind::NotConnected)?;
+
         let attempt = loop {
             let attempt = endpoint.accept().await;
             let attempt = attempt.ok_or(io::ErrorKind::NotConnected)?;
             if attempt.remote_address_validated() {
                 break attempt;
             }
-            // A Retry packet proves the source address without any state (RFC 9000, section 8.1.2).
+            // The source of a datagram can be forged, and admission control relies on it. A Retry
+            // packet makes the client prove it, and needs no state (RFC 9000, section 8.1.2).
             let _ = attempt.retry();
         };
-        let (source, connections) = (attempt.remote_address().ip(), self.connections.clone());
+
+        let source = attempt.remote_address().ip();
+        let connections = self.connections.clone();
         Ok(Incoming::new(Some(source), |limiter| async move {
             limiter.wait().await;
             let connection = attempt.await?;
+
             let mut connections = lock(&connections);
             connections.retain(|connection| connection.close_reason().is_none());
             if connections.len() >= MAX_CONNECTIONS {
@@ -129,7 +137,8 @@ impl Runtime for Tasks {
 
 impl Drop for AddressDiscovery {
     fn drop(&mut self) {
-        // The tasks refer to their runtime, so the set would never be dropped.
+        // The tasks refer to the runtime that owns them. Without aborting them, that cycle would
+        // never be dropped.
         lock(&self.tasks.0).abort_all();
     }
 }

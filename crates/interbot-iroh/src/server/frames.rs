@@ -35,7 +35,7 @@ pub(super) struct Frames(WebSocketStream<RateLimited<TlsStream<TcpStream>>>);
 impl Frames {
     /// Takes over a connection after its upgrade to WebSocket.
     pub(super) async fn new(stream: TlsStream<TcpStream>) -> io::Result<Self> {
-        // Forwarding does not make a frame longer.
+        // Forwarding does not make a frame longer, so one within this limit can also be sent on.
         let config = WebSocketConfig::default()
             .read_buffer_size(READ_BUFFER_LEN)
             .max_frame_size(Some(MAX_PACKET_SIZE))
@@ -54,8 +54,9 @@ fn is_forwardable(frame: &[u8]) -> bool {
     match frame {
         [DATAGRAM, ..] => frame.len() > DATAGRAM_HEADER_LEN,
         [BATCH, ..] => frame.len() > BATCH_HEADER_LEN,
-        // No type needs a longer encoding, but iroh would accept one.
         [..=MAX_SHORT_TYPE, ..] => true,
+        // No type needs more than one byte. iroh would accept a longer encoding, with which an
+        // empty datagram could evade the checks above.
         _ => false,
     }
 }

@@ -87,11 +87,14 @@ impl HttpsService {
         self.admit(frames, request).await.map_err(io::Error::other)
     }
 
+    /// Authenticates a client, and hands it to the forwarding service if it is authorised.
     async fn admit(&self, mut frames: Frames, request: Parts) -> Result<(), handshake::Error> {
         let proof = request.headers.get(CLIENT_AUTH_HEADER).cloned();
         let client = handshake::serverside(&mut frames, proof).await?;
-        // If the header is missing or wrong, iroh falls back to a challenge. Any relay that the
-        // key's owner uses could have that signed.
+
+        // If the header is missing or wrong, iroh falls back to having the client sign a challenge.
+        // That signature is not bound to this TLS connection, so another relay could pass the
+        // challenge to one of its own clients, and log in here as that client.
         if client.mechanism != Mechanism::SignedKeyMaterial {
             let reason = Some(UNBOUND_AUTHENTICATION.into());
             return client
@@ -99,10 +102,12 @@ impl HttpsService {
                 .await
                 .map(drop);
         }
+
         let request = ClientRequest::new(client.client_key, VERSION, request);
         let guard = client
             .authorize_with(&request, &self.access, &mut frames)
             .await?;
+
         let stream = RelayedStream::new(frames, self.keys.clone());
         let config = client::Config::new(guard, stream, VERSION);
         self.clients.register(config, self.metrics.clone());
@@ -127,10 +132,16 @@ async fn upgrade(stream: TlsStream<TcpStream>) -> io::Result<(TlsStream<TcpStrea
             .serve_connection(TokioIo::new(stream), service)
             .without_shutdown(),
     );
+
     let http1::Parts { io, read_buf, .. } = connection.await.map_err(io::Error::other)?;
-    // A client must wait for the response before it sends a frame (RFC 6455, section 4.1).
-    let request = upgrade.get().filter(|_| read_buf.is_empty()).cloned();
-    Ok((io.into_inner(), request.ok_or(io::ErrorKind::InvalidData)?))
+
+    // A client must wait for the response before it sends a frame (RFC 6455, section 4.1), so hyper
+    // must not have read anything beyond the request.
+    if !read_buf.is_empty() {
+        return Err(io::ErrorKind::InvalidData.into());
+    }
+    let request = upgrade.get().cloned().ok_or(io::ErrorKind::InvalidData)?;
+    Ok((io.into_inner(), request))
 }
 
 fn respond(request: &Request<body::Incoming>) -> Response<String> {
@@ -155,9 +166,10 @@ fn switch_protocols(request: &Request<body::Incoming>) -> Option<Response<String
         .get(SEC_WEBSOCKET_PROTOCOL)?
         .to_str()
         .ok()?;
-    offered
-        .split(',')
-        .find(|it| it.trim() == VERSION.to_str())?;
+    if !offered.split(',').any(|it| it.trim() == VERSION.to_str()) {
+        return None;
+    }
+
     let mut response = create_response_with_body(request, String::new).ok()?;
     let headers = response.headers_mut();
     headers.insert(SEC_WEBSOCKET_PROTOCOL, VERSION.to_header_value());

@@ -75,12 +75,14 @@ impl RelayServer {
     ) -> io::Result<Self> {
         let (tls, public_key) = tls_config(key).map_err(io::Error::other)?;
         let pin = RelayPin::new(&public_key, &protocol::bot_id(&key.public())?);
-        // Parsing validates and normalises the host.
+
+        // Formatting the address and parsing it again validates and normalises the host.
         let advertised = advertised.map(|(host, port)| {
             let pin = Some(pin);
             RelayAddress { host, port, pin }.to_string().parse()
         });
         let advertised = advertised.transpose().map_err(io::Error::other)?;
+
         let (tcp, udp) = bind_sockets(address).map_err(|error| {
             let message = format!("cannot serve a relay on {address}: {error}");
             io::Error::new(error.kind(), message)
@@ -131,9 +133,12 @@ impl RelayServer {
         else {
             return;
         };
+
         let access = Arc::new(MemberAccess::new(bot, session, self.pin));
-        let (clients, discovery) = (Clients::default(), self.discovery.clone());
+        let clients = Clients::default();
+        let discovery = self.discovery.clone();
         let https = HttpsService::new(self.tls.clone(), access.clone(), clients.clone());
+
         let mut tasks = JoinSet::new();
         tasks.spawn(access.enforce(clients.clone()));
         tasks.spawn(async move { serve(|| discovery.accept()).await });
@@ -170,8 +175,10 @@ fn bind_sockets(address: SocketAddr) -> io::Result<(TcpListener, UdpSocket)> {
         }
         socket.set_nonblocking(true).map(|()| socket)
     };
+
     let bind = || {
-        let (tcp, udp) = (socket(Type::STREAM)?, socket(Type::DGRAM)?);
+        let tcp = socket(Type::STREAM)?;
+        let udp = socket(Type::DGRAM)?;
         // On Windows this option would let a second process take over the port.
         tcp.set_reuse_address(cfg!(unix))?;
         tcp.bind(&address.into())?;
@@ -179,12 +186,20 @@ fn bind_sockets(address: SocketAddr) -> io::Result<(TcpListener, UdpSocket)> {
         udp.bind(&tcp.local_addr()?)?;
         Ok((TcpListener::from_std(tcp.into())?, udp.into()))
     };
+
+    // For port 0 the system chooses a free TCP port, whose number may be taken for UDP. Another
+    // attempt gets another port.
     let retries = if address.port() == 0 {
         BIND_ATTEMPTS
     } else {
         0
     };
-    (0..retries).fold(bind(), |result, _| result.or_else(|_| bind()))
+    for _ in 0..retries {
+        if let Ok(sockets) = bind() {
+            return Ok(sockets);
+        }
+    }
+    bind()
 }
 
 /// Returns the relay's TLS configuration, and the DER encoding of its public key.
@@ -196,12 +211,15 @@ fn tls_config(
     let seed = blake3::derive_key("interbot relay key 1", &bot_key.to_bytes());
     let secret = PrivatePkcs8KeyDer::from([PKCS8_PREFIX, &seed].concat());
     let key = rcgen::KeyPair::try_from(&secret)?;
+
+    // The certificate's name confirms the operator in the pin.
     let operator = protocol::bot_id(&bot_key.public())?;
     let pin = RelayPin::new(&key.subject_public_key_info(), &operator);
     let mut params = rcgen::CertificateParams::new([pin.certificate_name()])?;
     let name = &mut params.distinguished_name;
     name.push(rcgen::DnType::CommonName, "localhost");
     let certificate = params.self_signed(&key)?.der().clone();
+
     let mut config = ServerConfig::builder_with_provider(iroh_relay::tls::default_provider())
         .with_protocol_versions(&[&rustls::version::TLS13])?
         .with_no_client_auth()
