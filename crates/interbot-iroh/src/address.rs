@@ -123,6 +123,7 @@ impl RelayAddress {
 
     fn parse(text: &str) -> Result<Self, &'static str> {
         let url = iroh_url(text).ok_or("it is not an iroh:// URL with a valid host and port")?;
+
         let pin = match url.path().trim_matches('/') {
             "" => None,
             pin => {
@@ -136,7 +137,9 @@ impl RelayAddress {
             port: url.port(),
             pin,
         };
-        // iroh takes a name such as `0x7f.1` for an IP address, and does not pass it to the filter.
+
+        // iroh reads a host such as `0x7f.1` as an IP address, and does not resolve it. Here it
+        // would count as a name, so the address that iroh dials would escape the filter.
         let last_label = url.host().trim_end_matches('.').rsplit('.').next();
         let is_number = last_label.is_some_and(|it| it.starts_with(|c: char| c.is_ascii_digit()));
         if address.ip().is_none() && is_number {

@@ -76,8 +76,10 @@ impl RelayClient {
     /// A refusal by the relay has the kind [`io::ErrorKind::ConnectionAborted`].
     pub(crate) async fn connect(&self, key: &SecretKey) -> io::Result<Client> {
         let connect = async {
-            // iroh does not pass IP addresses to the resolver.
+            // The resolver enforces the scope, but iroh does not call it if the host is an IP
+            // address. So it is called here first.
             self.resolver().resolve().await?;
+
             let tls = trust_anchors(self.address.pin)
                 .client_config(iroh_relay::tls::default_provider())?;
             let resolver = DnsResolver::custom(self.resolver());
@@ -98,8 +100,11 @@ impl RelayClient {
         let discovery = RelayQuicConfig::new(self.udp_port());
         let mut relay = RelayConfig::new(self.url()?, self.discovers_address.then_some(discovery));
         relay.auth_token = self.referral.map(Referral::to_token);
+
         let mut net_report = NetReportConfig::default();
         net_report.captive_portal_check = false;
+
+        // A connection carries one bidirectional stream, and nothing else.
         let transport = QuicTransportConfig::builder()
             .max_concurrent_bidi_streams(1u32.into())
             .max_concurrent_uni_streams(0u32.into())
@@ -107,6 +112,7 @@ impl RelayClient {
             .stream_receive_window(WINDOW.into())
             .send_window(WINDOW.into())
             .build();
+
         let alpns = [Purpose::Link, Purpose::Referral].map(|it| it.alpn(&key.public()));
         Endpoint::builder(presets::Minimal)
             .secret_key(key.clone())

@@ -99,7 +99,8 @@ impl IrohConfig {
         identity: &Identity,
     ) -> impl Future<Output = io::Result<IrohTransport>> + Send + use<> {
         let key = SecretKey::from_bytes(identity.seed());
-        // The bot would advertise its own relay twice, or sign for one that it does not run.
+        // Ignore configured relays whose pin names this bot as the operator. If it runs such a
+        // relay, it would advertise that twice. If it does not, it would sign for another's.
         self.relays
             .retain(|relay| !relay.names_operator(&identity.id()));
         async move {

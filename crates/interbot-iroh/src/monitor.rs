@@ -44,11 +44,16 @@ impl RelayMonitor {
     /// Returns the condition of each relay, after testing the UDP ports of those that work. Takes
     /// up to 13 s. The result is empty if the bot has stopped.
     pub async fn check(&self) -> Vec<RelayReport> {
-        let Some((served, tried)) =
-            (self.0.upgrade()).map(|it| (it.served_address(), lock(&it.tried).clone()))
-        else {
-            return Vec::new();
+        let (served, tried) = {
+            let Some(relays) = self.0.upgrade() else {
+                return Vec::new();
+            };
+            let served = relays.served_address();
+            let tried = lock(&relays.tried).clone();
+            (served, tried)
         };
+
+        // The bot uses its own relay locally, so the advertised address needs a test of its own.
         let own = join_all(served.map(|address| async {
             let error = check_relay(&address).await.err().map(|it| it.to_string());
             RelayReport {
@@ -84,6 +89,7 @@ async fn probe_udp(client: &RelayClient) -> io::Result<()> {
     tls.alpn_protocols = vec![ALPN_QUIC_ADDR_DISC.into()];
     let tls = QuicClientConfig::try_from(tls).map_err(io::Error::other)?;
     let config = &ClientConfig::new(Arc::new(tls));
+
     let handshake = |ip: IpAddr| async move {
         let socket = match ip {
             IpAddr::V4(_) => UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0))?,
@@ -96,7 +102,8 @@ async fn probe_udp(client: &RelayClient) -> io::Result<()> {
         attempt.map_err(io::Error::other)?.await?;
         Ok::<_, io::Error>(())
     };
-    // The resolver fails instead of returning no address.
+
+    // `select_ok` panics without a future, but the resolver fails if it has no address.
     let ips = client.resolver().resolve().await?.into_iter();
     select_ok(ips.map(|ip| Box::pin(handshake(ip))))
         .await

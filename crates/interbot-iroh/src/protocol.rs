@@ -123,18 +123,17 @@ async fn answer_referral(connection: &quic::Connection, bot: &BotHandle) -> io::
     if !bot.expects(bot_id(&connection.remote_id())?, None).await {
         return Ok(());
     }
+
     let (mut send, mut receive) = connection.accept_bi().await?;
     let mut question = [[0; 32]; 3];
     AsyncReadExt::read_exact(&mut receive, question.as_flattened_mut()).await?;
     let [applicant, credential, pin_digest] = question;
     let applicant = BotId::from_bytes(applicant).map_err(io::Error::other)?;
-    send.write_u8(
-        expects(bot, applicant, credential, &pin_digest)
-            .await
-            .into(),
-    )
-    .await?;
-    // Closing first could discard the response.
+
+    let is_expected = expects(bot, applicant, credential, &pin_digest).await;
+    send.write_u8(u8::from(is_expected)).await?;
+    // Closing a QUIC connection can discard data that is not delivered yet, so the operator closes
+    // it when it has the response.
     connection.closed().await;
     Ok(())
 }
@@ -162,6 +161,7 @@ pub(crate) fn accept(
         // The source of a datagram can be forged.
         _ => None,
     };
+
     Incoming::new(source, move |limiter| async move {
         limiter.wait().await;
         let connection = attempt.await.map_err(io::Error::other)?;
@@ -169,7 +169,9 @@ pub(crate) fn accept(
             answer_referral(&connection, &bot).await?;
             return Err(io::Error::other("the connection carries no link"));
         }
-        // The stream appears with its first byte, and the dialling side of a link speaks first.
+
+        // QUIC announces a stream only with its first byte. Waiting for that cannot deadlock,
+        // because the dialling side of a link speaks first.
         let stream = connection.accept_bi().await?;
         let lease = lease.upgrade().ok_or(io::ErrorKind::NotConnected)?;
         link(&connection, stream, lease)
@@ -191,6 +193,9 @@ pub(crate) fn link(
         receive,
         _lease: lease,
     };
+
+    // The host polls the path through a weak handle, so that only the stream keeps the connection
+    // open. Without a selected path, the connection counts as relayed.
     let connection = connection.weak_handle();
     let path = move || {
         let selected = connection.upgrade().and_then(|connection| {

@@ -46,8 +46,8 @@ impl Scope {
 
 /// Answers every query with the permitted addresses of one relay, from the system's resolver.
 ///
-/// iroh resolves the name again for each connection, so a check in advance would be open to DNS
-/// rebinding.
+/// iroh resolves the name again for each connection. If the addresses were checked only in advance,
+/// a later lookup could return a forbidden one (DNS rebinding).
 #[derive(Clone, Debug)]
 pub(crate) struct RelayResolver {
     pub(crate) relay: RelayAddress,

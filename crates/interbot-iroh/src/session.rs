@@ -68,7 +68,8 @@ pub(crate) struct Session {
 impl Session {
     pub(crate) fn spawn(client: RelayClient, context: SessionContext) -> Self {
         let (sender, status) = watch::channel(SessionStatus::default());
-        let (retry, lease) = (Arc::new(Notify::new()), Lease::default());
+        let retry = Arc::new(Notify::new());
+        let lease = Lease::default();
         let task = SessionTask {
             client: client.clone(),
             context,
@@ -114,15 +115,21 @@ impl Session {
         peer: BotId,
         purpose: Purpose,
     ) -> io::Result<quic::Connection> {
-        let (endpoint, url) = (self.endpoint().await?, self.client.url()?);
+        let endpoint = self.endpoint().await?;
+        let url = self.client.url()?;
         let id = EndpointId::from_bytes(peer.as_bytes()).map_err(io::Error::other)?;
-        let (address, alpn) = (EndpointAddr::new(id).with_relay_url(url), purpose.alpn(&id));
+        let address = EndpointAddr::new(id).with_relay_url(url);
+        let alpn = purpose.alpn(&id);
+
+        // If the relay is down, the dial fails early and with the relay's error. It first gets some
+        // time, because iroh may know a direct path to the peer.
         let relay_error = async {
             sleep(DIRECT_DIAL_TIMEOUT).await;
             let mut status = self.status.clone();
             let failed = status.wait_for(|status| status.error.is_some()).await;
             failed.ok()?.error.clone()
         };
+
         let handshake = timeout(HANDSHAKE_TIMEOUT, endpoint.connect(address, &alpn));
         let message = tokio::select! {
             result = handshake => match result {
@@ -141,6 +148,7 @@ impl Session {
         if let Some(endpoint) = &status.borrow_and_update().endpoint {
             return Ok(endpoint.clone());
         }
+
         self.retry.notify_one();
         status.changed().await.map_err(io::Error::other)?;
         let SessionStatus {
@@ -180,6 +188,7 @@ struct SessionTask {
 }
 
 impl SessionTask {
+    /// Binds an endpoint and serves it, and replaces it if it stays disconnected from the relay.
     async fn run(self) {
         loop {
             let endpoint = self.bind().await;
@@ -208,17 +217,23 @@ impl SessionTask {
                 Ok(endpoint) => return endpoint,
                 Err(error) => self.fail(&error),
             }
+
+            // Back off exponentially. A dial can cut the wait short, but not its fixed part, which
+            // limits the rate of probes.
             sleep(MIN_PROBE_DELAY).await;
             let _ = timeout(delay, self.retry.notified()).await;
             delay = (2 * delay).clamp(MIN_PROBE_DELAY, MAX_PROBE_DELAY);
         }
     }
 
+    /// Passes connection attempts to the host. They are ignored while its queue is full, or the
+    /// session is retired.
     async fn accept(&self, endpoint: &Endpoint) {
         while let Some(attempt) = endpoint.accept().await {
             match self.context.inbound.try_reserve() {
                 Ok(slot) if !self.is_retired.load(Ordering::Relaxed) => {
-                    let (lease, bot) = (self.lease.clone(), self.context.bot.clone());
+                    let lease = self.lease.clone();
+                    let bot = self.context.bot.clone();
                     slot.send(protocol::accept(attempt, lease, bot, endpoint.id()));
                 }
                 _ => attempt.ignore(),
@@ -226,23 +241,31 @@ impl SessionTask {
         }
     }
 
-    /// Follows the endpoint's connection with the relay. Returns if it is down and unused.
+    /// Mirrors the endpoint's connection with the relay in the status. Returns when the endpoint is
+    /// to be replaced: the connection has been down for [`RECONNECT_TIMEOUT`], and no link uses the
+    /// endpoint.
     async fn watch_relay(&self, endpoint: &Endpoint) {
         let mut updates = endpoint.home_relay_status().stream();
-        let (mut down_since, mut checks) = (Some(Instant::now()), interval(RECONNECT_TIMEOUT / 4));
+        // A new endpoint counts as down until it has connected.
+        let mut down_since = Some(Instant::now());
+        let mut checks = interval(RECONNECT_TIMEOUT / 4);
+
         loop {
             tokio::select! {
                 Some(relays) = updates.next() => match relays.first() {
                     Some(relay) if relay.is_connected() => {
                         down_since = None;
                         self.update(|status| {
-                            (status.is_connected, status.error, status.lost_at) = (true, None, None);
+                            status.is_connected = true;
+                            status.error = None;
+                            status.lost_at = None;
                         });
                     }
                     Some(relay) if relay.auth_denied_reason().is_some() => {
                         down_since.get_or_insert_with(Instant::now);
                         self.fail(&refusal(relay.auth_denied_reason().unwrap_or_default()));
                     }
+                    // An attempt to connect has failed, or an open connection was lost.
                     Some(relay) if relay.last_error().is_some() || down_since.is_none() => {
                         down_since.get_or_insert_with(Instant::now);
                         self.fail(&io::Error::other("the connection with the relay is down"));
@@ -254,6 +277,8 @@ impl SessionTask {
                         if self.status.borrow().error.is_none() {
                             self.fail(&unresponsive());
                         }
+                        // The session itself holds one lease, and each link another. Links may have
+                        // direct paths, which must outlive the relay's outage.
                         if self.lease.strong_count() <= 1 {
                             return;
                         }

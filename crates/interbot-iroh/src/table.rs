@@ -12,8 +12,8 @@ use crate::policy::Policy;
 use crate::resolver::Scope;
 use crate::session::{Session, SessionContext, SessionStatus};
 
-/// Number of relays through which a bot can be reached, including its own. With two, the failure
-/// of one needs no announcement.
+/// Number of relays through which a bot can be reached, including its own. With two, it stays
+/// reachable if one fails, without having to announce a new address first.
 pub(crate) const HOME_RELAYS: usize = 2;
 /// Maximum number of candidates for a home relay that are tried at once.
 const MAX_CANDIDATES: usize = 16;
@@ -76,8 +76,10 @@ impl SessionTable {
             .cloned()
     }
 
+    /// Returns the index of a session that can serve `client`.
     fn position(&self, client: &RelayClient) -> Option<usize> {
-        // A narrower scope is no obstacle once the session is connected.
+        // A session with a narrower scope might refuse the relay's IP address although `client`
+        // permits it. If that session is connected, it evidently has not.
         let is_match = |entry: &Entry| {
             let existing = &entry.session.client;
             existing.address == client.address
@@ -101,17 +103,22 @@ impl SessionTable {
 
     /// Retires the sessions that `policy` no longer allows, so that they end with their links.
     ///
-    /// Closes a session at once if its relay's operator has signed another host, because it would
-    /// take the packets of the session with that host.
+    /// If a relay's operator has signed another host, the session with the old one is closed at
+    /// once. The relay delivers packets only to the newest connection of a key, so that session
+    /// could take them from the one with the signed host.
     pub(crate) fn enforce(&mut self, policy: &Policy<'_>) {
         self.0.retain(|Entry { session, .. }| {
             let RelayClient { address, scope, .. } = &session.client;
             if *scope == Scope::Trusted {
                 return true;
             }
+
             let terms = policy.terms(address);
             session.set_retired(terms.is_err());
-            terms.map_or(true, |terms| terms.address == *address)
+            match terms {
+                Ok(terms) => terms.address == *address,
+                Err(_) => true,
+            }
         });
     }
 
@@ -123,17 +130,23 @@ impl SessionTable {
         wanted: usize,
         context: &SessionContext,
     ) -> Homes {
-        let (mut homes, mut kept, mut working) = (Homes::default(), Vec::new(), 0);
+        let mut homes = Homes::default();
+        // `close_idle` spares a session to which there is another reference.
+        let mut kept = Vec::new();
+        let mut working = 0;
         for client in candidates.iter().take(MAX_CANDIDATES) {
             if working == wanted {
                 break;
             }
-            // Another name of a relay is tried only if the first fails.
+            // One relay can be a candidate under several names. A later one is tried only if no
+            // earlier one is advertised.
             let is_in_use = |other: &RelayAddress| other.is_same_relay(&client.address);
             if homes.advertised.iter().any(is_in_use) {
                 continue;
             }
-            let (address, is_named) = (client.address.clone(), client.scope == Scope::Trusted);
+
+            // Start the session if necessary. One that is still connecting counts as working, so
+            // the next candidate is tried only after a failure.
             let entry = self.entry(client.clone(), context);
             kept.push(entry.session.clone());
             let SessionStatus {
@@ -142,33 +155,50 @@ impl SessionTable {
                 lost_at,
                 ..
             } = entry.session.status();
-            let connecting = || (!is_connected).then(|| "this bot is still connecting".into());
-            homes
-                .tried
-                .push((client.clone(), error.clone().or_else(connecting)));
+            if error.is_none() {
+                working += 1;
+            }
+
+            let problem = match &error {
+                Some(error) => Some(error.clone()),
+                None if is_connected => None,
+                None => Some("this bot is still connecting".to_owned()),
+            };
+            homes.tried.push((client.clone(), problem));
+
+            // Report each outage once, unless it is so recent that the relay may be back soon.
+            if is_connected {
+                entry.is_reported = false;
+            }
+            let address = &client.address;
             let is_in_grace = lost_at.is_some_and(|at| at.elapsed() < OUTAGE_GRACE);
-            working += usize::from(error.is_none());
-            entry.is_reported &= !is_connected;
-            match error.filter(|_| !is_in_grace) {
-                Some(error) if !std::mem::replace(&mut entry.is_reported, true) => {
+            if let Some(error) = error
+                && !is_in_grace
+            {
+                if !entry.is_reported {
+                    entry.is_reported = true;
                     homes.warnings.push(format!(
                         "Cannot use the relay {address}: {error}. This bot keeps trying, and uses \
                          other relays if it knows any."
                     ));
                 }
-                // The owner's relays are advertised from the start, so that an invitation that is
-                // created at once has them.
-                None if is_connected || is_in_grace || (is_named && !entry.is_reported) => {
-                    homes.advertised.push(address);
-                }
-                _ => {}
+                continue;
+            }
+
+            // The owner's relays are advertised even before they are connected, so that an
+            // invitation that is created right after the start has them.
+            let is_presumed_up = client.scope == Scope::Trusted && !entry.is_reported;
+            if is_connected || is_in_grace || is_presumed_up {
+                homes.advertised.push(address.clone());
             }
         }
-        // `kept` marks the sessions of the candidates as being in use.
+
         self.close_idle();
         homes
     }
 
+    /// Closes the sessions that nothing uses, except for a few recent, healthy ones, which a later
+    /// dial may need again.
     fn close_idle(&mut self) {
         self.0.sort_by_key(|entry| std::cmp::Reverse(entry.used_at));
         let mut idle = 0;
@@ -176,6 +206,7 @@ impl SessionTable {
             if Arc::strong_count(&entry.session) > 1 || entry.session.has_connections() {
                 return true;
             }
+
             idle += 1;
             idle <= MAX_IDLE_SESSIONS
                 && !entry.session.is_retired()

@@ -102,6 +102,7 @@ impl IrohTransport {
         if let Some(session) = self.relays.own_session_at(&address) {
             return Ok(session.clone());
         }
+
         let roster = context.bot.roster().await.ok_or_else(not_running)?;
         let policy = self.relays.policy(context.bot.id(), &roster);
         let client = policy.for_dial(&target.peer, &address, target.filter)?;
@@ -134,13 +135,15 @@ impl Relays {
 
     /// Keeps the bot connected to its home relays, until it stops.
     async fn maintain(self: Arc<Self>, context: SessionContext) {
-        let wanted = self
-            .homes
-            .saturating_sub(self.own_session.get().is_some().into());
+        // The bot's own relay counts as one of its homes.
+        let has_own = self.own_session.get().is_some();
+        let wanted = self.homes.saturating_sub(usize::from(has_own));
+
         while let Some(roster) = context.bot.roster().await {
             let policy = self.policy(context.bot.id(), &roster);
             lock(&self.table).enforce(&policy);
             let homes = lock(&self.table).choose_homes(policy.candidates(), wanted, &context);
+
             *lock(&self.tried) = homes.tried;
             let previous =
                 std::mem::replace(&mut *lock(&self.advertised), homes.advertised.clone());
@@ -150,6 +153,8 @@ impl Relays {
             for warning in homes.warnings {
                 context.bot.warn(warning).await;
             }
+
+            // A session announces its changes, but the roster has to be polled.
             let _ = timeout(REFRESH_INTERVAL, context.changed.notified()).await;
         }
     }
@@ -218,9 +223,11 @@ impl Transport for IrohTransport {
         Box::pin(async {
             let mut tasks = std::mem::take(&mut *lock(&self.tasks));
             tasks.shutdown().await;
+
             let mut sessions = lock(&self.relays.table).take();
             sessions.extend(self.relays.own_session.get().cloned());
-            // A task of its own lets iroh finish after the timeout.
+            // The sessions close in a task of their own, so that the timeout ends only the wait,
+            // and does not cancel them.
             let closed = tokio::spawn(join_all(sessions.iter().map(|session| session.close())));
             let _ = timeout(CLOSE_TIMEOUT, closed).await;
             #[cfg(feature = "relay")]

@@ -43,9 +43,14 @@ impl<'a> Policy<'a> {
     ) -> Self {
         let invited = relays(&roster.invitation_addresses).filter(RelayAddress::is_pinned);
         let invited: Vec<_> = invited.collect();
-        // An invitation can have any member's relay, so a name in it must not widen the scope.
+
+        // Other members' relays may be private or local only if a configured, invited or own relay
+        // is. `Scope::around` does not resolve names: an invitation can have any member's relay,
+        // and that member could point its name at a private address to widen the scope.
         let named = configured.iter().chain(&invited).chain(served);
         let scope = named.map(|relay| Scope::around(&relay.host)).max();
+
+        // Each other member contributes at most one relay, whose pin names it as the operator.
         let others = roster.members.iter().filter(|(id, _)| *id != own_id);
         let signed = others.filter_map(|(id, all)| relays(all).find(|it| it.names_operator(id)));
         let mut policy = Self {
@@ -55,12 +60,15 @@ impl<'a> Policy<'a> {
             signed: signed.collect(),
             known: Vec::new(),
         };
+
+        // The candidates for a home: the owner's relays, then the invitation's, then the members'.
         let invited = invited.iter().filter(|relay| policy.is_current(relay));
         let learnt = invited.chain(&policy.signed).map(|it| (it, policy.scope));
         let configured = configured.iter().map(|it| (it, Scope::Trusted));
         let mut known: Vec<RelayClient> = Vec::new();
         for (address, scope) in configured.chain(learnt) {
-            // By advertising a relay that names it, this bot would sign for that relay.
+            // A home relay is advertised. If its pin named this bot as the operator, that would
+            // make it a signed relay for the other members, although this bot may not run it.
             if !address.names_operator(&own_id) && known.iter().all(|it| it.address != *address) {
                 known.push(policy.client(address, scope));
             }
@@ -88,9 +96,16 @@ impl<'a> Policy<'a> {
         if let Some(signed) = self.signed.iter().find(|it| it.is_same_relay(address)) {
             return Ok(self.client(signed, self.scope));
         }
+
+        // The address is second-hand. It is usable only while this bot cannot know better.
+        if !address.is_pinned() {
+            return Err(THIRD_PARTY);
+        }
+        if address.names_operator(&self.own_id) {
+            return Err(NOT_SIGNED);
+        }
         match self.operator_addresses(address) {
-            _ if !address.is_pinned() => Err(THIRD_PARTY),
-            _ if address.names_operator(&self.own_id) => Err(NOT_SIGNED),
+            // The operator's signed addresses have arrived, and this relay is not among them.
             Some([_, ..]) => Err(NOT_SIGNED),
             // An applicant may not know the members yet.
             None if self.roster.is_member => Err(NOT_A_MEMBER),
@@ -106,21 +121,25 @@ impl<'a> Policy<'a> {
         address: &RelayAddress,
         filter: AddressFilter,
     ) -> io::Result<RelayClient> {
-        // The node trusts the addresses in its invitation, although the owner has not seen them.
+        // A trusted dial normally has an address from the owner, which needs no further check. But
+        // the node also trusts the addresses in its invitation, which the owner has not seen.
         let is_invited = relays(&self.roster.invitation_addresses).any(|other| other == *address);
         if filter == AddressFilter::Trusted && !is_invited {
             return Ok(self.client(address, Scope::Trusted));
         }
-        // A bot that knows a signed relay needs a second-hand one only to reach its operator.
-        let is_needed = |client: &RelayClient| {
-            self.known.contains(client)
-                || self.signed.contains(&client.address)
-                || self.signed.is_empty()
-                || address.names_operator(peer)
-        };
-        self.terms(address)
-            .and_then(|client| Some(client).filter(is_needed).ok_or(NOT_SIGNED))
-            .map_err(|problem| io::Error::new(io::ErrorKind::PermissionDenied, problem))
+
+        let denied =
+            |problem: &'static str| io::Error::new(io::ErrorKind::PermissionDenied, problem);
+        let client = self.terms(address).map_err(denied)?;
+
+        // A second-hand relay is used only where it is needed: while this bot knows no signed relay
+        // at all, or to reach that relay's own operator.
+        let is_first_hand = self.known.contains(&client) || self.signed.contains(&client.address);
+        let is_needed = self.signed.is_empty() || address.names_operator(peer);
+        if !is_first_hand && !is_needed {
+            return Err(denied(NOT_SIGNED));
+        }
+        Ok(client)
     }
 
     fn client(&self, address: &RelayAddress, scope: Scope) -> RelayClient {
@@ -132,9 +151,13 @@ impl<'a> Policy<'a> {
 
     /// Returns `true` if `relay`, which is in this bot's invitation, can still be its home.
     fn is_current(&self, relay: &RelayAddress) -> bool {
-        self.roster.application.is_some()
-            || self.signed.contains(relay)
-            || (self.signed.is_empty() && matches!(self.operator_addresses(relay), Some([])))
+        if self.roster.application.is_some() || self.signed.contains(relay) {
+            return true;
+        }
+
+        // After a start the bot has no signed addresses. It keeps the relay until it knows a signed
+        // one, or has the addresses of the operator, or the operator is no longer a member.
+        self.signed.is_empty() && matches!(self.operator_addresses(relay), Some([]))
     }
 
     /// Returns the signed addresses of the operator of `relay`, or `None` if it is not a member.
@@ -146,7 +169,8 @@ impl<'a> Policy<'a> {
 
     /// Returns an applicant's referral, if `relay` is a member's and is in the invitation.
     fn referral_for(&self, relay: &RelayAddress) -> Option<Referral> {
-        let ((inviter, token_hash), pin) = (self.roster.application?, relay.pin?);
+        let (inviter, token_hash) = self.roster.application?;
+        let pin = relay.pin?;
         let mut invited = relays(&self.roster.invitation_addresses);
         let is_invited = invited.any(|other| other.is_same_relay(relay));
         is_invited.then(|| Referral::new(inviter, &token_hash, &pin))
