@@ -119,6 +119,7 @@ impl Network {
         let founders: Vec<_> = founders.iter().map(|(key, name)| (key, &**name)).collect();
         let genesis = Genesis::create(rules, [0; 16], "simulation", &founders, &**self.crypto())
             .unwrap_or_else(|error| panic!("cannot create the community: {error}"));
+
         self.open_all(
             count,
             Start::Genesis(Box::new(genesis)),
@@ -151,6 +152,7 @@ impl Network {
             options.start = start.clone();
             configure(options);
         });
+
         let open = |_| {
             let configure = Rc::clone(&configure);
             if let Some(attack) = attack(self.hosts.len()) {
@@ -175,7 +177,8 @@ impl Network {
         self.distrust(original);
         let copy = self.add_stopped_host();
         let (hosts, new) = self.hosts.split_at_mut(copy.0);
-        let (from, to) = (&hosts[original.0].cold, &mut new[0].cold);
+        let from = &hosts[original.0].cold;
+        let to = &mut new[0].cold;
         to.identity = Self::identity_of(original.0);
         to.options.clone_from(&from.options);
         to.subscriptions.clone_from(&from.subscriptions);
@@ -207,17 +210,21 @@ impl Network {
     /// Returns the error of [`Node::open`]. The bot is then down, and its disk is unchanged.
     pub fn try_restart(&mut self, bot: BotRef) -> Result<(), Error> {
         self.power_off(bot.0);
+
         let mut options = self.default_options(bot);
         for configure in &self.hosts[bot.0].cold.options {
             configure(&mut options);
         }
+
         if let Some(attack) = self.attack(bot) {
             self.start_adversary(bot, attack, options);
             return Ok(());
         }
+
         let node = self.open_node(bot, options)?;
         self.power_on(bot.0, Actor::Node(Box::new(node)));
         for request in self.hosts[bot.0].cold.subscriptions.clone() {
+            // A request to a bot that is no longer up would panic.
             if self.is_up(bot) {
                 self.request(bot, request);
             }
@@ -231,15 +238,13 @@ impl Network {
     ///
     /// Panics if the bot cannot start for another reason.
     pub fn restart(&mut self, bot: BotRef) -> RestartOutcome {
-        let mut outcome = RestartOutcome::Restored;
-        let started = self.try_restart(bot).or_else(|error| {
-            if error.kind != ErrorKind::StorageCorrupted {
-                return Err(error);
+        let (started, outcome) = match self.try_restart(bot) {
+            Err(error) if error.kind == ErrorKind::StorageCorrupted => {
+                self.replace_disk(bot, true);
+                (self.try_restart(bot), RestartOutcome::StateDiscarded(error))
             }
-            outcome = RestartOutcome::StateDiscarded(error);
-            self.replace_disk(bot, true);
-            self.try_restart(bot)
-        });
+            started => (started, RestartOutcome::Restored),
+        };
         started.unwrap_or_else(|error| panic!("bot {} cannot start: {error:?}", bot.0));
         outcome
     }
@@ -255,15 +260,20 @@ impl Network {
 
     /// Opens a node on the disk of `bot`, without running it yet.
     pub(super) fn open_node(&mut self, bot: BotRef, mut options: Options) -> Result<Node, Error> {
-        let (seed, now) = (*self.rng.secret(), self.clocks(bot.0));
+        let seed = *self.rng.secret();
+        let now = self.clocks(bot.0);
         let host = &self.hosts[bot.0].cold;
+
         let probe = self.observations.probe(bot.0, host.identity.id());
         options.monitors.push(Arc::new(probe));
         let contract = Arc::new(NodeContract::default());
         options.monitors.push(Arc::clone(&contract) as _);
+
         let items = host.disk.values().cloned();
-        let (name, rate) = (options.name.clone(), options.limits.link_message_rate);
+        let name = options.name.clone();
+        let rate = options.limits.link_message_rate;
         let node = Node::open(options, &host.identity, seed, now, items)?;
+
         self.checker
             .borrow_mut()
             .on_start(self, bot.0, name, node.community(), rate);
@@ -273,13 +283,18 @@ impl Network {
 
     /// Runs an adversary on the host of `bot`, which must be down.
     fn start_adversary(&mut self, bot: BotRef, attack: Attack, options: Options) {
-        let (seed, now) = (*self.rng.secret(), self.clocks(bot.0));
+        let seed = *self.rng.secret();
+        let now = self.clocks(bot.0);
         let identity = match attack {
             Attack::DuplicateIdentity { of } => Self::identity_of(of),
             _ => Self::identity_of(bot.0),
         };
+
+        // With a duplicated identity, the invariants no longer hold at the key's original holder
+        // either.
         self.distrust(bot);
         self.checker.get_mut().distrust(identity.id());
+
         let config = AdversaryConfig::new(&options, Arc::clone(self.crypto()), now.wall);
         let mut adversary = Adversary::new(attack, config, &identity, &seed, now.instant);
         for (peer, address) in options.peers {
@@ -303,7 +318,8 @@ impl Network {
     /// Passes `request` to `bot`, which the caller must drain.
     #[track_caller]
     pub(super) fn submit(&mut self, bot: BotRef, request: Request) -> RequestId {
-        let (now, copy) = (self.clocks(bot.0), request.clone());
+        let now = self.clocks(bot.0);
+        let copy = request.clone();
         let Some(node) = self.hosts[bot.0].node_mut() else {
             panic!("bot {} is down or an adversary", bot.0)
         };

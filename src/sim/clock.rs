@@ -20,12 +20,12 @@ impl SimClock {
     /// Returns what the simulated host's clock reads at the simulation time `true_time`.
     pub(super) fn local_time(&self, true_time: Instant) -> Instant {
         let elapsed = true_time.since(self.base_true);
-        self.base_local
-            + if self.drift_ppm == 0 {
-                elapsed
-            } else {
-                scaled(elapsed, self.rate(), 1_000_000)
-            }
+        let local_elapsed = if self.drift_ppm == 0 {
+            elapsed
+        } else {
+            scaled(elapsed, self.rate(), 1_000_000)
+        };
+        self.base_local + local_elapsed
     }
 
     /// Returns the simulation time at which the host's drifting clock will read `local`, rounded up
@@ -56,11 +56,13 @@ impl SimClock {
     }
 
     pub(super) fn set_drift(&mut self, now: Instant, ppm: i32) {
-        (self.base_local, self.base_true) = (self.local_time(now), now);
+        self.base_local = self.local_time(now);
+        self.base_true = now;
         // Keep the rate positive, so that `true_time` can invert it.
         self.drift_ppm = ppm.clamp(-900_000, 900_000);
     }
 
+    /// Returns how far this clock advances per million units of true time.
     fn rate(&self) -> u64 {
         u64::try_from(1_000_000 + i64::from(self.drift_ppm)).unwrap_or(1)
     }

@@ -88,7 +88,8 @@ impl Monitor for NodeContract {
                 assert!(is_durable, "stopped before its writes were durable");
                 state.has_stopped = true;
             }
-            // A request that follows the stop in one batch is answered after `Stopped`.
+            // This cannot be checked at `Stopped`: a request that was passed after the stop, but
+            // before the next poll, is answered after that action.
             Output::Idle { .. } if state.has_stopped => {
                 let is_done = state.unanswered.is_empty() && state.subscriptions.is_empty();
                 assert!(is_done, "stopped with open requests: {state:?}");

@@ -4,14 +4,15 @@ use bytes::Bytes;
 
 use super::adversary::Actor;
 use super::bots::Delivered;
-use super::host::FaultPoint;
+use super::host::{FaultPoint, SimHost};
 use super::network::{BotRef, Network};
 use super::observation::SimObservation;
 use super::queue::SimEvent;
 use super::random_index;
 use super::stream::{Pipe, Stream, StreamEnd};
-use crate::node::{Action, Input, LinkId, Output};
+use crate::node::{Action, Input, LinkId, Output, PersistId};
 use crate::protocol::link::ChannelBinding;
+use crate::storage::StorageItem;
 use crate::time::{Instant, Now, UnixMillis};
 
 impl Network {
@@ -53,8 +54,12 @@ impl Network {
         if self.hosts[bot].cold.paused_until > self.now {
             return;
         }
+
         self.hosts[bot].paused = false;
         self.disturb();
+
+        // Catch up on what the host has missed. Buffered input comes before the timer, which
+        // `drain` arms, so that live links do not time out.
         self.deliver_pending(bot);
         self.on_write_done(bot);
         self.on_dial_done(bot);
@@ -66,13 +71,12 @@ impl Network {
         if self.is_disk_full(BotRef(bot)) {
             return;
         }
-        while !self.hosts[bot].paused
-            && self.hosts[bot]
-                .cold
-                .pending_writes
-                .first()
-                .is_some_and(|(at, ..)| *at <= now)
-        {
+
+        let is_due = |host: &SimHost| {
+            let oldest = host.cold.pending_writes.first();
+            !host.paused && oldest.is_some_and(|(at, ..)| *at <= now)
+        };
+        while is_due(&self.hosts[bot]) {
             self.finish_write(bot);
         }
     }
@@ -83,18 +87,20 @@ impl Network {
         let (_, id, item) = self.hosts[bot].cold.pending_writes.remove(0);
         let len = item.value.len();
         let torn = self.hosts[bot].cold.crash_at == Some(FaultPoint::TornWrite);
-        let bytes = if torn {
+        let stored_len = if torn {
             random_index(&mut self.rng, len)
         } else {
             len
         };
-        self.hosts[bot].store(item, bytes);
+        self.hosts[bot].store(item, stored_len);
+
         if torn {
             self.observe(bot, SimObservation::StorageLost);
         }
         if torn || self.hosts[bot].cold.crash_at == Some(FaultPoint::AfterPersist) {
             return self.power_off(bot);
         }
+
         self.input(bot, Input::Persisted(id));
         self.drain(bot);
     }
@@ -102,22 +108,19 @@ impl Network {
     fn on_dial_done(&mut self, bot: usize) {
         let now = self.now;
         while !self.hosts[bot].paused {
-            let Some(index) = self.hosts[bot]
-                .cold
-                .pending_dials
-                .iter()
-                .position(|dial| dial.done_at <= now)
-            else {
+            let dials = &mut self.hosts[bot].cold.pending_dials;
+            let Some(index) = dials.iter().position(|dial| dial.done_at <= now) else {
                 return;
             };
-            let dial = self.hosts[bot].cold.pending_dials.remove(index);
+            let dial = dials.remove(index);
             self.finish_dial(bot, dial);
         }
     }
 
     fn on_timer(&mut self, at: Instant, bot: usize) {
         let host = &mut self.hosts[bot];
-        // This timer was superseded.
+        // An event cannot be removed from the queue, so one that `arm_timer` has replaced with an
+        // earlier one still fires.
         if host.timer_at != Some(at) {
             return;
         }
@@ -125,10 +128,12 @@ impl Network {
         if host.paused {
             return;
         }
+
         if host.wake_at.is_some_and(|at| at <= self.now) {
             self.input(bot, Input::Timeout);
             self.drain(bot);
         } else {
+            // The node has postponed or cancelled its deadline since this event was scheduled.
             self.arm_timer(bot);
         }
     }
@@ -156,14 +161,12 @@ impl Network {
         }
     }
 
+    /// Delivers the bytes that have arrived for `bot` on any of its connections.
     fn deliver_pending(&mut self, bot: usize) {
         for stream in self.streams.indices() {
             for side in 0..2 {
-                if self
-                    .streams
-                    .get(stream)
-                    .is_some_and(|stream| stream.ends[1 - side].bot == bot)
-                {
+                let is_to_bot = |stream: &Stream| stream.ends[1 - side].bot == bot;
+                if self.streams.get(stream).is_some_and(is_to_bot) {
                     self.deliver(stream, side);
                 }
             }
@@ -173,7 +176,8 @@ impl Network {
     /// Returns `true` if the bytes that endpoint `side` of a simulated connection has written can
     /// be delivered to the other endpoint now.
     fn can_deliver(&self, stream: &Stream, side: usize) -> bool {
-        let (from, to) = (stream.ends[side], stream.ends[1 - side]);
+        let from = stream.ends[side];
+        let to = stream.ends[1 - side];
         let host = &self.hosts[to.bot];
         let reads = !to.paused
             && !host.paused
@@ -185,10 +189,10 @@ impl Network {
     /// other endpoint, followed by EOF if the writer has closed.
     fn deliver(&mut self, index: usize, side: usize) {
         let now = self.now;
-        while let Some(stream) = self
-            .streams
-            .get(index)
-            .filter(|stream| self.can_deliver(stream, side))
+        // The reader acts on each segment, and may pause, close the stream or crash. The conditions
+        // are therefore checked again for the next one.
+        while let Some(stream) = self.streams.get(index)
+            && self.can_deliver(stream, side)
         {
             let to = stream.ends[1 - side];
             let Some(stream) = self.streams.get_mut(index) else {
@@ -200,6 +204,7 @@ impl Network {
                 }
                 return;
             };
+
             // A stream does not preserve write boundaries, so split the segment at random.
             let cut = self.aids.split_offset(&mut self.rng, segment.bytes.len());
             let mut rest = segment.bytes;
@@ -207,10 +212,10 @@ impl Network {
                 self.feed_bytes(to, rest.split_to(cut));
             }
             self.feed_bytes(to, rest);
-            if self
-                .streams
-                .get(index)
-                .is_some_and(|stream| stream.pipes[side].has_backlog())
+
+            // The delivery has made room in the socket buffer for writes that were waiting.
+            let has_backlog = |stream: &Stream| stream.pipes[side].has_backlog();
+            if self.streams.get(index).is_some_and(has_backlog)
                 && let Some(writer) = self.pump(index, side, None)
             {
                 self.drain(writer);
@@ -235,6 +240,7 @@ impl Network {
         self.drain(to.bot);
     }
 
+    /// Closes the other endpoint of a connection, which has read all that endpoint `side` wrote.
     fn on_eof(&mut self, index: usize, side: usize) {
         let Some(stream) = self.streams.get_mut(index) else {
             return;
@@ -252,6 +258,7 @@ impl Network {
         self.drain(bot);
     }
 
+    /// Resets a connection: the bytes in flight are lost, and each open end is told at once.
     pub(super) fn break_stream(&mut self, index: usize) {
         let Some(stream) = self.streams.get_mut(index) else {
             return;
@@ -261,6 +268,7 @@ impl Network {
             end.alive = false;
         }
         self.streams.remove_if_done(index);
+
         for end in ends.into_iter().filter(|end| end.alive) {
             self.hosts[end.bot].streams.remove(end.link);
             self.notify_disconnected(end.bot, end.link);
@@ -278,6 +286,7 @@ impl Network {
         let accepted = stream.pipes[side].pump(now, written, &mut self.rng, |arrives| {
             self.queue.push(arrives, SimEvent::arrival(index, side));
         });
+
         if accepted == 0 || !from.alive {
             return None;
         }
@@ -290,6 +299,7 @@ impl Network {
         let Some(accepted_link) = self.accept(to) else {
             return false;
         };
+
         let ends = [(from, link), (to, accepted_link)].map(|(bot, link)| StreamEnd {
             bot,
             link,
@@ -298,6 +308,7 @@ impl Network {
         });
         let pipes = [self.topology.path(from, to), self.topology.path(to, from)].map(Pipe::new);
         let index = self.streams.insert(Stream { ends, pipes });
+
         self.hosts[from].streams.insert(link, index, 0);
         self.hosts[to].streams.insert(accepted_link, index, 1);
         self.drain(to);
@@ -323,6 +334,8 @@ impl Network {
         self.disturb();
         let streams = core::mem::take(&mut self.hosts[bot].streams);
         self.hosts[bot].power_off();
+
+        // The bytes that are already in flight still arrive, and each peer then reads EOF.
         for (index, side) in streams.into_streams() {
             let Some(stream) = self.streams.get_mut(index) else {
                 continue;
@@ -341,18 +354,23 @@ impl Network {
             let output = match &mut self.hosts[bot].actor {
                 Some(Actor::Node(node)) => node.poll(),
                 Some(Actor::Adversary(adversary)) => {
-                    let events = adversary.events.drain(..).map(|event| (self.now, event));
-                    let events: alloc::vec::Vec<_> =
-                        events.filter(|_| !self.observations.has_sim()).collect();
+                    let events = core::mem::take(&mut adversary.events);
                     let output = adversary.poll();
-                    self.hosts[bot].cold.events.extend(events);
+                    if !self.observations.has_sim() {
+                        let timed = events.into_iter().map(|event| (self.now, event));
+                        self.hosts[bot].cold.events.extend(timed);
+                    }
                     output
                 }
                 None => return,
             };
+
+            // The checker must see what the node's monitor has reported so far before it sees the
+            // effects of the action.
             while let Some((bot, observation)) = self.observations.pop_probed() {
                 self.observe(bot, observation);
             }
+
             match output {
                 Output::Do(action) => {
                     self.aids.record(bot, self.now, &action);
@@ -367,8 +385,9 @@ impl Network {
         }
     }
 
+    /// Does what the [host guide](crate::manual::host) requires for `action`. The caller is
+    /// draining `bot`, and so polls it after any input that this passes to it.
     fn execute(&mut self, bot: usize, action: Action) {
-        let now = self.now;
         match action {
             Action::Respond { id, result } => {
                 self.observe(bot, SimObservation::Response(id, result))
@@ -385,55 +404,67 @@ impl Network {
                 // The caller is already draining the writer.
                 let _ = self.pump(index, side, Some(bytes));
             }
-            Action::CloseLink { link } => {
-                self.hosts[bot]
-                    .cold
-                    .pending_dials
-                    .retain(|dial| dial.link != link);
-                let Some((index, side)) = self.hosts[bot].streams.remove(link) else {
-                    return;
-                };
-                let Some(stream) = self.streams.get_mut(index) else {
-                    return;
-                };
-                stream.ends[side].alive = false;
-                let pipe = &mut stream.pipes[side];
-                pipe.closing = true;
-                pipe.last_arrival = pipe
-                    .last_arrival
-                    .max(now + pipe.path.latency.sample(&mut self.rng));
-                let when = pipe.last_arrival;
-                self.schedule(when, SimEvent::arrival(index, side));
-                self.streams.remove_if_done(index);
-            }
+            Action::CloseLink { link } => self.close_link(bot, link),
             Action::Dial {
                 link, addresses, ..
             } => self.start_dial(bot, link, addresses),
             Action::PauseReading { link } => self.set_paused(bot, link, true),
             Action::ResumeReading { link } => self.set_paused(bot, link, false),
-            Action::Persist { id, item } => {
-                if self.hosts[bot].cold.crash_at == Some(FaultPoint::BeforePersist) {
-                    return self.power_off(bot);
-                }
-                let last = self.hosts[bot]
-                    .cold
-                    .pending_writes
-                    .last()
-                    .map_or(now, |(at, ..)| *at);
-                let at = last.max(now + self.sample_disk_latency());
-                self.hosts[bot].cold.pending_writes.push((at, id, item));
-                self.schedule(at, SimEvent::write_done(bot));
-                if self.aids.ack_before_durable {
-                    self.input(bot, Input::Persisted(id));
-                }
+            Action::Persist { id, item } => self.start_write(bot, id, item),
+            Action::Load { key } => self.start_load(bot, key),
+        }
+    }
+
+    /// Cancels the dial of `link`, or closes its stream.
+    fn close_link(&mut self, bot: usize, link: LinkId) {
+        let host = &mut self.hosts[bot];
+        host.cold.pending_dials.retain(|dial| dial.link != link);
+        let Some((index, side)) = host.streams.remove(link) else {
+            return;
+        };
+        let Some(stream) = self.streams.get_mut(index) else {
+            return;
+        };
+
+        // EOF takes one latency to reach the peer, and cannot overtake the bytes in flight.
+        stream.ends[side].alive = false;
+        let pipe = &mut stream.pipes[side];
+        pipe.closing = true;
+        let latency = pipe.path.latency.sample(&mut self.rng);
+        let eof_at = pipe.last_arrival.max(self.now + latency);
+        pipe.last_arrival = eof_at;
+        self.schedule(eof_at, SimEvent::arrival(index, side));
+        self.streams.remove_if_done(index);
+    }
+
+    /// Schedules the completion of a disk write, unless the host is set to crash before it.
+    fn start_write(&mut self, bot: usize, id: PersistId, item: StorageItem) {
+        if self.hosts[bot].cold.crash_at == Some(FaultPoint::BeforePersist) {
+            return self.power_off(bot);
+        }
+
+        // Writes become durable in order, even if this one has a shorter latency than the last.
+        let now = self.now;
+        let latency = self.sample_disk_latency();
+        let pending = &mut self.hosts[bot].cold.pending_writes;
+        let previous_done_at = pending.last().map_or(now, |(at, ..)| *at);
+        let done_at = previous_done_at.max(now + latency);
+        pending.push((done_at, id, item));
+        self.schedule(done_at, SimEvent::write_done(bot));
+
+        if self.aids.ack_before_durable {
+            self.input(bot, Input::Persisted(id));
+        }
+    }
+
+    /// Answers a load at once or, if the disk is stalled, when the stall ends.
+    fn start_load(&mut self, bot: usize, key: Bytes) {
+        match &mut self.hosts[bot].cold.stalled_loads {
+            Some(loads) => loads.push(key),
+            None => {
+                let value = self.hosts[bot].load(&key);
+                self.input(bot, Input::Loaded(key, value));
             }
-            Action::Load { key } => match &mut self.hosts[bot].cold.stalled_loads {
-                Some(loads) => loads.push(key),
-                None => {
-                    let value = self.hosts[bot].load(&key);
-                    self.input(bot, Input::Loaded(key, value));
-                }
-            },
         }
     }
 
@@ -455,7 +486,9 @@ impl Network {
         if let Some(observations) = self.observations.sim_queue() {
             return observations.push_back((bot, observation));
         }
-        let (at, host) = (self.now, &mut self.hosts[bot].cold);
+
+        let at = self.now;
+        let host = &mut self.hosts[bot].cold;
         match observation {
             SimObservation::Response(id, result) => {
                 host.responses.insert(id, result);
@@ -469,7 +502,8 @@ impl Network {
             }
             SimObservation::Protocol(event) => host.events.push((at, event)),
             SimObservation::Violation(violation) => {
-                let (seed, cause) = (self.seed(), self.checker.get_mut().describe(&violation));
+                let seed = self.seed();
+                let cause = self.checker.get_mut().describe(&violation);
                 panic!("simulation with seed {seed} failed at {at:?}: {cause}");
             }
             _ => {}
@@ -488,6 +522,9 @@ impl Network {
         }
     }
 
+    /// If spurious wake-ups are enabled, passes a timeout to a random node at a random time between
+    /// now and `before`, the time of the next event. No timer is due then, so it must have no
+    /// effect.
     fn inject_spurious_wakeup(&mut self, before: Instant) {
         let Some(rng) = self.aids.spurious_wakeup_rng() else {
             return;
@@ -497,14 +534,16 @@ impl Network {
             // A timer may be due at this instant, and would then fire out of its turn.
             return;
         }
+
         let bot = random_index(rng, self.hosts.len());
-        // The wall clock has whole milliseconds.
+        // The delay is in whole milliseconds, so that both clocks advance by the same amount.
         let after_ms = rng.below((gap_nanos / 1_000_000).max(1));
         let at = self.now + core::time::Duration::from_millis(after_ms);
         let now = Now {
             instant: self.hosts[bot].clock.local_time(at),
             wall: UnixMillis(self.clocks(bot).wall.0 + after_ms),
         };
+
         if let Some(node) = self.hosts[bot].node_mut() {
             node.handle(now, Input::Timeout)
                 .expect("a timeout cannot fail");

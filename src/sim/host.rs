@@ -169,7 +169,8 @@ impl SimHost {
         let mut pending = self.cold.pending_writes.iter().rev().map(|(.., item)| item);
         let newest = pending.find(|item| item.key == key);
         let item = newest.or_else(|| self.cold.disk.get(key))?;
-        Some(item.value.clone()).filter(|value| !value.is_empty())
+        // An empty value is a deletion.
+        (!item.value.is_empty()).then(|| item.value.clone())
     }
 
     /// Writes a storage item to the simulated disk, with its value truncated to `len` bytes to

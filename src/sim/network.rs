@@ -254,11 +254,14 @@ impl Network {
     ///
     /// Panics if `from` is down.
     pub fn dial(&mut self, from: BotRef, to: BotRef) {
-        let (now, peer, address) = (self.local_time(from.0), self.id(to), self.address(to));
+        let now = self.local_time(from.0);
+        let peer = self.id(to);
+        let address = self.address(to);
         if let Some(Actor::Adversary(adversary)) = &mut self.hosts[from.0].actor {
             adversary.dial(now, peer, address);
             return self.drain(from.0);
         }
+
         let member = peer.to_string();
         self.request(from, api::Connect { member, address });
     }
@@ -276,7 +279,9 @@ impl Network {
             self.drain(bot.0);
             return None;
         }
-        let (topic, body) = (String::new(), Json::from_raw(body.to_vec()));
+
+        let topic = String::new();
+        let body = Json::from_raw(body.to_vec());
         Some(self.request(bot, api::Publish { topic, body }))
     }
 
@@ -478,6 +483,7 @@ impl Network {
         assert!(self.hosts[bot.0].actor.is_some(), "bot {} is down", bot.0);
         self.input(bot.0, Input::ShutDown);
         self.drain(bot.0);
+
         while self.is_writing(bot) && !self.is_disk_full(bot) {
             self.finish_write(bot.0);
         }
@@ -501,7 +507,9 @@ impl Network {
             stalled_loads.get_or_insert_default();
             return;
         }
-        // In reverse, because a host may complete loads in any order.
+
+        // A host may complete loads in any order. Answering in reverse tests that the node does not
+        // rely on one.
         for key in stalled_loads.take().into_iter().flatten().rev() {
             let value = self.hosts[bot.0].load(&key);
             self.inject(bot, Input::Loaded(key, value));
@@ -569,11 +577,8 @@ impl Network {
     /// the suffix `/n` once it has changed `n` times.
     #[must_use]
     pub fn address(&self, BotRef(bot): BotRef) -> String {
-        match self
-            .hosts
-            .get(bot)
-            .map_or(0, |host| host.cold.address_changes)
-        {
+        let host = self.hosts.get(bot);
+        match host.map_or(0, |host| host.cold.address_changes) {
             0 => bot.to_string(),
             address_changes => format!("{bot}/{address_changes}"),
         }

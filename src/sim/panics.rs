@@ -30,7 +30,8 @@ pub(super) fn catch_panic<T>(run: impl FnOnce() -> T) -> Result<T, String> {
     let captured = CAPTURED.replace(outer).unwrap_or_default();
     match (captured.into_iter().next(), result) {
         (Some(first), _) => Err(first),
-        // Another hook has replaced this module's.
+        // Either nothing has panicked, or another hook has replaced this module's and no location
+        // is known.
         (None, result) => result.map_err(|payload| format!("panicked: {}", message(&*payload))),
     }
 }

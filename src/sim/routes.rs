@@ -63,14 +63,21 @@ impl Network {
         &self.hosts[bot.0].cold.dials
     }
 
+    /// Returns the route of `address` in the absence of faults.
     fn route(&self, address: &str) -> AddressRoute {
-        let default = || {
-            let bot = BotRef(address.split('/').next()?.parse().ok()?);
-            (bot.0 < self.hosts.len() && self.address(bot) == address)
-                .then_some(AddressRoute::To(bot))
-        };
-        let route = self.topology.route(address);
-        route.or_else(default).unwrap_or(AddressRoute::Unreachable)
+        if let Some(route) = self.topology.route(address) {
+            return route;
+        }
+        match self.bot_at(address) {
+            Some(bot) => AddressRoute::To(bot),
+            None => AddressRoute::Unreachable,
+        }
+    }
+
+    /// Returns the bot whose current [address](Self::address) is `address`.
+    fn bot_at(&self, address: &str) -> Option<BotRef> {
+        let bot = BotRef(address.split('/').next()?.parse().ok()?);
+        (bot.0 < self.hosts.len() && self.address(bot) == address).then_some(bot)
     }
 
     /// Returns the route of `address` from `bot`, under the current faults.
@@ -100,6 +107,7 @@ impl Network {
         if !self.observations.has_sim() {
             host.dials.push(addresses);
         }
+
         let path = supported.iter().find_map(|one| match self.route(one) {
             AddressRoute::To(peer) => Some(self.topology.path(bot, peer.0)),
             AddressRoute::Silent | AddressRoute::Refused | AddressRoute::Unreachable => None,
@@ -130,6 +138,9 @@ impl Network {
         let PendingDial {
             link, addresses, ..
         } = dial;
+
+        // The search opens the stream as a side effect. A silent address accepts too, but no stream
+        // lies behind it.
         let winner = addresses
             .iter()
             .find(|one| match self.route_from(bot, one) {
@@ -137,10 +148,12 @@ impl Network {
                 AddressRoute::Silent => true,
                 AddressRoute::Refused | AddressRoute::Unreachable => false,
             });
+
         let is_lost = |one: &String| self.route_from(bot, one) == AddressRoute::Unreachable;
         if winner.is_none() && addresses.iter().any(is_lost) {
             return self.continue_dial(bot, self.now + RETRY_INTERVAL, link, addresses);
         }
+
         let outcome = match (winner, addresses.first()) {
             (Some(address), _) => {
                 let mut path = LinkPath::new("sim");

@@ -81,7 +81,8 @@ where
             .unwrap_or_else(|error| panic!("{SCRIPT_VARIABLE} does not fit this test: {error}"));
         return Just(script).boxed();
     }
-    // The ranges are within one round trip, beyond it, and beyond the timeout of a link.
+
+    // A delay is shorter than a round trip, longer than one, or long enough for links to time out.
     let after_ms = prop_oneof![4 => 0..50_u16, 4 => 50..2_000_u16, 1 => 2_000..60_000_u16];
     let action = prop_oneof![
         3 => operation.prop_map(ScriptAction::Run),
@@ -93,8 +94,10 @@ where
         action,
     });
     let steps = proptest::collection::vec(step, 1..=MAX_STEPS);
-    // Proptest tries to delete a step only before it shrinks the others, which can make that step
-    // needless. These flags start as `true`, and shrink last.
+
+    // Proptest tries to delete steps first, and simplifies the remaining ones afterwards. That can
+    // make a step needless when it is too late to delete it. These flags give each step a second
+    // chance: they start as `true`, and are shrunk last.
     let is_kept = alloc::vec![proptest::bool::weighted(1.0); MAX_STEPS];
     (any::<u32>().no_shrink(), steps, is_kept)
         .prop_map(|(seed, steps, is_kept)| Script {

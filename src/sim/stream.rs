@@ -79,6 +79,7 @@ impl Pipe {
     ) -> usize {
         let before = self.in_flight_bytes;
         if self.has_backlog() {
+            // The new write must not overtake those that are waiting.
             self.queues.get_or_insert_default().backlog.extend(written);
             while self.has_room()
                 && let Some(bytes) = self
@@ -132,10 +133,13 @@ impl Pipe {
     /// Transmits `bytes`, and returns when they arrive.
     fn accept(&mut self, now: Instant, bytes: Bytes, rng: &mut Random) -> Instant {
         self.in_flight_bytes += bytes.len();
+        // The transmission begins when the previous one has ended. The bytes then take one latency,
+        // but never overtake earlier ones.
         self.free_at = self.free_at.max(now) + self.path.transmission_time(bytes.len());
         self.last_arrival = self
             .last_arrival
             .max(self.free_at + self.path.latency.sample(rng));
+
         let segment = Segment {
             arrives_at: self.last_arrival,
             bytes,
