@@ -49,6 +49,7 @@ impl Sim {
         };
         let genesis =
             genesis.unwrap_or_else(|error| panic!("cannot create the community: {error}"));
+
         self.found(
             names,
             genesis.community(),
@@ -124,11 +125,15 @@ impl Sim {
             let bot = self
                 .join(name, sponsor.invite_as(InvitedRole::Voter).await?)
                 .await;
+
+            // Wait for the proposal to admit the bot, and have everybody vote on it once.
             let mut has_voted = false;
             while !bot.status().await?.is_member {
                 if let Some(number) = bot.status().await?.joining.and_then(|state| state.proposal)
-                    && !core::mem::replace(&mut has_voted, true)
+                    && !has_voted
                 {
+                    has_voted = true;
+                    // The other voters have to learn of the proposal first.
                     self.settle().await;
                     for voter in self.others_in_community(sponsor) {
                         // The vote fails on a learner, or if the proposal has already passed.
@@ -137,9 +142,11 @@ impl Sim {
                 }
                 self.sleep(Duration::from_secs(2)).await;
             }
+
             bot.ready().await?;
             Ok::<_, Error>(bot)
         };
+
         let bot = match self.timeout(READY_TIMEOUT, admission).await {
             Some(Ok(bot)) => bot,
             Some(Err(error)) => panic!("{name} was not admitted: {error:?}"),
@@ -154,9 +161,12 @@ impl Sim {
         let existing = self.world().find(name);
         if let Some(index) = existing {
             self.crash(&self.bot(name));
-            // After an orderly shutdown, tasks keep running and see errors.
+            // A crash cancels the tasks of a running bot. After an orderly shutdown they are still
+            // there, so that they can see its errors.
             self.cancel_tasks(index);
         }
+
+        // If the stored state is damaged, for example by a torn write, start with an empty disk.
         let mut started = self.world().start(name, launch.clone());
         if started
             .as_ref()
@@ -166,6 +176,7 @@ impl Sim {
             started = self.world().start(name, launch);
         }
         let bot = started.unwrap_or_else(|error| panic!("{name} cannot start: {error:?}"));
+
         let applications = self.world().applications.clone();
         for application in &applications {
             self.launch(&bot, application(bot.clone()));
@@ -192,6 +203,7 @@ impl Sim {
             community,
             peers: Vec::new(),
         };
+
         let bots = names.map(|name| {
             assert!(
                 self.world().find(name).is_none(),
@@ -204,6 +216,7 @@ impl Sim {
                 .push((bot.id(), world.net.address(BotRef(world.index_of(&bot)))));
             bot
         });
+
         self.settle().await;
         bots
     }

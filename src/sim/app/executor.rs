@@ -64,7 +64,8 @@ pub(super) struct TaskQueue {
 
 impl TaskQueue {
     pub(super) fn spawn(&mut self, bot: usize, future: Pin<Box<dyn Future<Output = ()>>>) {
-        let (generation, woken) = (*self.cancellations.entry(bot).or_default(), WakeFlag::new());
+        let generation = *self.cancellations.entry(bot).or_default();
+        let woken = WakeFlag::new();
         self.put_back(Task {
             bot,
             generation,

@@ -54,11 +54,13 @@ impl SimFailure {
         journal: &Journal,
     ) -> Self {
         let mut replay = String::new();
-        if journal.script.as_ref().is_none_or(|(own, _)| *own != seed) {
+        let script_has_seed = journal.script.as_ref().is_some_and(|(own, _)| *own == seed);
+        if !script_has_seed {
             replay += &format!("{SEED_VARIABLE}={seed} ");
         }
         if let Some((_, json)) = &journal.script {
-            // In JSON an apostrophe can only be inside a string, where this escape is valid.
+            // An apostrophe would end the shell's quoting. In JSON it can only be inside a string,
+            // where this escape is valid.
             replay += &format!("{SCRIPT_VARIABLE}='{}' ", json.replace('\'', "\\u0027"));
         }
         replay += "cargo test";
@@ -66,6 +68,7 @@ impl SimFailure {
         if let Some(test) = std::thread::current().name().filter(|name| *name != "main") {
             replay += &format!(" {test}");
         }
+
         Self {
             seed,
             at,

@@ -48,6 +48,8 @@ impl Sim {
         let millis = |ms: u16| Duration::from_millis(ms.into());
         match fault {
             Fault::Partition => {
+                // A partition replaces the previous one, so list the bots that were cut off earlier
+                // too.
                 let mut cut_off = self.world().faults.cut_off.clone();
                 cut_off.retain(|other| other.id() != bot.id());
                 cut_off.push(bot.clone());
@@ -58,6 +60,7 @@ impl Sim {
                 let from = usize::from(from) % self.bots().len();
                 let text = format!("hears nothing from {}", self.world().processes[from].name);
                 self.disturb(bot, text, |net, bot| {
+                    // The modulo may select the bot itself, which is not blocked.
                     net.set_blocked(BotRef(from), bot, from != index)
                 });
             }
@@ -67,6 +70,7 @@ impl Sim {
                 }
             }),
             Fault::Heal => self.heal(),
+
             Fault::Crash(point) => self.crash_at(bot, point),
             Fault::Stop => self.stop(bot).await,
             Fault::Restart => {
@@ -76,6 +80,7 @@ impl Sim {
             Fault::ResetConnections => self.reset_connections(bot),
             Fault::Pause { ms } => self.pause(bot, millis(ms)),
             Fault::FillDisk { ms } => self.fill_disk(bot, millis(ms)),
+
             Fault::SetClockOffset { seconds } => {
                 self.set_clock_offset(bot, i64::from(seconds) * 1000);
             }
@@ -91,6 +96,7 @@ impl Sim {
                     net.set_drift(bot, i32::from(per_mille) * 1000)
                 });
             }
+
             Fault::SetLatency { ms } => {
                 self.slow_down(format!("latency {ms} ms"), |net| {
                     net.set_latency(millis(ms))
@@ -101,6 +107,7 @@ impl Sim {
                     net.set_disk_latency(millis(ms))
                 });
             }
+
             Fault::BackUp => {
                 let backup = self.back_up(bot);
                 self.world().faults.backups.insert(index, backup);
@@ -114,6 +121,7 @@ impl Sim {
                 self.replace_disk(bot, &Backup::default());
                 self.ensure_running(bot);
             }
+
             Fault::FastForward { hours } => {
                 self.fast_forward(Duration::from_secs(3600) * u32::from(hours))
                     .await;
@@ -133,7 +141,9 @@ impl Sim {
         let world = &mut *self.world();
         let index = world.index_of(bot);
         let start = world.foundings[&world.processes[index].launch.community].clone();
-        // Starting with the next ones spreads several adversaries over the community.
+
+        // Dial the two members that follow this one, wrapping around. If every adversary dialled
+        // the first two, they would all attack the same bots.
         let (earlier, later): (Vec<_>, Vec<_>) = (others.iter())
             .map(|other| BotRef(world.index_of(other)))
             .partition(|other| other.0 < index);
@@ -144,7 +154,8 @@ impl Sim {
         world.note(Some(index), format_args!("turns Byzantine: {attack:?}"));
         world.net.hosts[index].cold.attack = Some(attack);
         world.net.reconfigure(BotRef(index), move |options| {
-            (options.start, options.peers) = (start.clone(), peers.clone());
+            options.start = start.clone();
+            options.peers = peers.clone();
         });
         world.net.restart(BotRef(index));
     }
@@ -170,6 +181,8 @@ impl Sim {
         let locate = |bot| BotRef(world.index_of(bot));
         let left: Vec<BotRef> = left.into_iter().map(locate).collect();
         let right: Vec<BotRef> = right.into_iter().map(locate).collect();
+
+        // The timeline names the bots of each group, including the unlisted ones.
         let rest = world
             .net
             .bots()
@@ -183,6 +196,7 @@ impl Sim {
             .filter(|group| !group.is_empty())
             .collect();
         world.note(None, format!("partition: {}", groups.join(" | ")));
+
         world.net.partition(&[&left, &right]);
     }
 
@@ -301,11 +315,13 @@ impl Sim {
         if self.is_powered(bot) {
             return self.current(bot);
         }
+
         let host = BotRef(self.world().index_of(bot));
         if self.world().net.attack(host).is_some() {
             self.disturb(bot, "started", |net, bot| drop(net.restart(bot)));
             return self.current(bot);
         }
+
         let (name, launch) = {
             let world = self.world();
             let process = &world.processes[world.index_of(bot)];
@@ -325,6 +341,7 @@ impl Sim {
             let marks = StorageItem::restore_marks(&net.id(bot));
             let disk = &mut net.hosts[bot.0].cold.disk;
             disk.clone_from(&backup.0);
+            // An empty disk stands for a total loss, which is no restore and gets no marks.
             if !disk.is_empty() {
                 disk.extend(marks.map(|item| (item.key.to_vec(), item)));
             }
@@ -338,11 +355,13 @@ impl Sim {
         let world = &mut *self.world();
         world.note(None, "all faults lifted");
         world.faults.cut_off.clear();
+
         let net = &mut world.net;
         net.heal();
         if let Some(latencies) = world.faults.latencies.take() {
             net.restore_latencies(latencies);
         }
+
         for bot in net.bots() {
             net.hosts[bot.0].cold.crash_at = None;
             net.fill_disk(bot, Duration::ZERO);
@@ -352,6 +371,8 @@ impl Sim {
         }
     }
 
+    /// Applies `fault`, which changes a latency. Remembers the latencies from before the first such
+    /// fault, so that [`lift_faults`](Self::lift_faults) can restore them.
     fn slow_down(&self, text: impl fmt::Display, fault: impl FnOnce(&mut Network)) {
         let world = &mut *self.world();
         world.note(None, text);

@@ -8,7 +8,7 @@ use core::fmt::{self, Write};
 use core::time::Duration;
 
 use serde::Serialize;
-use serde_json::Value;
+use serde_json::{Map, Value};
 
 use super::script::Script;
 use crate::api::{Error, Event, NamedBot, Request, RequestId, Response};
@@ -136,6 +136,7 @@ impl Journal {
 
     /// Draws each line as an arrow from the bot that has caused it, or else as a note.
     pub(super) fn mermaid(&self) -> String {
+        // One lane for each bot, in the order of first appearance.
         let mut names: Vec<&str> = Vec::new();
         for line in &self.lines {
             for name in line.from.iter().chain([&line.bot]) {
@@ -145,6 +146,7 @@ impl Journal {
             }
         }
         let lane = |name: &str| names.iter().position(|other| *other == name);
+
         let mut out = String::from("sequenceDiagram\n");
         for (lane, name) in names.iter().enumerate() {
             let _ = writeln!(out, "    participant B{lane} as {}", escape(name));
@@ -197,26 +199,29 @@ fn compact(value: &impl Serialize, member: Option<&str>) -> String {
     let json = serde_json::to_value(value).unwrap_or_default();
     match member.map_or(&json, |member| &json[member]) {
         Value::Null => String::new(),
-        Value::Object(fields) => {
-            let mut out = String::new();
-            // The tag of an event comes first. The merge kind, the timestamps and the id of a post
-            // add little.
-            let is_post = fields.get("type").is_some_and(|tag| tag == "post");
-            if let Some(Value::String(tag)) = fields.get("type") {
-                out = format!("{tag} ");
-            }
-            for (key, value) in fields {
-                let is_time = matches!(key.as_str(), "written_at" | "sent_at");
-                let is_tag = matches!(key.as_str(), "type" | "kind") || (is_post && key == "id");
-                let is_shown = !is_time && !is_tag;
-                if is_shown && !value.is_null() {
-                    // A bot is shown by its name alone.
-                    let name = value.get("id").and(value.get("name"));
-                    let _ = write!(out, "{key}={} ", name.unwrap_or(value));
-                }
-            }
-            out
-        }
+        Value::Object(fields) => compact_fields(fields),
         other => other.to_string(),
     }
+}
+
+/// Formats the fields of a JSON object, without those that add little to a timeline.
+fn compact_fields(fields: &Map<String, Value>) -> String {
+    // The tag of an event comes first, and without its key.
+    let tag = fields.get("type").and_then(Value::as_str);
+    let mut out = tag.map(|tag| format!("{tag} ")).unwrap_or_default();
+
+    for (key, value) in fields {
+        let is_omitted = match key.as_str() {
+            "type" | "kind" | "written_at" | "sent_at" => true,
+            "id" => tag == Some("post"),
+            _ => false,
+        };
+        if is_omitted || value.is_null() {
+            continue;
+        }
+        // An object with an id and a name is a bot, which is shown by its name alone.
+        let name = value.get("id").and(value.get("name"));
+        let _ = write!(out, "{key}={} ", name.unwrap_or(value));
+    }
+    out
 }

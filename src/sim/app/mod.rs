@@ -217,8 +217,11 @@ impl Sim {
         bot: &Bot,
         running: impl Future<Output = Result<(), Error>> + 'static,
     ) {
-        let (sim, handle) = (self.clone(), bot.clone());
+        let sim = self.clone();
+        let handle = bot.clone();
         self.spawn(bot, async move {
+            // Requests fail once the bot has stopped or crashed, which is no fault of the
+            // application.
             if let Err(error) = running.await
                 && error.kind != crate::api::ErrorKind::Stopped
                 && sim.is_running(&handle)

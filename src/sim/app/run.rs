@@ -73,7 +73,9 @@ impl Sim {
         let seed = seed_override().unwrap_or(seed);
         let sim = Self(Rc::new(RefCell::new(World::new(seed))));
         let result = catch_panic(|| sim.block_on(test(sim.clone())));
-        // Tasks and applications can hold a `Sim`, so take them out to break the cycle.
+
+        // Tasks and applications can hold a `Sim`, which forms a reference cycle. Taking the world
+        // out of the cell lets it be freed.
         let world = sim.0.replace(World::new(seed));
         result.flatten().map_err(|cause| {
             let panic = world.is_in_node.then(|| Violation {
@@ -109,15 +111,20 @@ impl Sim {
         let mut is_registered = false;
         poll_fn(|cx| {
             let world = &mut *self.world();
+            // The first poll is always pending, so that even a sleep of zero lets all tasks run.
             if is_registered && world.net.now() >= deadline {
                 return Poll::Ready(());
             }
+
             is_registered = true;
             world
                 .timers
                 .entry(deadline)
                 .or_default()
                 .push(cx.waker().clone());
+
+            // A test that sleeps is not stalled. The sleeps of other tasks do not count, because a
+            // periodic task would keep the watchdog quiet forever.
             if world.watchdog.is_test_running {
                 world.watchdog.idle_since = world.watchdog.idle_since.max(deadline);
             }
@@ -141,7 +148,8 @@ impl Sim {
         limit: Duration,
         mut condition: impl FnMut() -> bool,
     ) -> bool {
-        let (began, deadline) = (self.now(), self.now() + limit);
+        let began = self.now();
+        let deadline = began + limit;
         while !condition() {
             if self.now() >= deadline {
                 return false;
@@ -155,10 +163,13 @@ impl Sim {
 
     /// Runs the test, the tasks and the network until the test finishes.
     fn block_on<T>(&self, test: impl Future<Output = T>) -> Result<T, String> {
-        let (mut test, test_woken) = (pin!(test), WakeFlag::new());
-        let (mut instant, mut rounds) = (self.now(), 0);
+        let mut test = pin!(test);
+        let test_woken = WakeFlag::new();
+        let mut instant = self.now();
+        let mut rounds = 0;
         loop {
             let mut has_progressed = false;
+
             if let Some(waker) = test_woken.take() {
                 self.world().set_test_running(true);
                 if let Poll::Ready(output) = test.as_mut().poll(&mut Context::from_waker(&waker)) {
@@ -168,17 +179,22 @@ impl Sim {
                 self.world().set_test_running(false);
                 has_progressed = true;
             }
+
             has_progressed |= self.world().submit_requests();
             has_progressed |= self.dispatch();
             has_progressed |= self.poll_one_task();
             if let Some(error) = self.world().failure() {
                 return Err(error);
             }
+
+            // Virtual time passes only when nothing is left to do at this instant. Tasks that keep
+            // waking each other would therefore stop it for good.
             if !has_progressed {
                 self.world().advance()?;
             }
             if self.now() > instant {
-                (instant, rounds) = (self.now(), 0);
+                instant = self.now();
+                rounds = 0;
             }
             rounds += 1;
             if rounds > MAX_ROUNDS_PER_INSTANT {
@@ -215,7 +231,10 @@ impl Sim {
         let Some((mut task, waker)) = woken else {
             return false;
         };
+
         if !task.poll(&waker) {
+            // A task that has crashed its own bot is handed back. Its destructor is application
+            // code, so it runs after the borrow has ended.
             let unwanted = self.world().tasks.put_back(task);
             drop(unwanted);
         }
@@ -242,6 +261,7 @@ impl World {
                  by `Sim::set_stall_limit`"
             ));
         };
+
         self.is_in_node = true;
         self.net.run_until(next);
         self.is_in_node = false;

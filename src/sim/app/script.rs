@@ -195,6 +195,8 @@ impl Sim {
         self.world().journal.set_script(script);
         let count = self.bots().len();
         assert!(count > 0, "create a community before playing a script");
+
+        // Give every bot a backup that `Fault::RestoreBackup` can return to.
         let backups = self
             .bots()
             .iter()
@@ -202,9 +204,11 @@ impl Sim {
             .enumerate()
             .collect();
         self.world().faults.backups = backups;
+
         let mut max_seconds_ahead = 0;
         let mut started = Vec::new();
-        // Each unfinished operation holds a reference.
+        // The results, by position in `started`. The task of each operation holds a reference until
+        // it finishes or is cancelled, so the reference count tells when all have ended.
         let results = Rc::new(RefCell::new(BTreeMap::new()));
 
         for step in &script.steps {
@@ -217,7 +221,10 @@ impl Sim {
                     let bot = self.ensure_running(bot);
                     self.note(&bot, format!("run {operation:?}"));
                     let future = handler(bot.clone(), operation.clone());
-                    let (sim, results, position) = (self.clone(), results.clone(), started.len());
+
+                    let sim = self.clone();
+                    let results = results.clone();
+                    let position = started.len();
                     let label = format!("{operation:?}");
                     started.push((index, operation));
                     self.spawn(&bot.clone(), async move {
@@ -241,10 +248,12 @@ impl Sim {
         for bot in self.bots() {
             self.ensure_running(&bot);
         }
+
         self.wait_until(COMPLETION_TIMEOUT, || Rc::strong_count(&results) == 1)
             .await;
         if max_seconds_ahead > 0 {
-            // E-6, E-7: replicas can differ until the entries written with a fast clock are due.
+            // Bots refuse the entries that a fast clock has dated in their future (E-6, E-7). The
+            // replicas can differ until that time has come, so skip to it.
             let ahead = Duration::from_secs(max_seconds_ahead.unsigned_abs().into());
             self.fast_forward(ahead).await;
         }

@@ -28,8 +28,12 @@ impl Sim {
             let is_settled = || self.world().net.check_settled().is_ok();
             self.wait_until(deadline.since(self.now()), is_settled)
                 .await;
+
+            // Make the bots store what they have postponed, and let messages in flight arrive. Only
+            // a state that is still settled after that counts.
             self.world().net.flush();
             self.sleep(CONFIRMATION_DELAY).await;
+
             let world = &mut *self.world();
             match world.net.check_settled() {
                 Ok(()) => return world.net.on_settled(),
@@ -41,7 +45,8 @@ impl Sim {
                 }
             }
         }
-        // The main loop ends the run.
+
+        // The test must not continue. The main loop sees the violation, and ends the run.
         core::future::pending().await
     }
 }

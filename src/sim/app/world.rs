@@ -1,7 +1,7 @@
 //! The state behind a [`Sim`](super::Sim): the network, and one process for each bot.
 
 use alloc::boxed::Box;
-use alloc::collections::{BTreeMap, VecDeque};
+use alloc::collections::BTreeMap;
 use alloc::rc::Rc;
 use alloc::string::String;
 use alloc::sync::Arc;
@@ -93,6 +93,7 @@ impl World {
         }));
         net.set_disk_latency(Duration::from_millis(2));
         net.observations.attach_sim();
+
         Self {
             net,
             processes: Vec::new(),
@@ -133,8 +134,10 @@ impl World {
     /// Starts the bot called `name` from its disk, and adds it first if it is new. The bot must be
     /// down.
     pub(super) fn start(&mut self, name: &str, launch: Launch) -> Result<Bot, Error> {
-        // What the previous run has left must not be taken for the new one's.
+        // Request ids start again in each run. Responses and events that the previous run has left
+        // in the queue would be taken for those of the new one, so process them first.
         self.process_observations();
+
         let index = self
             .find(name)
             .unwrap_or_else(|| self.net.add_stopped_host().0);
@@ -164,6 +167,7 @@ impl World {
             Some(previous) => *previous = process,
             None => self.processes.push(process),
         }
+
         self.journal.forget_requests(name);
         self.note(Some(index), "started");
         self.net.power_on(index, Actor::Node(Box::new(node)));
@@ -175,44 +179,55 @@ impl World {
         let mut has_progressed = false;
         self.is_in_node = true;
         for index in 0..self.processes.len() {
-            let (bot, at, process) = (BotRef(index), self.net.now(), &mut self.processes[index]);
-            if self.net.is_up(bot)
-                && !self.net.hosts[index].paused
-                && let Some(driver) = &mut process.driver
-                && let Some(waker) = process.driver_woken.take()
-            {
-                let progress = driver.poll_with(&mut Context::from_waker(&waker), |request| {
-                    if let Some(observer) = &mut self.observer {
-                        observer(index, &request);
-                    }
-                    let description = Journal::describe_request(&request);
-                    let id = self.net.submit(bot, request);
-                    self.journal.add_request(at, &process.name, id, description);
-                    id
-                });
-                if progress.is_ready() {
-                    waker.wake();
-                    has_progressed = true;
-                }
-                for task in process.spawned.try_iter() {
-                    self.tasks.spawn(index, task);
-                }
-                self.net.drain(index);
-            }
+            has_progressed |= self.submit_requests_of(index);
         }
         self.is_in_node = false;
         has_progressed
+    }
+
+    /// Does the host's part for the client of one bot: passes its requests to the node, and takes
+    /// over the tasks that it has spawned. Returns `true` if its driver had anything to do.
+    fn submit_requests_of(&mut self, index: usize) -> bool {
+        let bot = BotRef(index);
+        if !self.net.is_up(bot) || self.net.hosts[index].paused {
+            return false;
+        }
+        let process = &mut self.processes[index];
+        let Some(driver) = &mut process.driver else {
+            return false;
+        };
+        let Some(waker) = process.driver_woken.take() else {
+            return false;
+        };
+
+        let at = self.net.now();
+        let progress = driver.poll_with(&mut Context::from_waker(&waker), |request| {
+            if let Some(observer) = &mut self.observer {
+                observer(index, &request);
+            }
+            let description = Journal::describe_request(&request);
+            let id = self.net.submit(bot, request);
+            self.journal.add_request(at, &process.name, id, description);
+            id
+        });
+        // A driver that has made progress must be polled again before the host waits.
+        if progress.is_ready() {
+            waker.wake();
+        }
+
+        for task in process.spawned.try_iter() {
+            self.tasks.spawn(index, task);
+        }
+        self.net.drain(index);
+        progress.is_ready()
     }
 
     /// Passes what has happened on the bots to the applications. Returns `true` if there was
     /// anything.
     pub(super) fn process_observations(&mut self) -> bool {
         let mut has_progressed = false;
-        while let Some((index, seen)) = self
-            .net
-            .observations
-            .sim_queue()
-            .and_then(VecDeque::pop_front)
+        while let Some(queue) = self.net.observations.sim_queue()
+            && let Some((index, seen)) = queue.pop_front()
         {
             has_progressed = true;
             // The timeline ends at the first violation.
@@ -228,10 +243,12 @@ impl World {
     }
 
     fn pass_to_application(&mut self, index: usize, seen: SimObservation) {
-        let (at, process) = (self.net.now(), &mut self.processes[index]);
+        let at = self.net.now();
+        let process = &mut self.processes[index];
         let Some(driver) = &mut process.driver else {
             return;
         };
+
         match seen {
             SimObservation::Response(id, result) => {
                 self.journal.add_response(at, &process.name, id, &result);
