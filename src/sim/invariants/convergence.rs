@@ -59,6 +59,7 @@ impl Group {
             })
         };
         let mut reports: Vec<Report> = bots.into_iter().filter_map(report).collect();
+
         if let Some(newest) = newest(&reports) {
             let members = net.node(BotRef(newest.bot)).roster().members;
             let is_member = |id| members.iter().any(|(member, _)| *member == id);
@@ -90,11 +91,13 @@ impl Group {
         let Some(&first) = bots.first() else {
             return Ok(());
         };
+
         let connected = closure(first, &bots, |from, to| {
             let to = net.id(BotRef(to));
             let is_link = |peer: &api::Peer| peer.bot.id == to && peer.state == LinkState::Open;
             net.node(BotRef(from)).peers().iter().any(is_link)
         });
+
         for &bot in &bots {
             let problem = if !connected.contains(&bot) {
                 format!("is not connected to {}", subjects.name(first))
@@ -141,7 +144,8 @@ fn closure(
     candidates: &[usize],
     mut has_edge: impl FnMut(usize, usize) -> bool,
 ) -> BTreeSet<usize> {
-    let (mut reached, mut frontier) = (BTreeSet::from([start]), Vec::from([start]));
+    let mut reached = BTreeSet::from([start]);
+    let mut frontier = Vec::from([start]);
     while let Some(from) = frontier.pop() {
         for &to in candidates {
             if !reached.contains(&to) && has_edge(from, to) {

@@ -24,8 +24,8 @@ use crate::time::{Instant, UnixMillis};
 /// A write that is this much later than another one must win even if its author never saw the
 /// other. The time exceeds the amount by which a wrong clock can advance a correct one's versions.
 const CLEARLY_LATER: Duration = Duration::from_secs(36 * 3600);
-/// The retention period. A deletion that is older may have been dropped, and then no longer hides
-/// a write that its author has never seen (E-10).
+/// The retention period. A deletion that is older may have been garbage-collected, and then no
+/// longer hides a write that its author has never seen (E-10).
 const RETENTION: Duration = Duration::from_secs(30 * 24 * 3600);
 
 /// The place of one value.
@@ -46,14 +46,17 @@ impl Slot {
             Some(_) => MergeKind::PerAuthor,
             None => MergeKind::LastWriterWins,
         };
-        let (store, wall) = (net.node(BotRef(bot)).data(), net.clocks(bot).wall);
+        let store = net.node(BotRef(bot)).data();
+        let wall = net.clocks(bot).wall;
         let namespace = Namespace::new(kind, &self.namespace).ok();
         let found =
             namespace.and_then(|name| store.get(wall, name, self.author.as_ref(), &self.key));
+
         let bytes = match found.map(|found| found.value) {
             None => return Ok(None),
             Some(Value::Inline(bytes)) => bytes,
             Some(Value::Blob { hash, .. }) => {
+                // The newest copy of a blob is in the node's postponed writes, or else on its disk.
                 let load = |source: &usize| {
                     let node = net.node(BotRef(*source));
                     let key = node.blob_key(&hash)?;
@@ -89,7 +92,8 @@ struct SlotHistory {
     writes: Vec<Write>,
     /// The writes that each bot knows, and that its next write supersedes.
     known: BTreeMap<usize, BTreeSet<usize>>,
-    /// The count of [`Network::disturbances`] when the slot was checked, unless it has changed.
+    /// The count of [`Network::disturbances`] when the slot was last checked, or `None` if it has
+    /// been written since. The slot need not be read again while the count stays the same.
     checked: Option<u64>,
 }
 
@@ -115,6 +119,7 @@ pub(super) struct DataModel {
 }
 
 impl DataModel {
+    /// Forgets the open requests of `bot`, and the writes that it knew but may not have stored.
     pub(super) fn on_start(&mut self, bot: usize) {
         self.awaited.retain(|(other, _), _| *other != bot);
         for SlotHistory { writes, known, .. } in self.slots.values_mut() {
@@ -124,6 +129,7 @@ impl DataModel {
         }
     }
 
+    /// Updates the model. Nothing is checked until the bots settle.
     pub(super) fn observe(
         &mut self,
         net: &Network,
@@ -133,9 +139,9 @@ impl DataModel {
     ) {
         match seen {
             SimObservation::Request(id, request) => {
-                let awaited = self.on_request(net, subjects, bot, request);
-                self.awaited
-                    .extend(awaited.map(|awaited| ((bot, *id), awaited)));
+                if let Some(awaited) = self.on_request(net, subjects, bot, request) {
+                    self.awaited.insert((bot, *id), awaited);
+                }
             }
             SimObservation::Response(id, result) => {
                 match (self.awaited.remove(&(bot, *id)), result) {
@@ -154,20 +160,29 @@ impl DataModel {
                 if let MembershipEvent::MemberChanged { member, status, .. } = &**event
                     && let Some(member) = net.index_of(member)
                 {
-                    if status.is_some() {
-                        // Other bots report this later, or again when they replay old blocks.
-                        if member == bot {
-                            self.removed.remove(&member);
-                        }
-                    } else if self.removed.insert(member) {
-                        self.forget_disk(net, member);
-                    }
+                    self.on_member_changed(net, bot, member, status.is_some());
                 }
             }
             _ => {}
         }
     }
 
+    /// Notes that the ledger of `bot` has changed the status of `member`, or has removed it.
+    fn on_member_changed(&mut self, net: &Network, bot: usize, member: usize, is_member: bool) {
+        if is_member {
+            // Only the member's own report ends its removal. Other bots report an admission later,
+            // or again when they replay old blocks.
+            if member == bot {
+                self.removed.remove(&member);
+            }
+        } else if self.removed.insert(member) {
+            // The others no longer accept its writes, so what only its disk holds may be lost.
+            self.forget_disk(net, member);
+        }
+    }
+
+    /// Records the writes of `request`, which may take effect even if they are never confirmed.
+    /// Returns what the model will learn from the response, if anything.
     fn on_request(
         &mut self,
         net: &Network,
@@ -175,12 +190,14 @@ impl DataModel {
         bot: usize,
         request: &Request,
     ) -> Option<AwaitedResponse> {
+        // In a per-author namespace, a request that names no author is about the bot's own slot.
         let slot = |kind, namespace: &str, key: &str, author: Option<BotId>| Slot {
             community: subjects.bots[&bot].community,
             namespace: namespace.into(),
             key: key.into(),
             author: (kind == MergeKind::PerAuthor).then(|| author.unwrap_or(net.id(BotRef(bot)))),
         };
+
         match request {
             Request::Get(get) => {
                 let slot = slot(get.kind, &get.namespace, &get.key, get.author);
@@ -229,14 +246,16 @@ impl DataModel {
             key: api::record_prefix(&append.scope) + id,
             author: None,
         };
-        // A watcher can remove the record before the response, and the append must not supersede
-        // that.
+
+        // A watcher can remove the record before this response arrives. Recording the append now
+        // would make it supersede that removal, so it is recorded only in a slot without history.
         if !self.slots.contains_key(&slot) {
             let write = self.write(net, bot, slot, Some(append.value), append.ttl_ms.is_some());
             self.on_response(bot, write, &Response::Put(()));
         }
     }
 
+    /// Records an unconfirmed write of `bot`, or a deletion if `value` is `None`.
     fn write(
         &mut self,
         net: &Network,
@@ -247,10 +266,13 @@ impl DataModel {
     ) -> AwaitedResponse {
         let history = self.slots.entry(slot.clone()).or_default();
         let id = history.writes.len();
+
+        // The write supersedes all that its author knows, and is then the only one that it knows.
         let known = history.known.insert(bot, [id].into());
         for earlier in known.into_iter().flatten() {
             history.writes[earlier].superseded_by.push(id);
         }
+
         let wall = net.clocks(bot).wall;
         history.writes.push(Write {
             author: bot,
@@ -265,6 +287,8 @@ impl DataModel {
         AwaitedResponse::Write(slot, id)
     }
 
+    /// Learns from a successful response: a confirmed write is on the disk of `bot`, and a write
+    /// that it has read is known to it.
     fn on_response(&mut self, bot: usize, awaited: AwaitedResponse, response: &Response) {
         match (awaited, response) {
             (
@@ -296,8 +320,14 @@ impl DataModel {
             for write in &mut history.writes {
                 was_holder |= write.holders.remove(&bot);
             }
-            let others = net.bots().filter(|other| was_holder && other.0 != bot);
-            for other in others.filter(|other| !self.removed.contains(&other.0)) {
+            if !was_holder {
+                continue;
+            }
+
+            // A write must still survive if another member reads it and has stored all it knows.
+            let is_other_member =
+                |other: &BotRef| other.0 != bot && !self.removed.contains(&other.0);
+            for other in net.bots().filter(is_other_member) {
                 if net.is_up(other)
                     && net.is_durable(other)
                     && let Ok(Some(value)) = slot.read(net, other.0, &[other.0])
@@ -317,7 +347,8 @@ impl DataModel {
             && bots.iter().all(|bot| net.clocks(*bot).wall == wall)
     }
 
-    /// Reads every slot that may have changed on each of `bots`.
+    /// Reads every slot that may have changed on each of `bots`, and checks that one of the slot's
+    /// [candidates](SlotHistory::candidates) explains the result.
     pub(super) fn check_reads(
         &self,
         net: &Network,
@@ -327,16 +358,19 @@ impl DataModel {
         if !self.is_decidable(net, bots) {
             return Ok(());
         }
+
         for (slot, history) in &self.slots {
+            // If no write is certain to be on a disk of this group, the group may read anything.
             let is_held = |write: &Write| bots.iter().any(|bot| write.holders.contains(bot));
-            if history.checked == Some(net.disturbances().count())
-                || !history.writes.iter().any(is_held)
-            {
+            let is_unchanged = history.checked == Some(net.disturbances().count());
+            if is_unchanged || !history.writes.iter().any(is_held) {
                 continue;
             }
+
             let candidates = history.candidates(net.now(), is_held);
             for &bot in bots {
                 let Slot { namespace, key, .. } = slot;
+                // Only a bot that has lost stored state may have to fetch a blob from the others.
                 let sources = if self.damaged.contains(&bot) {
                     bots
                 } else {
@@ -364,11 +398,16 @@ impl DataModel {
         if !groups.iter().all(|bots| self.is_decidable(net, bots)) {
             return;
         }
+
         let disturbances = Some(net.disturbances().count());
         for history in self.slots.values_mut() {
-            if core::mem::replace(&mut history.checked, disturbances) == disturbances {
+            if history.checked == disturbances {
                 continue;
             }
+            history.checked = disturbances;
+
+            // A write that one bot of a group holds is now known to all of them, and held by those
+            // that have nothing left to store.
             for bots in groups {
                 let is_held = |write: &Write| bots.iter().any(|bot| write.holders.contains(bot));
                 for id in history.candidates(net.now(), is_held) {
@@ -386,27 +425,39 @@ impl DataModel {
 }
 
 impl SlotHistory {
+    /// Returns the write that has stored `value`, or `None` if there are none or several.
     fn only_write_of(&self, value: &Json) -> Option<usize> {
         let ids = 0..self.writes.len();
         let mut ids = ids.filter(|id| self.writes[*id].value.as_ref() == Some(value));
-        ids.next().filter(|_| ids.next().is_none())
+        let first = ids.next()?;
+        ids.next().is_none().then_some(first)
     }
 
     /// Returns the writes that can determine the value: those that no held write supersedes.
     fn candidates(&self, now: Instant, is_held: impl Fn(&Write) -> bool) -> BTreeSet<usize> {
-        let held = self.writes.iter().filter(|write| is_held(write));
-        let may_be_dropped = |write: &Write| {
+        // A held write beats all that are clearly earlier. That is no longer certain once a
+        // deletion or an expiring write is old enough to have been garbage-collected.
+        let may_be_collected = |write: &Write| {
             (write.value.is_none() || write.can_expire)
                 && write.at.unwrap_or(Instant::ZERO) + RETENTION <= now
         };
-        let latest = held.filter_map(|write| write.at).max();
-        let latest = latest.filter(|_| !self.writes.iter().any(may_be_dropped));
+        let latest_held_at = if self.writes.iter().any(may_be_collected) {
+            None
+        } else {
+            let held = self.writes.iter().filter(|write| is_held(write));
+            held.filter_map(|write| write.at).max()
+        };
+
+        // Superseding is transitive: a write that has lost also rules out those that it supersedes.
+        // Going from the newest to the oldest decides each write before those.
         let mut candidates = BTreeSet::new();
         for (id, write) in self.writes.iter().enumerate().rev() {
-            let counts =
+            let rules_out =
                 |later: &usize| is_held(&self.writes[*later]) || !candidates.contains(later);
-            let is_old = write.at.is_some_and(|at| Some(at + CLEARLY_LATER) < latest);
-            if !is_old && !write.superseded_by.iter().any(counts) {
+            let is_clearly_earlier = write
+                .at
+                .is_some_and(|at| Some(at + CLEARLY_LATER) < latest_held_at);
+            if !is_clearly_earlier && !write.superseded_by.iter().any(rules_out) {
                 candidates.insert(id);
             }
         }
@@ -424,6 +475,7 @@ impl SlotHistory {
         if candidates.iter().any(|id| explains(&self.writes[*id])) {
             return None;
         }
+
         Some(match &value {
             None => (Invariant::NoLostWrites, "nothing".into()),
             Some(value) if self.writes.iter().any(explains) => (
@@ -453,6 +505,7 @@ impl SlotHistory {
     }
 }
 
+/// Returns `true` if `request` can invalidate confirmed writes, which the model does not follow.
 fn can_void_entries(request: &Request) -> bool {
     let Request::Propose(proposal) = request else {
         return matches!(

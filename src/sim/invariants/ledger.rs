@@ -55,6 +55,7 @@ impl LedgerModel {
         }
     }
 
+    /// Updates the model with an observation of `bot`, and checks the invariants of the ledger.
     pub(super) fn observe(
         &mut self,
         net: &Network,
@@ -64,10 +65,12 @@ impl LedgerModel {
         seen: &SimObservation,
     ) -> Verdict {
         match seen {
+            // Record what the owner has asked for, so that `check_votes` can justify each yes.
             SimObservation::Request(_, Request::Vote(vote)) if vote.choice == Choice::Yes => {
                 let number = vote.proposal.trim_start_matches('#').split(':').next();
-                let number = number.and_then(|number| number.parse().ok());
-                self.yes_votes.extend(number.map(|number| (bot, number)));
+                if let Some(number) = number.and_then(|number| number.parse().ok()) {
+                    self.yes_votes.insert((bot, number));
+                }
             }
             SimObservation::Request(_, Request::Propose(propose)) => {
                 self.proposed.push((bot, propose.change.clone()));
@@ -81,6 +84,8 @@ impl LedgerModel {
                 };
                 self.invited.push((bot, role));
             }
+
+            // Record what can excuse a fork or conflicting signatures.
             SimObservation::Request(_, Request::ConfirmCheckpoint(_)) => {
                 self.recovered.insert(subjects.bots[&bot].community);
             }
@@ -90,9 +95,13 @@ impl LedgerModel {
                     holders.remove(&bot);
                 }
             }
+
             SimObservation::Protocol(Event::Membership(event)) if subjects.is_honest(net, bot) => {
                 return self.on_event(net, subjects, bot, event);
             }
+
+            // After a removal, the bot must refuse the key's links, and the posts that were first
+            // sent later.
             SimObservation::Protocol(Event::LinkUp {
                 peer,
                 kind: LinkKind::Member,
@@ -115,6 +124,7 @@ impl LedgerModel {
         Ok(())
     }
 
+    /// Checks an event of the ledger of the honest `bot`.
     fn on_event(
         &mut self,
         net: &Network,
@@ -125,10 +135,14 @@ impl LedgerModel {
         match event {
             MembershipEvent::Committed(block) => return self.on_block(subjects, bot, *block),
             MembershipEvent::CheckpointAdopted(block) => {
+                // The checkpoint replaces the bot's ledger, so its earlier removals may no longer
+                // hold.
                 self.on_start(bot);
                 return self.on_block(subjects, bot, *block);
             }
             MembershipEvent::Misbehaviour(evidence) if evidence.is_equivocation() => {
+                // An honest voter may contradict itself only if it has forgotten what it signed, or
+                // if a recovery has forked the ledger.
                 let height = evidence.height();
                 if let Some(voter) = subjects.honest(net, &evidence.voter())
                     && !self.amnesiac.contains(&voter)
@@ -139,9 +153,11 @@ impl LedgerModel {
                     return Invariant::LedgersAgree.violated(voter, message);
                 }
             }
+
             MembershipEvent::Decided(decision) => {
                 return self.check_votes(net, subjects, bot, decision);
             }
+            // A member without a status has been removed. Any other change lifts its removal.
             MembershipEvent::MemberChanged {
                 member,
                 status: None,
@@ -161,10 +177,13 @@ impl LedgerModel {
         Ok(())
     }
 
+    /// Checks that no bot has another block on its disk at the height of `block`.
     fn on_block(&mut self, subjects: &Subjects, bot: usize, block: Checkpoint) -> Verdict {
-        let (community, height) = (subjects.bots[&bot].community, block.height);
+        let community = subjects.bots[&bot].community;
+        let height = block.height;
         let amnesiac = self.amnesiac.iter().map(|bot| (*bot, height));
         self.excused.extend(amnesiac);
+
         let entry = self.blocks.entry((community, height));
         let (known, holders) = entry.or_insert((block, BTreeSet::new()));
         if let Some(other) = holders.first()
@@ -175,6 +194,7 @@ impl LedgerModel {
             let message = format!("committed another block than {other} at height {height}");
             return Invariant::LedgersAgree.violated(bot, message);
         }
+
         *known = block;
         holders.insert(bot);
         Ok(())
@@ -193,6 +213,9 @@ impl LedgerModel {
         };
         let proposal = api::text::describe_proposal(ledger, &decision.proposal, Some(decision));
         let number = proposal.number;
+
+        // The author is exempt. Any other voter must have been told to vote yes, to invite a bot
+        // with that role (M-52), or to propose the same change (M-63).
         let voters = proposal
             .yes
             .iter()
@@ -206,6 +229,7 @@ impl LedgerModel {
                 || has_invited
                 || proposed.any(|(_, change)| asks_for(change, &proposal.change))
         };
+
         match voters.find(|voter| !has_agreed(*voter)) {
             None => Ok(()),
             Some(voter) => {
@@ -219,9 +243,11 @@ impl LedgerModel {
 
 /// Returns `true` if an owner who proposes `change` asks for `subject`, apart from the cutoff.
 fn asks_for(change: &ProposedChange, subject: &ProposalSubject) -> bool {
+    // An owner names a member by its name, or by a prefix of its id.
     let denotes = |text: &str, bot: &api::NamedBot| {
         text.eq_ignore_ascii_case(&bot.name) || bot.id.to_string().starts_with(text)
     };
+
     match (change, subject) {
         (
             ProposedChange::Admit {
@@ -230,7 +256,13 @@ fn asks_for(change: &ProposedChange, subject: &ProposalSubject) -> bool {
                 ..
             },
             ProposalSubject::SetRole { bot, role, .. },
-        ) => *key == bot.id && wanted.map_or(*role != MemberRole::Voter, |wanted| wanted == *role),
+        ) => {
+            let is_wanted_role = match wanted {
+                Some(wanted) => wanted == role,
+                None => *role != MemberRole::Voter,
+            };
+            *key == bot.id && is_wanted_role
+        }
         (
             ProposedChange::SetRole {
                 member,
@@ -270,6 +302,7 @@ fn check_removal(
     let proof = file.and_then(|file| {
         Proof::verify_as(version, &file, community, checkpoint, &**net.crypto()).ok()
     });
+
     let is_proved = proof.as_ref().map(Proof::decision).is_some_and(|decision| {
         decision.outcome == ProposalOutcome::Passed
             && matches!(decision.proposal.change, Change::Remove { key, .. } if key == member)

@@ -14,7 +14,8 @@ use crate::sim::observation::SimObservation;
 use crate::time::Instant;
 use crate::util::token_bucket::Rate;
 
-/// A link has one burst at first, and may run into a debt of four more (P-9).
+/// How many bursts a link may carry beyond its rate. Its token bucket starts with one, and it is
+/// closed at a deficit of four more (P-9).
 const MAX_BURSTS: u64 = 5;
 
 struct ObservedLink {
@@ -41,17 +42,26 @@ pub(super) struct LinkModel {
 
 impl LinkModel {
     pub(super) fn on_start(&mut self, bot: usize, rate: Rate) {
-        let (open, closed) = Default::default();
-        self.bots.insert(bot, BotLinks { rate, open, closed });
+        let links = BotLinks {
+            rate,
+            open: BTreeMap::new(),
+            closed: BTreeSet::new(),
+        };
+        self.bots.insert(bot, links);
     }
 
+    /// Follows the links of `bot`, and checks their life cycle and the rate of their posts.
     pub(super) fn observe(&mut self, net: &Network, bot: usize, seen: &SimObservation) -> Verdict {
         if let SimObservation::Request(_, Request::Connect(_)) = seen {
             self.pinned += 1;
         }
-        let (SimObservation::Protocol(event), Some(links)) = (seen, self.bots.get_mut(&bot)) else {
+        let SimObservation::Protocol(event) = seen else {
             return Ok(());
         };
+        let Some(links) = self.bots.get_mut(&bot) else {
+            return Ok(());
+        };
+
         let inconsistent = |message| Invariant::LinkConsistency.violated(bot, message);
         match event {
             Event::LinkUp { link, .. } if links.closed.contains(link) => {
@@ -80,20 +90,13 @@ impl LinkModel {
                     return inconsistent(format!("closed {link:?} twice"));
                 }
             }
-            // A post is delivered once its cursor is durable, and its link may be closed by then.
+            // A post is delivered only once its cursor is durable. Its link may have closed by
+            // then, which is no violation.
             Event::Broadcast(PostDelivery::Post(_, link)) if !links.closed.contains(link) => {
                 let Some(state) = links.open.get_mut(link) else {
                     return inconsistent(format!("got a post on the unopened {link:?}"));
                 };
-                state.posts += 1;
-                let age = net.local_time(bot).since(state.opened_at_local);
-                let seconds = age.max(net.now().since(state.opened_at)).as_secs() + 1;
-                let Rate { per_second, burst } = links.rate;
-                let limit = MAX_BURSTS * u64::from(burst) + u64::from(per_second) * seconds;
-                if state.posts > limit {
-                    let message = format!("got over {limit} posts on {link:?} in {seconds} s");
-                    return Invariant::RateLimited.violated(bot, message);
-                }
+                return state.count_post(net, bot, *link, links.rate);
             }
             _ => {}
         }
@@ -108,5 +111,25 @@ impl LinkModel {
             Some(open.find(|link| link.peer == peer)?.opened_at)
         };
         Some(since(one, other)?.max(since(other, one)?))
+    }
+}
+
+impl ObservedLink {
+    /// Counts a post that `bot` has received on this link, and checks the total against `rate`.
+    fn count_post(&mut self, net: &Network, bot: usize, link: LinkId, rate: Rate) -> Verdict {
+        self.posts += 1;
+
+        // The bot refills its token bucket by its own clock, which may be wrong. Use the greater
+        // of the two ages, rounded up.
+        let local_age = net.local_time(bot).since(self.opened_at_local);
+        let true_age = net.now().since(self.opened_at);
+        let seconds = local_age.max(true_age).as_secs() + 1;
+
+        let limit = MAX_BURSTS * u64::from(rate.burst) + u64::from(rate.per_second) * seconds;
+        if self.posts > limit {
+            let message = format!("got over {limit} posts on {link:?} in {seconds} s");
+            return Invariant::RateLimited.violated(bot, message);
+        }
+        Ok(())
     }
 }

@@ -239,12 +239,16 @@ impl Checker {
         if changes_members(seen) {
             self.posts.on_members_changed(net);
         }
+
+        // Every model sees every observation, also those of a Byzantine bot and those that violate
+        // another invariant. Only then are the verdicts filtered.
         self.data.observe(net, subjects, bot, seen);
         let verdicts = [
             self.posts.observe(net, subjects, bot, seen),
             self.links.observe(net, bot, seen),
             self.ledger.observe(net, subjects, &self.posts, bot, seen),
         ];
+
         if !subjects.is_honest(net, bot) {
             return Ok(());
         }
@@ -259,10 +263,12 @@ impl Checker {
             self.unless_ignored(group.check_ledgers())?;
             self.unless_ignored(group.check_recovered(net, subjects))?;
             self.unless_ignored(group.check_roots(subjects))?;
+
             let bots = &group.bots();
             self.unless_ignored(self.posts.check_complete(net, subjects, bots))?;
             self.unless_ignored(self.posts.check_links(net, subjects, &self.links, bots))?;
             self.unless_ignored(self.data.check_reads(net, subjects, bots))?;
+
             if net.now().since(net.disturbances().latest_at()) >= overlay::REPAIR_TIME {
                 self.unless_ignored(overlay::check_heads(net, subjects, bots))?;
                 self.unless_ignored(overlay::check_degree(net, &self.links, bots))?;

@@ -17,18 +17,22 @@ const HEAD_PROPAGATION: Duration = Duration::from_secs(90);
 
 /// Checks that each of `bots` has every HEAD of the others that has had time to reach it.
 pub(super) fn check_heads(net: &Network, subjects: &Subjects, bots: &[usize]) -> Verdict {
+    // The age of the HEAD of `of` that `bot` has. A node's own time stands still between inputs.
     let age = |bot: usize, of: usize| {
         let node = net.node(BotRef(bot));
         let idle = net.local_time(bot).since(node.last_input_at());
         Some(node.heads().get(&net.id(BotRef(of)))?.age + idle)
     };
+
     for &author in bots {
         let Some(own) = age(author, author).filter(|_| subjects.is_honest(net, author)) else {
             continue;
         };
         for &bot in bots {
             let seen = age(bot, author);
-            // Bots that have started together sign together, so all their HEADs may be new.
+            // A bot may lag behind a HEAD that is still propagating. Bots that have started
+            // together sign together, so that can be true of all HEADs at once. The copy that the
+            // bot has must then at least be younger than the last fault.
             let is_outdated = |seen| {
                 seen > own + HEAD_PROPAGATION && (own > HEAD_PROPAGATION || seen >= REPAIR_TIME)
             };
@@ -43,9 +47,13 @@ pub(super) fn check_heads(net: &Network, subjects: &Subjects, bots: &[usize]) ->
 
 /// Checks that `bots` have closed their links to former targets (N-4).
 pub(super) fn check_degree(net: &Network, links: &LinkModel, bots: &[usize]) -> Verdict {
-    // The simulator has one transport, so there are two pools, and the bridge. Each may be
-    // replacing a target. A search can have left as many as a pool has (N-7).
-    let limit = 2 * (TARGETS_PER_POOL + 1) + 2 + TARGETS_PER_POOL + links.pinned;
+    // The simulator has one transport, so a bot has two pools of targets and one bridge. Each of
+    // the three may have one more link while it replaces a target. A search can have left as many
+    // links as a pool has (N-7).
+    let pools = 2 * (TARGETS_PER_POOL + 1);
+    let bridge = 2;
+    let limit = pools + bridge + TARGETS_PER_POOL + links.pinned;
+
     for &bot in bots {
         let peers = net.node(BotRef(bot)).peers();
         let is_dialled = |peer: &&api::Peer| peer.is_outbound && peer.state == LinkState::Open;

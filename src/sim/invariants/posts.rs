@@ -48,7 +48,8 @@ pub(super) struct Author {
     unanswered: BTreeMap<RequestId, Content>,
 }
 
-/// For each author, the first position among its requests that a sequence of posts has not passed.
+/// The progress of one sequence of delivered posts. For each author, it has the lowest position
+/// among that author's requests that the next post may have without violating FIFO order.
 #[derive(Clone, Default)]
 pub(super) struct Order(BTreeMap<BotId, usize>);
 
@@ -61,7 +62,9 @@ impl Order {
             let message = format!("delivered {id:?}, which was not published");
             return Invariant::Authentic.violated(bot, message);
         };
-        // Of several requests with this content, the earliest leaves the most room for later ones.
+
+        // Several requests may have this content. Assume the earliest that is still in order,
+        // because that leaves the most room for later posts.
         let next = self.0.entry(id.author).or_default();
         let Some(position) = positions.get(positions.partition_point(|other| other < next)) else {
             let message = format!("delivered {id:?} after a later post of its author");
@@ -71,7 +74,7 @@ impl Order {
         Ok(())
     }
 
-    /// Passes all positions that `other` has passed.
+    /// Advances this sequence, for each author, at least as far as `other` has come.
     pub(super) fn merge(&mut self, other: Self) {
         for (author, position) in other.0 {
             let next = self.0.entry(author).or_default();
@@ -163,6 +166,7 @@ impl PostModel {
         let uptime = net.local_time(bot).since(receiver.local_start);
         let author = |id: &BotId| self.authors.get(&subjects.honest(net, id)?);
         receiver.subscriptions.observe(bot, uptime, author, seen)?;
+
         match seen {
             SimObservation::Request(id, Request::Publish(post)) => {
                 self.on_publish(net, bot, *id, (post.topic.clone(), post.body.clone()));
@@ -181,6 +185,8 @@ impl PostModel {
         Ok(())
     }
 
+    /// Records a request to publish. If the network has settled, the other bots of the author's
+    /// group now owe the delivery of that post.
     fn on_publish(&mut self, net: &Network, bot: usize, id: RequestId, content: Content) {
         let author = self.authors.entry(bot).or_default();
         let positions = author.positions.entry(content.clone()).or_default();
@@ -191,6 +197,8 @@ impl PostModel {
         let Some(Settled { groups, owed, .. }) = &mut self.settled else {
             return;
         };
+        // A receiver is excused if a wrong clock may make it skip the post, or if it cannot persist
+        // its cursor.
         let can_deliver = |receiver: usize| {
             let uptime = net.now().since(self.receivers[&receiver].started_at);
             let can_date = !net.disturbances().has_had_wrong_clock() || uptime > MISDATING_PERIOD;
@@ -204,9 +212,13 @@ impl PostModel {
         }
     }
 
+    /// Notes the response to a request. Nobody owes the delivery of a post that was refused.
     fn on_response(&mut self, bot: usize, id: RequestId, is_ok: bool) {
         let content = self.authors.entry(bot).or_default().unanswered.remove(&id);
-        if let (Some(content), Some(settled), false) = (content, &mut self.settled, is_ok) {
+        if !is_ok
+            && let Some(content) = content
+            && let Some(settled) = &mut self.settled
+        {
             for receiver in self.receivers.keys() {
                 settled.release((*receiver, bot, content.clone()));
             }
@@ -214,7 +226,8 @@ impl PostModel {
     }
 
     fn on_sent(&mut self, net: &Network, bot: usize, post: &Post) -> Verdict {
-        let (id, now) = (post.id(), net.now());
+        let id = post.id();
+        let now = net.now();
         let (signature, _) = self.sent.entry(id).or_insert_with(|| {
             let author = self.receivers.entry(bot).or_default();
             author.handled.push((now, id));
@@ -233,11 +246,14 @@ impl PostModel {
         bot: usize,
         post: &Post,
     ) -> Verdict {
-        let (id, receiver) = (post.id(), self.receivers.entry(bot).or_default());
+        let id = post.id();
+        let receiver = self.receivers.entry(bot).or_default();
         if net.index_of(&id.author).is_none() {
             return Invariant::Authentic.violated(bot, format!("delivered {id:?} of a stranger"));
         }
         receiver.accepted.insert(id, net.now());
+
+        // Nothing is promised about the order or the completeness of a Byzantine author's posts.
         let Some(author) = subjects.honest(net, &id.author) else {
             return Ok(());
         };
@@ -260,10 +276,15 @@ impl PostModel {
         for bot in bots.iter().filter(|bot| subjects.is_honest(net, **bot)) {
             self.receivers[bot].subscriptions.check_complete(*bot)?;
         }
-        let settled = self.settled.iter();
-        let mut owed = settled
-            .filter(|settled| settled.disturbances == net.disturbances().count())
-            .flat_map(|settled| settled.owed.keys());
+
+        // Delivery is promised only if nothing has disturbed the network since it settled.
+        let Some(settled) = &self.settled else {
+            return Ok(());
+        };
+        if settled.disturbances != net.disturbances().count() {
+            return Ok(());
+        }
+        let mut owed = settled.owed.keys();
         let is_due = |bot: &usize| bots.contains(bot) && subjects.is_honest(net, *bot);
         match owed.find(|(bot, author, _)| is_due(bot) && is_due(author)) {
             None => Ok(()),
@@ -291,10 +312,14 @@ impl PostModel {
             let Some(since) = links.linked_since(net, bot, peer) else {
                 continue;
             };
+
+            // A post is delivered some time after it arrives. One that was handled soon after the
+            // link opened, or after the members changed, may have arrived before that, and need not
+            // have been forwarded.
             let from = since.max(self.members_changed_at) + MAX_DELIVERY_DELAY;
             let is_lost = |(at, id): &&(Instant, PostId)| {
-                from < *at
-                    && *at + MAX_TRANSIT_TIME <= net.now()
+                let is_due = from < *at && *at + MAX_TRANSIT_TIME <= net.now();
+                is_due
                     && id.author != net.id(BotRef(peer))
                     && !self.receivers[&peer].accepted.contains_key(id)
                     && !self.may_have_skipped(peer, id, *at)
@@ -314,6 +339,7 @@ impl PostModel {
         let receiver = &self.receivers[&bot];
         // The previous run may have stored a cursor, and crashed before it could deliver.
         let is_before_start = self.sent_at(id) < Some(receiver.started_at);
+        // Delivery is FIFO, so a post is skipped once a later one of its author has been accepted.
         let is_overtaken = (receiver.accepted.range(id..))
             .take_while(|(later, _)| later.author == id.author)
             .any(|(_, accepted_at)| *accepted_at <= at);
@@ -325,7 +351,7 @@ impl PostModel {
     }
 }
 
-/// Returns `true` if `bot` may have dropped a post that it had at `at` from its cache (S-5) before
+/// Returns `true` if `bot` may have evicted a post that it had at `at` from its cache (S-5) before
 /// a neighbour could request it, because its host skipped time while the post was in transit.
 fn may_have_expired(net: &Network, bot: usize, at: Instant) -> bool {
     let skips = net.hosts[bot].cold.skips.iter();
@@ -335,6 +361,7 @@ fn may_have_expired(net: &Network, bot: usize, at: Instant) -> bool {
 }
 
 impl Receiver {
+    /// Notes a post that seems older than this run of the bot, which may skip it (P-7.3).
     fn on_receipt(&mut self, net: &Network, bot: usize, post: &Post) {
         let clocks = net.clocks(bot);
         let age = Duration::from_millis(clocks.wall.0.saturating_sub(post.time().0));
@@ -346,6 +373,7 @@ impl Receiver {
 }
 
 impl Settled {
+    /// Cancels one delivery that is owed for `debt`, a receiver with an author and a content.
     fn release(&mut self, debt: (usize, usize, Content)) {
         if let Some(count @ 2..) = self.owed.remove(&debt) {
             self.owed.insert(debt, count - 1);

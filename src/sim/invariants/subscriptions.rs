@@ -53,7 +53,7 @@ struct Run {
     /// The patterns of the requests to subscribe that have not been answered.
     requested: BTreeMap<RequestId, String>,
     open: BTreeMap<RequestId, Subscription>,
-    /// How far the ended subscriptions have come, or `None` if none has ended.
+    /// The combined progress of the subscriptions that have ended, or `None` if none has ended.
     ended: Option<Order>,
     has_lost_storage: bool,
 }
@@ -65,11 +65,13 @@ pub(super) struct Subscriptions {
     ended: u64,
     /// For each post of an ended subscription, how many others had ended before that one.
     consumed: BTreeMap<PostId, u64>,
-    /// How far the subscriptions of earlier runs have come.
+    /// The combined progress of the subscriptions of earlier runs.
     earlier: Order,
 }
 
 impl Subscriptions {
+    /// Ends the subscriptions of the previous run. A bot that has lost stored state may deliver any
+    /// post again, so everything is forgotten then.
     pub(super) fn on_start(&mut self) {
         while let Some((_, subscription)) = self.run.open.pop_first() {
             self.on_end(subscription);
@@ -81,6 +83,8 @@ impl Subscriptions {
         }
     }
 
+    /// Follows the subscriptions of `bot` and the posts that it accepts, and checks each delivery.
+    ///
     /// `author` returns what the holder of a key has published, if it is honest.
     pub(super) fn observe<'a>(
         &mut self,
@@ -95,7 +99,9 @@ impl Subscriptions {
                 run.requested.insert(*id, request.topic.clone());
             }
             SimObservation::Response(id, result) => {
-                if let (Some(pattern), Ok(_)) = (run.requested.remove(id), result) {
+                if let Some(pattern) = run.requested.remove(id)
+                    && result.is_ok()
+                {
                     self.on_open(*id, pattern, uptime);
                 }
             }
@@ -130,6 +136,10 @@ impl Subscriptions {
             order: self.earlier.clone(),
             ..Subscription::default()
         };
+
+        // Soon after a start, a subscription also owes the posts that were accepted before it
+        // opened. That is certain only if they all fit the bot's buffer, and no ended subscription
+        // can have consumed them.
         let run = &mut self.run;
         if uptime < EARLY_PERIOD && run.accepted.len() <= MIN_EARLY_POSTS && run.ended.is_none() {
             for post in run.accepted.values() {
@@ -150,6 +160,8 @@ impl Subscriptions {
             .merge(subscription.order);
     }
 
+    /// Checks a post that `bot` has delivered to a subscription. `author` is `None` if the post's
+    /// author is not honest.
     fn on_post(
         &mut self,
         bot: usize,
@@ -157,6 +169,7 @@ impl Subscriptions {
         author: Option<&Author>,
         delivered: &api::Post,
     ) -> Verdict {
+        // The bot must have accepted this very post, and the subscription must match its topic.
         let post = parse_id(delivered).and_then(|id| self.run.accepted.get(&id));
         let is_same = |post: &&Post| {
             post.topic() == delivered.topic && post.body() == delivered.body.as_bytes()
@@ -165,21 +178,26 @@ impl Subscriptions {
             let message = format!("delivered a post that it had not received: {delivered:?}");
             return Invariant::Authentic.violated(bot, message);
         };
-        let (id, subscription) = (post.id(), self.run.open.get_mut(&subscription));
+        let id = post.id();
+        let subscription = self.run.open.get_mut(&subscription);
         let Some(subscription) = subscription.filter(|open| open.matches(post)) else {
             let message = format!("delivered {id:?} without a subscription to its topic");
             return Invariant::Authentic.violated(bot, message);
         };
         subscription.owed.remove(&id);
+
+        // Subscriptions that are open at the same time each get the post. One that opened after
+        // another had received the post and ended must not get it again.
         let consumer = self.consumed.get(&id);
-        if !subscription.received.insert(id)
-            || consumer.is_some_and(|consumer| *consumer < subscription.predecessors)
-        {
+        let was_consumed = consumer.is_some_and(|consumer| *consumer < subscription.predecessors);
+        if !subscription.received.insert(id) || was_consumed {
             return Invariant::AtMostOnce.violated(bot, format!("delivered {id:?} twice"));
         }
-        author.map_or(Ok(()), |author| {
-            subscription.order.advance(bot, author, post)
-        })
+
+        match author {
+            Some(author) => subscription.order.advance(bot, author, post),
+            None => Ok(()),
+        }
     }
 
     /// Checks that the open subscriptions have received what the bot has accepted for them.
