@@ -57,6 +57,7 @@ impl DataAdversary {
             clocks,
             DataPolicy::fixed(config.members.iter().copied().chain([identity.id()]), quota),
         );
+
         Self {
             attack,
             id: identity.id(),
@@ -125,6 +126,9 @@ impl DataAdversary {
         self.received.get(index).cloned()
     }
 
+    /// Calls `f` on the replica, and acts as its host until it is idle: storage is a map in memory,
+    /// on which writes and loads complete at once. Returns the messages to send, after the attack
+    /// has tampered with them.
     pub(super) fn drive_replica(
         &mut self,
         now: Instant,
@@ -136,6 +140,7 @@ impl DataAdversary {
             wall: UnixMillis(self.wall.0.saturating_add(elapsed_ms)),
         };
         f(&mut self.replica, clocks);
+
         let mut messages = AdversaryOutput::new();
         while let Some(action) = self.replica.poll() {
             match action {
@@ -154,6 +159,7 @@ impl DataAdversary {
                 }
                 DataAction::Flush => {}
                 DataAction::Load { key } => {
+                    // An empty value is a deletion.
                     let value = self
                         .disk
                         .get(&key)

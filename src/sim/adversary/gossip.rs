@@ -56,6 +56,8 @@ impl GossipAdversary {
         };
         let wall = UnixMillis(config.wall_clock.0.saturating_add_signed(offset_ms));
         let clocks = Now { instant: now, wall };
+
+        // The adversary signs and relays HEADs like any member, but with that wall clock.
         let seed = Random::derive(seed, "gossip").secret();
         let mut heads = Heads::new(
             config.crypto.clone(),
@@ -70,6 +72,7 @@ impl GossipAdversary {
         if let Ok(info) = BotInfo::new("adversary", config.addresses.clone()).to_bytes() {
             heads.set_info_bytes(clocks, info);
         }
+
         let is_selective = matches!(attack, Attack::SelectiveForwarder { .. });
         Self {
             attack,
@@ -120,11 +123,15 @@ impl GossipAdversary {
         bytes: &Bytes,
     ) -> Option<AdversaryOutput> {
         if MessageKind::of(bytes) == Some(MessageKind::Plumtree) {
-            let message = PlumtreeMessage::decode(bytes).ok();
-            return Some(message.map_or_else(AdversaryOutput::new, |message| {
-                self.drive_plumtree(|plumtree| plumtree.handle_message(now, from, message))
-            }));
+            let Ok(message) = PlumtreeMessage::decode(bytes) else {
+                return Some(AdversaryOutput::new());
+            };
+            return Some(
+                self.drive_plumtree(|plumtree| plumtree.handle_message(now, from, message)),
+            );
         }
+
+        // Keep the latest HEADs as material for `forge`.
         let message = HeadMessage::decode(bytes).ok()?;
         if let HeadMessage::Heads(relayed) = &message {
             self.received
@@ -132,7 +139,9 @@ impl GossipAdversary {
             self.received
                 .drain(..self.received.len().saturating_sub(MAX_STORED_HEADS));
         }
-        // Keep the link even if another adversary forged the message.
+
+        // Another adversary may have forged the message. Ignore the error, so that the link stays
+        // open.
         Some(self.drive_heads(now, |heads, now| {
             let _ = heads.handle_message(now, from, message);
         }))
@@ -184,6 +193,7 @@ impl GossipAdversary {
             wall: UnixMillis(self.wall.0.saturating_add(elapsed_ms)),
         };
         f(&mut self.heads, clocks);
+
         let mut messages = AdversaryOutput::new();
         while let Some(action) = self.heads.poll() {
             match action {
@@ -204,12 +214,14 @@ impl GossipAdversary {
     /// Calls `f` on the simulated adversary's Plumtree broadcast state, and returns the resulting
     /// messages except for the posts that the adversary censors.
     ///
-    /// Plumtree considers those posts sent. An attack that withholds all posts also empties IHAVEs.
+    /// Plumtree considers those posts sent. An attack that withholds all posts also removes their
+    /// ids from IHAVE messages, so that it does not announce them either.
     fn drive_plumtree(&mut self, f: impl FnOnce(&mut Plumtree)) -> AdversaryOutput {
         let Some(plumtree) = &mut self.plumtree else {
             return AdversaryOutput::new();
         };
         f(plumtree);
+
         let mut messages = AdversaryOutput::new();
         while let Some(action) = plumtree.poll() {
             let (id, bytes) = match action {

@@ -224,6 +224,8 @@ impl Adversary {
                 .with_prefer_aes(config.prefer_aes)
                 .with_params(params)
                 .expect("there are no credentials");
+
+        // Both sequencers start from the same counter, so they assign the same post ids.
         let counter = PostCounter {
             incarnation: Random::derive(seed, "adversary incarnation").u64(),
             next_seq: 1,
@@ -239,6 +241,7 @@ impl Adversary {
                 DeliveryCursors::default(),
             )
         };
+
         Self {
             attack,
             handshake_config: Arc::new(handshake_config),
@@ -341,6 +344,7 @@ impl Adversary {
             target.address = address;
             return;
         }
+
         let count = if let Attack::Sybil { links } = self.attack {
             links
         } else {
@@ -357,10 +361,14 @@ impl Adversary {
         self.dial_due(now);
     }
 
+    /// Sends a new post on all links. An equivocator sends a conflicting one on every second link.
     pub(super) fn publish(&mut self, now: Instant, body: &[u8]) -> Post {
-        let (post, mut twin) = (self.sign(body, false), body.to_vec());
-        twin.extend_from_slice(b" (twin)");
-        let twin = self.sign(&twin, true);
+        // Sign both versions whatever the attack, so that the two sequencers advance together.
+        let post = self.sign(body, false);
+        let mut twin_body = body.to_vec();
+        twin_body.extend_from_slice(b" (twin)");
+        let twin = self.sign(&twin_body, true);
+
         let equivocates = self.attack == Attack::Equivocator;
         let links: Vec<LinkId> = self.links().map(|(link, _)| link).collect();
         for (index, link) in links.into_iter().enumerate() {
@@ -405,6 +413,7 @@ impl Adversary {
         else {
             return;
         };
+
         let handshake_config = self.dial_handshake_config();
         let seed = *self.rng.secret();
         let local_now = self.local_time(now);
@@ -413,6 +422,8 @@ impl Adversary {
         self.flush(id);
     }
 
+    /// Feeds received bytes to the link `id`, and acts on each of its steps. Unlike a node, the
+    /// adversary accepts every peer that authenticates, without checking that it is a member.
     fn handle_bytes(&mut self, now: Instant, id: LinkId, mut bytes: &[u8]) {
         let local_now = self.local_time(now);
         loop {
@@ -431,22 +442,26 @@ impl Adversary {
                     self.handle_link_up(now, id);
                 }
                 LinkStep::Open => {
+                    // Only the dialling side gets this step. It has sent all of its handshake.
                     state.muted = true;
                     self.handle_link_up(now, id);
                 }
-                LinkStep::Message(message) => {
-                    let messages = self.gossip.handle_message(now, id, &message);
-                    let messages = messages.or_else(|| self.data.handle_message(now, id, &message));
-                    if let Some(messages) = messages {
-                        self.send_all(now, messages);
-                    } else if let Ok(post) = Post::decode(&message) {
-                        self.handle_post(now, id, post);
-                    }
-                }
+                LinkStep::Message(message) => self.handle_message(now, id, &message),
                 LinkStep::Closed(reason) => return self.close_link(now, id, reason),
             }
         }
         self.flush(id);
+    }
+
+    /// Passes `message` to the first part that recognises it: gossip, data, or the relay of posts.
+    fn handle_message(&mut self, now: Instant, from: LinkId, message: &bytes::Bytes) {
+        if let Some(messages) = self.gossip.handle_message(now, from, message) {
+            self.send_all(now, messages);
+        } else if let Some(messages) = self.data.handle_message(now, from, message) {
+            self.send_all(now, messages);
+        } else if let Ok(post) = Post::decode(message) {
+            self.handle_post(now, from, post);
+        }
     }
 
     fn handle_timeout(&mut self, now: Instant) {
@@ -462,6 +477,7 @@ impl Adversary {
             }
         }
         self.dial_due(now);
+
         if self.gossip.wake_at().is_some_and(|at| at <= now) {
             let messages = self.gossip.handle_timeout(now);
             self.send_all(now, messages);
@@ -470,6 +486,7 @@ impl Adversary {
             let messages = self.data.handle_timeout(now);
             self.send_all(now, messages);
         }
+
         if self.tick_at.is_some_and(|at| at <= now) {
             self.tick_at = self.attack.interval().map(|interval| now + interval);
             self.run_attack(now);
@@ -480,6 +497,9 @@ impl Adversary {
         if let Some(action) = self.actions.pop_front() {
             return Output::Do(action);
         }
+
+        // Wake at the earliest deadline of any part. Only the links run on the adversary's own
+        // clock.
         let links = self
             .links
             .values()
@@ -527,7 +547,8 @@ impl Adversary {
         if !matches!(self.attack, Attack::Sybil { .. }) {
             return self.handshake_config.clone();
         }
-        let (config, identity) = (&self.config, Identity::from_seed(*self.rng.secret()));
+        let config = &self.config;
+        let identity = Identity::from_seed(*self.rng.secret());
         let handshake_config =
             LinkConfig::new_with_crypto(config.crypto.clone(), &identity, config.community)
                 .with_prefer_aes(config.prefer_aes);
@@ -564,7 +585,8 @@ impl Adversary {
             if self.dial_targets[index].link.is_none() && self.dial_targets[index].dial_at <= now {
                 let link = self.next_link();
                 let AdversaryDialTarget { peer, address, .. } = &self.dial_targets[index];
-                let (peer, address) = (*peer, address.clone());
+                let peer = *peer;
+                let address = address.clone();
                 self.actions.push_back(Action::Dial {
                     link,
                     peer,
@@ -580,6 +602,7 @@ impl Adversary {
         }
     }
 
+    /// Records a received post if it is new, and relays it unless the attack prevents that.
     fn handle_post(&mut self, now: Instant, from: LinkId, post: Post) {
         let id = post.id();
         let is_new = id.author != self.handshake_config.id() && self.cursors.advance(id);
@@ -587,18 +610,20 @@ impl Adversary {
         if !is_new {
             return self.send_all(now, forwarded.unwrap_or_default());
         }
+
         self.events
             .push(Event::Broadcast(PostDelivery::Post(post.clone(), from)));
         if self.received.len() == MAX_REPLAY_POSTS {
             self.received.pop_front();
         }
         self.received.push_back(post.clone());
+
+        // An adversary that runs Plumtree has left the relaying to it. The others flood.
         if let Some(messages) = forwarded {
             return self.send_all(now, messages);
         }
-        if self.attack.withholds(id.author.as_bytes()[0])
-            || matches!(self.attack, Attack::Silent | Attack::SlowLoris)
-        {
+        let is_censored = self.attack.withholds(id.author.as_bytes()[0]);
+        if is_censored || matches!(self.attack, Attack::Silent | Attack::SlowLoris) {
             return;
         }
         let links: Vec<LinkId> = self
@@ -611,10 +636,12 @@ impl Adversary {
         }
     }
 
+    /// Does what the attack does on its own initiative, once per [`Attack::interval`].
     fn run_attack(&mut self, now: Instant) {
         let links: Vec<LinkId> = self.links().map(|(link, _)| link).collect();
         match self.attack {
             Attack::Flooder { posts_per_second } => {
+                // This runs ten times per second.
                 for _ in 0..posts_per_second.div_ceil(10) {
                     let post = self.sign(b"flood", false);
                     for link in &links {
@@ -644,6 +671,7 @@ impl Adversary {
                 }
             }
             Attack::SlowLoris => {
+                // Release one of the bytes that `flush` has held back on each link.
                 for (id, state) in &mut self.links {
                     if let Some(byte) = state.as_mut().and_then(|state| state.withheld.pop_front())
                     {
@@ -679,10 +707,13 @@ impl Adversary {
         }
     }
 
+    /// Forgets the link `id`, and schedules a redial if the adversary had dialled it.
     fn close_link(&mut self, now: Instant, id: LinkId, reason: CloseReason) {
         let Some(state) = self.links.remove(&id) else {
             return;
         };
+
+        // After a disconnection, the host has no stream left to close.
         if reason != CloseReason::Disconnected {
             self.actions.push_back(Action::CloseLink { link: id });
         }
@@ -698,12 +729,14 @@ impl Adversary {
             retry_at: None,
             is_routine: false,
         });
+
         for target in &mut self.dial_targets {
             if target.link == Some(id) {
                 target.link = None;
                 target.dial_at = now + REDIAL_INTERVAL;
             }
         }
+
         let messages = self.gossip.handle_link_down(now, id);
         self.send_all(now, messages);
         let messages = self.data.handle_link_down(now, id);

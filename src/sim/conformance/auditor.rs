@@ -170,6 +170,7 @@ impl Observations {
         }
     }
 
+    /// Checks that the `items` with which a node starts are those that were written to its slot.
     fn check_start(&mut self, slot: usize, items: &[StorageItem]) -> AuditResult {
         self.accounts.insert(slot, Account::default());
         let items = items
@@ -177,6 +178,7 @@ impl Observations {
             .map(|item| (item.key.clone(), item.value.clone()));
         let found: Items = items.collect();
         let expected = self.storage.entry(slot).or_default();
+
         let is_snapshot = self.snapshots.contains(&slot);
         let is_mark = |key: &[u8]| [LEDGER_RESTORED_KEY, DATA_RESTORED_KEY].contains(&key);
         let differs = |key: &&Bytes| match (expected.get(*key), found.get(*key)) {
@@ -189,6 +191,8 @@ impl Observations {
         let Some(key) = expected.keys().chain(found.keys()).find(differs) else {
             return Ok(());
         };
+
+        // A difference in a snapshot means that a confirmed write had not reached the storage.
         let state = match (expected.contains_key(key), found.contains_key(key)) {
             (true, true) => "outdated",
             (true, false) => "missing",
@@ -208,6 +212,7 @@ impl Observations {
         })
     }
 
+    /// Checks an input of the host, and closes the obligation that it fulfils.
     fn check_input(&mut self, slot: usize, now: Instant, input: &Input) -> AuditResult {
         let overdue_at = self.elapsed + GRACE_PERIOD;
         let account = self.accounts.entry(slot).or_default();
@@ -218,10 +223,14 @@ impl Observations {
                 format!("the monotonic clock went from {before:?} to {now:?}"),
             ));
         }
+
+        // Every input obliges the host to poll. An obligation that is already open keeps its
+        // deadline.
         account
             .overdue_at
             .entry(Obligation::Poll)
             .or_insert(overdue_at);
+
         match input {
             Input::Timeout if account.wake_at.is_some_and(|at| at <= now) => {
                 account.wake_at = None;
@@ -247,18 +256,24 @@ impl Observations {
         Ok(())
     }
 
+    /// Opens the obligation that an output of the node puts on its host.
     fn check_output(&mut self, slot: usize, output: &Output<Action>) -> AuditResult {
         let overdue_at = self.elapsed + GRACE_PERIOD;
         let account = self.accounts.entry(slot).or_default();
         let storage = self.storage.entry(slot).or_default();
+
         let obligation = match output {
             Output::Idle { wake_at } => {
                 account.overdue_at.remove(&Obligation::Poll);
-                if core::mem::replace(&mut account.wake_at, *wake_at) != *wake_at {
+                // The node repeats its deadline after every input. Renewing the obligation each
+                // time would hide a host that never passes a timeout while it is busy.
+                if account.wake_at != *wake_at {
+                    account.wake_at = *wake_at;
                     account.overdue_at.remove(&Obligation::Timeout);
-                    let due =
-                        wake_at.map(|at| (Obligation::Timeout, overdue_at + at.since(account.now)));
-                    account.overdue_at.extend(due);
+                    if let Some(at) = wake_at {
+                        let deadline = overdue_at + at.since(account.now);
+                        account.overdue_at.insert(Obligation::Timeout, deadline);
+                    }
                 }
                 return Ok(());
             }
@@ -267,6 +282,8 @@ impl Observations {
                 Obligation::Dial(*link)
             }
             Output::Do(Action::Send { link, bytes }) => {
+                // The first bytes on a dialled link are its CONNECT frame. The ephemeral key in it
+                // is derived from the seed.
                 if account.fresh_links.remove(link)
                     && let Some(key) = bytes.get(EPHEMERAL_KEY)
                     && !self.ephemeral_keys.insert(Bytes::copy_from_slice(key))
@@ -280,6 +297,7 @@ impl Observations {
             Output::Do(Action::Persist { id, item }) => {
                 account.last_write = id.0;
                 let value = Some(item.value.clone()).filter(|value| !value.is_empty());
+                // A load that is still unanswered may return the earlier value or this one.
                 for answers in account.loads.get_mut(&item.key).into_iter().flatten() {
                     answers.push(value.clone());
                 }
@@ -304,6 +322,7 @@ impl Observations {
             }
             Output::Do(_) => return Ok(()),
         };
+
         account.overdue_at.entry(obligation).or_insert(overdue_at);
         Ok(())
     }
@@ -360,7 +379,8 @@ impl Account {
     }
 
     fn check_persisted(&mut self, PersistId(id): PersistId, overdue_at: Duration) -> AuditResult {
-        let (confirmed, requested) = (self.last_confirmed, self.last_write);
+        let confirmed = self.last_confirmed;
+        let requested = self.last_write;
         if !(confirmed..=requested).contains(&id) {
             let message = format!(
                 "write {id} was confirmed when {requested} had been requested and {confirmed} \

@@ -138,6 +138,7 @@ pub fn check_host(host: &mut impl HostUnderTest) -> Result<(), HostDefect> {
     let audit = Audit::new(host.storage_copier());
     let mut check = HostCheck { host, audit };
 
+    // One bot alone needs storage, both clocks and timers.
     let start = Start::Create {
         rules: Rules::default(),
         description: "conformance check".into(),
@@ -157,6 +158,7 @@ pub fn check_host(host: &mut impl HostUnderTest) -> Result<(), HostDefect> {
     }
     check.step("waiting for a timer", founder.sleep(20 * TICK))?;
 
+    // A second bot adds streams. Large values add backpressure and loads.
     let invitation = check.step("inviting a bot", founder.invite())?;
     let start = Start::Join {
         invitation: Box::new(
@@ -171,6 +173,7 @@ pub fn check_host(host: &mut impl HostUnderTest) -> Result<(), HostDefect> {
     check.step("joining the community", applicant.ready())?;
     check.step("replicating large values", replicate(&founder, &applicant))?;
 
+    // Stopping the second bot makes a dial fail, and restarting it tests its stored state.
     let address = check
         .step("reading the status", applicant.status())?
         .addresses
@@ -185,10 +188,14 @@ pub fn check_host(host: &mut impl HostUnderTest) -> Result<(), HostDefect> {
     check.step("reconnecting after a restart", applicant.ready())?;
     check.step("stopping a bot", applicant.stop())?;
 
-    // Only the founder is certain to have deleted items. A host that keeps them must be noticed
-    // here, because a snapshot with such items would suggest an early confirmation.
+    // A host that fails to delete items would leave them in the snapshots, where they would be
+    // reported as an early confirmation. Restart the founder first, which alone is certain to have
+    // deleted some, so that this defect is reported as what it is.
     check.step("stopping a bot", founder.stop())?;
     let founder = check.start(FOUNDER, Start::Resume)?;
+
+    // Copy the storage at moments when the host confirms a write, and start a bot on each copy. If
+    // an item is missing there, the host has confirmed it before it was durable.
     for slot in SNAPSHOT_SLOTS {
         check.audit.snapshot_at_next_confirmation(FOUNDER, slot);
         let write = founder.map::<usize>("check").put("snapshot", &slot);
@@ -204,14 +211,18 @@ pub fn check_host(host: &mut impl HostUnderTest) -> Result<(), HostDefect> {
 
 /// Writes large values on `writer`, and reads them on both bots.
 async fn replicate(writer: &Bot, reader: &Bot) -> Result<(), Error> {
-    let (local, remote) = (writer.map::<String>("check"), reader.map::<String>("check"));
+    let local = writer.map::<String>("check");
+    let remote = reader.map::<String>("check");
     let keys: Vec<String> = (0..VALUES).map(|number| format!("{number:04}")).collect();
-    // Each read follows its write at once, so that it can overtake the disk.
+
+    // Each read follows its write at once, so that the host may have to load a value that is not
+    // yet durable.
     try_join_all(keys.iter().map(|key| {
         let write = local.put(key, &key.repeat(VALUE_LEN / key.len()));
         futures_util::future::try_join(write.into_future(), local.get(key))
     }))
     .await?;
+
     for key in &keys {
         while remote.get(key).await?.is_none() {
             reader.sleep(5 * TICK).await?;
@@ -236,6 +247,7 @@ impl<H: HostUnderTest> HostCheck<'_, H> {
         let started = self.host.start(slot, options);
         let step = format!("starting a bot in slot {slot}");
         let bot = self.step(&step, async { started })?;
+
         if !self.audit.has_started(slot) {
             let message = "`Options::monitors` was not passed to `Node::open`".into();
             return Err(HostDefect {
@@ -252,11 +264,14 @@ impl<H: HostUnderTest> HostCheck<'_, H> {
         name: &str,
         future: impl Future<Output = Result<T, Error>>,
     ) -> Result<T, HostDefect> {
-        let (mut future, mut waited) = (pin!(future), Duration::ZERO);
+        let mut future = pin!(future);
+        let mut waited = Duration::ZERO;
         let (kind, message) = loop {
+            // The future is polled after every tick, so it needs no waker.
             let state = future
                 .as_mut()
                 .poll(&mut Context::from_waker(Waker::noop()));
+            // A defect takes precedence over the result, because it names the cause of a failure.
             match (self.audit.defect(), state) {
                 (Some(defect), _) => break (defect.kind, defect.message),
                 (None, Poll::Ready(Ok(output))) => return Ok(output),
@@ -271,6 +286,7 @@ impl<H: HostUnderTest> HostCheck<'_, H> {
                 }
                 (None, Poll::Pending) => {}
             }
+
             self.host.run_for(TICK);
             self.audit.advance(TICK);
             waited += TICK;

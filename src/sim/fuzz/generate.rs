@@ -161,7 +161,8 @@ pub(super) fn text(u: &mut Unstructured<'_>) -> Result<String> {
         return u.arbitrary();
     }
     // The offset varies the positions at which characters start.
-    let (offset, piece) = (u.int_in_range(0..=3)?, u.choose(&PIECES)?);
+    let offset = u.int_in_range(0..=3)?;
+    let piece = u.choose(&PIECES)?;
     Ok("x".repeat(offset) + &piece.repeat(*u.choose(&[0, 1, 2, 16, 300])?))
 }
 

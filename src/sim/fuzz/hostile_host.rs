@@ -70,18 +70,23 @@ impl HostileHost {
             // The invariants assume that hosts keep their contract.
             sim.distrust(&ann);
             sim.distrust(&bob);
+
             let call = |node: &mut Node, now, call: &NodeCall| match call {
                 // An input may be rejected.
                 NodeCall::Input(input) => drop(node.handle(now, input.clone())),
                 NodeCall::Request(selector, request) => {
+                    // One in three requests names the node itself, and the others its peer.
                     let member = NAMES[usize::from(selector % 3 > 0)];
                     node.request(now, targets.aim(request, *selector, member));
                 }
             };
 
+            // The first phase: the host executes the node's actions as usual. The peer's requests
+            // are kept in `open`, because dropping them would cancel them.
             let mut open = Vec::new();
             for step in self.connected.iter().take(MAX_STEPS) {
-                let (ann, bob) = (sim.ensure_running(&ann), sim.ensure_running(&bob));
+                let ann = sim.ensure_running(&ann);
+                let bob = sim.ensure_running(&bob);
                 match step {
                     HostStep::Call(next) => {
                         sim.note(&ann, format_args!("{next:?}"));
@@ -106,6 +111,7 @@ impl HostileHost {
             }
             sim.sleep(Duration::from_secs(1)).await;
 
+            // The second phase: the clocks are arbitrary, and the node's actions are discarded.
             let ann = sim.ensure_running(&ann);
             sim.with_network(|net| {
                 let node = net.hosts[0].node_mut().expect("the bot is running");
@@ -114,6 +120,8 @@ impl HostileHost {
                     while let Output::Do(_) = node.poll() {}
                 }
             });
+
+            // Whatever the node has stored, it must be able to start from it.
             sim.restart(&ann).await;
         })
     }
@@ -121,7 +129,8 @@ impl HostileHost {
 
 /// Gives a node some state for the calls to act on. Any of it may fail after a hostile call.
 async fn application(bot: Bot) -> Result<(), Error> {
-    let (small, large) = (Json::NULL, Json::encode(&"x".repeat(2_000))?);
+    let small = Json::NULL;
+    let large = Json::encode(&"x".repeat(2_000))?;
     let _streams = (
         bot.events(),
         bot.inbox::<Json>(),

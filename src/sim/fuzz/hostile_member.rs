@@ -99,7 +99,8 @@ impl HostileMember {
             random.fill(&mut bytes);
             MemberStep::arbitrary(&mut Unstructured::new(&bytes)).ok()
         };
-        // A malformed message closes the link, and keeps later values from the application.
+        // A malformed message closes the link, and keeps later values from the application. Only
+        // one seed in four therefore sends any.
         let is_wanted =
             |step: &MemberStep| seed % 4 == 3 || !matches!(step, MemberStep::Message(_));
         let steps = core::iter::repeat_with(step).take(MAX_STEPS).flatten();
@@ -165,12 +166,14 @@ impl HostileMember {
         let sent = RefCell::new(Vec::new());
         let (observer, mut decodings) = unbounded();
         self.attack(application, &sent, observer)?;
+
         let sent = sent.into_inner();
         let mut deliveries = Deliveries {
             sent: sent.len() as u64,
             ..Deliveries::default()
         };
-        // The application also decodes its own values.
+        // The application also decodes its own values, so count only those that the member has
+        // sent.
         let sent: BTreeSet<Json> = sent.into_iter().map(Json::normalised).collect();
         while let Ok(decoding) = decodings.try_recv() {
             if sent.contains(&decoding.value.normalised()) {
@@ -205,12 +208,15 @@ impl HostileMember {
                 let mut submit = |selector, request: Request| {
                     open.push(member.subscribe(targets.aim(&request, selector, VICTIM)));
                 };
+                // Most values are replaced by one of the application's shapes, so that they get
+                // past its typed handles.
                 let shape = |seed: ValueSeed, value: &mut Json| {
                     if let Some(shaped) = seed.value(&self.shapes) {
                         *value = shaped;
                     }
                     sent.borrow_mut().push(value.clone());
                 };
+
                 match step {
                     MemberStep::Publish(selector, seed, mut request) => {
                         shape(seed, &mut request.body);
@@ -235,6 +241,8 @@ impl HostileMember {
                     }
                     MemberStep::Request(selector, request) => submit(selector, request),
                     MemberStep::Message(bytes) if sim.is_running(&member) => {
+                        // No request sends raw bytes, so reach into the node of the member, which
+                        // is bot 1.
                         sim.with_network(|net| {
                             let now = net.local_time(1);
                             let node = net.hosts[1].node_mut().expect("the bot is running");
@@ -243,6 +251,8 @@ impl HostileMember {
                         })
                     }
                     MemberStep::Wait { ms } => sim.sleep(Duration::from_millis(ms.into())).await,
+                    // A member that an earlier request has stopped cannot send, and restarts
+                    // instead.
                     MemberStep::Message(_) | MemberStep::Restart => {
                         member = sim.restart(&member).await;
                     }
@@ -250,6 +260,7 @@ impl HostileMember {
                 sim.sleep(STEP_INTERVAL).await;
             }
 
+            // Let the last steps take effect, and check that the victim still responds.
             sim.sleep(8 * STEP_INTERVAL).await;
             // The application may have stopped its bot on purpose.
             if let Err(error) = victim.status().await {

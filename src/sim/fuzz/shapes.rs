@@ -58,14 +58,18 @@ fn mutate(u: &mut Unstructured<'_>, value: &mut Value) -> Result<()> {
         *value = json_value(u, 1)?;
         return Ok(());
     }
+
     match value {
         Value::Null => *value = json_value(u, 0)?,
         Value::Bool(flag) => *flag = !*flag,
         Value::Number(old) if old.is_f64() => *value = u.arbitrary::<f64>()?.into(),
+        // A negative integer: `number` is unsigned, and the shift makes it fit an `i64`.
         Value::Number(_) if u.ratio(1, 4)? => *value = (-1 - (number(u)? >> 1) as i64).into(),
         Value::Number(_) => *value = number(u)?.into(),
         Value::String(old) if u.ratio(1, 4)? => old.push_str(&text(u)?),
         Value::String(old) => *old = text(u)?,
+
+        // In a container, either change the structure or descend into one element.
         Value::Array(items) if items.is_empty() => items.push(json_value(u, 0)?),
         Value::Array(items) => {
             let index = u.choose_index(items.len())?;

@@ -41,6 +41,7 @@ impl RequestTargets {
         targets
     }
 
+    /// Adds the object that `request` is about to the targets, unless it is already there.
     fn learn(&self, request: &Request) {
         let mut target = RequestTarget::new();
         for (name, value) in params(&mut Value::serialized(request).unwrap_or(Value::Null)) {
@@ -56,6 +57,7 @@ impl RequestTargets {
             };
             target.insert(field, value.clone());
         }
+
         let mut targets = self.0.borrow_mut();
         if targets.len() < MAX_TARGETS && !targets.contains(&target) {
             targets.push(target);
@@ -65,12 +67,14 @@ impl RequestTargets {
     /// Returns `request` aimed at the target that `selector` picks, and at the member `member`. The
     /// selector 255 leaves the request as it is.
     pub(super) fn aim(&self, request: &Request, selector: u8, member: &str) -> Request {
-        let Some(mut encoded) = Value::serialized(request)
-            .ok()
-            .filter(|_| selector < u8::MAX)
-        else {
+        if selector == u8::MAX {
+            return request.clone();
+        }
+        let Ok(mut encoded) = Value::serialized(request) else {
             return request.clone();
         };
+
+        // A target suits the request if both have the same kind of identifier, such as a topic.
         let names: Vec<String> = params(&mut encoded).map(|(name, _)| name.into()).collect();
         let targets = self.0.borrow();
         let is_suitable = |target: &&RequestTarget| {
@@ -83,21 +87,19 @@ impl RequestTargets {
         let target = suitable.get(usize::from(selector) % suitable.len().max(1));
 
         for (name, value) in params(&mut encoded) {
-            match (
-                name,
-                target.and_then(|target| target.get(name)),
-                &mut *value,
-            ) {
+            let known = target.and_then(|target| target.get(name));
+            match (name, known, &mut *value) {
                 ("member" | "to", ..) => *value = member.into(),
                 // The first proposals of a community.
                 ("proposal", ..) => *value = alloc::format!("{}", selector % 4).into(),
-                // These are rarely valid by chance, and keep a request from reaching the other
-                // member.
+                // These are rarely valid by chance, and an invalid one keeps the request from
+                // reaching the other member. Half of the selectors therefore clear them.
                 ("ttl_ms" | "expires_at" | "timeout_ms" | "cursor", ..) if selector < 128 => {
                     *value = Value::Null;
                 }
                 ("key", Some(Value::Text(prefix)), Value::Text(key)) => {
-                    // The application may read only this very key.
+                    // The target has a key or a prefix. The application may read only that very
+                    // key, so use it unchanged for about half of the requests.
                     if !prefix.is_empty() && key.len().is_multiple_of(2) {
                         key.clear();
                     }
@@ -116,6 +118,7 @@ impl RequestTargets {
                 (_, None, _) => {}
             }
         }
+
         encoded.deserialized().unwrap_or_else(|_| request.clone())
     }
 }
