@@ -5,6 +5,7 @@ use core::time::Duration;
 use futures_util::FutureExt;
 
 use super::request::output;
+use super::subscription::Decoder;
 use super::{Bot, Subscription, millis};
 use crate::api::{self, Error, Event, NamedBot};
 
@@ -73,15 +74,13 @@ impl Bot {
             key: request.key.clone(),
             retention_ms: None,
         };
-        let (result, losses) =
-            self.open(
-                request.into(),
-                output::<api::Claim>,
-                |_, event| match event {
-                    Event::ClaimLost { winner } => Some(Ok(winner)),
-                    _ => None,
-                },
-            );
+
+        let decode_loss: Decoder<Option<NamedBot>> = |_, event| match event {
+            Event::ClaimLost { winner } => Some(Ok(winner)),
+            _ => None,
+        };
+        let (result, losses) = self.open(request.into(), output::<api::Claim>, decode_loss);
+
         let result = result.await?;
         if !result.is_won {
             return Ok(ClaimOutcome::DoneBy(result.winner));
@@ -101,7 +100,8 @@ impl Bot {
     ///
     /// Returns an error if the bot has stopped.
     pub async fn claim_winner(&self, group: &str, key: &str) -> Result<Option<NamedBot>, Error> {
-        let (group, key) = (group.into(), key.into());
+        let group = group.into();
+        let key = key.into();
         self.request(api::GetClaimWinner { group, key }).await
     }
 }

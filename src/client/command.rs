@@ -51,10 +51,9 @@ impl<A, R> Command<A, R> {
     /// Declares a command that learners and voters may call. The name is checked when it is used.
     #[must_use]
     pub const fn new(name: &'static str) -> Self {
-        let (name, help) = (Cow::Borrowed(name), Cow::Borrowed(""));
         Self {
-            name,
-            help,
+            name: Cow::Borrowed(name),
+            help: Cow::Borrowed(""),
             allow: Allow::Members,
             signature: PhantomData,
         }
@@ -117,11 +116,10 @@ impl<A, R> Command<A, R> {
 
 impl<A, R> Clone for Command<A, R> {
     fn clone(&self) -> Self {
-        let (name, help, allow) = (self.name.clone(), self.help.clone(), self.allow.clone());
         Self {
-            name,
-            help,
-            allow,
+            name: self.name.clone(),
+            help: self.help.clone(),
+            allow: self.allow.clone(),
             signature: PhantomData,
         }
     }
@@ -154,21 +152,31 @@ impl Bot {
         F: Fn(NamedBot, A) -> T + Send + Sync + 'static,
         T: Future<Output = Result<R, HandlerError>> + Send + 'static,
     {
-        let (name, help, allow) = (command.name.into(), command.help.into(), command.allow);
-        let request = api::RegisterCommand { name, help, allow }.into();
-        let (bot, handler) = (self.detached(), Arc::new(handler));
+        let request = api::RegisterCommand {
+            name: command.name.into(),
+            help: command.help.into(),
+            allow: command.allow,
+        };
+        // The task below lives as long as the command, and must not keep the bot running.
+        let bot = self.detached();
+        let handler = Arc::new(handler);
         let (registered, mut invocations) = bot.open(
-            request,
+            request.into(),
             output::<api::RegisterCommand>,
             |_, event| match event {
                 Event::Invocation(invocation) => Some(Ok(invocation)),
                 _ => None,
             },
         );
+
         self.spawn(async move {
             while let Some(Ok(invocation)) = invocations.next().await {
-                let (handler, caller) = (handler.clone(), invocation.caller.clone());
-                let (decoder, arguments) = (bot.decoder.clone(), invocation.arguments.clone());
+                let handler = handler.clone();
+                let caller = invocation.caller.clone();
+                let decoder = bot.decoder.clone();
+                let arguments = invocation.arguments.clone();
+                // Decoding and the call of the handler happen inside this future, so that `serve`
+                // also catches their panics.
                 let work = async move {
                     let invalid = |error: Error| error.context("invalid arguments");
                     let running = handler(caller, decoder.decode(&arguments).map_err(invalid)?);
@@ -227,23 +235,26 @@ async fn serve(
     work: BoxFuture<'static, Result<Json, HandlerError>>,
 ) {
     let timeout = Duration::from_millis(invocation.timeout_ms);
-    let outcome = match bot
-        .timeout(timeout, AssertUnwindSafe(work).catch_unwind())
-        .await
-    {
+    let work = AssertUnwindSafe(work).catch_unwind();
+    let outcome = match bot.timeout(timeout, work).await {
         Ok(Ok(outcome)) => outcome.map_err(|error| error.to_string()),
         Ok(Err(panic)) => Err(format!("handler panicked: {}", panic_message(&*panic))),
         // The call has timed out, or the bot has stopped.
         Err(_) => return,
     };
+
     let respond = |outcome: Result<Json, String>| {
-        let (result, error) = outcome.map_or_else(|e| (Json::NULL, Some(e)), |json| (json, None));
+        let (result, error) = match outcome {
+            Ok(result) => (result, None),
+            Err(error) => (Json::NULL, Some(error)),
+        };
         bot.request(api::Respond {
             invocation: invocation.id,
             result,
             error,
         })
     };
+    // If the node refuses the result as too large, respond with that error in its place.
     if let Err(error) = respond(outcome).await
         && error.kind == ErrorKind::TooLarge
     {
@@ -370,7 +381,10 @@ fn decode_member_result<R: DeserializeOwned>(
     else {
         return None;
     };
-    let result = error.map_or_else(|| decode_result(decoder, &from, &result), Err);
+    let result = match error {
+        Some(error) => Err(error),
+        None => decode_result(decoder, &from, &result),
+    };
     Some(Ok((from, result)))
 }
 

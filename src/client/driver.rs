@@ -64,7 +64,8 @@ pub(super) fn dropped() -> Error {
 ///
 /// The [host guide](crate::manual::host) has the complete list of a host's obligations.
 pub struct Driver {
-    // Declared first, so that handles can read the outcome by the time their requests are dropped.
+    // Fields are dropped in order. A handle whose request is dropped reads the outcome to learn
+    // why, so this comes first.
     closed: oneshot::Sender<Result<(), Error>>,
     messages: UnboundedReceiver<DriverMessage>,
     replies: BTreeMap<RequestId, Reply>,
@@ -112,6 +113,7 @@ impl Driver {
         mut submit: impl FnMut(Request) -> RequestId,
     ) -> Poll<()> {
         while let Poll::Ready(Some(())) = self.tasks.poll_next_unpin(cx) {}
+
         let mut progress = Poll::Pending;
         for _ in 0..MAX_BATCH {
             let Poll::Ready(Some(message)) = self.messages.poll_next_unpin(cx) else {
@@ -129,29 +131,14 @@ impl Driver {
         message: DriverMessage,
     ) {
         match message {
-            DriverMessage::Request(submission) => {
-                let Submission {
-                    request,
-                    id: slot,
-                    reply,
-                    events,
-                } = *submission;
-                if request.is_subscription() && events.is_none() {
-                    let message = format!("`{}` opens a subscription", request.name());
-                    let error = Error::new(ErrorKind::InvalidArgument, message);
-                    let _ = reply.send(Err(error.with_hint("use `Bot::subscribe`")));
-                    return;
-                }
-                let events = events.filter(|_| request.is_subscription());
-                let id = *slot.get_or_init(|| submit(request));
-                self.replies.insert(id, reply);
-                self.subscribers.extend(events.map(|events| (id, events)));
-            }
+            DriverMessage::Request(submission) => self.handle_request(submit, *submission),
             DriverMessage::Cancel(id) => {
-                if let Some(&request) = id.get()
-                    && (self.subscribers.remove(&request).is_some()
-                        || self.replies.contains_key(&request))
-                {
+                // A request without an id never reached the node.
+                let Some(&request) = id.get() else {
+                    return;
+                };
+                let was_subscribed = self.subscribers.remove(&request).is_some();
+                if was_subscribed || self.replies.contains_key(&request) {
                     submit(api::Cancel { request }.into());
                 }
             }
@@ -162,6 +149,36 @@ impl Driver {
             DriverMessage::Stop => {
                 submit(api::Stop {}.into());
             }
+        }
+    }
+
+    /// Passes a request to the node, and keeps the channels for its response and its events.
+    fn handle_request(
+        &mut self,
+        submit: impl FnOnce(Request) -> RequestId,
+        submission: Submission,
+    ) {
+        let Submission {
+            request,
+            id: slot,
+            reply,
+            events,
+        } = submission;
+
+        // Nobody could read the events of a subscription that was sent without a stream.
+        if request.is_subscription() && events.is_none() {
+            let message = format!("`{}` opens a subscription", request.name());
+            let error = Error::new(ErrorKind::InvalidArgument, message);
+            let _ = reply.send(Err(error.with_hint("use `Bot::subscribe`")));
+            return;
+        }
+        // Conversely, a plain request has no events. Dropping the sender ends its stream at once.
+        let events = events.filter(|_| request.is_subscription());
+
+        let id = *slot.get_or_init(|| submit(request));
+        self.replies.insert(id, reply);
+        if let Some(events) = events {
+            self.subscribers.insert(id, events);
         }
     }
 

@@ -78,6 +78,7 @@ impl Bot {
         loop {
             let mut pause = PAUSE;
             if let Some(mut claim) = self.acquire_hold(name, lease).await? {
+                // This future ends when a renewal fails or the bot stops.
                 let renewals = pin!(async {
                     while self.sleep(lease / 3).await.is_ok() && self.renew_hold(name).await {}
                 });
@@ -88,6 +89,7 @@ impl Bot {
                     Either::Right((Ok(result), _)) => return Ok(result),
                     Either::Right((Err(error), _)) => warn!(name, %error, "a held task has failed"),
                 }
+
                 pause = backoff.pause_after_run(self.now().await?.instant);
             }
 
@@ -98,6 +100,7 @@ impl Bot {
         }
     }
 
+    /// Waits until this bot has won the claim. Returns `None` if it has to bid again.
     async fn acquire_hold(&self, name: &str, lease: Duration) -> Result<Option<ClaimGuard>, Error> {
         let request = api::Claim {
             group: GROUP.into(),
@@ -106,7 +109,8 @@ impl Bot {
             needs_renewal: true,
         };
         match self.request_claim(request).await? {
-            // The claim may have been won, and lost again, while the application was frozen.
+            // The claim may have been won, and lost again, while the application was frozen. A
+            // renewal confirms that it is still held.
             ClaimOutcome::Won(claim) => Ok(self.renew_hold(name).await.then_some(claim)),
             ClaimOutcome::DoneBy(member) => {
                 warn!(name, %member, "a member blocks a hold by completing its claim");
@@ -116,7 +120,8 @@ impl Bot {
     }
 
     async fn renew_hold(&self, name: &str) -> bool {
-        let (group, key) = (GROUP.into(), name.into());
+        let group = GROUP.into();
+        let key = name.into();
         matches!(self.request(api::RenewClaim { group, key }).await, Ok(true))
     }
 }

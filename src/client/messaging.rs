@@ -8,6 +8,7 @@ use futures_util::future::BoxFuture;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use super::decoding::ValueDecoder;
 use super::{Bot, MemberRef, Pending, Subscription, millis};
 use crate::api::{self, Error, ErrorKind, Event, Json, Message, Post};
 
@@ -53,25 +54,9 @@ impl Bot {
     /// the wrong type is reported as an error, and stays unacknowledged. To receive messages of any
     /// type, use [`Json`] as `T`.
     pub fn inbox<T: DeserializeOwned>(&self) -> Subscription<Message<T>> {
-        self.stream(api::Inbox {}, |decoder, event| {
-            let Event::Message(Message {
-                id,
-                from,
-                body,
-                sent_at,
-            }) = event
-            else {
-                return None;
-            };
-            Some(match decoder.decode(&body) {
-                Ok(body) => Ok(Message {
-                    id,
-                    from,
-                    body,
-                    sent_at,
-                }),
-                Err(error) => Err(error.context(format!("invalid message {id} from {from}"))),
-            })
+        self.stream(api::Inbox {}, |decoder, event| match event {
+            Event::Message(message) => Some(decode_message(decoder, message)),
+            _ => None,
         })
     }
 
@@ -81,6 +66,26 @@ impl Bot {
             message: message.id.clone(),
         })
     }
+}
+
+fn decode_message<T: DeserializeOwned>(
+    decoder: &ValueDecoder,
+    message: Message<Json>,
+) -> Result<Message<T>, Error> {
+    let Message {
+        id,
+        from,
+        body,
+        sent_at,
+    } = message;
+    let context = |error: Error| error.context(format!("invalid message {id} from {from}"));
+    let body = decoder.decode(&body).map_err(context)?;
+    Ok(Message {
+        id,
+        from,
+        body,
+        sent_at,
+    })
 }
 
 /// A broadcast channel to the members that are online. Created by [`Bot::topic`].
@@ -115,37 +120,40 @@ impl<T: DeserializeOwned> Topic<T> {
     /// An [`ErrorKind::PostGap`] error takes the place of posts that this bot has missed, which may
     /// have had any topic. The stream continues after it.
     pub fn subscribe(&self) -> Subscription<Post<T>> {
-        self.bot.stream(
-            api::Subscribe {
-                topic: self.name.clone(),
-            },
-            |decoder, event| match event {
-                Event::Post(Post {
-                    id,
-                    from,
-                    topic,
-                    body,
-                    sent_at,
-                }) => Some(match decoder.decode(&body) {
-                    Ok(body) => Ok(Post {
-                        id,
-                        from,
-                        topic,
-                        body,
-                        sent_at,
-                    }),
-                    Err(error) => {
-                        Err(error.context(format!("invalid post on {topic:?} by {from}")))
-                    }
-                }),
-                Event::PostGap { from, count } => Some(Err(Error::new(
-                    ErrorKind::PostGap,
-                    format!("missed {count} posts by {from}"),
-                ))),
-                _ => None,
-            },
-        )
+        let request = api::Subscribe {
+            topic: self.name.clone(),
+        };
+        self.bot.stream(request, |decoder, event| match event {
+            Event::Post(post) => Some(decode_post(decoder, post)),
+            Event::PostGap { from, count } => {
+                let message = format!("missed {count} posts by {from}");
+                Some(Err(Error::new(ErrorKind::PostGap, message)))
+            }
+            _ => None,
+        })
     }
+}
+
+fn decode_post<T: DeserializeOwned>(
+    decoder: &ValueDecoder,
+    post: Post<Json>,
+) -> Result<Post<T>, Error> {
+    let Post {
+        id,
+        from,
+        topic,
+        body,
+        sent_at,
+    } = post;
+    let context = |error: Error| error.context(format!("invalid post on {topic:?} by {from}"));
+    let body = decoder.decode(&body).map_err(context)?;
+    Ok(Post {
+        id,
+        from,
+        topic,
+        body,
+        sent_at,
+    })
 }
 
 impl<T> Clone for Topic<T> {

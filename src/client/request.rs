@@ -92,7 +92,7 @@ impl<T> fmt::Debug for Pending<T> {
 impl Bot {
     /// Sends a request, and returns the future of its response.
     pub(super) fn submit<T>(&self, request: Request, extract: Extractor<T>) -> Pending<T> {
-        // Without a stream to receive its events, a subscription is cancelled by the driver.
+        // There is no queue for events, so the driver refuses a request that opens a subscription.
         let (mut pending, cancel) = self.enqueue(request, None, extract);
         pending.cancel = Some(cancel);
         pending
@@ -107,10 +107,8 @@ impl Bot {
     ) -> (Pending<R>, Subscription<T>) {
         let queue = Arc::new(EventQueue::default());
         let (pending, cancel) = self.enqueue(request, Some(&queue), extract);
-        (
-            pending,
-            Subscription::new(queue, cancel, decode, self.decoder.clone()),
-        )
+        let events = Subscription::new(queue, cancel, decode, self.decoder.clone());
+        (pending, events)
     }
 
     /// Opens a subscription that reports a failed request, and dropped events, as errors.
@@ -119,6 +117,8 @@ impl Bot {
         events.with_errors(opened)
     }
 
+    /// Sends a request to the driver. Returns the future of its response, and the guard that
+    /// cancels it, which the caller gives to that future or to a subscription.
     fn enqueue<T>(
         &self,
         request: Request,
@@ -133,20 +133,19 @@ impl Bot {
             reply,
             events: queue.map(EventQueue::sender),
         })));
+
         let cancel = CancelOnDrop {
             bot: self.clone(),
             id,
             is_finished: false.into(),
         };
-        (
-            Pending {
-                response,
-                extract,
-                bot: self.detached(),
-                cancel: None,
-            },
-            cancel,
-        )
+        let pending = Pending {
+            response,
+            extract,
+            bot: self.detached(),
+            cancel: None,
+        };
+        (pending, cancel)
     }
 
     /// Returns the error for a request that the driver has dropped.

@@ -171,6 +171,7 @@ impl<T> Stream for Subscription<T> {
     type Item = Result<T, Error>;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        // The response comes first, so that a refusal is reported instead of an empty stream.
         if let Some(opened) = &mut self.opened {
             let result = ready!(Pin::new(opened).poll(cx));
             self.opened = None;
@@ -178,6 +179,7 @@ impl<T> Stream for Subscription<T> {
                 return Poll::Ready(Some(Err(error)));
             }
         }
+
         while let Some(event) = ready!(self.queue.poll_pop(cx)) {
             let item = match event {
                 Event::Lagged { count } if self.reports_errors => {
@@ -190,6 +192,8 @@ impl<T> Stream for Subscription<T> {
                 return Poll::Ready(item);
             }
         }
+
+        // The driver has closed the queue, so there is no subscription left to cancel.
         self.cancel.finish();
         self.is_terminated = true;
         Poll::Ready(None)

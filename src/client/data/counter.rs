@@ -107,17 +107,14 @@ impl Counter {
 
     /// Subscribes to changes of the counters whose keys start with `prefix`.
     pub fn watch(&self, prefix: &str) -> Subscription<CounterChange> {
-        let (namespace, kind) = (self.name.clone(), MergeKind::Counter);
-        self.bot.stream(
-            api::Watch {
-                namespace,
-                kind,
-                prefix: prefix.into(),
-            },
-            |_, event| match event {
-                Event::CounterChanged(change) => Some(Ok(change)),
-                _ => None,
-            },
-        )
+        let request = api::Watch {
+            namespace: self.name.clone(),
+            kind: MergeKind::Counter,
+            prefix: prefix.into(),
+        };
+        self.bot.stream(request, |_, event| match event {
+            Event::CounterChanged(change) => Some(Ok(change)),
+            _ => None,
+        })
     }
 }

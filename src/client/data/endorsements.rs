@@ -63,11 +63,10 @@ impl<T: DeserializeOwned + 'static> Endorsements<T> {
     ///
     /// Returns [`InvalidValue`](api::ErrorKind::InvalidValue) if the value is not a `T`.
     pub async fn get(&self, key: &str) -> Result<Option<EndorsedEntry<T>>, Error> {
-        let (namespace, threshold) = (self.values.name.clone(), self.threshold);
         let request = api::GetEndorsed {
-            namespace,
+            namespace: self.values.name.clone(),
             key: key.into(),
-            threshold,
+            threshold: self.threshold,
         };
         self.values
             .bot
@@ -89,10 +88,9 @@ impl<T: DeserializeOwned + 'static> Endorsements<T> {
 
     /// Subscribes to changes of the endorsed values whose keys start with `prefix`.
     pub fn watch(&self, prefix: &str) -> Subscription<EndorsementChange<T>> {
-        let (namespace, threshold) = (self.values.name.clone(), self.threshold);
         let request = api::WatchEndorsed {
-            namespace,
-            threshold,
+            namespace: self.values.name.clone(),
+            threshold: self.threshold,
             prefix: prefix.into(),
         };
         self.values.bot.stream(request, |decoder, event| {

@@ -164,7 +164,8 @@ impl<T: DeserializeOwned + 'static> Log<T> {
     }
 
     fn scan_in_order(&self, newest_first: bool) -> ScanStream<LogRecord<T>> {
-        let (namespace, scope) = (self.name.clone(), self.scope.clone());
+        let namespace = self.name.clone();
+        let scope = self.scope.clone();
         let request = move |cursor| api::ScanRecords {
             namespace: namespace.clone(),
             scope: scope.clone(),
@@ -195,7 +196,8 @@ fn decode_record<T: DeserializeOwned>(
     decoder: &ValueDecoder,
     record: LogRecord,
 ) -> Result<LogRecord<T>, Error> {
-    let (id, author) = (record.id, record.author);
+    let id = record.id;
+    let author = record.author;
     let context = |error: Error| error.context(format!("invalid record {id:?} by {author}"));
     Ok(LogRecord {
         value: decoder.decode(&record.value).map_err(context)?,

@@ -69,10 +69,9 @@ impl<T> Values<T> {
     }
 
     fn delete(&self, key: &str) -> Pending<bool> {
-        let (namespace, kind) = (self.name.clone(), self.kind);
         self.bot.request(api::Delete {
-            namespace,
-            kind,
+            namespace: self.name.clone(),
+            kind: self.kind,
             key: key.into(),
         })
     }
@@ -111,7 +110,8 @@ impl<T: Serialize> Values<T> {
         &self,
         entries: impl IntoIterator<Item = (impl Into<String>, T)>,
     ) -> Result<BatchReport, Error> {
-        let (mut entries, mut report) = (entries.into_iter().peekable(), BatchReport::default());
+        let mut entries = entries.into_iter().peekable();
+        let mut report = BatchReport::default();
         while entries.peek().is_some() {
             let mut batch = api::PutBatch::new(&self.name, Vec::new()).with_kind(self.kind);
             for (key, value) in entries.by_ref().take(BATCH_LEN) {
@@ -127,6 +127,7 @@ impl<T: Serialize> Values<T> {
                     Err(error) => report.rejected.push(api::RejectedEntry { key, error }),
                 }
             }
+
             let part = self.bot.request(batch).await?;
             report.written += part.written;
             report.rejected.extend(part.rejected);
@@ -144,7 +145,8 @@ impl<T: DeserializeOwned + 'static> Values<T> {
     }
 
     fn scan(&self, prefix: &str) -> ScanStream<Entry<T>> {
-        let (entries, decoder) = (self.raw_scan(prefix), self.bot.decoder.clone());
+        let entries = self.raw_scan(prefix);
+        let decoder = self.bot.decoder.clone();
         ScanStream(
             entries
                 .map(move |entry| decode_entry(&decoder, entry?))
@@ -153,63 +155,27 @@ impl<T: DeserializeOwned + 'static> Values<T> {
     }
 
     fn watch(&self, prefix: &str) -> Subscription<ValueChange<T>> {
-        let (namespace, kind) = (self.name.clone(), self.kind);
-        self.bot.stream(
-            api::Watch {
-                namespace,
-                kind,
-                prefix: prefix.into(),
-            },
-            |decoder, event| {
-                let Event::Changed(ValueChange {
-                    key,
-                    entry,
-                    author,
-                    written_at,
-                    cause,
-                }) = event
-                else {
-                    return None;
-                };
-                let entry = entry.map(|entry| decode_entry(decoder, entry)).transpose();
-                Some(entry.map(|entry| ValueChange {
-                    key,
-                    entry,
-                    author,
-                    written_at,
-                    cause,
-                }))
-            },
-        )
+        let request = api::Watch {
+            namespace: self.name.clone(),
+            kind: self.kind,
+            prefix: prefix.into(),
+        };
+        self.bot.stream(request, |decoder, event| match event {
+            Event::Changed(change) => Some(decode_change(decoder, change)),
+            _ => None,
+        })
     }
 
     async fn history(&self, key: &str) -> Result<Vec<Result<Revision<T>, Error>>, Error> {
-        let (namespace, kind) = (self.name.clone(), self.kind);
         let request = api::History {
-            namespace,
-            kind,
+            namespace: self.name.clone(),
+            kind: self.kind,
             key: key.into(),
             author: None,
         };
-        let decode = |Revision {
-                          author,
-                          written_at,
-                          entry,
-                      }| {
-            let entry = entry.map(|entry| decode_entry(&self.bot.decoder, entry));
-            Ok(Revision {
-                author,
-                written_at,
-                entry: entry.transpose()?,
-            })
-        };
-        Ok(self
-            .bot
-            .request(request)
-            .await?
-            .into_iter()
-            .map(decode)
-            .collect())
+        let revisions = self.bot.request(request).await?;
+        let decode = |revision| decode_revision(&self.bot.decoder, revision);
+        Ok(revisions.into_iter().map(decode).collect())
     }
 }
 
@@ -238,6 +204,32 @@ fn decode_entry<T: DeserializeOwned>(
         author,
         written_at,
         expires_at,
+    })
+}
+
+fn decode_change<T: DeserializeOwned>(
+    decoder: &ValueDecoder,
+    change: ValueChange<Json>,
+) -> Result<ValueChange<T>, Error> {
+    let entry = change.entry.map(|entry| decode_entry(decoder, entry));
+    Ok(ValueChange {
+        key: change.key,
+        entry: entry.transpose()?,
+        author: change.author,
+        written_at: change.written_at,
+        cause: change.cause,
+    })
+}
+
+fn decode_revision<T: DeserializeOwned>(
+    decoder: &ValueDecoder,
+    revision: Revision<Json>,
+) -> Result<Revision<T>, Error> {
+    let entry = revision.entry.map(|entry| decode_entry(decoder, entry));
+    Ok(Revision {
+        author: revision.author,
+        written_at: revision.written_at,
+        entry: entry.transpose()?,
     })
 }
 
@@ -398,8 +390,10 @@ impl<T: DeserializeOwned + 'static> PerAuthor<T> {
 
     /// Returns the values of all members under `key`, ordered by their ids.
     pub fn get_all(&self, key: &str) -> ScanStream<Entry<T>> {
-        let (entries, key) = (self.0.raw_scan(key), key.to_owned());
-        // The key itself sorts before all longer keys with that prefix.
+        let entries = self.0.raw_scan(key);
+        let key = key.to_owned();
+        // A scan also returns the longer keys with this prefix. They sort after the key itself, so
+        // stop at the first of them.
         let entries = entries.take_while(move |entry| {
             core::future::ready(!matches!(entry, Ok(entry) if entry.key != key))
         });

@@ -20,17 +20,19 @@ where
     I: Send + 'static,
 {
     let bot = bot.clone();
-    // The state is the cursor of the next page, or `None` after the last page.
+    // The state is `Some` of the next request's cursor, or `None` after the last page or an error.
+    // The first request has no cursor, hence `Some(None)`.
     let pages = stream::unfold(Some(None), move |cursor| {
         let page = cursor.map(|cursor| bot.request(request(cursor)));
         async move {
-            Some(match page?.await {
+            let (items, next_state) = match page?.await {
                 Ok(page) => (
                     page.items.into_iter().map(Ok).collect(),
                     page.next.map(Some),
                 ),
                 Err(error) => (vec![Err(error)], None),
-            })
+            };
+            Some((items, next_state))
         }
     });
     pages.flat_map(stream::iter).fuse().boxed()
