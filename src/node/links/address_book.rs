@@ -45,11 +45,14 @@ impl AddressBook {
         let (Some(info), Some(entry)) = (heads.info(&member), heads.get(&member)) else {
             return false;
         };
-        let (version, addresses) = (entry.head.version(), info.endpoints.iter().collect());
+        let version = entry.head.version();
+        let addresses = info.endpoints.iter().collect();
+
         let is_new = match self.0.get(&member) {
             None => !AddressList::is_empty(&addresses),
-            // After a restart of this bot, a third member can replay an older HEAD. The author
-            // itself can have gone back to a lower version, by losing its storage.
+            // HEADs are not stored, so after a restart of this bot a third member could replay an
+            // old HEAD with obsolete addresses. A HEAD that is not newer counts only if it came
+            // from its author, which may have lost its storage and gone back to a lower version.
             Some((stored, old)) => {
                 *old != addresses && (*stored < version || entry.via == Some(member))
             }
@@ -86,7 +89,8 @@ impl AddressBook {
         version: HeadVersion,
         addresses: AddressList,
     ) {
-        let (key, body) = (item_key(&member), encode(member, version, &addresses));
+        let key = item_key(&member);
+        let body = encode(member, version, &addresses);
         let value = storage::encode_item(&cx.machines.local_id(), &key, &body);
         cx.outbox.persist(key, value);
         self.0.insert(member, (version, addresses));

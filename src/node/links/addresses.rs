@@ -32,6 +32,8 @@ impl Links {
             .filter(|one| !unsupported.contains(&one.address))
             .map(|one| PoolId::of_address(&one.address))
             .collect();
+
+        // Voters also draw from a pool of voters, so that learners cannot separate them.
         let machines = &*cx.machines;
         if !pools.is_empty() && machines.may_vote(peer) && machines.may_vote(&machines.local_id()) {
             pools.insert(PoolId::Voters);
@@ -45,12 +47,15 @@ impl Links {
         let given: AddressList = (self.restricted.given_addresses(peer))
             .chain(cx.settings.addresses_of(peer))
             .collect();
+
+        // Addresses that other bots have supplied are untrusted, and come after the owner's.
         let signed = self.address_book.get(peer);
         let untrusted: AddressList = (signed.into_iter())
             .chain(self.restricted.fallback_addresses(peer))
             .flat_map(AddressList::iter)
             .filter(|address| !given.iter().any(|other| other == *address))
             .collect();
+
         [(given, false), (untrusted, true)]
             .iter()
             .flat_map(|(addresses, is_untrusted)| {
@@ -71,17 +76,23 @@ impl Links {
     ) -> Vec<DialAddress> {
         let mut addresses = self.known_addresses(cx, peer);
         if let Some(history) = self.dial_history.get_mut(peer) {
-            // Forgetting the addresses that have changed bounds the history.
+            // Forget the addresses that the peer no longer has, so that the history stays bounded.
             let is_known = |address: &String| addresses.iter().any(|one| one.address == *address);
             history.unsupported.retain(is_known);
             history.suspects.retain(is_known);
-            // The dial of a pinned peer proceeds in any case, so that the owner learns of the cause.
+
+            // A pinned peer is dialled even if the host supports none of its addresses, so that the
+            // owner learns why there is no link.
             omit_unless_all(&mut addresses, &history.unsupported);
-            // N-9.3: a quick answer at a wrong address must not win every race.
+
+            // The host keeps the first stream that opens, so a wrong address that answers quickly
+            // would win every time. Omit those that have failed a handshake, and start over if all
+            // have (N-9.3).
             if !omit_unless_all(&mut addresses, &history.suspects) {
                 history.suspects.clear();
             }
         }
+
         if let Some(entry) = self.table.get_mut(link) {
             entry.addresses = addresses.iter().map(|one| one.address.clone()).collect();
         }
@@ -115,13 +126,15 @@ impl Links {
         let end = LinkEnd {
             reason: CloseReason::Unreachable,
             detail: Some(cause),
-            // In a community with several transports this is normal, unless the owner has asked.
+            // This is normal in a community with several transports. It is reported only if the
+            // owner has asked for a link with this peer.
             is_routine: !self.overlay.is_requested(&peer),
         };
         self.remove(cx, link, end);
     }
 
-    /// Returns the peer, or `None` if the link is not being dialled.
+    /// Records that the host supports none of the addresses of this dial. Returns the peer, or
+    /// `None` if the link is not being dialled.
     fn mark_unsupported(&mut self, link: LinkId) -> Option<BotId> {
         let entry = self
             .table
@@ -145,13 +158,16 @@ impl Links {
         reason: &CloseReason,
     ) {
         match reason {
-            // N-9.3: the other addresses are no better, so the next dial includes all.
+            // The addresses that are not suspect have failed too, so the next dial includes the
+            // suspects again (N-9.3).
             CloseReason::Unreachable => {
                 if let Some(history) = self.dial_history.get_mut(&peer) {
                     history.suspects.clear();
                 }
             }
+            // This bot has given up, or the real peer has refused. The address is not at fault.
             CloseReason::Local(_) | CloseReason::Peer { .. } => {}
+            // The stream has opened, but the handshake has failed: another host may have answered.
             _ => {
                 let history = self.dial_history.entry(peer).or_default();
                 history.suspects.extend(entry.address().map(Into::into));

@@ -141,13 +141,16 @@ impl Links {
         if self.is_client_only() {
             return Err(AcceptError::ClientOnly);
         }
+
         if self.table.pending_handshakes() >= self.limits.max_pending_handshakes
             && let Some(oldest) = self.table.oldest_pending_handshake()
         {
             debug!(link = ?oldest, "evicting pending handshake");
             self.terminate(cx, oldest, CloseReason::Local(CloseCode::Full));
         }
-        let (config, now) = (self.handshakes.config.clone(), cx.now.instant);
+
+        let config = self.handshakes.config.clone();
+        let now = cx.now.instant;
         let seed = *self.random.secret();
         let link = Link::accept(config, now, seed, binding);
         let stage = LinkStage::Connected(link);
@@ -164,10 +167,12 @@ impl Links {
         if entry.link().and_then(Link::pending_connect) == Some(LinkKind::Restricted) {
             entry.restricted = Some(RestrictedLink::new(now));
         }
+
         let Some(link) = entry.link_mut() else {
             return;
         };
-        // L-17: check the rate limit before the key exchange and the signature.
+        // CONNECT+ACK costs a key exchange and a signature, and the client has not authenticated
+        // yet. The rate limit is therefore checked first (L-17).
         let answered = if self.handshakes.limiter.try_consume(now) {
             link.send_connect_ack()
         } else {
@@ -175,6 +180,7 @@ impl Links {
             link.refuse(now, CloseCode::Full, HANDSHAKE_RETRY_AFTER)
         };
         invariant!(answered.is_ok(), "the link has no CONNECT to answer");
+
         if let Some(reason) = link.close_reason() {
             self.terminate(cx, id, reason);
         }
@@ -184,14 +190,16 @@ impl Links {
     pub(super) fn send_verdict(&mut self, cx: &mut LinkContext<'_>, id: LinkId) {
         let now = cx.now.instant;
         if let Some(entry) = self.table.get_mut(id) {
-            // L-5: a valid signature does not prove that the key has prime order. Members' keys are
-            // known to, so only other keys are checked before they are reported as ids.
+            // A bot id must be a key of prime order, which a valid signature does not prove (L-5).
+            // The keys of members were checked when they were added. Any other key is checked here,
+            // and leaves the link without a peer if it is invalid.
             let is_valid_id =
                 |peer: &BotId| cx.is_member(peer) || BotId::from_bytes(*peer.as_bytes()).is_ok();
             let proof = entry.link().and_then(Link::peer);
             entry.authenticated = proof.map(|proof| proof.peer).filter(is_valid_id);
         }
         self.restrict_if_across_branches(cx, id);
+
         match self.decide_admission(cx, id) {
             AdmissionDecision::Admit { replaces } => {
                 if let Some(old) = replaces {
@@ -205,7 +213,8 @@ impl Links {
                 }
             }
             AdmissionDecision::Refuse(code, retry_after) => {
-                // L-56: the existing link may be dead, so probe it.
+                // The peer may be dialling because the existing link is dead. Probe that link, so
+                // that a dead one is closed and a later dial can succeed (L-56).
                 if code == CloseCode::AlreadyConnected {
                     self.table.probe_duplicate(now, id);
                 }
@@ -219,7 +228,10 @@ impl Links {
         }
     }
 
-    /// L-23 gives the order of the checks: membership, penalty, challenge reuse, duplicate link.
+    /// Decides whether the authenticated client of the link `id` is admitted.
+    ///
+    /// The checks are in the order that L-23 prescribes: membership, penalty, challenge reuse and
+    /// duplicate link.
     fn decide_admission(&mut self, cx: &mut LinkContext<'_>, id: LinkId) -> AdmissionDecision {
         let Some(link) = self.table.get(id).and_then(LinkEntry::link) else {
             return AdmissionDecision::Drop(PeerError::BadFrame);
@@ -227,34 +239,43 @@ impl Links {
         let Some(proof) = link.peer() else {
             return AdmissionDecision::Drop(PeerError::BadFrame);
         };
+        // The entry has no peer if `send_verdict` has found that the key is no valid id.
         let Some(peer) = self.table.get(id).and_then(LinkEntry::peer) else {
             return AdmissionDecision::Refuse(CloseCode::UnknownMember, Duration::ZERO);
         };
+
+        // The client of a restricted link need not be a member, but competes for a slot.
         let credentials = proof.params.credentials.clone();
-        if self
+        let is_restricted = self
             .table
             .get(id)
-            .is_some_and(|entry| entry.restricted.is_some())
-        {
+            .is_some_and(|entry| entry.restricted.is_some());
+        if is_restricted {
             return self.decide_restricted_admission(cx, id, peer, &credentials);
         }
+
         if !cx.is_member(&peer) {
             return AdmissionDecision::Refuse(CloseCode::UnknownMember, Duration::ZERO);
         }
+
         // L-61: a member that relayed a forged signature is refused until its penalty ends.
         if let Some(remaining) = self.table.penalties.remaining(cx.now.instant, &peer) {
             return AdmissionDecision::Refuse(CloseCode::Full, remaining);
         }
+
         // L-24: a member must not reuse a challenge string.
         let seen = &mut self.handshakes.received_challenges;
         if !seen.insert(peer, &proof.challenge) {
             return AdmissionDecision::Drop(PeerError::BadChallenge);
         }
-        // L-55: the process that has the link keeps it, and both are told.
+
+        // If two live processes use the peer's key, the one that already has a link keeps it. Both
+        // are told, so that they can warn their owner (L-55).
         if let Some(first) = self.link_of_first_process(id) {
             cx.machines.heads.report_second_process(cx.now, first);
             return AdmissionDecision::Refuse(CloseCode::SecondProcess, Duration::ZERO);
         }
+
         match self.table.find_duplicate(id, peer) {
             // L-54: of two links in opposite directions, the one dialled by the lower id stays.
             Some((old, Side::Client)) if peer < cx.machines.local_id() => {
@@ -290,15 +311,20 @@ impl Links {
 
     /// Handles a completed handshake on either side.
     pub(super) fn on_open(&mut self, cx: &mut LinkContext<'_>, id: LinkId) {
+        // Even a link that was requested as a member link may have to be restricted.
         let is_across_branches = self.restrict_if_across_branches(cx, id);
         self.restrict_if_outdated(cx, id);
+
         let Some(entry) = self.table.get_mut(id) else {
             return;
         };
         let Some((link, proof)) = entry.link().and_then(|link| Some((link, link.peer()?))) else {
             return;
         };
-        let (peer, side, round_trip) = (proof.peer, proof.side, link.round_trip());
+
+        let peer = proof.peer;
+        let side = proof.side;
+        let round_trip = link.round_trip();
         info!(link = ?id, %peer, kind = ?proof.kind, ?side, "link open");
         let event = Event::LinkUp {
             link: id,
@@ -313,15 +339,20 @@ impl Links {
             channel_bound: proof.channel_bound,
             params: proof.params.clone(),
         };
+
+        // Record which branch of the ledger the peer has announced in its handshake (L-60).
         if let (Some(membership), Some(branch)) =
             (&mut cx.machines.membership, branch_of(&proof.params))
         {
             membership.handle_branch(cx.now, peer, branch);
         }
+
         entry.opened_at = Some(cx.now.instant);
         entry.authenticated = Some(peer);
         let is_member_link = entry.is_member_link();
         self.handshakes.completed += 1;
+
+        // All state machines use a member link, but only membership uses a restricted one.
         let link = OpenLink {
             id,
             peer,
@@ -336,21 +367,24 @@ impl Links {
             cx.machines.handle_restricted_link_up(cx.now, &link);
             self.send_fallbacks(cx, id);
         }
+
+        // A link across branches carries no data, so the overlay has to draw another target in
+        // place of this peer (M-65).
         if is_across_branches {
             self.update_candidate(cx, peer);
         }
+
         cx.outbox.notify(event);
     }
 
     /// Returns `true` if the link `id` is between two branches, and makes it restricted (M-65).
     fn restrict_if_across_branches(&mut self, cx: &LinkContext<'_>, id: LinkId) -> bool {
-        let Some(entry) = self
-            .table
-            .get_mut(id)
-            .filter(|entry| crosses_branches(cx, entry))
-        else {
+        let Some(entry) = self.table.get_mut(id) else {
             return false;
         };
+        if !crosses_branches(cx, entry) {
+            return false;
+        }
         entry
             .restricted
             .get_or_insert_with(|| RestrictedLink::new(cx.now.instant));
@@ -360,11 +394,15 @@ impl Links {
     /// Closes the other member links with `peer`, now that the link `id` has opened with this bot
     /// on `side` (L-54).
     fn close_duplicates(&mut self, cx: &mut LinkContext<'_>, id: LinkId, peer: BotId, side: Side) {
-        // Only a dial of the lower id can open while there is another open link, which it replaces.
+        // While one link is open, a second one is admitted only if the lower id has dialled it. The
+        // new link has therefore won the tie-break, and replaces the old one.
         if let Some((loser, _)) = self.table.find_duplicate(id, peer) {
             self.close(cx, loser, CloseCode::Replaced);
         }
-        // The peer may already have admitted such a dial, and closed this link in its favour.
+
+        // Abandon this bot's unfinished dials to the peer, except one that would win the tie-break
+        // and has begun its handshake. The peer may already have admitted that dial, and closed the
+        // new link in its favour.
         let local_id = cx.machines.local_id();
         let may_win =
             |dial: &LinkEntry| side == Side::Server && local_id < peer && dial.link().is_some();

@@ -18,8 +18,11 @@ pub(super) fn branch_of(params: &PeerParams) -> Option<Checkpoint> {
 pub(super) fn crosses_branches(cx: &LinkContext<'_>, entry: &LinkEntry) -> bool {
     let proof = entry.link().and_then(Link::peer);
     let theirs = proof.and_then(|proof| branch_of(&proof.params));
-    let both = theirs.zip(cx.machines.ledger());
-    both.is_some_and(|(theirs, ledger)| theirs.id != ledger.branch().id)
+    match (theirs, cx.machines.ledger()) {
+        (Some(theirs), Some(ledger)) => theirs.id != ledger.branch().id,
+        // A bot without a ledger has no branch yet.
+        _ => false,
+    }
 }
 
 impl Links {
@@ -40,13 +43,18 @@ impl Links {
             return;
         }
         self.handshakes.announce_branch(branch);
-        // An applicant keeps the link on which it has obtained its first ledger.
+
+        // Every handshake that has begun has announced the previous branch, so those links must
+        // close (M-65). The exception is an applicant, which had no branch: it keeps the restricted
+        // link on which it has obtained its first ledger.
         let is_outdated = |entry: &LinkEntry| {
             entry.link().is_some() && (previous.is_some() || entry.restricted.is_none())
         };
         for id in self.table.ids_where(is_outdated) {
             self.close(cx, id, CloseCode::GoingAway);
         }
+
+        // Members that were on another branch may be on this one, so dial them without delay.
         if previous.is_some() {
             for member in cx.machines.members() {
                 self.overlay.reset_backoff(*member, cx.now.instant);

@@ -20,14 +20,18 @@ impl Links {
     /// Tells the overlay whether `peer` can be drawn, and whether it is a target in any case.
     pub(super) fn update_candidate(&mut self, cx: &LinkContext<'_>, peer: BotId) {
         let is_member = cx.is_member(&peer) && peer != cx.machines.local_id();
-        // M-65: the peer must not occupy a place while its link carries no data.
+
+        // A link across branches carries no data, so its peer must not take up one of the few
+        // places for targets (M-65).
         let is_candidate = is_member && !self.has_link_across_branches(cx, peer);
         let pools = is_candidate.then(|| self.pools_of(cx, &peer));
         self.overlay
             .set_pools(cx.now.instant, peer, pools.unwrap_or_default());
+
         let is_pinned = is_member && cx.settings.is_pinned(&peer);
         self.overlay
             .set_pinned(peer, is_pinned || self.restricted.is_target(&peer));
+
         self.are_targets_stale = true;
     }
 
@@ -40,9 +44,12 @@ impl Links {
     /// Dials the targets that are due, and closes the links that this bot has dialled to former
     /// targets (N-4). Returns `false` if nothing has changed since the previous call.
     pub(in crate::node) fn follow_targets(&mut self, cx: &mut LinkContext<'_>) -> bool {
-        if !core::mem::take(&mut self.are_targets_stale) || self.is_shutting_down {
+        let was_stale = core::mem::take(&mut self.are_targets_stale);
+        if !was_stale || self.is_shutting_down {
             return false;
         }
+
+        // Tell the overlay how far the most advanced link with each peer has come.
         let mut peers = BTreeMap::new();
         for (peer, state) in self.iter().filter_map(|(_, entry)| peer_state(entry)) {
             let best = peers.entry(peer).or_insert(state);
@@ -51,6 +58,7 @@ impl Links {
         for peer in self.overlay.update(cx.now.instant, &peers) {
             self.start_dial(cx, peer);
         }
+
         let is_needless = |entry: &LinkEntry| {
             let is_former_target = |peer| !self.overlay.is_target(&peer);
             entry.is_open() && entry.is_member_link() && entry.dialled.is_some_and(is_former_target)
@@ -69,9 +77,16 @@ impl Links {
         reason: &CloseReason,
     ) {
         let now = cx.now.instant;
+
+        // Only the end of a dial or of an open member link affects the backoff. Any other inbound
+        // link says nothing about whether a dial would succeed.
         let opened_at = entry.opened_at.filter(|_| entry.is_member_link());
-        // Any other inbound link says nothing about a dial.
-        let Some(peer) = entry.dialled.or(opened_at.and(entry.peer())) else {
+        let peer = match entry.dialled {
+            Some(dialled) => Some(dialled),
+            None if opened_at.is_some() => entry.peer(),
+            None => None,
+        };
+        let Some(peer) = peer else {
             return;
         };
         self.are_targets_stale = true;
@@ -79,6 +94,9 @@ impl Links {
         if !is_wanted || self.is_linked(&peer) {
             return;
         }
+
+        // The next dial waits at least for the peer's retry-after (L-58), and for the end of any
+        // penalty that this bot has imposed on it (L-61).
         let retry_after = match reason {
             CloseReason::Peer { retry_after, .. }
             | CloseReason::UnauthenticatedReject { retry_after, .. } => *retry_after,
@@ -88,6 +106,9 @@ impl Links {
         let wait = retry_after.max(penalty.unwrap_or_default());
         let open_for = opened_at.map(|at| now.since(at));
         self.overlay.handle_end(now, peer, open_for, wait);
+
+        // The peer still holds an older link, which may be dead, and has begun to probe it. The
+        // backoff must not delay the next dial beyond the end of that probe (N-9.6).
         if let CloseReason::Peer {
             code: CloseCode::AlreadyConnected,
             ..
@@ -96,6 +117,7 @@ impl Links {
             let probe = PROBE_TIMEOUT + PROBE_MARGIN;
             self.overlay.handle_duplicate(now, peer, now + probe);
         }
+
         if entry.opened_at.is_none() {
             self.note_failed_dial(peer, entry, reason);
         }
@@ -127,6 +149,9 @@ impl Links {
         let (LinkStage::Dialling { .. }, Some(peer)) = (&entry.stage, entry.dialled) else {
             return;
         };
+
+        // Ask for a restricted link if this bot's membership is in doubt at that peer, or if this
+        // bot is outdated and may share nothing but its ledger (M-47, M-68.3).
         let (kind, credentials) = if self.restricted.includes(&peer) || cx.machines.is_outdated() {
             // An applicant presents the hash of its token.
             let membership = cx.machines.membership.as_ref();
@@ -135,16 +160,21 @@ impl Links {
         } else {
             (LinkKind::Member, None)
         };
-        // The peer may have connected while the dial was in progress. L-18: only member links count
-        // as duplicates.
-        if kind == LinkKind::Member && self.is_linked(&peer) {
-            return self.terminate(cx, id, CloseReason::Local(CloseCode::AlreadyConnected));
+
+        // A member link may have become needless or forbidden while the dial was in progress. A
+        // restricted link needs no membership, and is never a duplicate (L-18).
+        if kind == LinkKind::Member {
+            if self.is_linked(&peer) {
+                return self.terminate(cx, id, CloseReason::Local(CloseCode::AlreadyConnected));
+            }
+            // The peer or this bot has been removed (M-46).
+            if !cx.is_member(&peer) {
+                return self.terminate(cx, id, CloseReason::Local(CloseCode::UnknownMember));
+            }
         }
-        if kind == LinkKind::Member && !cx.is_member(&peer) {
-            // M-46: the peer or this bot was removed while the dial was in progress.
-            return self.terminate(cx, id, CloseReason::Local(CloseCode::UnknownMember));
-        }
-        let (now, seed) = (cx.now.instant, *self.random.secret());
+
+        let now = cx.now.instant;
+        let seed = *self.random.secret();
         let config = self.handshakes.config_with(kind, credentials);
         let challenges = &mut self.handshakes.sent_challenges;
         let link = Link::dial_with_cache(config, now, seed, binding, peer, challenges);
@@ -155,7 +185,8 @@ impl Links {
     }
 }
 
-/// Returns `None` for a link that is no substitute for a dial.
+/// Returns the peer of a link and its state for the overlay, or `None` for an inbound link that is
+/// restricted or not open yet, and so does not make a dial unnecessary.
 fn peer_state(entry: &LinkEntry) -> Option<(BotId, PeerState)> {
     if entry.is_open() && entry.is_member_link() {
         return Some((entry.peer()?, PeerState::Linked));

@@ -70,6 +70,7 @@ impl Links {
         let Some(entry) = self.table.get_mut(id).filter(|entry| entry.is_open()) else {
             return false;
         };
+
         if let Some(restricted) = &entry.restricted
             && restricted.sent_bytes > RestrictedLink::MAX_SENT_BYTES
         {
@@ -78,6 +79,7 @@ impl Links {
             self.close(cx, id, CloseCode::Full);
             return false;
         }
+
         entry.send_queue.request_room(lane)
     }
 
@@ -115,24 +117,29 @@ impl Links {
     /// Pauses, resumes, flushes or closes each link that has changed since the previous call.
     /// Returns `true` if that has created work for the state machines.
     pub(in crate::node) fn update_flow_control(&mut self, cx: &mut LinkContext<'_>) -> bool {
+        // While too many received posts wait for storage, no link is read (P-12). When that begins
+        // or ends, every link has to be updated.
         let is_storage_behind = cx.machines.broadcast.is_full();
         if self.was_storage_behind != is_storage_behind {
             self.was_storage_behind = is_storage_behind;
             self.table.mark_all_dirty();
         }
+
         let mut overflowing = Vec::new();
         self.table.update_dirty(|link, entry| {
-            // P-11: close a link whose queue exceeds the hard limit.
+            // A link whose queue exceeds the hard limit is closed after this pass (P-11).
             if entry.is_queue_overflowing() {
                 overflowing.push(link);
             }
+
             // P-9, P-12: pause a link that is over its rate limit, and all while storage lags.
             let pause =
                 entry.is_open() && (is_storage_behind || entry.rate_limited_until.is_some());
-            // L-49: a link that is paused or has a backlog must not time out.
+            // A pause or a backlog delays the echoes of pings, so the keepalive would time out on a
+            // healthy link (L-49).
             let suspend_keepalive = pause || entry.send_queue.has_backlog();
             if let Some(link) = entry.link_mut() {
-                // A link has no keepalive until it opens.
+                // This fails for a link that is not open yet, and so has no keepalive.
                 _ = link.set_paused(cx.now.instant, suspend_keepalive);
             }
             if pause != entry.send_queue.paused {
@@ -143,16 +150,20 @@ impl Links {
                     Action::ResumeReading { link }
                 });
             }
-            if !entry.send_queue.send_pending
-                && entry.link().is_some_and(|link| link.output_len() > 0)
-            {
+
+            // One `Send` per link is enough: it takes all bytes that are there when the host polls.
+            let has_output = entry.link().is_some_and(|link| link.output_len() > 0);
+            if has_output && !entry.send_queue.send_pending {
                 entry.send_queue.send_pending = true;
                 cx.outbox.push_send(link);
             }
+
+            // If a state machine has been waiting for room, let the router pull from it again.
             if entry.send_queue.take_awaited_room() {
                 self.to_fill.insert(link);
             }
         });
+
         for id in &overflowing {
             self.terminate(cx, *id, PeerError::Stalled.into());
         }
@@ -179,28 +190,39 @@ impl Links {
         let Some(entry) = self.table.get_mut(id) else {
             return;
         };
+
+        // A link has one timer for all its deadlines. Find out which of them have passed.
         entry.rate_limited_until.take_if(|until| *until <= now);
         let is_verdict_due = entry.verdict_at.take_if(|at| *at <= now).is_some();
         let reason = match &mut entry.stage {
             LinkStage::Dialling { until } => (*until <= now).then_some(CloseReason::Unreachable),
-            LinkStage::Connected(link) => link.handle_timeout(now).or_else(|| {
-                // A hold of the broadcast lane may have ended.
-                entry.send_queue.fill_window(now, link);
-                None
-            }),
+            LinkStage::Connected(link) => {
+                let reason = link.handle_timeout(now);
+                if reason.is_none() {
+                    // Broadcasts are held back for a limited time after a ledger message. If that
+                    // time is over, they can be sent now.
+                    entry.send_queue.fill_window(now, link);
+                }
+                reason
+            }
         };
         let restricted = entry.restricted.as_ref();
         let is_expired = restricted.is_some_and(|restricted| restricted.is_expired(now));
         // P-11: a link with queued messages must keep making progress.
         let is_stalled = entry.send_queue.is_stalled(now);
-        if let Some(reason) = reason.or(is_stalled.then_some(PeerError::Stalled.into())) {
+
+        if let Some(reason) = reason {
             self.terminate(cx, id, reason);
+        } else if is_stalled {
+            self.terminate(cx, id, PeerError::Stalled.into());
         } else if is_expired && cx.machines.is_outdated() {
+            // An outdated bot closes its links with this code, to say why they end (M-68.3).
             self.close(cx, id, CloseCode::Version);
         } else if is_expired {
             // L-18, M-48: a restricted link has a fixed lifetime.
             self.close(cx, id, CloseCode::Timeout);
         } else if is_verdict_due {
+            // The verdict has waited for the probe of an older link with the same peer (L-55).
             self.send_verdict(cx, id);
         }
     }

@@ -167,20 +167,24 @@ impl Links {
     /// outdated bot ends all its member links (M-68.3).
     pub(super) fn handle_members_changed(&mut self, cx: &mut LinkContext<'_>) {
         self.follow_branch(cx);
+
         let revoked = self.table.ids_where(|entry| {
             let needs_membership = entry.restricted.is_none() && entry.link().is_some();
             let is_outdated = cx.machines.is_outdated() && entry.is_open();
-            needs_membership
-                && (is_outdated || entry.peer().is_some_and(|peer| !cx.is_member(&peer)))
+            let is_non_member = entry.peer().is_some_and(|peer| !cx.is_member(&peer));
+            needs_membership && (is_outdated || is_non_member)
         });
         for id in revoked {
-            // M-48: the peer may still need the block that has removed it or this bot.
+            // The peer may not have the block that has caused this change yet. An open link
+            // therefore stays for a few seconds as a restricted one, to carry that block (M-48).
             if cx.machines.is_voted() && self.table.get(id).is_some_and(LinkEntry::is_open) {
                 self.demote(cx, id);
             } else {
                 self.close(cx, id, CloseCode::UnknownMember);
             }
         }
+
+        // Forget the former members, and let the overlay draw from the current ones.
         let members = cx.machines.members();
         self.restricted.retain_members(members);
         self.handshakes.retain_members(members);
@@ -217,7 +221,8 @@ impl Links {
         match link.step(cx.now.instant, input) {
             LinkStep::NeedMore => return ReadStep::Done,
             LinkStep::ConnectReceived => self.on_connect(cx, id),
-            // The client sends nothing more until it has the verdict.
+            // A deferred verdict is sent by the link's timer. The client sends nothing until then,
+            // so there is nothing more to read.
             LinkStep::PeerAuthenticated if self.defer_verdict(cx, id) => return ReadStep::Done,
             LinkStep::PeerAuthenticated => self.send_verdict(cx, id),
             LinkStep::Open => self.on_open(cx, id),
@@ -241,24 +246,32 @@ impl Links {
         let Some(entry) = self.table.get_mut(id) else {
             return Ok(None);
         };
+
         // P-9: every message costs one token, valid or not.
         entry.charge(cx.now.instant, 1);
-        if entry.rate_limit.debt()
-            > MAX_DEBT_BURSTS * u64::from(self.limits.link_message_rate.burst)
-        {
-            // The host has ignored `Action::PauseReading`.
+        let max_debt = MAX_DEBT_BURSTS * u64::from(self.limits.link_message_rate.burst);
+        if entry.rate_limit.debt() > max_debt {
+            // A link is paused as soon as it is in debt, so the debt grows this far only if the
+            // host has ignored `Action::PauseReading`.
             return Err(PeerError::RateLimitExceeded);
         }
+
         for monitor in &self.monitors {
             monitor.on_message(id, entry.peer(), Direction::Inbound, &bytes);
         }
-        // M-46: membership is checked for every message, not once per link.
+
+        // Either end can be removed while the link is open, so membership is checked for every
+        // message (M-46).
         let access = Access::of(entry, cx.machines.members());
+
+        // A message with an unknown number is ignored, except on a restricted link, which may carry
+        // only the messages that are listed for it (L-18).
         if MessageKind::is_unknown(&bytes) && !matches!(access, Access::Restricted { .. }) {
             trace!(link = ?id, "dropping message with an unknown number");
             return Ok(None);
         }
         let kind = MessageKind::of(&bytes).ok_or(PeerError::BadMessage)?;
+
         match access.verdict(kind) {
             AccessVerdict::Dispatch => {
                 return Ok(Some(InboundMessage { kind, bytes }));
@@ -383,6 +396,8 @@ impl Links {
         }
     }
 
+    /// Removes a link from the table, plans the next dial of its peer, and reports its end.
+    ///
     /// Every link ends here, which guarantees exactly one [`Event::LinkDown`] for it.
     fn remove(&mut self, cx: &mut LinkContext<'_>, id: LinkId, end: LinkEnd) {
         let LinkEnd {
@@ -390,16 +405,21 @@ impl Links {
             detail,
             is_routine,
         } = end;
+
         let Some(entry) = self.table.remove_closed(cx.now.instant, id, &reason) else {
             return;
         };
         cx.machines.handle_link_down(cx.now, id);
+
+        // A member that is switched off is dialled again and again. Only the first failure is
+        // reported, unless the owner has asked for the link. This has to be determined before
+        // `plan_redial` records the present failure.
         let peer = entry.peer();
-        // A member that is switched off is dialled again and again.
         let is_repeated = reason == CloseReason::Unreachable
             && peer.is_some_and(|peer| {
                 self.overlay.is_unreachable(&peer) && !self.overlay.is_requested(&peer)
             });
+
         self.plan_redial(cx, &entry, &reason);
         if let Some(peer) = peer {
             if entry.opened_at.is_some() {
@@ -408,14 +428,19 @@ impl Links {
             if cx.machines.is_voted() {
                 self.plan_restricted_redial(cx, peer, &entry, &reason);
             }
-            // M-65: the peer was no candidate while it had a link across branches.
+            // The overlay could not draw the peer while it had a link across branches (M-65). This
+            // may have been that link.
             if entry.restricted.is_some() && cx.is_member(&peer) {
                 self.update_candidate(cx, peer);
             }
         }
-        let retry_at = peer
-            .filter(|peer| !self.is_shutting_down && !self.is_linked(peer))
-            .and_then(|peer| self.overlay.dial_at(&peer));
+
+        let retry_at = match peer {
+            Some(peer) if !self.is_shutting_down && !self.is_linked(&peer) => {
+                self.overlay.dial_at(&peer)
+            }
+            _ => None,
+        };
         if is_repeated {
             debug!(link = ?id, ?peer, ?detail, "peer is still unreachable");
         } else {

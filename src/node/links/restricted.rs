@@ -40,15 +40,16 @@ pub(super) struct RestrictedDials {
     given: Option<Contact>,
     /// The members that an applicant dials if its inviter is unreachable, the next one first.
     fallbacks: VecDeque<Contact>,
-    /// The members that have refused this bot as a non-member, so that the ledgers must be
-    /// compared.
+    /// The members that have refused this bot as a non-member. One of the two ledgers is behind,
+    /// and can catch up on a restricted link (M-47).
     rejected_by: BTreeSet<BotId>,
 }
 
 impl RestrictedDials {
     /// A corrupted item is treated as missing.
     pub(super) fn restore(start: &mut StartContext<'_>) -> Self {
-        let (local_id, item) = (start.identity.id(), start.stored.take(FALLBACKS_KEY).pop());
+        let local_id = start.identity.id();
+        let item = start.stored.take(FALLBACKS_KEY).pop();
         let body = item.and_then(|(key, value)| storage::decode_item(&local_id, &key, &value).ok());
         let fallbacks = match body.map(|body| Contacts::decode(&body)) {
             Some(Ok(Contacts(contacts))) => contacts.into(),
@@ -99,13 +100,18 @@ impl RestrictedDials {
         let Ok(Contacts(mut contacts)) = Contacts::decode(bytes) else {
             return Err(PeerError::BadMessage);
         };
-        if cx.machines.join_state().is_none() || !peer.is_some_and(|peer| self.is_target(&peer)) {
+
+        let is_applicant = cx.machines.join_state().is_some();
+        let is_from_inviter = peer.is_some_and(|peer| self.is_target(&peer));
+        if !is_applicant || !is_from_inviter {
             return Ok(());
         }
+
         let local_id = cx.machines.local_id();
         contacts.retain(|contact| {
             contact.id != local_id && BotId::from_bytes(*contact.id.as_bytes()).is_ok()
         });
+
         if !contacts.is_empty() && self.fallbacks != contacts {
             self.fallbacks = contacts.clone().into();
             let mut body = BytesMut::new();
@@ -149,6 +155,9 @@ impl Links {
         let Some(peer) = self.restricted.target.take() else {
             return;
         };
+
+        // The fallbacks are no longer needed as such. Their addresses move to the address book,
+        // where they serve until the members' own signed addresses arrive.
         if !self.restricted.fallbacks.is_empty() {
             cx.outbox
                 .persist(Bytes::from_static(FALLBACKS_KEY), Bytes::new());
@@ -158,10 +167,10 @@ impl Links {
             self.address_book.adopt_unsigned(cx, contact);
             self.update_candidate(cx, member);
         }
-        for id in self
-            .table
-            .ids_where(|entry| entry.restricted.is_some() && entry.dialled == Some(peer))
-        {
+
+        let is_kept_link =
+            |entry: &LinkEntry| entry.restricted.is_some() && entry.dialled == Some(peer);
+        for id in self.table.ids_where(is_kept_link) {
             self.close_restricted(cx, id);
         }
         self.retry_now(cx, peer);
@@ -170,20 +179,28 @@ impl Links {
     /// Sends the addresses of some other members on an inbound restricted link, if the peer is an
     /// applicant or a member (M-54).
     pub(super) fn send_fallbacks(&mut self, cx: &LinkContext<'_>, id: LinkId) {
-        let is_expected = |entry: &&LinkEntry| {
-            let restricted = entry.restricted.as_ref();
-            restricted.is_some_and(|link| link.priority >= SlotPriority::Learner as u8)
-        };
-        let Some(peer) = self
-            .table
-            .get(id)
-            .filter(is_expected)
-            // M-68.3: an outdated bot would not know if the peer had been removed.
-            .filter(|_| !cx.machines.is_outdated())
-            .and_then(LinkEntry::peer)
-        else {
+        // An outdated bot no longer follows the ledger, so it would reveal the addresses to a peer
+        // that has since been removed (M-68.3).
+        if cx.machines.is_outdated() {
+            return;
+        }
+
+        // Strangers and former members rank below learners, and get no addresses.
+        let Some(entry) = self.table.get(id) else {
             return;
         };
+        let restricted = entry.restricted.as_ref();
+        let is_expected =
+            restricted.is_some_and(|link| link.priority >= SlotPriority::Learner as u8);
+        if !is_expected {
+            return;
+        }
+        let Some(peer) = entry.peer() else {
+            return;
+        };
+
+        // The applicant dials these if its inviter is unreachable, so offer members that are online
+        // and have an address.
         let contacts: Vec<Contact> = (cx.machines.present_members().iter())
             .filter(|member| ![cx.machines.local_id(), peer].contains(member))
             .filter_map(|&id| Some((id, self.address_book.get(&id)?.clone())))
@@ -203,12 +220,11 @@ impl Links {
         let is_linked = self
             .iter()
             .any(|(_, entry)| entry.peer().is_some_and(is_fallback));
-        let Some(&Contact { id: peer, .. }) = self
-            .restricted
-            .fallbacks
-            .front()
-            .filter(|_| !is_linked && !self.is_shutting_down)
-        else {
+        if is_linked || self.is_shutting_down {
+            return;
+        }
+
+        let Some(&Contact { id: peer, .. }) = self.restricted.fallbacks.front() else {
             return;
         };
         self.restricted.fallbacks.rotate_left(1);
@@ -239,12 +255,16 @@ impl Links {
     /// On an outdated bot, restricts the member link `id` as it opens (M-68.3). The peer may still
     /// need the block that has raised the version.
     pub(super) fn restrict_if_outdated(&mut self, cx: &mut LinkContext<'_>, id: LinkId) {
-        let applies = |entry: &&mut LinkEntry| cx.machines.is_outdated() && entry.is_member_link();
-        let Some(entry) = self.table.get_mut(id).filter(applies) else {
+        let Some(entry) = self.table.get_mut(id) else {
             return;
         };
+        if !cx.machines.is_outdated() || !entry.is_member_link() {
+            return;
+        }
         entry.restricted = Some(RestrictedLink::demoted(cx.now.instant));
-        // Such links take no slot and are no duplicates, so nothing else limits their number.
+
+        // A demoted link needs no slot, and does not count as a duplicate, so a peer could open any
+        // number of them. Keep only its newest.
         let peer = entry.peer();
         let is_alike = |entry: &LinkEntry| {
             entry.peer() == peer
@@ -263,6 +283,9 @@ impl Links {
     /// Finds a slot for the inbound restricted link `id`, by closing another such link if necessary
     /// (M-57). `credentials` are those of the peer's handshake. Returns `false` if there is no
     /// slot.
+    ///
+    /// A peer with the priority [`SlotPriority::Invited`] or a higher one has a reserved slot. All
+    /// others compete for a limited number of shared slots.
     pub(super) fn claim_restricted_slot(
         &mut self,
         cx: &mut LinkContext<'_>,
@@ -271,53 +294,58 @@ impl Links {
         credentials: &[u8],
         priority: SlotPriority,
     ) -> bool {
-        let is_slot = |entry: &LinkEntry| {
-            entry.dialled.is_none()
-                && entry.is_open()
-                && entry
-                    .restricted
-                    .as_ref()
-                    .is_some_and(|link| !link.is_demoted)
-        };
-        // An invitation has one slot, however many keys its holder creates.
+        // The new link replaces an older one of the same key. It also replaces one that has
+        // presented the same invitation, whose holder could otherwise take a slot with every key
+        // that it creates.
         let has_same_claim = |entry: &LinkEntry| {
             let proof = entry.link().and_then(Link::peer);
             let has_same_token = priority == SlotPriority::Invited
                 && proof.is_some_and(|proof| proof.params.credentials == credentials);
             has_same_token || entry.peer() == Some(peer)
         };
-        for old in self
-            .table
-            .ids_where(|entry| is_slot(entry) && has_same_claim(entry))
-        {
+        let is_replaced = |entry: &LinkEntry| occupies_slot(entry) && has_same_claim(entry);
+        for old in self.table.ids_where(is_replaced) {
             self.close(cx, old, CloseCode::Replaced);
         }
-        let slots = self.table.iter().filter(|(_, entry)| is_slot(entry));
-        let is_shared = |rank: u8| rank < SlotPriority::Invited as u8;
-        let slots: Vec<_> = slots
-            .filter_map(|(id, entry)| {
-                Some((entry.restricted.as_ref()?.priority, entry.opened_at?, id))
-            })
-            .filter(|(rank, ..)| is_shared(*rank))
-            .collect();
+
         let rank = priority as u8;
-        if is_shared(rank) && slots.len() >= self.limits.max_restricted_links {
-            let must_yield = |&(other, opened_at, _): &(u8, Instant, LinkId)| {
-                other < rank || (other == rank && cx.now.instant.since(opened_at) >= SLOT_GRACE)
-            };
-            let Some((.., evicted)) = slots.into_iter().min().filter(must_yield) else {
-                return false;
-            };
-            self.close(cx, evicted, CloseCode::LowerPriority);
+        if needs_shared_slot(rank) && !self.free_shared_slot(cx, rank) {
+            return false;
         }
-        if let Some(link) = self
-            .table
-            .get_mut(id)
-            .and_then(|entry| entry.restricted.as_mut())
+
+        if let Some(entry) = self.table.get_mut(id)
+            && let Some(link) = &mut entry.restricted
         {
             link.priority = rank;
         }
         true
+    }
+
+    /// Makes sure that a shared slot is free for a peer whose [`SlotPriority`] is `rank`, by
+    /// closing another link if necessary. Returns `false` if no link has to yield to that peer.
+    fn free_shared_slot(&mut self, cx: &mut LinkContext<'_>, rank: u8) -> bool {
+        let occupied = self.table.iter().filter(|(_, entry)| occupies_slot(entry));
+        let shared: Vec<(u8, Instant, LinkId)> = occupied
+            .filter_map(|(id, entry)| {
+                Some((entry.restricted.as_ref()?.priority, entry.opened_at?, id))
+            })
+            .filter(|(rank, ..)| needs_shared_slot(*rank))
+            .collect();
+        if shared.len() < self.limits.max_restricted_links {
+            return true;
+        }
+
+        // The candidate for eviction is the oldest link of the lowest priority. It yields to a
+        // higher priority at once, and to an equal one after its grace period.
+        let Some((other_rank, opened_at, evicted)) = shared.into_iter().min() else {
+            return false;
+        };
+        let is_grace_over = cx.now.instant.since(opened_at) >= SLOT_GRACE;
+        let must_yield = other_rank < rank || (other_rank == rank && is_grace_over);
+        if must_yield {
+            self.close(cx, evicted, CloseCode::LowerPriority);
+        }
+        must_yield
     }
 
     /// Decides how to dial the peer of a closed link next time, in a community with a ledger.
@@ -328,8 +356,9 @@ impl Links {
         entry: &LinkEntry,
         reason: &CloseReason,
     ) {
-        // M-47: a bot that was removed while it was offline cannot open a member link to learn of
-        // it. Neither can a new member that the peer has not heard of yet.
+        // If a member refuses this bot as unknown, either this bot was removed while it was
+        // offline, or the peer has not heard of its admission yet. No member link can open to
+        // settle that, so the next dial asks for a restricted one (M-47).
         let is_refused = matches!(
             reason,
             CloseReason::Peer {
@@ -342,15 +371,29 @@ impl Links {
         } else {
             self.restricted.rejected_by.remove(&peer);
         }
+
+        // The rest concerns only dials to the inviter or to the source of a checkpoint.
         if !self.is_restricted_target(&peer) || entry.dialled.is_none() {
             return;
         }
         if entry.opened_at.is_none() {
             self.dial_fallback(cx);
         } else {
-            // Restricted links have a limited lifetime and volume, so this is not a failure.
+            // Restricted links have a limited lifetime and volume, so the end of an open one is not
+            // a failure, and must not lengthen the backoff.
             self.overlay
                 .reset_backoff(peer, cx.now.instant + REDIAL_DELAY);
         }
     }
+}
+
+/// Returns `true` for an open inbound restricted link. A demoted member link takes no slot.
+fn occupies_slot(entry: &LinkEntry) -> bool {
+    let restricted = entry.restricted.as_ref();
+    entry.dialled.is_none() && entry.is_open() && restricted.is_some_and(|link| !link.is_demoted)
+}
+
+/// Returns `true` if a peer whose [`SlotPriority`] is `rank` has no reserved slot.
+const fn needs_shared_slot(rank: u8) -> bool {
+    rank < SlotPriority::Invited as u8
 }

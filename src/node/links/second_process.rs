@@ -1,7 +1,8 @@
 //! Tells a second process with a member's key from a restart of that member (L-55).
 //!
-//! Both dial while this bot has a link with another run of the member. After a restart that link is
-//! dead, so the verdict waits for a probe of it.
+//! In both cases a client dials with a new run id, while this bot still has a link with another run
+//! of the same member. After a restart that older link is dead, whereas a first process still
+//! answers on it. This bot therefore probes the older link before it sends its verdict.
 
 use core::time::Duration;
 
@@ -20,10 +21,12 @@ impl Links {
         if (self.table.get(id)).is_some_and(|entry| entry.verdict_at.is_some()) {
             return true;
         }
+
         let old = self.link_of_other_run(id);
         let Some(old) = old.and_then(|old| self.table.get_mut(old)?.link_mut()) else {
             return false;
         };
+
         _ = old.probe(now);
         if let Some(entry) = self.table.get_mut(id) {
             entry.verdict_at = Some(now + PROBE_WAIT);
@@ -31,10 +34,11 @@ impl Links {
         true
     }
 
-    /// Returns the link with a process that has the key of the client of `id`, and is alive.
+    /// Returns the link with another live process that uses the same key as the client of `id`.
     pub(super) fn link_of_first_process(&self, id: LinkId) -> Option<LinkId> {
         let old = self.link_of_other_run(id)?;
-        // Any other record may have been sent before the process ended.
+        // Only the echo of the probe proves that the process is alive. Any other record may have
+        // been sent before it ended.
         let is_alive = self.table.get(old)?.link()?.has_echoed_all_pings();
         is_alive.then_some(old)
     }
