@@ -45,15 +45,18 @@ impl Core {
     pub(super) fn allows(&self, command: &CommandName, caller: &BotId) -> bool {
         let resolve = |text: &str| {
             if is_id_prefix(text) {
-                // A key with a given prefix can be found by trial, so a prefix denotes no bot here.
+                // An attacker can generate keys until one has a given prefix, so only a complete id
+                // grants a permission.
                 text.parse().ok()
             } else if self.machines.is_voted() {
                 self.advertisement.grantees.get(text)
             } else {
-                // The owner has written the names in a fixed list.
+                // The names in a fixed member list come from the owner, so they can be trusted.
                 self.members().find(text).ok()
             }
         };
+
+        // With a fixed member list there is no status, and every member counts as a voter.
         let status = self.machines.status(caller);
         match self.advertisement.allow_lists.get(command) {
             None => false,
@@ -72,9 +75,11 @@ impl Core {
         while self.machines.is_member()
             && let Some(name) = self.advertisement.new_names.pop_first()
         {
-            let (local, holder) = (self.id(), self.members().find(&name).ok());
+            let local = self.id();
+            let holder = self.members().find(&name).ok();
             let grantees = &mut self.advertisement.grantees;
             grantees.bind(&name, holder, &local, &mut self.outbox);
+
             match (grantees.get(&name), holder) {
                 (None, _) => notices.push(Notice::UnknownGrantee(name)),
                 (Some(stored), Some(holder)) if stored != holder => {
@@ -112,14 +117,17 @@ impl Core {
             ..self.own_info()
         };
         info.to_bytes()?;
-        // N-9.6: the links that used a withdrawn address are probably dead.
-        if self
+
+        // Links that used a withdrawn address are probably dead. Probing finds that out sooner than
+        // the idle timeout (N-9.6).
+        let has_withdrawn = self
             .addresses()
             .iter()
-            .any(|old| !info.endpoints.contains(old))
-        {
+            .any(|old| !info.endpoints.contains(old));
+        if has_withdrawn {
             self.links.probe_all(self.now.instant);
         }
+
         self.advertisement.info.endpoints = info.endpoints;
         self.publish_info();
         Ok(())
@@ -132,6 +140,7 @@ impl Core {
         help: &str,
         allow: Allow,
     ) -> Result<(), BotInfoError> {
+        // Check the size of the new bot info before changing anything.
         let mut info = self.own_info();
         info.commands
             .retain(|command| command.name != name.as_str());
@@ -140,12 +149,15 @@ impl Core {
             help: ShortText::new(help).as_str().into(),
         });
         info.to_bytes()?;
+
+        // With voted membership, `resolve_grantees` has to bind each name to a key (M-62).
         if let Allow::Only(members) = &allow
             && self.machines.is_voted()
         {
             let names = members.iter().filter(|text| !is_id_prefix(text));
             self.advertisement.new_names.extend(names.cloned());
         }
+
         self.advertisement.allow_lists.insert(name.clone(), allow);
         self.machines.commands.register_command(name, help);
         self.publish_info();

@@ -39,8 +39,9 @@ use crate::protocol::writes::AfterWrite;
 use crate::storage::StorageItem;
 use crate::time::{Instant, Now, WallClock};
 
-/// The difference in milliseconds between the host's wall clock and the node's extrapolation above
-/// which the node adopts the former. That runs all timers, so jitter must not trigger it.
+/// How far the host's wall clock may differ from the node's extrapolation, in milliseconds, before
+/// the node adopts it. Adopting it runs the timers of all state machines, so ordinary jitter must
+/// stay below this limit.
 const MAX_WALL_CLOCK_ERROR_MS: u64 = 100;
 /// The minimum interval between two calls of one state machine's `handle_timeout`.
 const TIMER_GRANULARITY: Duration = Duration::from_millis(5);
@@ -76,7 +77,8 @@ impl Core {
         settings: Settings,
         mut start: StartContext<'_>,
     ) -> Result<Box<Self>, Error> {
-        let (identity, now) = (start.identity, start.now);
+        let identity = start.identity;
+        let now = start.now;
         let mut core = Box::new(Self {
             community: start.community,
             now,
@@ -101,14 +103,19 @@ impl Core {
             last_timeouts: Default::default(),
             is_deferred: false,
         });
+
+        // A fixed member list and its quota come from the owner, and may be mistaken. Check them
+        // before `propagate_members` applies them to the stored data.
         if !core.machines.is_voted() {
             core.settings.check_keeps(core.store())?;
         }
+
         if !start.corrupted_keys.is_empty() {
             core.outbox.notify(Event::StorageCorrupted {
                 keys: start.corrupted_keys,
             });
         }
+
         core.propagate_members();
         core.publish_info();
         Ok(core)
@@ -117,7 +124,8 @@ impl Core {
     /// Stops dialling, and lets the state machines queue their last messages.
     pub(super) fn begin_shutdown(&mut self) {
         self.links.begin_shutdown();
-        let (machines, now) = (&mut self.machines, self.now);
+        let machines = &mut self.machines;
+        let now = self.now;
         if let Some(membership) = &mut machines.membership {
             membership.shut_down(now);
         }
@@ -152,18 +160,22 @@ impl Core {
 
     /// Adopts the host's wall clock if it has been set, and then returns `true`.
     pub(super) fn follow_wall_clock(&mut self, now: Now) -> bool {
-        let expected = self.now.wall;
-        // An outdated reading says nothing about the present.
-        if expected.0.abs_diff(now.wall.0) <= MAX_WALL_CLOCK_ERROR_MS
-            || now.instant < self.now.instant
-        {
+        // A reading from before the latest input says nothing about the present time.
+        if now.instant < self.now.instant {
             return false;
         }
+        let expected = self.now.wall;
+        if expected.0.abs_diff(now.wall.0) <= MAX_WALL_CLOCK_ERROR_MS {
+            return false;
+        }
+
         self.now.wall = now.wall;
         self.wall_clock = WallClock {
             sampled_at: self.now.instant,
             sample: now.wall,
         };
+
+        // Whatever waits for a time on the wall clock may be due now.
         self.machines.heads.handle_clock_set(self.now, expected);
         for &id in MachineId::ALL {
             self.dispatch_timeout(id);
@@ -227,6 +239,9 @@ impl Core {
             self.storage_watch
                 .handle_persisted(self.now.instant, are_all_durable);
         }
+
+        // A confirmation covers all earlier writes, so each state machine is told only of its
+        // latest durable one.
         let mut latest = [None; MachineId::ALL.len()];
         while let Some((machine, write)) = self.writes.pop(self.outbox.last_durable()) {
             latest[machine as usize] = Some(write);
@@ -253,22 +268,27 @@ impl Core {
                 self.dispatch_timeout(id);
             }
         }
+
         self.with_links(Links::handle_timeout);
+
         let flush_at = self.outbox.flush_at();
         if flush_at.is_some_and(|at| at <= self.now.instant) {
             self.outbox.flush();
         }
+
         if let Some(event) = self.storage_watch.handle_timeout(self.now.instant) {
             self.outbox.notify(event);
         }
     }
 
     pub(super) fn wake_at(&mut self) -> Option<Instant> {
-        let (links, flush) = (self.links.wake_at(), self.outbox.flush_at());
+        let links = self.links.wake_at();
+        let flush = self.outbox.flush_at();
         let storage = self.storage_watch.wake_at();
         let deferred = self
             .is_deferred
             .then(|| self.now.instant + TIMER_GRANULARITY);
+
         let machines = MachineId::ALL.iter().filter_map(|id| self.deadline_of(*id));
         let others = [links, deferred, flush, storage];
         machines.chain(others.into_iter().flatten()).min()

@@ -71,12 +71,13 @@ impl Core {
             MessageKind::Data => self.on_data_message(link, bytes),
             MessageKind::Command => {
                 let message = decoded(CommandMessage::decode(bytes))?;
-                // K-8: without an envelope, a message can only be the peer's own.
+                // A command message without an envelope is never forwarded, so its author is the
+                // peer of this link (K-8.3).
                 let from = self.links.peer(link).ok_or(PeerError::BadMessage)?;
                 self.on_command_message(from, message);
                 Ok(bytes.len() / DATA_BYTES_PER_TOKEN)
             }
-            // The links handle or drop these themselves.
+            // `Links::read` handles or drops these, so they should never get here.
             MessageKind::Contacts | MessageKind::Claim | MessageKind::Cluster => {
                 Err(PeerError::BadMessage)
             }
@@ -84,7 +85,8 @@ impl Core {
     }
 
     fn on_post(&mut self, link: LinkId, post: Post) -> Result<usize, PeerError> {
-        // M-64: the neighbour is not at fault, because it may not know of the demotion yet.
+        // A reader may not post (M-64). The neighbour that has relayed the post may not know of the
+        // demotion yet, so the post is dropped and the link stays open.
         if self.machines.is_reader(&post.id().author) {
             return Ok(0);
         }
@@ -96,7 +98,8 @@ impl Core {
     }
 
     fn on_envelope(&mut self, link: LinkId, envelope: &Envelope) -> Result<usize, PeerError> {
-        let (heads, broadcast) = (&self.machines.heads, &mut self.machines.broadcast);
+        let heads = &self.machines.heads;
+        let broadcast = &mut self.machines.broadcast;
         let status = author_status(heads, &envelope.author());
         let via = next_hop(heads, envelope.recipient());
         broadcast
@@ -127,6 +130,8 @@ impl Core {
             .as_mut()
             .ok_or(PeerError::BadMessage)?;
         let message = decoded(MembershipMessage::decode(bytes))?;
+
+        // A request is small, but costs extra for the work that it causes.
         let request_tokens = match &message {
             MembershipMessage::Status { .. } | MembershipMessage::GetBlocks { .. } => {
                 SCAN_REQUEST_TOKENS
@@ -134,6 +139,7 @@ impl Core {
             MembershipMessage::Want(ids) => ids.len(),
             _ => 0,
         };
+
         if let Err(violation) = membership.handle_message(self.now, link, message) {
             debug!(?link, %violation, "rejecting membership message");
             return Err(match violation {
@@ -146,33 +152,43 @@ impl Core {
 
     fn on_head_message(&mut self, link: LinkId, bytes: &Bytes) -> Result<usize, PeerError> {
         let message = decoded(HeadMessage::decode(bytes))?;
+
+        // A request is small, but costs extra for the response that it causes.
         let request_tokens = match &message {
-            // Four ids can cause a request as large as one HEAD.
+            // Each unknown id causes a request for a 32-byte author id, so four of them cause about
+            // as much traffic as one HEAD.
             HeadMessage::Announce(ids) => ids.len() / 4,
             HeadMessage::GetHeads(authors) => authors.len(),
             HeadMessage::GetInfo(hashes) => 2 * hashes.len(),
             _ => 0,
         };
+
         self.machines
             .heads
             .handle_message(self.now, link, message)
             .map_err(|_| PeerError::BadSignature)?;
+
+        // HEADs carry their authors' clocks, so this message may have confirmed the local one.
         if self.machines.data.doubts_clock() {
             self.machines.check_clock(self.now);
         }
-        // M-39: online time resumes as soon as a quorum is back. Otherwise the HEAD timer keeps
-        // presence accurate enough.
+
+        // Voting periods run only while a quorum is reachable (M-39). Without one, any HEAD may
+        // restore it, so presence is updated at once. With one, the update at each timeout of HEAD
+        // gossip is frequent enough.
         let membership = self.machines.membership.as_ref();
         if membership.is_some_and(|membership| !membership.has_quorum()) {
             self.machines.invalidate_presence();
         }
+
         Ok(bytes.len() / HEAD_BYTES_PER_TOKEN + request_tokens)
     }
 
     fn on_data_message(&mut self, link: LinkId, bytes: &Bytes) -> Result<usize, PeerError> {
         let message = decoded(DataMessage::decode(bytes))?;
         let tokens = match message {
-            // The receiver's own requests pace these, and unsolicited ones are cheap to drop.
+            // These are responses, whose rate this bot controls with its own requests. An
+            // unsolicited one is cheap to drop.
             DataMessage::SyncResponse(_) | DataMessage::Blobs(_) => 0,
             _ => bytes.len() / DATA_BYTES_PER_TOKEN,
         };
@@ -188,10 +204,14 @@ impl Core {
 /// Timers and actions of the state machines.
 impl Core {
     pub(super) fn dispatch_timeout(&mut self, id: MachineId) {
-        let (machines, now) = (&mut self.machines, self.now);
+        let machines = &mut self.machines;
+        let now = self.now;
         self.last_timeouts[id as usize] = now.instant;
+
+        // Some timers depend on the state of other state machines. Bring that up to date.
         match (id, &machines.membership) {
-            // M-42: an absence is judged only on current information.
+            // This tick can propose the removal of an absent member (M-42), so it must not act on
+            // stale presence.
             (MachineId::Membership, Some(membership)) if membership.is_tick_due(now.instant) => {
                 machines.propagate_presence(now);
             }
@@ -199,6 +219,7 @@ impl Core {
             (MachineId::Data, _) => machines.check_clock(now),
             _ => {}
         }
+
         if let Some(machine) = machines.get(id) {
             machine.handle_timeout(now);
         }
@@ -219,53 +240,79 @@ impl Core {
                 let action = self.machines.heads.poll()?;
                 self.on_head_action(action);
             }
-            MachineId::Commands => match self.machines.commands.poll()? {
-                CommandAction::Send { to, message } => {
-                    let encode = |out: &mut BytesMut| message.encode(out);
-                    // K-8: a direct link already authenticates and encrypts end to end.
-                    match to.and_then(|to| self.links.member_link(&to)) {
-                        Some(link) => self.links.send_encoded(self.now.instant, link, encode),
-                        None => self.send_envelope(to, encode),
-                    }
-                }
-                CommandAction::Persist { write, key, value } => self.persist(id, write, key, value),
-                CommandAction::Notify(event) => self.outbox.notify(Event::Command(Box::new(event))),
-            },
-            MachineId::Claims => match self.machines.claims.poll()? {
-                ClaimAction::Broadcast(message) => {
-                    self.send_envelope(None, |out| message.encode(out))
-                }
-                // it reveals no more than the bid, so it is not worth a key exchange.
-                ClaimAction::Agree(bidder, agreement) => {
-                    let mut body = BytesMut::new();
-                    agreement.encode(&mut body);
-                    self.send_envelope_body(Some(bidder), &body);
-                }
-                ClaimAction::Notify(ticket, update) => {
-                    self.outbox.notify(Event::Claim(ticket, update))
-                }
-            },
+            MachineId::Commands => {
+                let action = self.machines.commands.poll()?;
+                self.on_command_action(action);
+            }
+            MachineId::Claims => {
+                let action = self.machines.claims.poll()?;
+                self.on_claim_action(action);
+            }
             // Garbage collection can delete thousands of storage items at once. Leave half of the
             // output queue to the other state machines, except during the shutdown.
             MachineId::Data if self.outbox.is_half_full() && !self.links.is_shutting_down() => {
                 self.is_deferred = true;
                 return None;
             }
-            MachineId::Data => match self.machines.data.poll()? {
-                DataAction::HasMessages(link) => self.links.request_fill(link),
-                DataAction::Persist { write, key, value } => {
-                    let number = self.outbox.postpone(self.now.instant, key, value);
-                    self.writes.push(number, (id, write));
-                }
-                DataAction::Flush => self.outbox.flush(),
-                DataAction::Load { key } => match self.outbox.postponed_value(&key).cloned() {
-                    Some(value) => self.handle_loaded(&key, Some(value).filter(|v| !v.is_empty())),
-                    None => self.outbox.push(Action::Load { key }),
-                },
-                DataAction::Notify(event) => self.outbox.notify(Event::Data(Box::new(event))),
-            },
+            MachineId::Data => {
+                let action = self.machines.data.poll()?;
+                self.on_data_action(action);
+            }
         }
         Some(())
+    }
+
+    fn on_command_action(&mut self, action: CommandAction) {
+        match action {
+            CommandAction::Send { to, message } => {
+                let encode = |out: &mut BytesMut| message.encode(out);
+                // A direct link already authenticates and encrypts end to end, so only a message
+                // without one needs an envelope (K-8).
+                match to.and_then(|to| self.links.member_link(&to)) {
+                    Some(link) => self.links.send_encoded(self.now.instant, link, encode),
+                    None => self.send_envelope(to, encode),
+                }
+            }
+            CommandAction::Persist { write, key, value } => {
+                self.persist(MachineId::Commands, write, key, value)
+            }
+            CommandAction::Notify(event) => self.outbox.notify(Event::Command(Box::new(event))),
+        }
+    }
+
+    fn on_claim_action(&mut self, action: ClaimAction) {
+        match action {
+            ClaimAction::Broadcast(message) => self.send_envelope(None, |out| message.encode(out)),
+            // An agreement reveals no more than the bid, which all members have seen. It is
+            // therefore sent unencrypted, which saves a key exchange.
+            ClaimAction::Agree(bidder, agreement) => {
+                let mut body = BytesMut::new();
+                agreement.encode(&mut body);
+                self.send_envelope_body(Some(bidder), &body);
+            }
+            ClaimAction::Notify(ticket, update) => self.outbox.notify(Event::Claim(ticket, update)),
+        }
+    }
+
+    fn on_data_action(&mut self, action: DataAction) {
+        match action {
+            DataAction::HasMessages(link) => self.links.request_fill(link),
+            // The replica's writes are postponed, to share one commit of the host. It asks for a
+            // flush when something waits for them.
+            DataAction::Persist { write, key, value } => {
+                let number = self.outbox.postpone(self.now.instant, key, value);
+                self.writes.push(number, (MachineId::Data, write));
+            }
+            DataAction::Flush => self.outbox.flush(),
+            // The host has not seen the postponed writes, and would load an outdated value for
+            // their keys. An empty value is a deletion.
+            DataAction::Load { key } => match self.outbox.postponed_value(&key).cloned() {
+                Some(value) if value.is_empty() => self.handle_loaded(&key, None),
+                Some(value) => self.handle_loaded(&key, Some(value)),
+                None => self.outbox.push(Action::Load { key }),
+            },
+            DataAction::Notify(event) => self.outbox.notify(Event::Data(Box::new(event))),
+        }
     }
 
     fn on_membership_action(&mut self, action: MembershipAction) {
@@ -274,7 +321,8 @@ impl Core {
             MembershipAction::Persist { write, key, value } => {
                 self.persist(MachineId::Membership, write, key, value)
             }
-            // M-46: membership is polled first, so no other state machine acts on the old list.
+            // Membership is always polled first, so the new member list is in force before any
+            // other state machine can act on the old one (M-46).
             MembershipAction::LedgerChanged => self.propagate_members(),
             MembershipAction::Connect { peer, addresses } => {
                 self.with_links(|links, cx| links.connect_restricted(cx, peer, addresses));
@@ -292,9 +340,12 @@ impl Core {
     /// Applies the current member list to the links and to every state machine.
     pub(super) fn propagate_members(&mut self) {
         let were_readers = self.machines.data.policy().readers.clone();
+
         self.machines.adopt_members(self.settings.fixed_ids());
         self.with_links(Links::handle_members_changed);
         self.machines.propagate_members(self.now, &self.settings);
+
+        // A reader offers no commands, so a change of role can add or remove a member's commands.
         let readers = self.machines.data.policy().readers.clone();
         for member in were_readers.keys().chain(readers.keys()) {
             self.propagate_commands(member);
@@ -335,7 +386,8 @@ impl Core {
     }
 
     fn on_head_action(&mut self, action: HeadAction) {
-        let (machines, now) = (&mut self.machines, self.now.instant);
+        let machines = &mut self.machines;
+        let now = self.now.instant;
         match action {
             HeadAction::HasMessages(link) => self.links.request_fill(link),
             HeadAction::PostsReported { author } if machines.is_reader(&author) => {}
@@ -386,6 +438,7 @@ impl Core {
 impl Core {
     /// Passes the body of an envelope to its state machine. Returns `None` if it is invalid.
     fn open_envelope(&mut self, from: BotId, mut body: Bytes, is_sealed: bool) -> Option<()> {
+        // Claim messages are never encrypted, not even an agreement for one member.
         if is_sealed {
             if let Ok(agreement) = Agreement::decode(&body) {
                 self.machines
@@ -403,6 +456,8 @@ impl Core {
                 .handle_message(self.now, from, &message);
             return Some(());
         }
+
+        // Any other body must be a command message.
         self.on_command_message(from, CommandMessage::decode(&body).ok()?);
         Some(())
     }
@@ -426,7 +481,8 @@ impl Core {
     }
 
     fn send_envelope_body(&mut self, to: Option<BotId>, body: &[u8]) {
-        let (heads, broadcast) = (&self.machines.heads, &mut self.machines.broadcast);
+        let heads = &self.machines.heads;
+        let broadcast = &mut self.machines.broadcast;
         let HeadVersion { incarnation, seq } = heads.version();
         broadcast.send_envelope(
             self.now.instant,
@@ -443,6 +499,9 @@ impl Core {
         let Some(link) = self.links.next_to_fill() else {
             return false;
         };
+
+        // Membership, which comes first in `MachineId::ALL`, has a lane of its own in the send
+        // queue. The other state machines are asked while the general lane has room.
         let mut buffer = BytesMut::new();
         let (ledger, others) = MachineId::ALL.split_at(1);
         for (lane, sources) in [(Lane::Ledger, ledger), (Lane::General, others)] {
@@ -461,7 +520,8 @@ impl Core {
     }
 
     fn send(&mut self, source: MachineId, link: LinkId, bytes: Bytes) {
-        // Broadcast keeps a post of this bot until the host has written it to some stream.
+        // Broadcast keeps each post of this bot until the host has written it to some stream. Ask
+        // the link for a receipt if this message is such a post.
         let own_post = match source {
             MachineId::Broadcast => Post::decode(&bytes).ok().map(|post| post.id()),
             _ => None,

@@ -10,7 +10,8 @@ use crate::time::Instant;
 
 /// How long the host may take. It is far more than a slow disk needs for a large batch.
 const TIMEOUT: Duration = Duration::from_secs(30);
-/// The last part of [`TIMEOUT`], which begins only when the node has seen the rest pass.
+/// The last part of [`TIMEOUT`]. It is counted from the moment at which the node notices that the
+/// first part has passed.
 const GRACE: Duration = Duration::from_secs(5);
 
 /// The wait for one answer of the host.
@@ -74,7 +75,9 @@ impl StorageWatch {
 
     /// Ends the waits that have expired, and returns an event if there is one.
     pub(super) fn handle_timeout(&mut self, now: Instant) -> Option<Event> {
-        self.wake_at().filter(|at| *at <= now)?;
+        if self.wake_at()? > now {
+            return None;
+        }
 
         let is_write = self.write.take_if(|wait| wait.advance(now)).is_some();
         let loads = self.loads.len();
