@@ -48,7 +48,8 @@ impl MissingBlobs {
     }
 }
 
-/// Returns the values in the response to a read, in order.
+/// Returns the values in the response to a read, in the order in which [`MissingBlobs::add`] has
+/// recorded them, so that [`MissingBlobs::fill`] can replace their placeholders.
 fn values_of(response: &mut Response) -> Vec<&mut Json> {
     match response {
         Response::Get(entry) => entry.iter_mut().map(|entry| &mut entry.value).collect(),
@@ -92,7 +93,8 @@ pub(super) struct BlobLoads(BTreeMap<ValueHash, BTreeSet<RequestId>>);
 
 impl BlobLoads {
     pub(super) fn load(&mut self, core: &mut Core, id: RequestId, hash: ValueHash) {
-        let (now, waiters) = (core.now(), self.0.entry(hash).or_default());
+        let now = core.now();
+        let waiters = self.0.entry(hash).or_default();
         if waiters.is_empty() {
             core.replica().load_blob(now, hash);
         }

@@ -47,6 +47,9 @@ impl Calls {
         } = params;
         let mut request = call_request(CallTarget::Any, &command, arguments, timeout_ms)?;
         cx.require_membership()?;
+
+        // Choose between a remote call and this bot's own handler. A call without a named callee
+        // goes to another member if possible.
         let callee = member.map(|member| cx.core.members().find(&member));
         match callee.transpose()? {
             Some(callee) if cx.core.machines().is_reader(&callee) => {
@@ -60,7 +63,10 @@ impl Calls {
                 return Err(Error::new(ErrorKind::UnknownCommand, message)
                     .with_hint("check its name. A member that has been offline since this bot started may offer it"));
             }
+            // Only members that seem to be offline offer the command. They may still be reachable,
+            // so the call is tried anyway (K-9.2).
             None if !is_offered_locally(cx.core, &command) => {}
+            // This bot is the named callee, or the only provider that is online.
             _ => return handlers.call_locally(cx, id, request),
         }
 
@@ -83,18 +89,22 @@ impl Calls {
             params.timeout_ms,
         )?;
         cx.require_membership()?;
+
         let has_callees = match self.start(cx.core, id, request) {
             Ok(()) => true,
             Err(CallError::NoTarget) => false,
             Err(error) => return Err(error.into()),
         };
         cx.open_subscription(id, Response::CallAll(()));
+
+        // The call awaits only the members that are online (K-9.1). Report the others at once.
         let offline = providers(cx.core, &params.command).filter(|one| !is_online(cx.core, one));
         for provider in offline.copied().collect::<Vec<_>>() {
             let from = cx.named(provider);
             let error = offline_error(&params.command, &from);
             deliver_result(cx, id, from, Err(error));
         }
+
         if !has_callees {
             cx.end_subscription(id);
         }
@@ -129,19 +139,28 @@ impl Calls {
         from: BotId,
         status: CallStatus,
     ) {
-        let Some(pending) = self.0.get_mut(&call).filter(|_| status.is_final()) else {
+        if !status.is_final() {
+            return;
+        }
+        let Some(pending) = self.0.get_mut(&call) else {
             return;
         };
+
         if !pending.is_to_all {
-            // K-4: if this callee has declined, another one may still run the command.
+            // If this callee has declined, another one may still run the command (K-4). The request
+            // is therefore answered only when the call ends.
             pending.last = Some((from, status));
         } else if status != CallStatus::UnknownCommand && !cx.core.machines().is_reader(&from) {
+            // A call to all members also reaches those that do not offer the command. Their
+            // responses are not reported.
             pending.report(cx, from, Some(status));
         }
     }
 
+    /// Answers the request of a call that has ended, or ends its subscription.
+    ///
     /// `unfinished` are the callees that have reported no final status. If they `are_offline`, none
-    /// has run the command.
+    /// of them has run the command.
     pub(super) fn handle_end(
         &mut self,
         cx: &mut RequestContext<'_>,
@@ -152,6 +171,10 @@ impl Calls {
         let Some(pending) = self.0.remove(&call) else {
             return;
         };
+
+        // The final results of a call to all members have been delivered already. Report the
+        // unfinished callees too, except silent ones whose bot info shows that they do not offer
+        // the command, and readers, which offer none.
         if pending.is_to_all {
             for (callee, status) in unfinished {
                 let machines = cx.core.machines();
@@ -165,11 +188,15 @@ impl Calls {
             }
             return cx.end_subscription(pending.request);
         }
+
         if are_offline && let Some((callee, _)) = unfinished.first() {
             let error = offline_error(&pending.command, &cx.named(*callee))
                 .with_hint("the command has not run, so you can call it again later");
             return cx.finish(pending.request, Err(error));
         }
+
+        // An unfinished callee may have run the command, so it takes precedence over one that has
+        // declined. Among the unfinished ones, prefer one that has reported any status.
         let last = pending.last.map(|(from, status)| (from, Some(status)));
         let furthest = unfinished
             .into_iter()

@@ -70,7 +70,8 @@ pub(super) fn claim(
     params: &api::Claim,
 ) -> Result<Reply, Error> {
     cx.require_writer()?;
-    let (now, task) = (cx.core.now(), TaskId::new(&params.group, &params.key));
+    let now = cx.core.now();
+    let task = TaskId::new(&params.group, &params.key);
     let lease = Duration::from_millis(params.lease_ms);
     cx.core.claims().claim(now, task, Ticket(id.0), lease)?;
     if params.needs_renewal {
@@ -89,7 +90,8 @@ pub(super) fn complete(
     params: &api::CompleteClaim,
 ) -> Result<Reply, Error> {
     cx.refuse_reader()?;
-    let (now, task) = (cx.core.now(), TaskId::new(&params.group, &params.key));
+    let now = cx.core.now();
+    let task = TaskId::new(&params.group, &params.key);
     let retention = params
         .retention_ms
         .map_or(api::CompleteClaim::DEFAULT_RETENTION, Duration::from_millis);
@@ -117,6 +119,7 @@ pub(super) fn handle_update(cx: &mut RequestContext<'_>, ticket: Ticket, update:
     };
     match update {
         ClaimUpdate::Won => {
+            // The subscription stays open while the claim is held. Any other update ends it.
             cx.open_subscription(id, result(cx, true, cx.core.id()));
             return;
         }

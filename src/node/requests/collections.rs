@@ -23,7 +23,8 @@ const ID_LEN: usize = 8;
 const MAX_SCOPE_LEN: usize = 500;
 /// Maximum number of logs whose order is kept for the scans in progress.
 const MAX_SORTED_LOGS: usize = 4;
-/// After more changes between two pages, a log is sorted again. Its scan has probably been abandoned.
+/// Maximum number of changes to a sorted log between two pages. After more, its scan has probably
+/// been abandoned, so the order is discarded. A further page sorts the log again.
 const MAX_CHANGES_PER_PAGE: usize = 100;
 
 /// The records of one scope in a last-writer-wins namespace.
@@ -67,7 +68,8 @@ impl<'a> LogView<'a> {
             .map(|signed| (signed.since().0, self.id(signed)))
     }
 
-    /// Returns the first half of the position of the record `id`.
+    /// Returns the version by which the record `id` is ordered in the log, or `None` if there is no
+    /// such record.
     fn since(&self, core: &Core, id: &str) -> Option<u64> {
         let key = self.key(id)?;
         let mut entries = (core.store()).effective_entries(core.now().wall, self.namespace, &key);
@@ -83,12 +85,14 @@ impl<'a> LogView<'a> {
         limit: Option<u32>,
         missing: &mut MissingBlobs,
     ) -> Result<api::Page<api::LogRecord>, Error> {
-        let (store, wall) = (core.store(), core.now().wall);
+        let store = core.store();
+        let wall = core.now().wall;
         let current = positions.filter(|(since, id)| self.since(core, id) == Some(*since));
         let sizes = current.filter_map(|(since, id)| {
             let found = store.get(wall, self.namespace, None, &self.key(id)?)?;
             Some(((since, id), found.value.length()))
         });
+
         let (found, next) = take_page(
             sizes,
             limit,
@@ -121,7 +125,8 @@ impl<'a> LogView<'a> {
             let digit = |byte: &u8| char::from(ID_ALPHABET[usize::from(byte % 32)]);
             let id: String = bytes.iter().map(digit).collect();
             let key = format!("{}{id}", self.prefix);
-            let (store, wall) = (core.store(), core.now().wall);
+            let store = core.store();
+            let wall = core.now().wall;
             if store.provenance(wall, self.namespace, None, &key).is_none() {
                 return id;
             }
@@ -198,7 +203,9 @@ fn parse_position(cursor: &str) -> Result<LogPosition<'_>, Error> {
         .ok_or_else(|| invalid_argument("the cursor is not from a scan of a log"))
 }
 
-/// The positions of all records of a log, oldest first. Some may be empty by now.
+/// The positions of all records of a log, oldest first.
+///
+/// A position stays in the list when its record is removed or moves, so readers have to check it.
 struct SortedLog {
     namespace: Namespace,
     prefix: String,
@@ -239,6 +246,7 @@ impl SortedLog {
 pub(super) struct LogScans(VecDeque<SortedLog>);
 
 impl LogScans {
+    /// Reads one page of a log, in the order in which its records were written.
     pub(super) fn scan(&mut self, core: &Core, params: &api::ScanRecords) -> Result<Reply, Error> {
         let log = LogView::new(&params.namespace, &params.scope)?;
         let limit = page_limit(params.limit)?;
@@ -246,8 +254,10 @@ impl LogScans {
         let mut read_page = |positions: &mut dyn Iterator<Item = LogPosition<'_>>| {
             log.read_page(core, positions, params.limit, &mut missing)
         };
+
         let page = match params.cursor.as_deref().map(parse_position).transpose()? {
-            // Most scans read only the latest records, for which selecting is cheaper than sorting.
+            // Most scans never ask for a second page. For the first one, selecting its records is
+            // cheaper than sorting the whole log.
             None => {
                 // The additional record shows whether another page follows.
                 let first = smallest(log.positions(core), limit + 1, |a, b| {
@@ -259,11 +269,13 @@ impl LogScans {
                 });
                 read_page(&mut first.into_iter())?
             }
+            // For a later page, sort the log once, and find the cursor by binary search.
             Some(cursor) => {
                 let mut sorted = self
                     .take(&log)
                     .unwrap_or_else(|| SortedLog::new(core, &log));
                 sorted.insert_changed(core, &log);
+
                 let all = &sorted.positions;
                 let page = if params.newest_first {
                     let end = all.partition_point(|other| borrow_position(other) < cursor);
@@ -272,6 +284,8 @@ impl LogScans {
                     let start = all.partition_point(|other| borrow_position(other) <= cursor);
                     read_page(&mut all[start..].iter().map(borrow_position))?
                 };
+
+                // Keep the order only if the scan has another page to read.
                 if page.next.is_some() {
                     self.0.push_front(sorted);
                     self.0.truncate(MAX_SORTED_LOGS);
@@ -305,7 +319,8 @@ impl LogScans {
 
 pub(super) fn count(core: &Core, params: &api::Count) -> Result<Reply, Error> {
     let namespace = Namespace::new(params.kind, &params.namespace)?;
-    let (store, prefix) = (core.store(), &params.prefix);
+    let store = core.store();
+    let prefix = &params.prefix;
     check_prefix(prefix)?;
     let count = match params.kind {
         MergeKind::Counter => store.scan_counters(namespace, prefix, None).count(),

@@ -26,6 +26,7 @@ impl Requests {
         }
     }
 
+    /// Calls the handler of `request`, and returns how the request is to be answered.
     fn execute(
         &mut self,
         core: &mut Core,
@@ -34,9 +35,14 @@ impl Requests {
     ) -> Result<Reply, Error> {
         let cx = &mut RequestContext::new(core, &mut self.replies, &mut self.feed);
         let answer = |response| Ok(Reply::Now(response));
+
+        // A bot that is outdated, or is paused after a restore, refuses some requests with an error
+        // that explains its situation.
         upgrade::check(cx.core, &request)?;
         pause::check(cx.core, &request)?;
+
         match request {
+            // The bot itself.
             Request::Ready(params) => Ok(self.readiness.wait(cx, id, &params)),
             Request::GetStatus(_) => {
                 let status = status::status(
@@ -84,6 +90,7 @@ impl Requests {
             }
             Request::Stop(_) => Ok(self.stop.request(cx.now(), id)),
 
+            // Shared data.
             Request::Get(params) => read::get(cx.core, &params),
             Request::Put(params) => write::put(cx, params),
             Request::PutBatch(params) => write::put_batch(cx, params),
@@ -110,6 +117,7 @@ impl Requests {
             Request::ListNamespaces(_) => read::list_namespaces(cx.core),
             Request::CompareData(_) => status::compare_data(cx),
 
+            // Posts, commands, direct messages and claims.
             Request::Publish(params) => posts::publish(cx, &params),
             Request::Subscribe(params) => self.topics.subscribe(cx, id, params),
             Request::RegisterCommand(params) => self.handlers.register(cx, id, params),
@@ -125,6 +133,7 @@ impl Requests {
             Request::CompleteClaim(params) => claims::complete(cx, &params),
             Request::GetClaimWinner(params) => Ok(Reply::Now(claims::winner(cx.core, &params))),
 
+            // Membership, voting and recovery.
             Request::ListMembers(_) => answer(Response::ListMembers(members::list(cx.core))),
             Request::GetMember(params) => {
                 let member = cx.core.members().find(&params.member)?;

@@ -91,6 +91,8 @@ impl RequestContext<'_> {
     }
 
     fn add_feed_subscriber(&mut self, id: RequestId, response: Response) {
+        // Members and their presence are tracked only while there are subscribers. The first one
+        // starts from the present state.
         if !self.feed.has_subscribers() {
             let members = self.core.members();
             let presence = |id| (id, members.presence(&id));
@@ -98,6 +100,7 @@ impl RequestContext<'_> {
             self.feed.members = members.ids().into_iter().collect();
             self.feed.check_presence_at = Some(self.now() + PRESENCE_INTERVAL);
         }
+
         self.feed.subscribers.insert(id);
         self.open_subscription(id, response);
         for warning in self.feed.undelivered.clone() {
@@ -115,6 +118,8 @@ impl RequestContext<'_> {
     pub(super) fn announce_warning(&mut self, warning: api::Warning) {
         warn!(kind = ?warning.kind, text = %warning.message, "warning for the owner");
         self.announce(api::Event::Warning(warning.clone()));
+
+        // Observers do not count as recipients. If there are only observers, keep the warning.
         if self.feed.subscribers.len() > self.feed.observers.len() {
             return;
         }
@@ -126,7 +131,8 @@ impl RequestContext<'_> {
 
     /// Announces a warning, unless there has recently been one of its kind about the same member.
     pub(super) fn warn(&mut self, notice: Notice) {
-        let (now, warned_at) = (self.now(), &mut self.feed.warned_at);
+        let now = self.now();
+        let warned_at = &mut self.feed.warned_at;
         warned_at.retain(|_, at| now.since(*at) < WARNING_INTERVAL);
         let (kind, member) = notice.subject();
         if let Entry::Vacant(entry) = warned_at.entry((kind, member.map(|member| member.id))) {
@@ -137,18 +143,20 @@ impl RequestContext<'_> {
 
     /// Reports the changes of presence that result from the passage of time, if a check is due.
     pub(super) fn check_presence(&mut self) {
-        if self
+        let is_due = self
             .feed
             .check_presence_at
-            .is_some_and(|at| at <= self.now())
-        {
-            self.feed.check_presence_at = Some(self.now() + PRESENCE_INTERVAL);
-            let members = self.core.machines().members();
-            self.feed
-                .presence
-                .retain(|member, _| members.contains(member));
-            self.report_all_presence();
+            .is_some_and(|at| at <= self.now());
+        if !is_due {
+            return;
         }
+        self.feed.check_presence_at = Some(self.now() + PRESENCE_INTERVAL);
+
+        let members = self.core.machines().members();
+        self.feed
+            .presence
+            .retain(|member, _| members.contains(member));
+        self.report_all_presence();
     }
 
     fn report_all_presence(&mut self) {
@@ -176,12 +184,15 @@ impl RequestContext<'_> {
             self.announce(api::Event::LinkUp {
                 peer: self.named(peer),
             });
-            // The first link changes the presence of the other members too, and so does the last.
+            // A bot without links takes all members for offline (H-11), so one link can change the
+            // presence of all of them.
             self.report_all_presence();
         }
     }
 
     pub(super) fn report_link_down(&mut self, peer: BotId, reason: CloseReason, message: String) {
+        // A member has refused the link because it already has one with another process that uses
+        // this bot's key (L-55).
         if let CloseReason::Peer {
             code: CloseCode::SecondProcess,
             ..
@@ -190,19 +201,26 @@ impl RequestContext<'_> {
         {
             self.report_duplicate(Some(peer));
         }
+
+        // An applicant explains in its join progress why the inviter is unreachable. The latest
+        // cause is kept for its status, but only the first failure is announced.
         let is_running = !self.core.links().is_shutting_down();
         let is_inviter = self.core.machines().join_state() == Some(JoinState::Connecting)
             && self.core.links().is_restricted_target(&peer);
-        if is_inviter && is_running && self.feed.inviter_failure.replace(message.clone()).is_none()
-        {
-            self.announce_join_progress(JoinState::Connecting, None);
+        if is_inviter && is_running {
+            let previous = self.feed.inviter_failure.replace(message.clone());
+            if previous.is_none() {
+                self.announce_join_progress(JoinState::Connecting, None);
+            }
         }
+
         if self.feed.has_subscribers() {
             self.announce(api::Event::LinkDown {
                 peer: self.named(peer),
                 reason: reason_token(reason).into(),
                 message,
             });
+            // Losing the last link makes all members appear offline (H-11).
             if is_running {
                 self.report_all_presence();
             }
@@ -215,7 +233,8 @@ impl RequestContext<'_> {
             HeadEvent::PresenceChanged { .. } | HeadEvent::InfoAvailable { .. } => {
                 return self.report_presence(member);
             }
-            // Ledgers differ whenever one bot is a block ahead.
+            // With voted membership a mismatch is normal: it occurs whenever one bot is a block
+            // ahead of another.
             HeadEvent::MembershipMismatch { .. } if self.core.machines().is_voted() => return,
             HeadEvent::MembershipMismatch { .. } => {
                 Notice::Mismatch(self.named(member), "member list")
@@ -233,7 +252,8 @@ impl RequestContext<'_> {
         self.warn(notice);
     }
 
-    /// Warns that another process uses this bot's key, which `reporter` says unless it is proven.
+    /// Warns that another process uses this bot's key. `reporter` is the member that says so, or
+    /// `None` if this bot has proof.
     fn report_duplicate(&mut self, reporter: Option<BotId>) {
         self.feed.duplicate_seen_at = Some(self.now());
         self.warn(Notice::DuplicateIdentity(reporter.map(|id| self.named(id))));
@@ -269,12 +289,16 @@ impl RequestContext<'_> {
     /// Converts an event about a proposal or member. Returns `None` if it is not reported.
     fn describe_ledger_event(&mut self, event: MembershipEvent) -> Option<api::Event> {
         let core = &*self.core;
-        let (ledger, members) = (core.machines().ledger()?, core.members());
-        // A bot that catches up also learns of proposals that have been closed since.
+        let ledger = core.machines().ledger()?;
+        let members = core.members();
+
+        // A bot that catches up on the ledger also gets the events of proposals that have been
+        // closed since. Those are not announced as open.
         let if_open = |number| {
             let proposal = ledger.state().proposal(number)?;
             Some(Box::new(proposals::describe(core, ledger, proposal, None)))
         };
+
         Some(match event {
             MembershipEvent::Proposed(proposal) => api::Event::Proposed {
                 proposal: if_open(proposal.id.number)?,
@@ -314,11 +338,14 @@ impl RequestContext<'_> {
                     ledger,
                 };
                 let message = change.to_string();
+
                 match status {
                     None => {
                         self.feed.members.remove(&id);
                         api::Event::MemberRemoved { member, message }
                     }
+                    // The ledger has no separate event for an admission. It is a decision that
+                    // gives a status to a bot which this feed does not know as a member.
                     Some(_)
                         if matches!(cause, StatusCause::Decision(_))
                             && self.feed.members.insert(id) =>

@@ -102,10 +102,9 @@ impl Handlers {
                 return self.invoke(cx, running, invocation.arguments);
             }
         };
-        let (now, result) = (
-            cx.core.now(),
-            HandlerResult::Refused(ShortText::new(refusal)),
-        );
+
+        let now = cx.core.now();
+        let result = HandlerResult::Refused(ShortText::new(refusal));
         // An error means that the invocation has expired, which the caller learns anyway.
         let _ = cx.core.commands().respond(now, &invocation.id, result);
     }
@@ -118,14 +117,17 @@ impl Handlers {
         request: CallRequest,
     ) -> Result<Reply, Error> {
         let Some(&subscription) = self.subscriptions.get(&request.name) else {
-            let (callee, status) = (cx.named(cx.core.id()), CallStatus::UnknownCommand);
+            let callee = cx.named(cx.core.id());
+            let status = CallStatus::UnknownCommand;
             return call_reply(request.name.as_str(), callee, Some(status)).map(Reply::Now);
         };
+
         let is_local =
             |running: &&RunningInvocation| matches!(running.recipient, ResultRecipient::Local(_));
         if self.running.values().filter(is_local).count() >= MAX_CALLS {
             return Err(CallError::TooManyCalls.into());
         }
+
         let running = RunningInvocation {
             command: request.name,
             recipient: ResultRecipient::Local(id),
@@ -163,14 +165,18 @@ impl Handlers {
         params: api::Respond,
     ) -> Result<Reply, Error> {
         let result = params.result.into_bytes();
+        // A result that is too large fails both the invocation and this request, so that the caller
+        // does not wait for its timeout.
         if params.error.is_none() && result.len() > MAX_PAYLOAD {
             let error = Error::from(RespondError::ResultTooLarge);
             self.complete(cx, params.invocation, failure(&error.message))?;
             return Err(error);
         }
-        let result = params
-            .error
-            .map_or(HandlerResult::Done(result), |error| failure(&error));
+
+        let result = match params.error {
+            Some(error) => failure(&error),
+            None => HandlerResult::Done(result),
+        };
         self.complete(cx, params.invocation, result)?;
         Ok(Reply::Now(Response::Respond(())))
     }
@@ -185,6 +191,7 @@ impl Handlers {
             let message = format!("invocation {invocation} is unknown, answered or timed out");
             return Err(Error::new(ErrorKind::NotFound, message));
         };
+
         let now = cx.core.now();
         match running.recipient {
             ResultRecipient::Remote(id) => cx.core.commands().respond(now, &id, result)?,

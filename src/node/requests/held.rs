@@ -83,21 +83,27 @@ impl HeldRequests {
         let Some(lane) = lane(&request) else {
             return Some(request);
         };
-        let (now, held) = (core.now().instant, &mut self.lanes[lane as usize]);
+
+        let now = core.now().instant;
+        let held = &mut self.lanes[lane as usize];
         let has_obstacle = || hold_until(core, readiness, stop, now, &request).is_some();
         let is_held = match lane {
+            // To keep the order, a request also waits behind any earlier one in its lane.
             HoldLane::Posts | HoldLane::Writes => !held.is_empty() || has_obstacle(),
             HoldLane::Unordered => held.len() < MAX_UNORDERED && has_obstacle(),
         };
         if !is_held {
             return Some(request);
         }
+
         held.insert(id, (now, request));
         None
     }
 
-    /// Removes the requests that no earlier one is ordered before, and that need not wait any
-    /// longer.
+    /// Removes and returns the requests that need not wait any longer.
+    ///
+    /// Of the posts and of the writes, only the oldest is examined. The node calls this again after
+    /// executing it, which releases the next.
     pub(super) fn release(
         &mut self,
         core: &Core,
@@ -111,6 +117,7 @@ impl HeldRequests {
             .map(|(id, (since, request))| (*id, hold_until(core, readiness, stop, *since, request)))
             .collect();
         self.wake_at = deadlines.iter().filter_map(|(_, deadline)| *deadline).min();
+
         let mut released = Vec::new();
         for (id, deadline) in deadlines {
             if deadline.is_none()
@@ -161,12 +168,17 @@ fn hold_until(
     request: &Request,
 ) -> Option<Instant> {
     let mut until = start_up_obstacle(core, readiness, since, request);
+
+    // A call does not wait for longer than its own timeout.
     if let Request::Call(api::Call { timeout_ms, .. })
     | Request::CallAll(api::CallAll { timeout_ms, .. }) = request
         && let Some(timeout) = timeout_ms
     {
         until = until.map(|until| until.min(since + Duration::from_millis(*timeout)));
     }
+
+    // The wait for a start-up obstacle ends at its deadline, or when the bot begins to stop. A post
+    // still waits for backpressure, which has no such limit.
     let until = until.filter(|until| *until > core.now().instant && stop.is_running());
     match request {
         Request::Publish(_) => until.or_else(|| backpressure_obstacle(core)),
@@ -182,26 +194,35 @@ fn start_up_obstacle(
     since: Instant,
     request: &Request,
 ) -> Option<Instant> {
-    let (machines, membership_deadline) = (core.machines(), since + MEMBERSHIP_WAIT);
+    let machines = core.machines();
+    let membership_deadline = since + MEMBERSHIP_WAIT;
+
+    // An applicant may be admitted at any moment. Any other non-member has nothing to wait for.
     if !machines.is_member() {
         return machines.is_applying().then_some(membership_deadline);
     }
-    // K-9: a bot that has just started does not know yet who is online.
+
+    // A bot that has just started takes the other members for offline, until it has linked and
+    // received their HEADs. A call waits for that, instead of failing (K-9).
     let is_unheard = |member: &BotId| {
         let has_news = readiness.has_linked() && machines.heads.get(member).is_some();
         *member != core.id() && !has_news && !machines.commands.is_online(member)
     };
+
     match request {
-        // M-68.3: no member link will open.
+        // An outdated bot opens no member links, so waiting would not help (M-68.3).
         _ if machines.is_outdated() => None,
+        // The pause after a restore ends once this bot is linked with all other members.
         _ if pause::refuses(core, request) => readiness
             .first_links_deadline()
             .filter(|_| !machines.is_alone()),
+        // Without a link, no other member would receive the post or the bid.
         Request::Publish(_) | Request::Claim(_)
             if !readiness.has_linked() && !machines.is_alone() =>
         {
             readiness.first_links_deadline()
         }
+        // A member may be about to advertise the command.
         Request::Call(call) if call.member.is_none() && !is_offered(core, &call.command) => {
             let deadline = Some(since + ADVERTISEMENT_WAIT).max(readiness.first_links_deadline());
             deadline.filter(|_| !machines.is_alone())
@@ -221,10 +242,13 @@ fn start_up_obstacle(
         {
             Some(membership_deadline)
         }
+        // An invitation needs a quorum, unless it is to rejoin. The first links may bring one.
         Request::Invite(invite) if invite.role != InvitedRole::Rejoin => readiness
             .first_links_deadline()
             .filter(|_| machines.is_voted() && !core.can_decide()),
-        // A bare number is never held: the owner cannot have read that proposal (M-50).
+        // A vote can name a proposal whose block has not arrived yet. It waits only if it gives the
+        // full id. A bare number could come to denote a proposal that the owner has never read
+        // (M-50).
         Request::Vote(vote) => {
             let number = vote.proposal.parse::<ProposalId>().ok()?.number;
             let ledger = machines.ledger()?;
@@ -245,7 +269,8 @@ fn backpressure_obstacle(core: &Core) -> Option<Instant> {
     if core.outbox().is_full() {
         return Some(now + OUTPUT_RETRY_INTERVAL);
     }
-    // A wait for storage ends with an input.
+    // Without a deadline from broadcast, the post waits for the host to confirm a write. That is an
+    // input, after which held requests are examined anyway, so no timer is needed.
     let deadline = core.machines().broadcast.blocked_until(now);
     Some(deadline.unwrap_or(now + Duration::MAX))
 }

@@ -41,7 +41,7 @@ pub(super) struct Inboxes {
     /// The messages that this bot has sent while it could not compare its clock with another, and
     /// when each is to expire.
     unchecked: BTreeMap<MailId, Instant>,
-    /// The times at which the expiries of those messages were last right.
+    /// The readings of both clocks on which the expiries of the `unchecked` messages are based.
     checked_at: Now,
     /// When delivery resumes at the latest, or `None` if it is not paused.
     paused_until: Option<Instant>,
@@ -61,7 +61,8 @@ fn latest_time(core: &Core) -> UnixMillis {
 
 impl Inboxes {
     pub(super) fn restore(core: &mut Core, marks: Vec<(Bytes, Bytes)>) -> Self {
-        let (now, local_id) = (core.now(), core.id());
+        let now = core.now();
+        let local_id = core.id();
         let mut inboxes = Self {
             mailbox: Mailbox::restore(now, core.replica(), local_id, marks),
             delivered: BTreeMap::new(),
@@ -88,17 +89,25 @@ impl Inboxes {
             return Err(Error::new(ErrorKind::TooLarge, message));
         }
         cx.require_writer()?;
-        let (now, recipient) = (cx.core.now(), cx.core.members().find(&params.to)?);
+
+        let now = cx.core.now();
+        let recipient = cx.core.members().find(&params.to)?;
         let id = self.mailbox.next_id(now, recipient, cx.core.random().u64());
         let key = id.key();
         let purpose = SealPurpose::DirectMessage(&key);
         let sealed = cx.core.sealer().seal(purpose, recipient.as_bytes(), body);
         let sealed = sealed.ok_or_else(|| invalid_argument("the recipient's key is invalid"))?;
+
+        // The message is an entry of the shared data, so all members keep it until the recipient
+        // acknowledges it or it expires.
         let ttl = params.ttl_ms.unwrap_or(DEFAULT_TTL_MS);
         let expiry = Some(UnixMillis(latest_time(cx.core).0.saturating_add(ttl)));
         cx.core
             .replica()
             .put(now, Namespace::MAIL, &key, sealed.into(), expiry)?;
+
+        // If this bot's clock is slow, the message expires too early. While there is no other clock
+        // to compare it with, remember the message for `correct_expiries`.
         if cx.core.machines().heads.clock_offset_secs().is_none() {
             if self.unchecked.is_empty() {
                 self.checked_at = now;
@@ -106,6 +115,8 @@ impl Inboxes {
             self.unchecked
                 .insert(id, now.instant + Duration::from_millis(ttl));
         }
+
+        // The response has the id under which the recipient sees the message.
         let id = id.reversed(cx.core.id());
         Ok(Reply::Durable(Response::SendMessage(id.key())))
     }
@@ -116,13 +127,19 @@ impl Inboxes {
         if self.unchecked.is_empty() {
             return false;
         }
-        let (now, time) = (core.now(), latest_time(core));
+
+        // Compare the best estimate of the time with the wall clock on which the expiries were
+        // based, advanced by the monotonic time since then.
+        let now = core.now();
+        let time = latest_time(core);
         let elapsed = millis(now.instant.since(self.checked_at.instant));
         let expected = self.checked_at.wall.0.saturating_add(elapsed);
         let was_slow = time.0.saturating_sub(expected) > CLOCK_TOLERANCE_MS;
         if time.0.abs_diff(expected) > CLOCK_TOLERANCE_MS {
             self.checked_at = Now { wall: time, ..now };
         }
+
+        // Give each message the rest of its lifetime, counted from the corrected time.
         if was_slow {
             self.unchecked.retain(|_, deadline| *deadline > now.instant);
             for (id, deadline) in &self.unchecked {
@@ -133,7 +150,9 @@ impl Inboxes {
                 debug!(%id, ?result, "postponing expiry of direct message");
             }
         }
-        // Following the other members' clocks only once keeps them from causing more writes.
+
+        // Stop after the first comparison with the other members' clocks. Otherwise they could make
+        // this bot rewrite its messages again and again by changing their clocks.
         if core.machines().heads.clock_offset_secs().is_some() {
             self.unchecked.clear();
         }
@@ -171,12 +190,15 @@ impl Inboxes {
     pub(super) fn handle_event(&mut self, cx: &mut RequestContext<'_>, event: &DataEvent) {
         let now = cx.core.now();
         match event {
+            // A sync brings messages in any order. Pause delivery until it ends, so that each
+            // sender's messages are delivered in order.
             DataEvent::State(SyncState::Fetching { .. }) => {
                 self.paused_until.get_or_insert(now.instant + MAX_PAUSE);
             }
             DataEvent::State(SyncState::Synchronised { .. } | SyncState::NoPeers) => {
                 self.resume(cx)
             }
+            // Messages and acknowledgements are entries of the reserved namespaces.
             DataEvent::Store(StoreEvent::Changed(change)) if change.namespace.is_reserved() => {
                 self.forget_if_ended(cx.core, change);
                 let sender = self.mailbox.handle_change(now, cx.core.replica(), change);
@@ -185,6 +207,7 @@ impl Inboxes {
                     self.deliver_from(cx, sender, None);
                 }
             }
+            // Continue with the senders whose next message has waited for this blob.
             DataEvent::Blob { hash, value } => {
                 let waiting = self.loading.iter().filter(|(_, awaited)| *awaited == hash);
                 for sender in waiting.map(|(sender, _)| *sender).collect::<Vec<_>>() {
@@ -214,13 +237,21 @@ impl Inboxes {
 
     /// Stops tracking the expiry of an own message that is deleted, or has expired on time.
     fn forget_if_ended(&mut self, core: &Core, change: &ValueChange) {
+        if change.author != core.id() || change.value.is_some() {
+            return;
+        }
+        let Some(id) = MailId::parse(&change.key) else {
+            return;
+        };
+        let Some(deadline) = self.unchecked.get(&id) else {
+            return;
+        };
+
+        // A message expires early when a slow clock is set forward. It stays tracked, so that
+        // `correct_expiries` gives it a new expiry.
         let soon = core.now().instant + Duration::from_millis(CLOCK_TOLERANCE_MS);
-        if change.author == core.id()
-            && change.value.is_none()
-            && let Some(id) = MailId::parse(&change.key)
-            && let Some(deadline) = self.unchecked.get(&id)
-            && (change.cause != ChangeCause::Expiry || *deadline <= soon)
-        {
+        let has_expired_early = change.cause == ChangeCause::Expiry && *deadline > soon;
+        if !has_expired_early {
             self.unchecked.remove(&id);
         }
     }
@@ -245,17 +276,20 @@ impl Inboxes {
         sender: BotId,
         loaded: Option<LoadedBlob<'_>>,
     ) {
-        // A message that does not decrypt leaves the window at once, and so lets another one in.
+        // Only a limited window of a sender's messages may be unacknowledged. One that does
+        // not decrypt is acknowledged at once, which makes room for another, so repeat.
         while self.paused_until.is_none() && self.deliver_window(cx, sender, loaded) {}
     }
 
-    /// Returns `true` if there was a message to deliver, and no blob is being loaded.
+    /// Gives each subscription the deliverable messages of `sender` that it has not had yet.
+    /// Returns `true` if there was such a message, and no blob is being loaded.
     fn deliver_window(
         &mut self,
         cx: &mut RequestContext<'_>,
         sender: BotId,
         loaded: Option<LoadedBlob<'_>>,
     ) -> bool {
+        // Find the subscriptions that lack each message, so that it is decrypted only once.
         let mut missing: BTreeMap<MailId, Vec<RequestId>> = BTreeMap::new();
         for (subscription, senders) in &mut self.delivered {
             let delivered = senders.entry(sender).or_default();
@@ -268,16 +302,21 @@ impl Inboxes {
         if missing.is_empty() || self.loading.contains_key(&sender) {
             return false;
         }
+
         for (id, subscriptions) in missing {
             let message = match self.read_message(cx.core, id, loaded) {
                 Ok(message) => message,
                 Err(hash) => {
+                    // To keep the order, the sender's later messages wait for this blob too.
                     self.loading.insert(sender, hash);
                     let now = cx.core.now();
                     cx.core.replica().load_blob(now, hash);
                     return false;
                 }
             };
+
+            // An unreadable message counts as delivered too, so that it is not tried again and
+            // again for the same subscription.
             for subscription in subscriptions {
                 if let Some(senders) = self.delivered.get_mut(&subscription) {
                     senders.entry(sender).or_default().insert(id);
@@ -306,6 +345,9 @@ impl Inboxes {
         let Some(entry) = self.mailbox.message(now, &core.machines().data, id) else {
             return Ok(None);
         };
+
+        // A short ciphertext is part of the entry. A long one is a blob, which is available only if
+        // it is the one that has just been loaded.
         let sealed = match (entry.value(), loaded) {
             (Some(Value::Inline(sealed)), _) => Some(sealed),
             (Some(Value::Blob { hash, .. }), Some((loaded, blob))) if loaded == hash => {
@@ -317,14 +359,17 @@ impl Inboxes {
         let Some(sealed) = sealed else {
             return Ok(None);
         };
+
         let purpose = SealPurpose::DirectMessage(entry.key());
         let Some(body) = core.sealer().open(purpose, id.peer.as_bytes(), &sealed) else {
-            // it will never decrypt, and would otherwise occupy the sender's quota.
+            // The message will never decrypt. Acknowledge it, so that the sender deletes it and
+            // gets its quota back.
             debug!(%id, "acknowledging direct message that does not decrypt");
             self.mailbox.acknowledge(now, core.replica(), id);
             self.persist_marks(core);
             return Ok(None);
         };
+
         Ok(Some(api::Message {
             id: id.key(),
             from: core.members().named(id.peer),

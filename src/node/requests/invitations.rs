@@ -25,13 +25,17 @@ fn id_of(token: &TokenHash) -> String {
 
 pub(super) fn invite(cx: &mut RequestContext<'_>, params: &api::Invite) -> Result<Reply, Error> {
     cx.ledger()?;
-    // An invitation to rejoin admits nobody, and a reader may be the only member that is left.
+    // A reader may not invite, except to rejoin: such an invitation admits nobody, and the reader
+    // may be the only member that is left to make it.
     if params.role != InvitedRole::Rejoin {
         cx.require_writer()?;
     }
+
+    // The applicant dials this bot, so a bot that accepts no links has no address to give.
     let is_reachable = !cx.core.links().is_client_only();
     let advertised = cx.core.addresses().iter().filter(|_| is_reachable);
     let list: AddressList = advertised.collect();
+
     let mut options = InvitationOptions::new("");
     options.addresses = list.iter().map(Into::into).collect();
     options.role = match params.role {
@@ -44,6 +48,9 @@ pub(super) fn invite(cx: &mut RequestContext<'_>, params: &api::Invite) -> Resul
         options.lifetime = Duration::from_millis(lifetime);
     }
     let invitation = cx.core.invite(&options)?;
+
+    // Warn the owner of addresses that may not work, of a fragile number of voters, and of an
+    // admission that cannot be proposed at once.
     let unreachable = list.iter().all(is_private_address).then(|| {
         if list.is_empty() {
             return "this bot only dials, so the returning bot must listen at its earlier address; \
@@ -56,7 +63,9 @@ pub(super) fn invite(cx: &mut RequestContext<'_>, params: &api::Invite) -> Resul
             options.addresses.join(", ")
         )
     });
-    let (state, local) = (cx.ledger()?.state(), cx.core.id());
+
+    let state = cx.ledger()?.state();
+    let local = cx.core.id();
     let makes_two = params.role == InvitedRole::Voter && state.voter_seats() == 1;
     let must_wait = params.role != InvitedRole::Rejoin
         && state.is_voter(&local)
@@ -68,11 +77,13 @@ pub(super) fn invite(cx: &mut RequestContext<'_>, params: &api::Invite) -> Resul
         )
     });
     let two_voters = makes_two.then(|| format!("this {TWO_VOTERS}"));
+
     let warnings = [unreachable, two_voters, delayed];
     let warning = warnings
         .into_iter()
         .flatten()
         .reduce(|first, second| first + "; " + &second);
+
     Ok(Reply::Durable(Response::Invite(api::NewInvitation {
         invitation: invitation.to_string(),
         id: id_of(&invitation.token().hash()),
@@ -106,12 +117,15 @@ pub(super) fn revoke(
     params: &api::RevokeInvitation,
 ) -> Result<Reply, Error> {
     cx.ledger()?;
+
+    // The owner may give the invitation's short id, or the whole invitation.
     let text = params.invitation.trim();
     let id = if text.len() <= 2 * ID_LEN {
         text.to_ascii_lowercase()
     } else {
         id_of(&text.parse::<Invitation>()?.token().hash())
     };
+
     let Some(found) = open(cx.core).find(|open| id_of(&open.token) == id) else {
         let message = format!("this bot has no open invitation with the id {id:?}");
         return Err(Error::new(ErrorKind::NotFound, message).with_hint(
@@ -124,7 +138,9 @@ pub(super) fn revoke(
         return Err(Error::new(ErrorKind::InvalidState, message)
             .with_hint("vote no on its admission, or ask the voters to"));
     }
-    let (now, token) = (cx.core.now(), found.token);
+
+    let now = cx.core.now();
+    let token = found.token;
     cx.core.membership()?.revoke(now, &token);
     Ok(Reply::Durable(Response::RevokeInvitation(())))
 }

@@ -61,18 +61,22 @@ pub(super) fn list(core: &Core) -> Vec<api::Member> {
 }
 
 pub(super) fn describe(core: &Core, id: BotId) -> api::Member {
-    let (machines, members) = (core.machines(), core.members());
+    let machines = core.machines();
+    let members = core.members();
     let head = machines.heads.get(&id);
+
     let info = if id == core.id() {
         core.own_info()
     } else {
         machines.heads.info(&id).unwrap_or_default()
     };
+    // A reader offers no commands, whatever its bot info lists (M-64).
     let commands = if machines.is_reader(&id) {
         Vec::new()
     } else {
         info.commands
     };
+
     api::Member {
         id,
         name: members.named(id).name,
@@ -97,9 +101,12 @@ pub(super) fn set(cx: &mut RequestContext<'_>, params: api::SetMembers) -> Resul
         return Err(Error::new(ErrorKind::InvalidState, message)
             .with_hint("invite a new member, or propose a removal"));
     }
+
     let everyone = |core: &Core| core.members().all_named(&core.members().ids());
     let old = everyone(cx.core);
     cx.core.set_fixed_members(params)?;
+
+    // Announce the differences between the two lists.
     for member in everyone(cx.core) {
         if !old.iter().any(|other| other.id == member.id) {
             cx.announce(api::Event::MemberAdded { member });
@@ -115,12 +122,15 @@ pub(super) fn set(cx: &mut RequestContext<'_>, params: api::SetMembers) -> Resul
 }
 
 pub(super) fn health(cx: &RequestContext<'_>) -> Result<api::Health, Error> {
-    let (checkpoint, members) = (cx.ledger()?.tip(), cx.core.members());
+    let checkpoint = cx.ledger()?.tip();
+    let members = cx.core.members();
     let health = cx.core.machines().health(cx.core.now());
     let health = health.ok_or(InvalidTransaction::NotAMember)?;
+
     let mut summary = String::new();
     // Writing to a string cannot fail.
     let _ = health.describe(&mut summary, &|bot| members.named(*bot).to_string());
+
     Ok(api::Health {
         can_decide: health.can_decide(),
         thresholds: health.thresholds,

@@ -169,10 +169,13 @@ impl Requests {
         let id = self.replies.begin();
         if let Err(error) = admitted {
             RequestContext::new(core, &mut self.replies, &mut self.feed).finish(id, Err(error));
-        } else if let Some(request) = self
+            return id;
+        }
+
+        let not_held = self
             .held
-            .hold(core, &self.readiness, &self.stop, id, request)
-        {
+            .hold(core, &self.readiness, &self.stop, id, request);
+        if let Some(request) = not_held {
             self.execute_and_answer(core, id, request);
         }
         id
@@ -183,14 +186,18 @@ impl Requests {
         let busy =
             |limit, what| Error::new(ErrorKind::Busy, format!("limit of {limit} {what} reached"));
         let is_full = self.replies.backlog() >= MAX_PENDING_REQUESTS;
-        // While the node drains, it executes requests only for the sake of running commands.
+        // A node that is draining accepts requests only while commands are running, because their
+        // handlers may need them to finish.
         let is_accepting =
             self.stop.is_running() || (self.stop.is_draining() && self.handlers.running() > 0);
+
         match request {
-            // These free resources. Only `Stop` can stay pending, for a few seconds.
+            // These free resources and are answered at once, so they are never refused.
             Request::Cancel(_) | Request::Respond(_) => Ok(()),
-            // Otherwise another bot would repeat the work.
+            // If a finished task were not announced, another bot would repeat the work.
             Request::CompleteClaim(_) if self.stop.is_draining() => Ok(()),
+            // A full backlog must not prevent the shutdown. Only repeated requests to stop are
+            // subject to the limit.
             Request::Stop(_) if !is_full || self.stop.is_running() => Ok(()),
             _ if is_full => Err(busy(MAX_PENDING_REQUESTS, "unanswered requests")),
             _ if !is_accepting => Err(Error::stopped()),
@@ -211,11 +218,13 @@ impl Requests {
         for notice in cx.core.resolve_grantees() {
             cx.announce_warning(notice.into());
         }
+
         self.readiness.advance(cx);
         self.pause_notice.advance(cx);
         self.upgrade_notice.advance(cx);
         self.topics.advance(cx, &self.readiness);
         let has_written = self.inboxes.correct_expiries(core);
+
         let released = self.held.release(core, &self.readiness, &self.stop);
         let has_released = !released.is_empty();
         for (id, request) in released {
@@ -290,6 +299,7 @@ impl Requests {
         self.recoveries.remove(id);
         self.stop.remove(id);
         claims::release(core, id);
+
         let cx = &mut RequestContext::new(core, &mut self.replies, &mut self.feed);
         cx.finish(id, Err(error));
         cx.end_subscription(id);
@@ -326,13 +336,17 @@ impl Requests {
 
     /// Ends everything if the links are closed and the state is durable.
     pub(super) fn complete_stop(&mut self, core: &mut Core) {
-        // The process may be killed if it takes long to stop, so nothing is postponed meanwhile.
+        // A process that takes long to stop may be killed, and would lose its postponed writes.
+        // They are therefore passed to the host at once during the whole shutdown.
         if !self.stop.is_running() {
             core.flush();
         }
+
         let Some((stops, result)) = self.stop.complete(core) else {
             return;
         };
+
+        // End all other requests and subscriptions before the requests to stop are answered.
         for id in self.replies.ids() {
             if !stops.contains(&id) {
                 self.abort(core, id, Error::stopped());

@@ -56,7 +56,7 @@ fn is_voter_paused(core: &Core) -> bool {
 
 /// Returns `true` if this bot waits for other members because it was restored.
 fn awaits_members(core: &Core) -> bool {
-    is_voter_paused(core) || core.machines().is_alone() && core.store().is_restored()
+    is_voter_paused(core) || (core.machines().is_alone() && core.store().is_restored())
 }
 
 fn after_restore(core: &Core) -> Option<Pause> {
@@ -111,26 +111,26 @@ pub(super) fn refuses(core: &Core, request: &Request) -> bool {
 }
 
 pub(super) fn check(core: &Core, request: &Request) -> Result<(), Error> {
-    match refuses(core, request)
-        .then(|| after_restore(core))
-        .flatten()
+    if refuses(core, request)
+        && let Some(pause) = after_restore(core)
     {
-        Some(pause) => {
-            let message = "decisions are paused after a restore";
-            Err(Error::new(ErrorKind::NoQuorum, message).with_hint(pause))
-        }
-        None => Ok(()),
+        let message = "decisions are paused after a restore";
+        return Err(Error::new(ErrorKind::NoQuorum, message).with_hint(pause));
     }
+    Ok(())
 }
 
 pub(super) fn resume(core: &mut Core) -> Result<Reply, Error> {
-    let (now, was_restored) = (core.now(), awaits_members(core));
-    // The advice about one pause must not end the other, so each takes a request of its own.
+    let now = core.now();
+    let was_restored = awaits_members(core);
     let mut report = api::ResumeReport {
         was_restored,
         redated_entries: 0,
         set_aside_entries: 0,
     };
+
+    // A bot can be in both pauses at once. An owner who follows the advice about one must not end
+    // the other by accident, so each request ends only one, the pause after a restore first.
     if was_restored {
         core.replica().clear_restored(now);
         if let Ok(membership) = core.membership() {
@@ -139,7 +139,8 @@ pub(super) fn resume(core: &mut Core) -> Result<Reply, Error> {
     } else if is_clock_behind(core)
         && let Some(pause) = after_clock_change(core)
     {
-        // Entries that a slow clock has dated would lose to the values that they overwrote.
+        // Redating with a slow clock would move entries into the past, where they would lose to the
+        // values that they have overwritten.
         let message = "this computer's clock is behind the rest of the community";
         return Err(Error::new(ErrorKind::ClockSkew, message).with_hint(pause));
     } else {

@@ -36,7 +36,8 @@ pub(in crate::node) fn check_advertised(addresses: &[String]) -> Result<(), Erro
     if addresses.iter().all(fits) {
         return Ok(());
     }
-    let (count, len) = (AddressList::MAX_COUNT, AddressList::MAX_LEN);
+    let count = AddressList::MAX_COUNT;
+    let len = AddressList::MAX_LEN;
     let message =
         format!("a bot can advertise at most {count} addresses, with {len} characters in total");
     Err(Error::new(ErrorKind::TooLarge, message))
@@ -84,6 +85,8 @@ pub(in crate::node) fn list(core: &Core) -> Vec<api::Peer> {
         let open = entry.link().filter(|_| entry.is_open());
         let path = entry.path.as_deref();
         let round_trip = path.and_then(|path| path.round_trip);
+
+        // A link whose peer is not known yet is left out.
         Some(api::Peer {
             bot: core.members().named(entry.peer()?),
             state: match (open, &entry.restricted) {
@@ -141,14 +144,20 @@ impl Connects {
         if peer == cx.core.id() {
             return Err(DialError::SelfConnection.into());
         }
+
+        // The pin stays even if this request fails, so the bot keeps trying.
         cx.core.pin(peer, params.address);
         if cx.core.links().is_linked(&peer) {
             return Ok(Reply::Durable(Response::Connect(())));
         }
+
+        // An open link with a peer on another branch is restricted, and will not become a member
+        // link (M-65), so there is nothing to wait for.
         let is_open = |(_, entry): (_, &LinkEntry)| entry.is_open() && entry.peer() == Some(peer);
         if cx.core.machines().is_on_other_branch(&peer) && cx.core.links().iter().any(is_open) {
             return Err(other_branch(cx, peer));
         }
+
         let deadline = cx.now() + DIAL_TIMEOUT + HANDSHAKE_ALLOWANCE;
         Ok(self.0.wait(id, peer, Some(deadline)))
     }

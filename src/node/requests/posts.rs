@@ -13,18 +13,19 @@ use crate::protocol::broadcast::{MAX_POST_BODY, MAX_TOPIC_LEN, PostDelivery, Pub
 use crate::protocol::writes::AfterWrite;
 use crate::time::Instant;
 
-/// For how long after the bot has become ready a new subscription starts with the posts of this
-/// run.
+/// For how long after the bot has become ready a new subscription still receives the *early posts*,
+/// which are those that have arrived since the start.
 const EARLY_PERIOD: Duration = Duration::from_secs(30);
-/// For how long the first of those posts is kept if the bot does not become ready.
+/// For how long after the first of them the early posts are kept if the bot does not become ready.
 const MAX_EARLY_AGE: Duration = Duration::from_secs(180);
-/// Maximum size in bytes of the posts that are kept for that, which is what a neighbour caches
-/// (S-5.2). Older ones become a gap.
+/// Maximum total size of the early posts in bytes, which equals that of a neighbour's cache
+/// (S-5.2). Older posts are replaced by a gap.
 const MAX_EARLY_BYTES: usize = 4 << 20;
 /// The least size that a kept post or gap counts as.
 const MIN_EARLY_SIZE: usize = 256;
 
-/// The request has been held for as long as there was backpressure.
+/// Publishes a post. There is no backpressure to check, because `held.rs` has delayed the request
+/// until there was none.
 pub(super) fn publish(cx: &mut RequestContext<'_>, params: &api::Publish) -> Result<Reply, Error> {
     cx.require_writer()?;
     check_topic(&params.topic)?;
@@ -97,6 +98,10 @@ impl Topics {
         params: api::Subscribe,
     ) -> Result<Reply, Error> {
         check_topic(params.topic.strip_suffix('*').unwrap_or(&params.topic))?;
+
+        // The new subscription starts with the early posts. Their cursors may not have been
+        // written, because they had no subscriber. Write them first, so that a crash cannot cause a
+        // second delivery (P-7).
         self.expire_early(cx.now());
         for delivery in self.early.iter().flat_map(EarlyPosts::iter) {
             if is_match(&params.topic, &delivery) {
@@ -106,6 +111,7 @@ impl Topics {
         if !self.unissued.is_empty() {
             cx.core.save_post_cursors();
         }
+
         self.patterns.insert(id, params.topic);
         Ok(cx.open_subscription(id, Response::Subscribe(())))
     }
@@ -123,12 +129,16 @@ impl Topics {
             .any(|pattern| is_match(pattern, delivery))
     }
 
-    /// If `delivery` has a subscriber, its cursor must be durable.
+    /// Passes a post or gap to the subscriptions that match it. If there is one, the caller must
+    /// have waited until the author's cursor is durable (P-7).
     pub(super) fn deliver(&mut self, cx: &mut RequestContext<'_>, delivery: PostDelivery) {
         for (id, pattern) in &self.patterns {
             if !is_match(pattern, &delivery) {
                 continue;
             }
+
+            // To keep the order, queue the event behind any early posts that still wait. It needs
+            // no write of its own, hence the number 0.
             let event = event_of(cx, &delivery);
             if !self.unissued.is_empty() {
                 self.unissued.push((*id, event));
@@ -138,6 +148,7 @@ impl Topics {
                 cx.deliver(*id, event);
             }
         }
+
         if let Some(early) = &mut self.early {
             early.expire_by(cx.now() + MAX_EARLY_AGE);
             early.push(delivery);
@@ -154,6 +165,7 @@ impl Topics {
         while let Some((id, event)) = self.undurable.pop(cx.core.outbox().last_durable()) {
             cx.deliver(id, event);
         }
+
         if let Some(early) = &mut self.early
             && readiness.is_ready()
         {

@@ -38,11 +38,16 @@ fn diagnose(core: &Core) -> (String, String) {
     } else {
         "raise the quota on all members"
     };
+
+    // The quota counts this bot's values, and those of its deletions that must stay because they
+    // hide a value of another member (E-4.1).
     let held = held_usage(core);
     let deletions: u64 = held.iter().map(|(_, usage)| usage.entries).sum();
     let values = core.store().counted_usage().entries - deletions;
     let mut cause = format!("this bot has {values} values");
     let mut advice = format!("delete values that this bot wrote, let them expire, or {raise}");
+
+    // Name the member whose values account for the largest share of those deletions.
     let Some(&(id, usage)) = held.first() else {
         return (cause, advice);
     };
@@ -51,6 +56,8 @@ fn diagnose(core: &Core) -> (String, String) {
         " and {deletions} deletions, of which {} must stay until {member} drops the deleted values",
         usage.entries
     );
+
+    // If deletions are at least half of the problem, the remedy depends on that member.
     if deletions >= values {
         advice = if !core.machines().members().contains(&id) {
             format!("{member} has left and will never do that, so {raise}")
@@ -70,7 +77,8 @@ fn diagnose(core: &Core) -> (String, String) {
 }
 
 pub(super) fn status(core: &Core) -> QuotaStatus {
-    let (usage, quota) = (core.store().counted_usage(), quota(core));
+    let usage = core.store().counted_usage();
+    let quota = quota(core);
     let percent = percent(usage, quota);
     let deletions = held_usage(core).into_iter();
     QuotaStatus {

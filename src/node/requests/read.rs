@@ -81,7 +81,8 @@ fn split_page<T>(
     size: impl Fn(&T) -> usize,
     cursor: impl Fn(&T) -> String,
 ) -> (Vec<T>, Option<String>) {
-    let (mut page, mut bytes) = (Vec::new(), 0);
+    let mut page = Vec::new();
+    let mut bytes = 0;
     for item in items {
         if page.len() >= limit || bytes >= MAX_PAGE_BYTES {
             let next = page.last().map(cursor);
@@ -121,7 +122,8 @@ pub(super) fn read_entry(
     key: &str,
     missing: &mut MissingBlobs,
 ) -> Option<api::Entry> {
-    let (store, wall) = (core.store(), core.now().wall);
+    let store = core.store();
+    let wall = core.now().wall;
     let ResolvedValue { value, source } = store.get(wall, namespace, author.as_ref(), key)?;
     let ValueSource::Member(writer, version) = source else {
         return None;
@@ -168,14 +170,16 @@ pub(super) fn get(core: &Core, params: &api::Get) -> Result<Reply, Error> {
 pub(super) fn scan(core: &Core, params: &api::Scan) -> Result<Reply, Error> {
     let namespace = value_namespace(params.kind, &params.namespace)?;
     check_prefix(&params.prefix)?;
-    let after = params
-        .cursor
-        .as_ref()
-        .map(|cursor| parse_cursor(params.kind, cursor));
-    let (wall, mut missing) = (core.now().wall, MissingBlobs::default());
+    let after = match &params.cursor {
+        Some(cursor) => Some(parse_cursor(params.kind, cursor)?),
+        None => None,
+    };
+
+    // Select the keys of the page by the sizes of their values.
+    let wall = core.now().wall;
     let (found, next) = take_page(
         core.store()
-            .scan(wall, namespace, &params.prefix, after.transpose()?.as_ref()),
+            .scan(wall, namespace, &params.prefix, after.as_ref()),
         params.limit,
         |item| item.value.length(),
         |item| match item.author {
@@ -183,6 +187,9 @@ pub(super) fn scan(core: &Core, params: &api::Scan) -> Result<Reply, Error> {
             None => item.key.into(),
         },
     )?;
+
+    // Values that are blobs are only noted here, and loaded before the response is sent.
+    let mut missing = MissingBlobs::default();
     let items = found
         .iter()
         .filter_map(|item| read_entry(core, namespace, item.author, item.key, &mut missing))
@@ -209,10 +216,11 @@ pub(super) fn history(
 /// Returns the response to [`history`], once the store has read these entries.
 pub(super) fn revisions(core: &Core, mut history: Vec<SignedEntry>) -> (Response, MissingBlobs) {
     let mut missing = MissingBlobs::default();
-    // E-8: a renewal repeats an earlier write.
+    // A renewal repeats an earlier write with the same `since` (E-8), and is not a revision.
     history.dedup_by_key(|signed| (signed.author(), signed.since()));
     let revisions = history.iter().map(|signed| {
-        let (author, written_at) = (core.members().named(signed.author()), signed.since().time());
+        let author = core.members().named(signed.author());
+        let written_at = signed.since().time();
         let entry = signed
             .value()
             .map(|value| describe(core, signed, value, &mut missing));
@@ -248,6 +256,7 @@ pub(super) fn scan_past(
 ) -> Result<Reply, Error> {
     let namespace = Namespace::new(params.kind, &params.namespace)?;
     check_prefix(&params.prefix)?;
+
     let now = core.now();
     let start = core.store().history_start(now.wall);
     if params.at < start {
@@ -256,6 +265,7 @@ pub(super) fn scan_past(
             format_time(start)
         )));
     }
+
     let query = PastQuery {
         namespace,
         prefix: params.prefix,
@@ -275,8 +285,11 @@ pub(super) fn past_page(core: &Core, keys: Vec<PastKey>) -> (Response, MissingBl
     };
     let limit = MAX_PAGE_ITEMS as usize;
     let (keys, next) = split_page(keys.into_iter(), limit, size, |past| past.key.clone());
-    let (mut items, mut missing) = (Vec::new(), MissingBlobs::default());
+
+    let mut items = Vec::new();
+    let mut missing = MissingBlobs::default();
     for past in keys {
+        // For a counter, report its total in place of the stored value.
         let total = (past.total).map(|total| Value::Inline(format!("{total}").into()));
         items.extend(past.entries.iter().filter_map(|signed| {
             let value = total.clone().or_else(|| signed.value())?;
@@ -316,7 +329,8 @@ pub(super) fn scan_counters(core: &Core, params: &api::ScanCounters) -> Result<R
 pub(super) fn get_endorsed(core: &Core, params: &api::GetEndorsed) -> Result<Reply, Error> {
     let namespace = endorsed_namespace(&params.namespace, params.threshold)?;
     check_key(&params.key)?;
-    let (wall, mut missing) = (core.now().wall, MissingBlobs::default());
+    let wall = core.now().wall;
+    let mut missing = MissingBlobs::default();
     let entry = core
         .store()
         .endorsed(wall, namespace, &params.key, params.threshold)
@@ -327,7 +341,9 @@ pub(super) fn get_endorsed(core: &Core, params: &api::GetEndorsed) -> Result<Rep
 pub(super) fn scan_endorsed(core: &Core, params: &api::ScanEndorsed) -> Result<Reply, Error> {
     let namespace = endorsed_namespace(&params.namespace, params.threshold)?;
     check_prefix(&params.prefix)?;
-    let (wall, mut missing) = (core.now().wall, MissingBlobs::default());
+
+    let wall = core.now().wall;
+    let mut missing = MissingBlobs::default();
     let after = params.cursor.as_deref();
     let (found, next) = take_page(
         core.store()
@@ -336,6 +352,7 @@ pub(super) fn scan_endorsed(core: &Core, params: &api::ScanEndorsed) -> Result<R
         |(_, resolved)| resolved.value.length(),
         |(key, _)| String::from(*key),
     )?;
+
     let items = found
         .into_iter()
         .map(|(key, value)| endorsed_entry(core, namespace, key, value, &mut missing))

@@ -4,6 +4,7 @@ use core::time::Duration;
 
 use super::{Reply, RequestContext, Waiting, timed_out};
 use crate::api::{self, Error, ErrorKind, MemberStatus, RequestId, Response};
+use crate::identity::BotId;
 use crate::protocol::data::replica::SyncState;
 use crate::time::Instant;
 
@@ -71,22 +72,31 @@ impl Readiness {
     pub(super) fn advance(&mut self, cx: &mut RequestContext<'_>) {
         let machines = cx.core.machines();
         if !machines.is_member() {
+            // Start over, so that an admission is treated like a start.
             *self = Self {
                 waiters: core::mem::take(&mut self.waiters),
                 ..Self::default()
             };
         } else if !self.is_ready {
             self.member_since.get_or_insert(cx.now());
+
+            // Restart the stall timer whenever there has been progress.
             let progress = (self.has_linked, machines.data.synced_entries());
-            self.progress.take_if(|(last, _)| *last != progress);
-            self.progress.get_or_insert((progress, cx.now()));
-            // M-14: a new voter takes up its vote one block after its admission.
+            if self.progress.is_none_or(|(last, _)| last != progress) {
+                self.progress = Some((progress, cx.now()));
+            }
+
+            let has_data = self.has_synchronised || machines.is_alone();
+            // A new voter takes up its vote one block after its admission (M-14). That is worth
+            // waiting for only if a quorum is there to commit the block.
             let is_activating =
                 machines.own_status() == Some(MemberStatus::Candidate) && cx.core.can_decide();
-            self.is_ready = (self.has_synchronised || machines.is_alone()) && !is_activating
-                || machines.is_outdated()
-                || self.deadline().is_some_and(|at| at <= cx.now());
+            // An outdated bot has no member links, so it will never synchronise (M-68.3).
+            let has_given_up =
+                machines.is_outdated() || self.deadline().is_some_and(|at| at <= cx.now());
+            self.is_ready = (has_data && !is_activating) || has_given_up;
         }
+
         if self.waiters.is_empty() {
             return;
         }
@@ -95,6 +105,7 @@ impl Readiness {
         } else if !machines.is_applying()
             && let Err(error) = cx.require_membership()
         {
+            // This bot is no member, and has no application that could still succeed.
             Err(error)
         } else {
             return;
@@ -123,33 +134,30 @@ impl Readiness {
         }
     }
 
+    /// Returns the error for a waiter that has timed out. It names the step that is still missing.
     fn timeout_error(&self, cx: &RequestContext<'_>) -> Error {
-        let members = cx.core.machines().members();
-        match cx.require_membership() {
-            Err(error) => Error {
+        if let Err(error) = cx.require_membership() {
+            return Error {
                 kind: ErrorKind::Timeout,
                 ..error
-            },
-            Ok(()) if self.has_synchronised => {
-                timed_out("this bot is a member, but has not taken up its vote yet")
-            }
-            Ok(())
-                if members
-                    .iter()
-                    .any(|member| cx.core.links().is_linked(member)) =>
-            {
-                timed_out("this bot is a member, but is still synchronising the shared data")
-            }
-            Ok(())
-                if members
-                    .iter()
-                    .any(|member| cx.core.machines().is_on_other_branch(member)) =>
-            {
-                timed_out("the members that this bot has reached are on another branch")
-                    .with_hint("read this bot's status")
-            }
-            Ok(()) => timed_out("this bot is a member, but has not reached any other member")
-                .with_hint("check that another member is running, and that its address is current"),
+            };
+        }
+        if self.has_synchronised {
+            return timed_out("this bot is a member, but has not taken up its vote yet");
+        }
+
+        let machines = cx.core.machines();
+        let members = machines.members();
+        let is_linked = |member: &BotId| cx.core.links().is_linked(member);
+        let is_on_other_branch = |member: &BotId| machines.is_on_other_branch(member);
+        if members.iter().any(is_linked) {
+            timed_out("this bot is a member, but is still synchronising the shared data")
+        } else if members.iter().any(is_on_other_branch) {
+            timed_out("the members that this bot has reached are on another branch")
+                .with_hint("read this bot's status")
+        } else {
+            timed_out("this bot is a member, but has not reached any other member")
+                .with_hint("check that another member is running, and that its address is current")
         }
     }
 }

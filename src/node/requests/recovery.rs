@@ -37,14 +37,19 @@ impl Recoveries {
     }
 
     fn adopt_preview(&mut self, core: &Core, preview: &CheckpointPreview) -> api::RecoveryPreview {
-        let (machines, members) = (core.machines(), core.members());
-        // A stranger's ledger could call any key by a known name, so it is only the last resort.
-        let membership = machines
-            .membership
-            .as_ref()
-            .filter(|_| machines.ledger().is_none());
-        let staged = membership.and_then(|membership| membership.staged_ledger());
-        let named = |id| staged.map_or_else(|| members.named(id), |ledger| text::named(ledger, id));
+        let machines = core.machines();
+        let members = core.members();
+
+        // The downloaded ledger is untrusted, and could give a familiar name to any key. Its names
+        // are used only if this bot has no ledger of its own.
+        let staged = match &machines.membership {
+            Some(membership) if machines.ledger().is_none() => membership.staged_ledger(),
+            _ => None,
+        };
+        let named = |id| match staged {
+            Some(ledger) => text::named(ledger, id),
+            None => members.named(id),
+        };
         let described = text::describe_preview(preview, machines.ledger(), named);
         self.preview.insert(described).clone()
     }
@@ -73,10 +78,14 @@ impl Recoveries {
         id: RequestId,
         params: &api::FetchCheckpoint,
     ) -> Result<Reply, Error> {
-        let (now, checkpoint) = (cx.core.now(), params.checkpoint);
+        let now = cx.core.now();
+        let checkpoint = params.checkpoint;
+        // If this bot already follows the checkpoint, there is nothing to download or to confirm.
         if cx.ledger()?.contains(checkpoint) {
             return Ok(Reply::Now(Response::FetchCheckpoint(None)));
         }
+
+        // Start the download, and store the address of the source if the owner has named one.
         let source = params.source.as_ref();
         let source = source
             .map(|source| parse_source(cx.core, source))
@@ -88,12 +97,15 @@ impl Recoveries {
             cx.core
                 .update_settings(|settings| settings.add_peer(peer, address));
         }
+
+        // Only one download runs at a time, so the requests for any other checkpoint have failed.
         let is_replaced =
             |awaited: &Awaited| matches!(awaited, Awaited::Download(other) if *other != checkpoint);
         for (replaced, _) in self.waiting.take_where(is_replaced) {
             let message = "the download was replaced by that of another checkpoint";
             cx.finish(replaced, Err(Error::new(ErrorKind::Cancelled, message)));
         }
+
         let deadline = Some(now.instant + FETCH_TIMEOUT);
         Ok(self
             .waiting
@@ -106,10 +118,12 @@ impl Recoveries {
         id: RequestId,
         params: &api::ConfirmCheckpoint,
     ) -> Result<Reply, Error> {
-        // M-54: a member that has lost its ledger confirms the one that it is offered.
+        // This request normally needs a ledger. A member that has lost its own has none, but has a
+        // preview of the one that its inviter offers, and must be able to confirm that (M-54).
         if self.preview.is_none() {
             cx.ledger()?;
         }
+
         let now = cx.core.now();
         match cx
             .core
@@ -117,7 +131,8 @@ impl Recoveries {
             .confirm_checkpoint(now, params.checkpoint)
         {
             Ok(()) => Ok(Reply::Durable(Response::ConfirmCheckpoint(()))),
-            // The next confirmation succeeds, so the error must show the new preview.
+            // A repeated confirmation would succeed, so the owner must see what has changed. Wait
+            // for the new preview, and fail with an error that contains it.
             Err(MembershipError::PreviewOutdated) => {
                 let deadline = Some(now.instant + FETCH_TIMEOUT);
                 Ok(self.waiting.wait(id, Awaited::NewPreview, deadline))

@@ -65,8 +65,8 @@ impl Replies {
             .collect()
     }
 
-    /// Returns the number of requests that occupy memory. A cancelled write does until it is
-    /// durable.
+    /// Returns the number of requests that occupy memory. A cancelled write is no longer pending,
+    /// but its response stays queued until the write is durable.
     pub(super) fn backlog(&self) -> usize {
         self.pending
             .len()
@@ -89,6 +89,8 @@ impl RequestContext<'_> {
 
     /// Sends the responses whose writes are durable. The core must be idle.
     pub(super) fn release_durable(&mut self) {
+        // The new responses may depend on postponed writes, so pass those to the host. Then let
+        // each response wait for the latest write, which covers all earlier ones.
         if !self.replies.unissued.is_empty() {
             self.core.flush();
         }
@@ -97,6 +99,7 @@ impl RequestContext<'_> {
                 self.replies.undurable.push(write, response);
             }
         }
+
         let durable = self.core.outbox().last_durable();
         while let Some((id, response)) = self.replies.undurable.pop(durable) {
             self.finish(id, Ok(response));

@@ -81,7 +81,9 @@ pub(super) fn status(
     started_at: Instant,
 ) -> api::Status {
     let data = sync_status(cx.core, None);
-    let (machines, members) = (cx.core.machines(), cx.core.members());
+    let machines = cx.core.machines();
+    let members = cx.core.members();
+
     let ids = members.ids();
     let online = ids
         .iter()
@@ -89,6 +91,7 @@ pub(super) fn status(
     let links = cx.core.links().iter();
     let links = links.filter(|(_, entry)| entry.is_open());
     let clock_offset_s = machines.heads.clock_offset_secs();
+
     api::Status {
         bot: members.named(cx.core.id()),
         community: cx.core.community().to_string(),
@@ -130,12 +133,17 @@ pub(super) fn metrics(
     status: &api::Status,
     running_commands: usize,
 ) -> api::Metrics {
-    let (stats, machines, outbox) = (cx.core.stats(), cx.core.machines(), cx.core.outbox());
+    let stats = cx.core.stats();
+    let machines = cx.core.machines();
+    let outbox = cx.core.outbox();
     let posts = stats.broadcast;
     let proposals = machines
         .ledger()
         .map_or(0, |ledger| ledger.state().proposals().count());
     let is_synchronised = status.data.phase == SyncPhase::Synchronised;
+
+    // The name, value and help text of each metric. A name that ends in `_total` is a counter, and
+    // any other is a gauge.
     let metrics = [
         (
             "uptime_seconds",
@@ -250,6 +258,7 @@ pub(super) fn metrics(
             "Storage writes not yet durable, including postponed ones.",
         ),
     ];
+
     let metrics = metrics.map(|(name, value, help)| api::Metric {
         name: format!("interbot_{name}"),
         help: help.into(),

@@ -76,12 +76,14 @@ impl Stopping {
         let StopPhase::Draining(deadline) = self.phase else {
             return false;
         };
-        let is_drained = core.is_durable()
-            && unfinished + unsent_posts(core) + core.machines().data.pending_blobs() == 0
-            && core
-                .links()
+
+        let has_work = unfinished + unsent_posts(core) + core.machines().data.pending_blobs() > 0;
+        let has_backlog = || {
+            core.links()
                 .iter()
-                .all(|(_, entry)| !entry.send_queue.has_backlog());
+                .any(|(_, entry)| entry.send_queue.has_backlog())
+        };
+        let is_drained = core.is_durable() && !has_work && !has_backlog();
         is_drained || deadline <= core.now().instant
     }
 

@@ -11,7 +11,8 @@ use crate::protocol::link::{CloseCode, CloseReason};
 use crate::protocol::membership::{Ledger, MembershipError};
 use crate::time::Instant;
 
-/// How long a refused handshake counts as a hint. A member that runs redials within 30 s.
+/// For how long the status reports a handshake that has failed for lack of a common version. A
+/// member that is running redials within 30 s, which renews the report.
 const REFUSAL_LIFETIME: Duration = Duration::from_secs(5 * 60);
 
 #[derive(Default)]
@@ -30,6 +31,7 @@ impl UpgradeNotice {
         if core::mem::replace(&mut self.tip, tip) == tip {
             return;
         }
+
         let previous = core::mem::replace(&mut self.by_ledger, need_by_ledger(cx.core));
         if let Some(need) = self.by_ledger.filter(|need| Some(*need) != previous) {
             cx.announce_warning(Notice::Upgrade(need).into());

@@ -17,7 +17,8 @@ use crate::time::{Instant, UnixMillis};
 
 /// How long a receipt waits for its submission to be committed. It covers a failed leader.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
-/// The earliest cutoff that means "none". JavaScript has no larger exact integer.
+/// A removal cutoff from this value on means "keep all entries". The ledger uses `u64::MAX` for
+/// that, but JavaScript has no exact integer above this one.
 const NO_CUTOFF_FROM: u64 = (1 << 53) - 1;
 
 /// The requests that wait for the commit of their submissions.
@@ -44,6 +45,8 @@ impl Voting {
         let (change, default_reason) = resolve_change(cx, params.change)?;
         let reason = Some(params.reason).filter(|reason| !reason.is_empty());
         let now = cx.core.now();
+
+        // Proposing a change that is already open is a yes vote on that proposal (M-63).
         let receipt = if let Some(open) = cx.core.membership()?.find_same(now, &change) {
             let receipt = cast_vote(cx, open, Choice::Yes)?;
             PendingReceipt {
@@ -87,7 +90,8 @@ impl Voting {
         params: &api::Withdraw,
     ) -> Result<Reply, Error> {
         let (proposal, summary) = find_open(cx, &params.proposal)?;
-        let (now, number) = (cx.core.now(), proposal.number);
+        let now = cx.core.now();
+        let number = proposal.number;
         let receipt = PendingReceipt {
             submission: cx.core.membership()?.withdraw(now, proposal)?,
             proposal: Some(number),
@@ -159,12 +163,15 @@ impl Voting {
             .0
             .take_where(|receipt| receipt.submission == submission)
             .pop();
+
         if let Some((id, receipt)) = awaited {
             match result {
                 Ok(proposal) => cx.finish_when_durable(id, receipt.commit(proposal)),
                 Err(error) => cx.finish(id, Err(error)),
             }
         } else if cx.core.settings().is_deferred(submission.0) {
+            // The request has been answered with a pending receipt, possibly before a restart. That
+            // receipt has promised an event with the result.
             cx.core
                 .update_settings(|settings| settings.set_deferred(submission.0, false));
             cx.announce(api::Event::SubmissionEnded {
@@ -245,7 +252,9 @@ fn find_open(cx: &RequestContext<'_>, text: &str) -> Result<(ProposalId, String)
         );
         return Err(Error::new(ErrorKind::InvalidState, message));
     }
-    // M-50: after a recovery, the owner may know another proposal by this number.
+
+    // A recovery can discard a proposal, and its number is then used again. `find_proposal` refuses
+    // such a number, because the owner may mean the discarded proposal (M-50).
     if !found.is_exact
         && let Some(membership) = &cx.core.machines().membership
     {
@@ -260,11 +269,14 @@ fn cast_vote(
     proposal: ProposalId,
     choice: Choice,
 ) -> Result<PendingReceipt, Error> {
-    let (now, number, ledger) = (cx.core.now(), proposal.number, cx.ledger()?);
+    let now = cx.core.now();
+    let number = proposal.number;
+    let ledger = cx.ledger()?;
     let open = ledger.state().proposal(number);
     let change = &open
         .ok_or(InvalidTransaction::ProposalNotOpen(number))?
         .change;
+
     let summary = describe_change(ledger, change);
     let message = match choice {
         Choice::Yes => {
@@ -273,14 +285,19 @@ fn cast_vote(
         }
         Choice::No => format!("This bot votes no on proposal {number}: {summary}."),
     };
-    let submission = cx.core.membership()?.vote(now, proposal, choice);
+
+    let submission = match cx.core.membership()?.vote(now, proposal, choice) {
+        Ok(submission) => submission,
+        // This bot cannot vote yes for a protocol version that it lacks. A voter that casts no vote
+        // at all can be removed for that (M-20), so the hint says how to go on.
+        Err(error @ MembershipError::UnsupportedVersion(_)) => {
+            return Err(Error::from(error)
+                .with_hint("no vote was cast; upgrade interbot and vote again, or vote no"));
+        }
+        Err(error) => return Err(error.into()),
+    };
     Ok(PendingReceipt {
-        submission: submission.map_err(|error| match error {
-            // M-20: an owner who gave up here could be removed for not voting.
-            MembershipError::UnsupportedVersion(_) => Error::from(error)
-                .with_hint("no vote was cast; upgrade interbot and vote again, or vote no"),
-            _ => error.into(),
-        })?,
+        submission,
         proposal: Some(number),
         message,
         response: Response::Vote,
@@ -296,6 +313,9 @@ pub(super) fn check(cx: &RequestContext<'_>, params: api::CheckProposal) -> Resu
     let (change, _) = resolve_change(cx, params.change)?;
     let ledger = cx.ledger()?;
     let mut warnings = warnings(ledger, &change);
+
+    // Proposing this change could be a yes vote on an open proposal (M-63). Say so if that proposal
+    // differs in its details.
     let membership = cx.core.machines().membership.as_ref();
     let same = membership.and_then(|membership| membership.find_same(cx.core.now(), &change));
     if let Some(open) = same.and_then(|id| ledger.state().proposal(id.number))
@@ -315,10 +335,14 @@ fn resolve_change(
     cx: &RequestContext<'_>,
     change: ProposedChange,
 ) -> Result<(Change, String), Error> {
-    let (state, members) = (cx.ledger()?.state(), cx.core.members());
-    // By default, nothing that a reader has signed or signs from now on becomes valid.
+    let state = cx.ledger()?.state();
+    let members = cx.core.members();
+
+    // The default removal cutoff is the present. A reader already has a cutoff, and raising it
+    // would make void entries valid, so the default never exceeds that one.
     let now = cx.core.now().wall;
     let default_cutoff = |key: &BotId| state.cutoff(key).map_or(now, |cutoff| cutoff.min(now));
+
     let change = match change {
         ProposedChange::Admit { bot, .. } if state.member(&bot).is_some() => {
             let message = format!("{} is already a member", members.named(bot));
@@ -329,16 +353,16 @@ fn resolve_change(
             role,
             name,
         } => {
+            // What the owner has left open is taken from the bot's join request, if there is one.
             let membership = cx.core.machines().membership.as_ref();
-            let (membership, wall) = (
-                membership.ok_or(MembershipError::NoLedger)?,
-                cx.core.now().wall,
-            );
-            let role = role.unwrap_or_else(|| membership.default_role(wall, key));
-            let (requested, reason) = membership.requested(wall, key).unwrap_or_default();
+            let membership = membership.ok_or(MembershipError::NoLedger)?;
+            let role = role.unwrap_or_else(|| membership.default_role(now, key));
+            let (requested, reason) = membership.requested(now, key).unwrap_or_default();
             let name = if name.is_empty() { requested } else { name };
             return Ok((Change::SetRole { key, role, name }, reason));
         }
+
+        // A demotion to reader needs a cutoff, so the ledger has a separate change for it.
         ProposedChange::SetRole {
             member,
             role: MemberRole::Reader,
@@ -358,6 +382,8 @@ fn resolve_change(
             role,
             name: String::new(),
         },
+
+        // In the ledger, a rename gives a member its present role with a new name (M-19).
         ProposedChange::Rename { name, .. } if name.is_empty() => {
             return Err(invalid_argument("the new name is empty"));
         }
@@ -370,6 +396,8 @@ fn resolve_change(
                 name,
             }
         }
+
+        // Removing a former member only replaces its cutoff, so the owner has to give one.
         ProposedChange::Remove { member, cutoff_at } => {
             let key = members.find_current_or_former(&member)?;
             if cutoff_at.is_none() && state.member(&key).is_none() {
@@ -380,6 +408,7 @@ fn resolve_change(
             let cutoff = resolve_cutoff(cutoff_at, default_cutoff(&key));
             Change::Remove { key, cutoff }
         }
+
         ProposedChange::Amend { rules } => Change::Amend(rules),
     };
     Ok((change, String::new()))

@@ -42,7 +42,8 @@ impl Watches {
         id: RequestId,
         params: api::WatchEndorsed,
     ) -> Result<Reply, Error> {
-        let (threshold, wall) = (params.threshold, cx.core.now().wall);
+        let threshold = params.threshold;
+        let wall = cx.core.now().wall;
         let namespace = endorsed_namespace(&params.namespace, threshold)?;
         let hashes = (cx.core.store())
             .scan_endorsed(wall, namespace, &params.prefix, None, threshold)
@@ -133,6 +134,8 @@ impl Watches {
             let Some(EndorsedValues { threshold, hashes }) = &watcher.endorsed else {
                 continue;
             };
+
+            // Examine the keys that are endorsed now, and those that were until now.
             let keys: BTreeSet<String> = (cx.core.store())
                 .scan_endorsed(wall, watcher.namespace, &watcher.prefix, None, *threshold)
                 .map(|(key, _)| key.into())
@@ -157,6 +160,7 @@ impl Watches {
         let Some(Watcher { queue, .. }) = self.0.get_mut(&id) else {
             return;
         };
+
         for queued in queue.iter_mut().take(LOAD_WINDOW) {
             let (event, missing) = queued;
             match blob {
@@ -165,10 +169,14 @@ impl Watches {
                 None => {}
             }
         }
+
+        // Events are delivered in order, so stop at the first one that still lacks its blob.
         let complete = queue.iter().take_while(|(_, missing)| missing.is_empty());
         for (event, _) in queue.drain(..complete.count()) {
             cx.deliver(id, event);
         }
+
+        // That has moved further events into the window. Load their blobs.
         let window = queue.iter().take(LOAD_WINDOW);
         for hash in window.flat_map(|(_, missing)| missing.iter()) {
             loads.load(cx.core, id, hash);
@@ -202,7 +210,9 @@ impl Watcher {
         let Some(endorsed) = &mut self.endorsed else {
             return;
         };
-        let (store, wall) = (cx.core.store(), cx.core.now().wall);
+
+        let store = cx.core.store();
+        let wall = cx.core.now().wall;
         let resolved = store.endorsed(wall, self.namespace, key, endorsed.threshold);
         let hash = resolved.as_ref().map(|resolved| resolved.value.hash());
         let previous = match hash {
@@ -212,6 +222,7 @@ impl Watcher {
         if previous == hash {
             return;
         }
+
         let mut missing = MissingBlobs::default();
         let entry =
             resolved.map(|value| endorsed_entry(cx.core, self.namespace, key, value, &mut missing));
@@ -222,6 +233,7 @@ impl Watcher {
         self.report(cx, loads, api::Event::EndorsementChanged(change), missing);
     }
 
+    /// Delivers an event, or queues it if it or an earlier one waits for a blob.
     fn report(
         &mut self,
         cx: &mut RequestContext<'_>,
@@ -232,11 +244,14 @@ impl Watcher {
         if self.queue.is_empty() && missing.is_empty() {
             return cx.deliver(self.id, event);
         }
+
         if self.queue.len() < LOAD_WINDOW
             && let Some(hash) = missing.iter().next()
         {
             loads.load(cx.core, self.id, hash);
         }
+
+        // When the queue is full, a single `Lagged` event at its end counts the discarded events.
         if self.queue.len() < MAX_QUEUED_EVENTS {
             self.queue.push_back((event, missing));
         } else if let Some((api::Event::Lagged { count }, _)) = self.queue.back_mut() {

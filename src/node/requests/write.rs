@@ -37,6 +37,9 @@ impl BatchWrite {
             }
             return Ok(Self::Value(value));
         }
+
+        // A batch gives the total of a counter, which is written as the difference from the present
+        // total.
         if entry.expires_at.is_some() {
             return Err(invalid_argument("a counter cannot expire"));
         }
@@ -76,6 +79,7 @@ pub(super) fn put(cx: &mut RequestContext<'_>, params: api::Put) -> Result<Reply
         (Some(ttl), None) => Some(UnixMillis(now.wall.0.saturating_add(ttl))),
         (None, expiry) => expiry,
     };
+
     cx.require_writer()?;
     let value = stored_bytes(namespace, params.value);
     cx.core
@@ -84,6 +88,9 @@ pub(super) fn put(cx: &mut RequestContext<'_>, params: api::Put) -> Result<Reply
     Ok(Reply::Durable(Response::Put(())))
 }
 
+/// Writes the entries of a batch one by one, and reports which were written, skipped or rejected.
+///
+/// An entry that is rejected does not stop the others. A dry run checks them without writing.
 pub(super) fn put_batch(
     cx: &mut RequestContext<'_>,
     params: api::PutBatch,
@@ -101,13 +108,17 @@ pub(super) fn put_batch(
         );
     }
     cx.require_writer()?;
+
     let now = cx.core.now();
     let author = value_author(cx.core, namespace, None);
     let mut report = api::BatchReport::default();
     // The keys that a dry run would have written so far.
     let mut planned = BTreeSet::<String>::new();
+
     for entry in params.entries {
-        let (store, key) = (cx.core.store(), &entry.key);
+        let store = cx.core.store();
+        let key = &entry.key;
+
         let exists = || {
             planned.contains(key)
                 || match params.kind {
@@ -120,6 +131,7 @@ pub(super) fn put_batch(
         let is_skipped = match params.mode {
             WriteMode::Overwrite => false,
             WriteMode::SkipExisting => exists(),
+            // A deleted key has no value, but still has a provenance.
             WriteMode::SkipExistingAndDeleted => {
                 exists()
                     || store
@@ -127,24 +139,30 @@ pub(super) fn put_batch(
                         .is_some()
             }
         };
-        if is_skipped || entry.expires_at.is_some_and(|expiry| expiry <= now.wall) {
+        let has_expired = entry.expires_at.is_some_and(|expiry| expiry <= now.wall);
+        if is_skipped || has_expired {
             report.skipped.push(entry.key);
             continue;
         }
-        let result = BatchWrite::new(store, namespace, &entry).and_then(|write| {
-            if params.dry_run {
+
+        let result = match BatchWrite::new(store, namespace, &entry) {
+            Err(error) => Err(error),
+            Ok(_) if params.dry_run => {
                 planned.insert(key.clone());
-                return Ok(());
+                Ok(())
             }
-            let (expiry, since) = (entry.expires_at, original_version(&entry));
-            let replica = cx.core.replica();
-            Ok(match write {
-                BatchWrite::Value(value) => {
-                    replica.put_dated(now, namespace, key, value, expiry, since)
-                }
-                BatchWrite::Increment(amount) => replica.increment(now, namespace, key, amount),
-            }?)
-        });
+            Ok(BatchWrite::Value(value)) => {
+                let since = original_version(&entry);
+                let replica = cx.core.replica();
+                let written =
+                    replica.put_dated(now, namespace, key, value, entry.expires_at, since);
+                written.map_err(Error::from)
+            }
+            Ok(BatchWrite::Increment(amount)) => {
+                let written = cx.core.replica().increment(now, namespace, key, amount);
+                written.map_err(Error::from)
+            }
+        };
         match result {
             Ok(()) => report.written += 1,
             Err(error) => report.rejected.push(api::RejectedEntry {
