@@ -41,7 +41,8 @@ pub enum Event {
         /// The parameters that the peer has signed in the handshake.
         params: PeerParams,
     },
-    /// A link was closed, or could not be established. Every link id gets exactly one.
+    /// A link was closed, or could not be established. This is emitted exactly once for every link
+    /// id.
     LinkDown {
         /// The link that was closed.
         link: LinkId,
@@ -53,30 +54,42 @@ pub enum Event {
         detail: Option<String>,
         /// When the node dials the peer again, or `None` if no redial is scheduled.
         retry_at: Option<Instant>,
-        /// `true` if the application is not told, because the dial was to a drawn target that is
-        /// still unreachable, or for which the host has no transport, or because this bot is
-        /// outdated and all its links are brief.
+        /// `true` if the end of this link is expected, and is not reported to the application.
+        ///
+        /// That is so in three cases. The first two apply only to a peer that the overlay has
+        /// chosen, and not to one that is pinned or is this bot's parent.
+        ///
+        /// - The peer was unreachable, as it was at the previous dial. A member that is switched
+        ///   off is dialled again and again, and only the first failure is news.
+        /// - The host has no transport for any of the peer's addresses, which is normal in a
+        ///   community that uses several transports.
+        /// - This bot is outdated. It then goes on dialling, but closes every link after a short
+        ///   time (M-68.3).
         is_routine: bool,
     },
-    /// A post from another member, or a gap, is next in its author's order. If it has a
-    /// subscription, its cursor is durable (P-7).
+    /// The next post of another member, in the order of publication, or a gap in place of posts
+    /// that were missed.
+    ///
+    /// If the application has subscribed to the post, the author's delivery cursor is already
+    /// durable, so a crash cannot cause a second delivery (P-7).
     Broadcast(PostDelivery),
     /// An event of join/leave voting.
     Membership(Box<MembershipEvent>),
     /// An event of the shared data.
     Data(Box<DataEvent>),
-    /// An invocation of a command, or news about a call.
+    /// Another member has invoked a command of this bot, or a call by this bot has received a
+    /// status or has ended.
     Command(Box<CommandEvent>),
     /// News about a member from HEAD gossip.
     Head(Box<HeadEvent>),
-    /// A claim of this bot has changed.
+    /// This bot's claim with the given ticket has been won, or has ended.
     Claim(Ticket, ClaimUpdate),
     /// The node has started without some corrupted storage items.
     StorageCorrupted {
         /// The keys of those items.
         keys: Vec<String>,
     },
-    /// The host has left a storage action unanswered.
+    /// The host has not answered a storage write or load in time.
     StorageStalled {
         /// `true` for a write, and `false` for a load.
         is_write: bool,

@@ -1,6 +1,8 @@
 //! The keys that the names in allow lists stand for (M-62).
 //!
-//! An application registers its commands at every start, so the keys must outlast a run.
+//! Bots choose their own names, so a name can later pass to another bot. A permission therefore
+//! stays with the key that had the name when it was first granted. An application registers its
+//! commands again at every start, so these keys are stored.
 
 use alloc::collections::btree_map::{BTreeMap, Entry};
 use alloc::string::String;
@@ -16,7 +18,8 @@ use crate::wire::Codec;
 
 const STORAGE_KEY: &[u8] = b"node/grantees";
 
-/// The key that each name denoted when it was first granted, if any, by its case-folded form.
+/// Maps each case-folded name to the key that it denoted when it was first granted, or to `None` if
+/// it denoted no member.
 #[derive(Default)]
 pub(super) struct Grantees(BTreeMap<String, Option<BotId>>);
 
@@ -38,8 +41,10 @@ impl Grantees {
         self.0.get(&fold_case(name)).copied().flatten()
     }
 
-    /// Binds `name` to `key` for good, unless it has been granted before. A name without a key is
-    /// stored too, because anyone could take it later.
+    /// Binds `name` to `key` permanently, unless the name has been granted before.
+    ///
+    /// A name that denotes no member is stored too, so that a bot which takes that name later does
+    /// not gain the permission.
     pub(super) fn bind(
         &mut self,
         name: &str,

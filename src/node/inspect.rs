@@ -33,7 +33,8 @@ impl Node {
     /// Returns the members and their addresses, and this bot's own standing.
     #[must_use]
     pub fn roster(&self) -> Roster {
-        let (machines, members) = (self.core.machines(), self.core.members());
+        let machines = self.core.machines();
+        let members = self.core.members();
         let with_addresses = |member| {
             let info = machines.heads.info(&member).unwrap_or_default();
             (member, info.endpoints)
@@ -62,17 +63,22 @@ impl Node {
     /// inviter, or the source of a checkpoint.
     #[must_use]
     pub fn expects(&self, wall: UnixMillis, peer: BotId, credential: &[u8]) -> bool {
+        if self.core.links().is_restricted_target(&peer) {
+            return true;
+        }
+
         let machines = self.core.machines();
-        let priority = || {
-            machines
-                .membership
-                .as_ref()?
-                .slot_priority(wall, peer, credential)
-        };
-        self.core.links().is_restricted_target(&peer)
-            || (machines.is_member()
-                && (machines.members().contains(&peer)
-                    || priority() >= Some(SlotPriority::Invited)))
+        if !machines.is_member() {
+            return false;
+        }
+        if machines.members().contains(&peer) {
+            return true;
+        }
+
+        let membership = machines.membership.as_ref();
+        let priority =
+            membership.and_then(|membership| membership.slot_priority(wall, peer, credential));
+        priority >= Some(SlotPriority::Invited)
     }
 }
 
@@ -155,7 +161,8 @@ impl Node {
     }
 }
 
-/// What else the simulator's checker reads. A request would be an input, and could change the run.
+/// Read access for the simulator's invariant checker. It cannot use requests, because a request is
+/// an input and could change the run that is being checked.
 #[cfg(feature = "sim")]
 impl Node {
     pub(crate) fn community(&self) -> crate::identity::CommunityId {

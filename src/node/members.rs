@@ -95,6 +95,7 @@ impl<'a> Members<'a> {
             bots.filter(|bot| !wanted.is_empty() && fold_case(self.name_of(bot)) == wanted)
                 .collect()
         };
+
         match matches[..] {
             [bot] => Ok(bot),
             [] => Err(Error::new(

@@ -122,12 +122,15 @@ impl Node {
     /// again.
     pub fn handle(&mut self, now: Now, input: Input) -> Result<(), api::Error> {
         self.begin_input(now, &input);
+
         match input {
             Input::Dialled(link, binding) => self.core.handle_dialled(link, binding),
             Input::Bytes(link, bytes) => self.read(link, &bytes)?,
             Input::Written(link, bytes) => {
-                // Room in the send window matters only if messages or a shutdown wait for it.
-                if !self.core.handle_written(link, bytes) && !self.requests.is_draining() {
+                // The write has made room in the send window. Unless queued messages or a shutdown
+                // were waiting for that, there is no new work and no need to settle.
+                let has_unblocked = self.core.handle_written(link, bytes);
+                if !has_unblocked && !self.requests.is_draining() {
                     return Ok(());
                 }
             }
@@ -148,6 +151,7 @@ impl Node {
             Input::Accepted(binding) => _ = self.core.accept(binding)?,
             Input::Request(request) => _ = self.requests.start(&mut self.core, *request),
         }
+
         self.settle();
         Ok(())
     }
@@ -248,6 +252,7 @@ impl Node {
                 }
             }
         };
+
         for monitor in &self.monitors {
             monitor.on_output(&output);
         }
@@ -279,7 +284,8 @@ impl Node {
     fn read(&mut self, link: LinkId, mut bytes: &[u8]) -> Result<(), api::Error> {
         self.core.admit_bytes(link, bytes.len())?;
         while self.core.read_next(link, &mut bytes) {
-            // A message takes effect before the next is read, because it may remove the peer.
+            // A message can remove the peer from the community, whose further messages must then be
+            // refused. Each message therefore takes full effect before the next is read.
             self.drain(&mut 0);
         }
         Ok(())
@@ -288,11 +294,16 @@ impl Node {
     /// Completes an input, by running everything until nothing has work left.
     fn settle(&mut self) {
         let mut steps = 0;
-        // P-7: posts are released only here, so that one write covers all that this input brought.
-        while self.drain(&mut steps)
-            && (self.requests.release_posts(&mut self.core) || self.core.update_flow_control())
-        {
+        while self.drain(&mut steps) {
+            // Received posts are delivered only once their cursors are durable (P-7). Releasing
+            // them here, and not after each message, lets one write cover all posts of this input.
+            let has_new_work =
+                self.requests.release_posts(&mut self.core) || self.core.update_flow_control();
+            if !has_new_work {
+                break;
+            }
         }
+
         if self.requests.must_close(&self.core) {
             self.close_down();
             return self.settle();
@@ -315,6 +326,8 @@ impl Node {
                 return true;
             }
         }
+
+        // Return to the host, and let a timer continue the remaining work.
         invariant!(false, "state machines trigger each other without end");
         self.core.set_deferred(true);
         false

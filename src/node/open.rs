@@ -72,10 +72,12 @@ impl StoredStart {
     fn read(local_id: &BotId, items: &StoredState) -> Result<Self, Error> {
         check_items(items)?;
         let find = |key: &[u8]| items.get(key);
+
         let settings = find(Settings::STORAGE_KEY).map(|value| Settings::decode(local_id, value));
         if let Some(Err(ItemError::WrongIdentity(other))) = settings {
             return Err(RestoreError::WrongIdentity(other).into());
         }
+
         Ok(Self {
             are_settings_corrupted: matches!(settings, Some(Err(_))),
             settings: settings.and_then(Result::ok).unwrap_or_default(),
@@ -83,8 +85,10 @@ impl StoredStart {
         })
     }
 
-    /// Returns the community of which this bot is or was a member. An application that has not even
-    /// downloaded a ledger does not commit the bot to anything.
+    /// Returns the community of which this bot is or was a member.
+    ///
+    /// An applicant that has not downloaded a ledger yet has not joined anything, and may still
+    /// start in another community.
     fn joined_community(&self) -> Option<CommunityId> {
         match self.voted {
             Some(StoredCommunity::Ledger(community)) => Some(community),
@@ -146,12 +150,14 @@ impl StoredStart {
                 ChosenCommunity::Fixed(CommunityId::from_name(&community))
             }
         };
-        if self
-            .joined_community()
-            .is_some_and(|stored| stored != chosen.id())
+
+        // The stored state of one community must never be used in another.
+        if let Some(joined) = self.joined_community()
+            && joined != chosen.id()
         {
             return Err(RestoreError::WrongCommunity.into());
         }
+
         if let ChosenCommunity::Fixed(community) = chosen {
             self.settings.set_fixed_community(community);
         }
@@ -239,12 +245,15 @@ impl Node {
         for monitor in &options.monitors {
             monitor.on_open(&items);
         }
+
         options.check_limits()?;
         Settings::check_name(&options.name)?;
         check_advertised(&options.addresses)?;
         for (_, address) in &options.peers {
             check_address(address)?;
         }
+
+        // Decide on the community, and merge the options into the stored settings.
         let mut items: StoredState = items.into_iter().collect();
         let mut stored = StoredStart::read(&identity.id(), &items)?;
         if !options.name.is_empty() {
@@ -256,12 +265,14 @@ impl Node {
         let chosen = stored.choose(&options, identity, nonce, &*crypto)?;
         let community = chosen.id();
         if matches!(stored.voted, Some(StoredCommunity::Application(other)) if other != community) {
+            // Discard the unfinished application to another community.
             items.take(Membership::STORAGE_PREFIX);
         }
         for (peer, address) in &options.peers {
             stored.settings.add_peer(*peer, address.clone());
         }
 
+        // Restore both halves of the node. Each part takes its own items out of `start.stored`.
         let mut start = StartContext {
             identity,
             community,
@@ -282,6 +293,8 @@ impl Node {
             core,
             monitors: options.monitors,
         };
+
+        // Nothing can fail from here on. Queue the first actions for the host.
         node.settle();
         node.core.save_settings();
         if stored.are_settings_corrupted {

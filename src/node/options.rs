@@ -121,9 +121,13 @@ impl Options {
 
     /// Refuses a limit that would stop all traffic of its kind.
     pub(super) fn check_limits(&self) -> Result<(), Error> {
-        let (limits, calls) = (&self.limits, &self.command_limits);
+        let limits = &self.limits;
+        let calls = &self.command_limits;
+        // A token bucket lets nothing through if either its rate or its burst is zero.
         let lower = |rate: Rate| rate.per_second.min(rate.burst) as usize;
         let running_call = CommandLimits::RUNNING_CALL_BYTES;
+
+        // The name, the configured value and the minimum of each limit.
         let minimums = [
             ("max_pending_handshakes", limits.max_pending_handshakes, 1),
             ("handshake_rate", lower(limits.handshake_rate), 1),
@@ -134,7 +138,7 @@ impl Options {
                 limits.link_message_rate.burst as usize,
                 100,
             ),
-            // The bot itself publishes at most half of this.
+            // The bot publishes at most half as many posts as this, and that must be at least one.
             ("max_author_posts", limits.max_author_posts, 2),
             ("max_queued_outputs", limits.max_queued_outputs, 1),
             ("call_rate", lower(calls.call_rate), 1),
@@ -154,6 +158,7 @@ impl Options {
                 return Err(Error::new(ErrorKind::InvalidArgument, message));
             }
         }
+
         if !IDLE_TIMEOUTS.contains(&limits.idle_timeout) {
             let message = format!("the limit `idle_timeout` must be within {IDLE_TIMEOUTS:?}");
             return Err(Error::new(ErrorKind::InvalidArgument, message));

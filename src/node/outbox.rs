@@ -20,7 +20,7 @@ use crate::time::Instant;
 const MAX_POSTPONEMENT: Duration = Duration::from_secs(30);
 /// The number of postponed writes that are worth a commit of their own.
 const MAX_POSTPONED_WRITES: usize = 256;
-/// The same for the size of their values, in bytes.
+/// The total size of postponed values, in bytes, that is worth a commit of its own.
 const MAX_POSTPONED_BYTES: usize = 1 << 20;
 
 /// An element of the output queue. Actions are boxed to keep the common `Send` small.
@@ -37,7 +37,8 @@ pub(super) struct Outbox {
     /// The number of outputs at which the queue counts as full.
     capacity: usize,
     writes: WriteSequence,
-    /// The latest writes, oldest first. They have their numbers, but the host does not know them.
+    /// The postponed writes, oldest first. They are numbered like any other write, and always have
+    /// the highest numbers, but have not been queued for the host.
     postponed: Vec<StorageItem>,
     postponed_bytes: usize,
     /// When the postponed writes are due, or `None` if there are none.
@@ -103,10 +104,11 @@ impl Outbox {
         self.flush_at.get_or_insert(now + MAX_POSTPONEMENT);
         self.postponed_bytes += value.len();
         self.postponed.push(StorageItem { key, value });
-        // The replica pauses when the queue is half full, and a flush must not fill the rest.
-        if self.postponed.len() >= MAX_POSTPONED_WRITES.min(self.capacity / 4)
-            || self.postponed_bytes >= MAX_POSTPONED_BYTES
-        {
+
+        // A flush queues one action per write. The router stops polling the replica when the queue
+        // is half full, so a batch of at most a quarter cannot fill the queue.
+        let max_writes = MAX_POSTPONED_WRITES.min(self.capacity / 4);
+        if self.postponed.len() >= max_writes || self.postponed_bytes >= MAX_POSTPONED_BYTES {
             self.flush();
         }
         write
@@ -118,7 +120,8 @@ impl Outbox {
         for (id, item) in ids.zip(core::mem::take(&mut self.postponed)) {
             self.push(Action::Persist { id, item });
         }
-        (self.postponed_bytes, self.flush_at) = (0, None);
+        self.postponed_bytes = 0;
+        self.flush_at = None;
     }
 
     pub(super) const fn flush_at(&self) -> Option<Instant> {
@@ -136,7 +139,8 @@ impl Outbox {
     }
 
     pub(super) fn confirm(&mut self, id: PersistId) {
-        // A larger id can only be left over from a previous incarnation.
+        // An id that this node has not given to the host can only be left over from an earlier run.
+        // Accepting it would mark writes as durable that are not.
         if id.0 <= self.last_write() {
             self.writes.confirm(id.0);
         }

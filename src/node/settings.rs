@@ -94,6 +94,7 @@ impl Settings {
         for member in &members {
             Self::check_name(&member.name)?;
         }
+
         self.fixed_members = members
             .into_iter()
             .map(|member| (member.id, member.name))
@@ -120,14 +121,15 @@ impl Settings {
         }
     }
 
-    /// Checks that the fixed lists and quota would take nothing out of `store` by accident.
+    /// Checks that the fixed member lists and the quota allow `store` to keep all its entries.
+    ///
+    /// A forgotten member or a mistyped quota would otherwise remove data by accident.
     pub(super) fn check_keeps(&self, store: &EntryStore) -> Result<(), Error> {
         let error = |message| Error::new(ErrorKind::InvalidArgument, message);
         for (author, usage) in store.usage_by_author() {
-            let is_void = self.former_members.get(&author) == Some(&Some(UnixMillis(0)));
-            if !self.fixed_members.contains_key(&author)
-                && !self.former_members.contains_key(&author)
-            {
+            let is_listed = self.fixed_members.contains_key(&author)
+                || self.former_members.contains_key(&author);
+            if !is_listed {
                 let message = format!(
                     "the shared data has entries of {author}, which is neither a member nor a \
                      former member"
@@ -136,9 +138,15 @@ impl Settings {
                     "list it as a former member; its entries then stay, unless a cutoff voids them",
                 ));
             }
-            // E-4.2: the tree holds twice the quota.
-            let (entries, bytes) = (usage.entries.div_ceil(2), usage.bytes.div_ceil(2));
-            if !is_void && (entries > self.quota.max_entries || bytes > self.quota.max_bytes) {
+
+            // The tree may hold twice the quota for each author (E-4.2), so the quota has to cover
+            // half of what is stored.
+            let entries = usage.entries.div_ceil(2);
+            let bytes = usage.bytes.div_ceil(2);
+            let exceeds_quota = entries > self.quota.max_entries || bytes > self.quota.max_bytes;
+            // With a removal cutoff of 0, the owner has asked for all these entries to be void.
+            let is_void = self.former_members.get(&author) == Some(&Some(UnixMillis(0)));
+            if exceeds_quota && !is_void {
                 let message = format!("the quota is too small for the stored entries of {author}");
                 return Err(error(message).with_hint(format_args!(
                     "use the same quota as the other members, of at least {entries} entries and \
@@ -209,6 +217,8 @@ impl Settings {
         }
     }
 
+    /// Returns `true` if the result of `submission` has to be reported in an event, because its
+    /// request was answered before the commit.
     pub(super) fn is_deferred(&self, submission: u64) -> bool {
         self.pending_submissions.contains(&submission)
     }
@@ -221,25 +231,34 @@ impl Settings {
         }
     }
 
+    /// Encodes the storage item [`Self::STORAGE_KEY`] as a sequence of CBOR items, in the order of
+    /// the fields. An array header gives the number of records that follow it.
     pub(super) fn encode(&self, local_id: &BotId) -> Bytes {
         let mut body = BytesMut::new();
         let mut writer = CborWriter(&mut body);
+
+        // An empty byte string stands for "no fixed community".
         let community = self.fixed_community.as_ref();
         writer.bytes(self.name.as_bytes());
         writer.bytes(community.map_or(&[], |community| community.as_bytes()));
+
         writer.array(self.fixed_members.len() as u64);
         for (id, name) in &self.fixed_members {
             writer.bytes(id.as_bytes()).bytes(name.as_bytes());
         }
+
+        // `u64::MAX` stands for "no removal cutoff".
         writer.array(self.former_members.len() as u64);
         for (id, cutoff) in &self.former_members {
             writer
                 .bytes(id.as_bytes())
                 .uint(cutoff.map_or(u64::MAX, |cutoff| cutoff.0));
         }
+
         writer
             .uint(self.quota.max_entries)
             .uint(self.quota.max_bytes);
+
         writer.array(self.peers.len() as u64);
         for KnownPeer {
             id,
@@ -252,10 +271,12 @@ impl Settings {
                 .bytes(address.as_bytes())
                 .uint((*is_pinned).into());
         }
+
         writer.array(self.pending_submissions.len() as u64);
         for submission in &self.pending_submissions {
             writer.uint(*submission);
         }
+
         storage::encode_item(local_id, Self::STORAGE_KEY, &body)
     }
 
@@ -265,6 +286,7 @@ impl Settings {
         Self::read(CborReader::new(&body)).map_err(|_| ItemError::Corrupted)
     }
 
+    /// Reads the sequence that [`Self::encode`] writes.
     fn read(mut reader: CborReader<'_>) -> Result<Self, CborError> {
         let text = |reader: &mut CborReader<'_>| {
             String::from_utf8(reader.bytes()?.into()).map_err(|_| CborError::OutOfRange)
@@ -274,22 +296,28 @@ impl Settings {
                 .byte_array()
                 .map(|id| BotId::from_bytes_unchecked(*id))
         };
+
         let mut settings = Self {
             name: text(&mut reader)?,
             fixed_community: reader.bytes()?.try_into().ok().map(CommunityId::from_bytes),
             ..Self::default()
         };
+
         for _ in 0..reader.array()? {
             settings
                 .fixed_members
                 .insert(id(&mut reader)?, text(&mut reader)?);
         }
+
         for _ in 0..reader.array()? {
-            let (id, cutoff) = (id(&mut reader)?, reader.uint()?);
+            let id = id(&mut reader)?;
+            let cutoff = reader.uint()?;
             let cutoff = (cutoff < u64::MAX).then_some(UnixMillis(cutoff));
             settings.former_members.insert(id, cutoff);
         }
+
         settings.quota = Quota::new(reader.uint()?, reader.uint()?);
+
         for _ in 0..reader.array()? {
             settings.peers.push(KnownPeer {
                 id: id(&mut reader)?,
@@ -297,9 +325,11 @@ impl Settings {
                 is_pinned: reader.uint()? != 0,
             });
         }
+
         for _ in 0..reader.array()? {
             settings.pending_submissions.insert(reader.uint()?);
         }
+
         reader.end()?;
         Ok(settings)
     }
