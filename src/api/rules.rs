@@ -44,25 +44,24 @@ impl Rules {
             FaultModel::Byzantine => "byzantine",
             FaultModel::Crash => "crash",
         };
+        let threshold = match self.early_threshold {
+            None => "none".into(),
+            Some(percent) => percent.to_string(),
+        };
         let min_yes = match self.min_yes {
             None => "auto".into(),
             Some(u16::MAX) => "all".into(),
             Some(count) => count.to_string(),
         };
+        let remove_non_voters = if self.remove_non_voters { "yes" } else { "no" };
+
         [
             ("voting-period", format_duration(self.voting_period)),
             ("fault-model", fault_model.into()),
-            (
-                "threshold",
-                self.early_threshold
-                    .map_or("none".into(), |percent| percent.to_string()),
-            ),
+            ("threshold", threshold),
             ("min-yes", min_yes),
             ("min-available", self.min_available.to_string()),
-            (
-                "remove-non-voters",
-                if self.remove_non_voters { "yes" } else { "no" }.into(),
-            ),
+            ("remove-non-voters", remove_non_voters.into()),
             ("max-entries", self.max_entries.to_string()),
             ("max-bytes", self.max_bytes.to_string()),
             ("protocol-version", self.protocol_version.to_string()),
@@ -93,6 +92,8 @@ impl Rules {
         }
         let invalid = |message| Error::new(ErrorKind::InvalidArgument, message);
         let expected = |values| invalid(format!("{name} must be {values}, not `{value}`"));
+
+        // Change a copy, so that an error leaves the rules as they were.
         let mut new = *self;
         match (name, value) {
             ("preset", _) => {
@@ -102,9 +103,11 @@ impl Rules {
                     "fixed-threshold" => Self::fixed_threshold(66, 1),
                     _ => return Err(expected("default, simple-majority or fixed-threshold")),
                 };
+                // A preset says only how votes are decided, so keep the other rules.
                 new.voting_period = self.voting_period;
                 new.protocol_version = self.protocol_version;
-                (new.max_entries, new.max_bytes) = (self.max_entries, self.max_bytes);
+                new.max_entries = self.max_entries;
+                new.max_bytes = self.max_bytes;
             }
             ("voting-period", _) => {
                 new.voting_period = parse_duration(value)
@@ -130,6 +133,7 @@ impl Rules {
                 return Err(error.with_hint(format!("the rules are: preset, {names}")));
             }
         }
+
         new.validate().map_err(|error| invalid(error.to_string()))?;
         *self = new;
         Ok(())

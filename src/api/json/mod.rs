@@ -148,7 +148,8 @@ impl serde::Serialize for Json {
         if !to.is_human_readable() {
             return to.serialize_bytes(&self.0);
         }
-        // Another member's line breaks must not reach a line-delimited protocol.
+        // The value may come unchecked from another member. Compact it, because line breaks in it
+        // would split a message of a line-delimited protocol.
         match text::compact(&self.0) {
             Ok(text) => RawValue::from_string(text)
                 .map_err(serde::ser::Error::custom)?

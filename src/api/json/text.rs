@@ -21,16 +21,20 @@ pub(super) enum InvalidJson {
 
 /// Checks that `text` is a valid value, and returns it without white space between its tokens.
 pub(super) fn compact(text: &[u8]) -> Result<String, InvalidJson> {
-    // This checks the grammar without recursion, but neither the depth nor the pairs of surrogates.
+    // Parsing a `RawValue` checks the grammar without recursion. It checks neither the depth nor
+    // that surrogates are paired, so the loop below does.
     let raw: &RawValue = serde_json::from_slice(text).map_err(InvalidJson::Syntax)?;
+
     let mut rest = raw.get();
     let mut compact = String::with_capacity(rest.len());
     let mut depth = 0;
     while let Some(first) = rest.bytes().next() {
-        // Outside strings, JSON is ASCII.
+        // Take a whole string, or else one byte. Outside strings JSON is ASCII, so this never
+        // splits a character.
         let len = if first == b'"' { string_len(rest) } else { 1 };
         let token;
         (token, rest) = rest.split_at(len);
+
         match first {
             b' ' | b'\t' | b'\n' | b'\r' => continue,
             b'[' | b'{' if depth == Json::MAX_DEPTH => return Err(InvalidJson::TooDeep),
@@ -66,10 +70,13 @@ pub(super) fn normalise(text: &[u8]) -> Option<String> {
     Some(normal)
 }
 
-/// `text` is compact and valid, which bounds the recursion.
+/// Appends the normal form of `text` to `out`, in which equal values have equal bytes.
+///
+/// `text` must come from [`compact`], whose limit on the depth bounds the recursion.
 fn write_normal(text: &str, out: &mut String) -> serde_json::Result<()> {
     match text.as_bytes() {
         [b'{', ..] => {
+            // The map sorts the members by name.
             let members: BTreeMap<String, &RawValue> = serde_json::from_str(text)?;
             out.push('{');
             for (index, (name, value)) in members.iter().enumerate() {
@@ -90,9 +97,11 @@ fn write_normal(text: &str, out: &mut String) -> serde_json::Result<()> {
             out.push(']');
         }
         [b'"', ..] => {
+            // Decoding and encoding again gives each character one spelling.
             let string: String = serde_json::from_str(text)?;
             out.push_str(&serde_json::to_string(&string)?);
         }
+        // Numbers and literals are copied. Converting a number could round it.
         _ => out.push_str(text),
     }
     Ok(())
