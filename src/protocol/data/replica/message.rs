@@ -87,8 +87,10 @@ impl DataMessage {
         if bytes.len() > MAX_DATA_MESSAGE_LEN {
             return Err(CborError::OutOfRange);
         }
+
         let mut r = CborReader::new(bytes);
-        let (items, kind) = (r.array()?, r.uint()?);
+        let items = r.array()?;
+        let kind = r.uint()?;
         let message = match (kind, items) {
             (STATUS, 2) => Self::Status(decode_fixed(r.bytes()?)?),
             (BACKLOG, 2) => Self::Backlog(decode_fixed(r.bytes()?)?),
@@ -188,6 +190,7 @@ fn read_fragments(
     if !items.is_multiple_of(3) || items / 3 > MAX_FRAGMENTS_PER_MESSAGE as u64 {
         return Err(CborError::OutOfRange);
     }
+
     let mut fragments = Vec::new();
     for _ in 0..items / 3 {
         let hash = ValueHash(*r.byte_array()?);

@@ -14,6 +14,22 @@
 //! Each part of the replica has its own module and private state, and knows none of the others.
 //! `Replica` passes values between them: `receive` follows an entry into the store, and `reconcile`
 //! runs anti-entropy.
+//!
+//! # Terms
+//!
+//! - A *neighbour* is a member with which this bot has an open link.
+//! - Roots are compared at a *cutoff*: a date a few seconds ago, so that newer entries, which may
+//!   still be in flight, do not look like differences (`watermark`).
+//! - A STATUS message announces a root to a neighbour. A BACKLOG is a STATUS whose sender has
+//!   entries that it did not push. The receiver *pulls* them, by starting a session at once.
+//! - A *sync session* reconciles the trees of two neighbours. Its initiator fetches the entries
+//!   that it lacks, and *uploads* those that the responder lacks (`session`, `peers`).
+//! - A *round* asks all members for their roots, and runs sessions until the local root is
+//!   confirmed (`round`).
+//! - A *blob* is a value that is too long to be inside its entry. A received entry waits outside
+//!   the store until its blob has arrived (`blobs`).
+//! - A *GC marker* is an entry with which an author deletes all its entries up to some version. The
+//!   author first *renews* those that it still needs, by signing them with a new version.
 
 mod blobs;
 mod events;
@@ -62,7 +78,7 @@ use sources::PushSources;
 use watermark::Watermark;
 
 use super::store::{EntryStore, PastQuery, Redated, StoreAction, WriteError};
-use super::{DataPolicy, EntryVersion, Namespace, Value, ValueHash};
+use super::{DataPolicy, EntryVersion, Namespace, SignedEntry, Value, ValueHash};
 use crate::crypto::{CryptoProvider, Random};
 use crate::identity::{BotId, CommunityId, Identity};
 use crate::ids::LinkId;
@@ -76,8 +92,9 @@ const MIN_SLEEP: Duration = Duration::from_millis(5);
 /// noticed.
 const MAX_SLEEP: Duration = Duration::from_secs(3_600);
 
-/// How long the only member runs before it counts as synchronised (E-10). Its state may be a copy
-/// from before others joined, and they need this time to reach it.
+/// How long a community's only member runs before it counts as synchronised, and may collect
+/// garbage (E-10). The bot may have started from a copy of its state that predates the other
+/// members, in which case they need this time to reach it.
 const SOLE_MEMBER_DELAY: Duration = Duration::from_secs(3_600);
 
 /// The reason why a peer's data message was not accepted.
@@ -145,14 +162,16 @@ impl Replica {
         now: Now,
         items: impl IntoIterator<Item = (Bytes, Bytes)>,
     ) -> (Self, Vec<String>) {
+        // Take the blobs out of the items as the store reads them. Only their names are kept, so
+        // that the blobs are never all in memory.
         let mut blobs = RestoredBlobs::default();
-        // Blobs stay in storage. Only their ids are indexed, so they are never all in memory.
         let others = items
             .into_iter()
             .filter(|(key, value)| !blobs.insert(key, value));
         let (mut store, corrupted) =
             EntryStore::restore(crypto.clone(), identity, community, now.wall, others);
         store.choose_shards(Random::derive(&seed, "counter shard").below(u64::MAX));
+
         let mut replica = Self {
             local_id: identity.id(),
             community,
@@ -178,13 +197,17 @@ impl Replica {
             reported_state: SyncState::NoPeers,
             out: DataOutbox::default(),
         };
+
+        // An entry whose blob is missing from storage must not stay in the tree.
         let referenced = replica.store.blob_refs.iter();
         let lost = replica.blobs.restore(blobs, referenced, &mut replica.out);
         if !lost.is_empty() {
             debug!(blobs = lost.len(), "discarding entries with lost blobs");
             replica.store.discard_blobs(|hash| lost.contains(hash));
         }
-        // Otherwise a short run would leave damaged items behind, to be reported again.
+
+        // Restoring has deleted the damaged items. If those writes were postponed, a short run
+        // would leave the items in storage, and the next start would report them again.
         replica.out.request_flush();
         replica.drive();
         (replica, corrupted)
@@ -200,10 +223,14 @@ impl Replica {
         self.neighbours.insert(link, peer);
         self.fetchers.insert(link);
         self.servers.insert(link, BlobServer::default());
+
+        // QUOTA must precede the first STATUS.
         if let Some(quota) = self.quota_message() {
             self.queues.send(link, quota);
         }
         self.send_status(link);
+
+        // The new neighbour has missed the query for which this bot is collecting reports.
         if self.round.is_querying()
             && let Some(query) = self.queries.own_query()
         {
@@ -221,8 +248,11 @@ impl Replica {
         self.neighbours.remove(link);
         self.fetchers.remove(link);
         self.servers.remove(&link);
+
+        // The authors whose entries came over this link must be unmuted on the others.
         let requests = self.sources.remove_link(link);
         self.send_mutes(requests);
+
         self.session.take_if(|session| session.link() == link);
         self.drive();
     }
@@ -243,8 +273,12 @@ impl Replica {
         self.update_time(now);
         let result = self.dispatch_message(link, message);
         self.drive();
-        let violation = self.peers.get_mut(&link).and_then(DataPeer::take_violation);
-        violation.map_or(result, Err)
+
+        // A violation in queued data, which is found only when that is processed, takes precedence.
+        match self.peers.get_mut(&link).and_then(DataPeer::take_violation) {
+            Some(violation) => Err(violation),
+            None => result,
+        }
     }
 
     /// Runs the timers that are due. Early and repeated calls are harmless.
@@ -265,6 +299,8 @@ impl Replica {
     /// exist.
     pub fn handle_loaded(&mut self, now: Now, key: &Bytes, value: Option<Bytes>) {
         self.update_time(now);
+        // The item is a page of the history or a blob. Each part ignores keys that it did not ask
+        // for.
         self.store.handle_loaded(key, value.as_ref());
         if let Some((hash, value)) = self.blobs.handle_loaded(key, value, &mut self.out) {
             for server in self.servers.values_mut() {
@@ -285,20 +321,25 @@ impl Replica {
         self.update_time(now);
         self.queries.retain_members(&policy.members);
         self.push_limits.retain_members(&policy.members);
+
         let old = self.policy();
         let has_new_quota = old.quota != policy.quota;
-        // Neighbours may hold entries that this bot has rejected so far, or has never seen.
-        let may_differ = !old.members.is_empty()
-            && (old.capacity() != policy.capacity()
-                || old.former_members != policy.former_members
-                || old.readers != policy.readers);
+        let had_members = !old.members.is_empty();
+        let admits_other_entries = old.capacity() != policy.capacity()
+            || old.former_members != policy.former_members
+            || old.readers != policy.readers;
         self.store.set_policy(now.wall, policy);
+
         if has_new_quota && let Some(quota) = self.quota_message() {
             self.queues.send_to_all(&quota, None);
         }
-        if may_differ {
+        // Neighbours may hold entries that are valid under the new policy, but that this bot has
+        // rejected so far or has never seen.
+        if had_members && admits_other_entries {
             self.round.schedule(self.now.instant + round::POLICY_DELAY);
         }
+        // This bot counted as synchronised only because it was the only member, which may have
+        // changed.
         if self.round.confirmations() == Some(0) {
             self.start_round_if_unconfirmed();
         }
@@ -314,21 +355,24 @@ impl Replica {
     /// link has room.
     pub fn next_message(&mut self, now: Instant, link: LinkId) -> Option<DataMessage> {
         loop {
+            // Sync responses are computed on demand, so that they pile up no faster than the link
+            // takes them.
             self.respond_to_next_request(now, link);
+
+            // This bot's requests for blobs go before the blobs that it serves.
             let next_blob_message = || {
                 let request = self.fetchers.next(link);
                 request.or_else(|| self.servers.get_mut(&link)?.next())
             };
-            match self
-                .queues
-                .next(link, self.out.writes().durable(), next_blob_message)
-            {
+            let durable = self.out.writes().durable();
+            match self.queues.next(link, durable, next_blob_message) {
                 Outgoing::Message(message) => {
                     self.on_message_sent(now, link, &message);
                     return Some(message);
                 }
                 Outgoing::Idle => return None,
                 Outgoing::Lagged => {
+                    // The queue has noted the gap, so it sends this STATUS as a BACKLOG.
                     debug!(
                         ?link,
                         "neighbour fell behind the push queue; sending BACKLOG"
@@ -343,25 +387,34 @@ impl Replica {
     #[must_use]
     pub fn wake_at(&self) -> Instant {
         let now = self.now.instant;
+
+        // These deadlines mirror `reconcile`. A running session holds up the announcement of the
+        // root and all other sessions, and a round holds up the scheduled sessions.
         let session_or_status = match &self.session {
             Some(session) => session.wake_at(now),
             None => self.neighbours.announce_at(),
         };
+        let may_pull = self.session.is_none();
+        let may_sync = may_pull && self.round.is_idle();
+        let next_pull = self.neighbours.next_pull_at().filter(|_| may_pull);
+        let next_session = self.neighbours.next_session_at().filter(|_| may_sync);
+
+        // The store's deadline is on the wall clock.
         let store = self
             .store
             .wake_at()
             .map(|wall| now + Duration::from_millis(wall.0.saturating_sub(self.now.wall.0)));
-        let may_sync = self.session.is_none() && self.round.is_idle();
+
+        // The neighbours' queued requests and uploads may be waiting for their rate limits.
         let throttled = self.peers.iter().map(|(link, peer)| {
             let awaits_blobs = self.fetchers.has_waiting(*link, EntryOrigin::Upload);
             peer.unthrottle_at(now, awaits_blobs, self.queues.is_signalled(*link))
         });
+
         let next = [
             self.round.wake_at(),
-            self.neighbours.next_session_at().filter(|_| may_sync),
-            self.neighbours
-                .next_pull_at()
-                .filter(|_| self.session.is_none()),
+            next_session,
+            next_pull,
             self.blobs.wake_at(now),
             self.fetchers.wake_at(now),
             store,
@@ -372,6 +425,7 @@ impl Replica {
         .chain(throttled)
         .flatten()
         .fold(session_or_status, Instant::min);
+
         // A deadline in the past was handled by the last input or waits for another event, so do
         // not spin on it.
         next.clamp(self.now.instant + MIN_SLEEP, self.now.instant + MAX_SLEEP)
@@ -413,6 +467,9 @@ impl Replica {
         let signed =
             self.store
                 .write_dated(now.wall, namespace, key, stored_value, expiry, since)?;
+
+        // The blob is written before the store's actions are drained, so that a crash cannot leave
+        // the entry without it. Draining here lets the push carry the blob.
         if let Some(blob) = signed.blob() {
             self.blobs.store(blob, &value, &mut self.out);
             self.blobs.add_pending(self.now.instant, blob);
@@ -489,9 +546,7 @@ impl Replica {
     /// synchronised because it is the only member (E-11).
     pub(crate) fn set_clock_offset(&mut self, offset_secs: Option<i64>, is_confirmed: bool) {
         self.clock_offset_secs = offset_secs;
-        let alone_from = self.sole_member_synchronised_at();
-        self.store.doubts_clock =
-            !is_confirmed && alone_from.is_none_or(|at| at > self.now.instant);
+        self.store.doubts_clock = !is_confirmed && !self.is_synchronised_alone();
     }
 
     pub(crate) const fn doubts_clock(&self) -> bool {
@@ -603,13 +658,23 @@ impl Replica {
 
     // ---- Internals ----
 
-    /// Returns when the store may collect although no member has confirmed its root, or `None` if
-    /// it has to wait for one (E-10).
+    /// Returns when this bot, as the only member, counts as synchronised without a confirmation of
+    /// its root (E-10).
+    ///
+    /// Returns `None` if it needs one: there are other members, or its state was restored from a
+    /// backup, whose member list may be outdated.
     fn sole_member_synchronised_at(&self) -> Option<Instant> {
         let is_alone = self.round.confirmations() == Some(0) && !self.store.is_restored();
         is_alone.then(|| self.started_at + SOLE_MEMBER_DELAY)
     }
 
+    /// Returns `true` if this bot is the only member, and has run long enough to trust that.
+    fn is_synchronised_alone(&self) -> bool {
+        self.sole_member_synchronised_at()
+            .is_some_and(|at| at <= self.now.instant)
+    }
+
+    /// Advances the clocks. Every input calls this first. The monotonic clock never goes back.
     fn update_time(&mut self, now: Now) {
         let instant = now.instant.max(self.now.instant);
         self.store.add_running_time(instant.since(self.now.instant));
@@ -620,6 +685,7 @@ impl Replica {
         self.watermark.advance(instant, self.store.newest());
     }
 
+    /// Charges `message` to the neighbour's rate limit, and passes it to its handler.
     fn dispatch_message(
         &mut self,
         link: LinkId,
@@ -630,13 +696,16 @@ impl Replica {
             trace!(?link, "dropping data message from an unknown link");
             return Ok(());
         };
+
         if !peer.admit(self.now.instant, &message) {
             debug!(?link, "dropping data message: work limit exceeded");
+            // The neighbour will not push the entry again, so a session has to fetch it.
             if matches!(message, DataMessage::Entry { .. }) {
                 self.neighbours.on_push_dropped(self.now.instant, link);
             }
             return Err(DataMessageError::Dropped);
         }
+
         match message {
             DataMessage::Status(summary) => self.handle_status(link, sender, summary, false),
             DataMessage::Backlog(summary) => self.handle_status(link, sender, summary, true),
@@ -682,8 +751,10 @@ impl Replica {
 
     fn on_message_sent(&mut self, now: Instant, link: LinkId, message: &DataMessage) {
         self.neighbours.on_message_sent(now, link, message);
-        // The responder must not be blamed for time that requests spend in the local send queue, or
-        // that it spends fetching the blobs of uploaded entries.
+
+        // A session times out if its responder is silent. That must not count the time that
+        // requests spend in the local send queue, nor the time in which the responder fetches the
+        // blobs of uploaded entries, so restart the timeout in both cases.
         if let Some(session) = &mut self.session
             && session.link() == link
             && (matches!(message, DataMessage::Blobs(_) | DataMessage::SyncRequest(_))
@@ -691,6 +762,7 @@ impl Replica {
         {
             session.touch(now);
         }
+
         self.blobs.on_message_sent(message);
         self.read_ahead(link);
     }
@@ -699,36 +771,42 @@ impl Replica {
     ///
     /// There is only one pass, so each step comes after those that can give it work.
     fn drive(&mut self) {
-        // The store's timers change the tree. Their writes are issued before `reconcile` announces
-        // a root or sends entries, because a message waits only for the writes issued before it.
+        // The store's timers can write entries of this bot, which no message may reveal before they
+        // are durable. A message waits only for the writes that were issued before it, so
+        // issue these before `reconcile` announces a root or sends entries.
         self.store.handle_timeout(self.now.wall);
         self.drain_store(None);
         self.reconcile();
-        // Only `reconcile` completes a round, and the first one lets the store collect (E-10).
-        let alone_from = self.sole_member_synchronised_at();
-        if self.round.confirmations() > Some(0)
-            || alone_from.is_some_and(|at| at <= self.now.instant)
-        {
+
+        // The store collects garbage only once this bot has been synchronised (E-10), and
+        // `reconcile` may just have completed the round that shows it.
+        let is_confirmed = self.round.confirmations().is_some_and(|count| count > 0);
+        if is_confirmed || self.is_synchronised_alone() {
             self.store.set_synchronised();
         }
-        // The entries that `reconcile` has received may need blobs. A repair has failed only if
-        // nobody is being asked once the overdue fetches are gone.
+
+        // The entries that `reconcile` has received may need blobs. This also gives up on overdue
+        // requests, and only then is it known which lost blobs no neighbour will supply.
         self.fetch_blobs();
         self.blobs
             .abandon_repairs(|hash| self.fetchers.is_wanted(hash), &mut self.out);
+
         // Writes become durable in order. Entries are deleted before their blobs, so that a crash
         // in between leaves no entry without its value.
         self.drain_store(None);
         self.collect_blobs();
-        // The application hears of the changed values before it hears that it is synchronised.
+
+        // The store has been drained, so the application hears of the changed values before it
+        // hears that it is synchronised.
         let state = self.state();
         if state != self.reported_state {
             debug!(?state, "data synchronisation state changed");
             self.reported_state = state;
             self.out.notify(DataEvent::State(state));
         }
-        // This skips the new entries of muted authors, so it precedes both the announcement that
-        // replaces them and the decision whether a link has anything to send.
+
+        // Discarding also moves each link past the entries whose authors it has muted. Such a link
+        // is sent a root in their place, and must not be signalled for them.
         self.queues.discard_sent_entries();
         if self.queues.take_has_skipped() {
             self.neighbours.announce_to_muted(self.now.instant);
@@ -744,25 +822,37 @@ impl Replica {
             match action {
                 StoreAction::Persist { key, value } => self.out.persist(key, value),
                 StoreAction::Load { key } => self.out.push(DataAction::Load { key }),
-                StoreAction::Announce(_) if !self.push_limits.try_charge_own(self.now.instant) => {
-                    self.out.request_flush();
-                    self.queues.withhold_own(self.out.writes().last());
-                    self.announce_backlog();
-                }
-                StoreAction::Announce(signed) => {
-                    let needed = signed.blob().map(|blob| blob.hash);
-                    let blob =
-                        new_blob.and_then(|(hash, value)| (needed == Some(hash)).then_some(value));
-                    self.out.request_flush();
-                    self.queues.push_own(signed, blob, self.out.writes().last());
-                }
+                StoreAction::Announce(signed) => self.announce_own_entry(signed, new_blob),
                 StoreAction::Notify(event) => self.out.notify(DataEvent::Store(event)),
             }
         }
     }
 
+    /// Makes an entry that this bot has written known to the neighbours, once it is durable
+    ///
+    fn announce_own_entry(&mut self, signed: SignedEntry, new_blob: Option<(ValueHash, &Bytes)>) {
+        self.out.request_flush();
+        let write = self.out.writes().last();
+
+        // A bulk write is not pushed. The neighbours pull it at their own pace.
+        if !self.push_limits.try_charge_own(self.now.instant) {
+            self.queues.withhold_own(write);
+            self.announce_backlog();
+            return;
+        }
+
+        let attached = match (signed.blob(), new_blob) {
+            (Some(blob), Some((hash, value))) if blob.hash == hash => Some(value),
+            _ => None,
+        };
+        self.queues.push_own(signed, attached, write);
+    }
+
+    /// Schedules the deletion of the blobs that have lost their last entry, and deletes those that
+    /// are due.
     fn collect_blobs(&mut self) {
-        let (now, refs) = (self.now.instant, &mut self.store.blob_refs);
+        let now = self.now.instant;
+        let refs = &mut self.store.blob_refs;
         while let Some(hash) = refs.pop_released() {
             self.blobs.release(now, &hash);
         }
@@ -774,6 +864,8 @@ impl Replica {
     fn signal_links(&mut self) {
         let durable = self.out.writes().durable();
         for (&link, peer) in &self.peers {
+            // Sync responses and blob messages are built on demand, so the queues do not know of
+            // them.
             let awaits_blobs = self.fetchers.has_waiting(link, EntryOrigin::Upload);
             let has_other = peer.can_respond(self.now.instant, awaits_blobs)
                 || self.fetchers.has_next(link)

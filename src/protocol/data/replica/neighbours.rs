@@ -1,5 +1,9 @@
 //! The roots that neighbours announce in STATUS messages, and the sync sessions that are scheduled
 //! if they differ from the local one.
+//!
+//! A session is scheduled in one of two ways. After a differing root, one side starts it and the
+//! other waits, so that they do not duplicate the work. A *pull* starts without that wait, because
+//! the neighbour is known to have entries that pushes have not delivered.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -78,7 +82,7 @@ struct DataNeighbour {
     first_rejected: Option<TreeKey>,
     /// The latest `since` among the future entries that this bot's last complete session refused.
     refused_until: EntryVersion,
-    /// `true` while a session would only fetch those entries again.
+    /// `true` while a session would only fetch those future entries again.
     is_ahead: bool,
 }
 
@@ -92,12 +96,15 @@ pub(super) struct LocalExtent {
 impl LocalExtent {
     /// Returns `true` if a replica with this `summary` has evidently received less of a bulk write.
     fn is_ahead_of(self, summary: &RootSummary) -> bool {
-        summary.entries.saturating_add(MAX_ENTRIES_IN_FLIGHT) < self.entries
-            || (summary.entries <= self.entries && summary.newest < self.newest)
+        let has_far_fewer = summary.entries.saturating_add(MAX_ENTRIES_IN_FLIGHT) < self.entries;
+        let is_older = summary.entries <= self.entries && summary.newest < self.newest;
+        has_far_fewer || is_older
     }
 }
 
 impl DataNeighbour {
+    /// Schedules a pull as soon as [`PULL_INTERVAL`] allows, unless the neighbour has announced no
+    /// root or this bot is backing off from it.
     fn schedule_pull(&mut self, now: Instant) {
         if self.summary.is_some() && self.unproductive_sessions == 0 {
             let earliest = self.last_session_at.map_or(now, |at| at + PULL_INTERVAL);
@@ -105,13 +112,27 @@ impl DataNeighbour {
         }
     }
 
+    /// Schedules a session after `delay`, unless one is scheduled earlier.
+    fn schedule_session(&mut self, now: Instant, delay: Duration) {
+        // Rate-limit sessions, so that a stream of changing roots cannot keep this bot busy.
+        let earliest = self
+            .last_session_at
+            .map_or(now, |last| last + MIN_SESSION_INTERVAL);
+        let at = earliest.max(now + delay);
+        if self.sync_at.is_none_or(|scheduled| at < scheduled) {
+            self.sync_at = Some(at);
+        }
+    }
+
+    /// Returns `true` if the neighbour seems to be running a session in which this bot responds.
     fn is_being_served(&self, now: Instant) -> bool {
         self.served_at
             .is_some_and(|at| now.since(at) < SESSION_IDLE_TIME)
     }
 
     /// Returns `true` if this bot should not start a session now, because the neighbour has fewer
-    /// entries and is running one itself. `local` is this bot's entry count and id.
+    /// entries and is running one itself. `local` is this bot's entry count and id. The ids
+    /// break a tie, so that two bots never both give way.
     fn has_precedence(&self, now: Instant, local: (u64, BotId)) -> bool {
         self.diverged_since.is_some()
             && self.is_being_served(now)
@@ -201,10 +222,13 @@ impl DataNeighbours {
         self.announce_at
     }
 
+    /// Brings the next announcement forward, because entries were not pushed.
     pub(super) fn announce_soon(&mut self, now: Instant) {
         self.announce_at = self.announce_at.min(now + STATUS_DEBOUNCE);
     }
 
+    /// Brings the next announcement forward, because a neighbour was not pushed the entries of an
+    /// author that it has muted.
     pub(super) fn announce_to_muted(&mut self, now: Instant) {
         self.announce_at = self.announce_at.min(now + MUTED_STATUS_DELAY);
     }
@@ -230,7 +254,11 @@ impl DataNeighbours {
     /// Notes that a neighbour has another quota. Returns its id the first time.
     pub(super) fn set_other_quota(&mut self, link: LinkId) -> Option<BotId> {
         let neighbour = self.links.get_mut(&link)?;
-        (!core::mem::replace(&mut neighbour.has_other_quota, true)).then_some(neighbour.id)
+        if neighbour.has_other_quota {
+            return None;
+        }
+        neighbour.has_other_quota = true;
+        Some(neighbour.id)
     }
 
     pub(super) fn has_other_quota(&self, link: LinkId) -> bool {
@@ -244,9 +272,14 @@ impl DataNeighbours {
         if let Some(neighbour) = self.links.get_mut(&link) {
             neighbour.summary = Some(summary);
             neighbour.sync_at = None;
-            if summary.cutoff >= summary.newest && !neighbour.has_dropped {
+
+            // The match says nothing about entries after its cutoff, so a backlog is settled only
+            // if there are none. A pull for a dropped push always stays scheduled.
+            let covers_all_entries = summary.cutoff >= summary.newest;
+            if covers_all_entries && !neighbour.has_dropped {
                 neighbour.pull_at = None;
             }
+
             neighbour.diverged_since = None;
             neighbour.is_divergence_reported = false;
             neighbour.unproductive_sessions = 0;
@@ -269,51 +302,52 @@ impl DataNeighbours {
         let Some(neighbour) = self.links.get_mut(&link) else {
             return false;
         };
+
         let is_first = neighbour.summary.replace(summary).is_none();
         neighbour.diverged_since.get_or_insert(now);
+        // A neighbour that is catching up on a new link is about to start a session. Count it as
+        // running already, so that this bot does not start one too.
         if is_first && !summary.is_synchronised {
-            // The neighbour's first request is about to arrive.
             neighbour.served_at = Some(now);
         }
-        // during a bulk write each side fetches what it lacks, because uploads from several
-        // neighbours would overlap. The ordinary session remains as a fallback.
-        let is_pulling = is_backlog
-            || (!is_first && neighbour.is_being_served(now) && local.is_ahead_of(&summary));
+
+        // During a bulk write each bot pulls what it lacks. An ordinary session would also upload,
+        // and the uploads of several neighbours would overlap. So while either side is
+        // pulling, cancel the ordinary session. It is scheduled again below, as a late fallback.
+        let is_neighbour_pulling =
+            !is_first && neighbour.is_being_served(now) && local.is_ahead_of(&summary);
+        let is_pulling = is_backlog || is_neighbour_pulling;
         if is_pulling && neighbour.unproductive_sessions == 0 {
             neighbour.sync_at = None;
         }
         if is_backlog {
             neighbour.schedule_pull(now);
         }
-        let lacking = local
-            .entries
-            .saturating_sub(summary.entries)
-            .min(MAX_CATCH_UP_ENTRIES);
+
+        // Only one side should initiate. The other schedules its session later, and a
+        // matching STATUS cancels that if the first side has succeeded.
         let delay = match neighbour.unproductive_sessions {
-            // a neighbour that is behind initiates. Otherwise the smaller id does.
+            // The side that lacks entries initiates. Allow the neighbour time to fetch them.
             0 if is_behind || is_pulling => {
-                2 * INITIATOR_WAIT + CATCH_UP_WAIT_PER_ENTRY * lacking as u32
+                let lacking = local.entries.saturating_sub(summary.entries);
+                let lacking = lacking.min(MAX_CATCH_UP_ENTRIES) as u32;
+                2 * INITIATOR_WAIT + CATCH_UP_WAIT_PER_ENTRY * lacking
             }
+            // Neither side is known to lack entries, so the smaller id initiates.
             0 if self.local_id < neighbour.id => Duration::ZERO,
             0 => INITIATOR_WAIT,
-            // Ten doublings exceed the maximum, and keep the shift in range.
+            // Earlier sessions have not helped, so back off. Ten doublings exceed the
+            // maximum, and keep the shift in range.
             attempts => SESSION_BACKOFF
                 .saturating_mul(1 << attempts.min(10))
                 .min(MAX_SESSION_BACKOFF),
         };
-        // Rate-limit sessions, so that a stream of changing roots cannot keep this bot busy.
-        let sync_at = neighbour
-            .last_session_at
-            .map_or(now, |last| last + MIN_SESSION_INTERVAL)
-            .max(now + delay);
-        neighbour.sync_at = Some(
-            neighbour
-                .sync_at
-                .map_or(sync_at, |before| before.min(sync_at)),
-        );
-        // the neighbour may be unaware of the difference. On a new link it has just been
-        // sent STATUS.
-        delay == INITIATOR_WAIT && !is_first
+        neighbour.schedule_session(now, delay);
+
+        // If it is the neighbour's turn because of its id, it may be unaware of the difference, so
+        // tell it the local root. On a new link it has just been told.
+        let is_neighbours_turn = delay == INITIATOR_WAIT;
+        is_neighbours_turn && !is_first
     }
 
     /// Schedules a session, because this bot has dropped an entry that the neighbour pushed.
@@ -337,6 +371,7 @@ impl DataNeighbours {
             let root = neighbour.summary?.root?;
             is_due.then_some((neighbour, root))
         })?;
+
         neighbour.is_divergence_reported = true;
         Some(ReplicaDivergence {
             peer: neighbour.id,
@@ -355,8 +390,8 @@ impl DataNeighbours {
     }
 
     pub(super) fn on_message_sent(&mut self, now: Instant, link: LinkId, message: &DataMessage) {
-        // A session's blobs can take long after its last request, but blobs alone are not a
-        // session.
+        // The neighbour may fetch a session's blobs long after its last request, so sending blobs
+        // prolongs a session. It does not begin one, because pushed entries need blobs too.
         let is_session = match message {
             DataMessage::SyncResponse(_) => true,
             DataMessage::Blobs(_) => self.is_being_served(now, link),
@@ -392,12 +427,15 @@ impl DataNeighbours {
 
     /// Finds the neighbours that still hold future entries which this bot has refused.
     ///
-    /// They are left to start the sessions. Of two bots, only one can have the later entry, so they
-    /// never both wait.
+    /// A session with such a neighbour would fetch those entries only to refuse them again, so this
+    /// bot leaves it to the neighbour to start sessions. That requires the neighbour's newest entry
+    /// to be later than the local one, so two bots never wait for each other.
     pub(super) fn update_ahead(&mut self, wall: UnixMillis, local: LocalExtent) {
         for neighbour in self.links.values_mut() {
-            let newest = neighbour.summary.map(|summary| summary.newest);
-            let newest = newest.unwrap_or_default();
+            let newest = match neighbour.summary {
+                Some(summary) => summary.newest,
+                None => EntryVersion::default(),
+            };
             neighbour.is_ahead = is_future(wall, neighbour.refused_until)
                 && is_future(wall, newest)
                 && newest > local.newest;
@@ -410,6 +448,8 @@ impl DataNeighbours {
         ahead.map(|neighbour| neighbour.id)
     }
 
+    /// Returns the neighbours that have announced a root, except those that are catching up in a
+    /// session of their own with this bot.
     pub(super) fn candidates(&self, now: Instant, local_entries: u64) -> Vec<SyncCandidate> {
         let local = (local_entries, self.local_id);
         self.links
@@ -438,17 +478,21 @@ impl DataNeighbours {
         links.filter_map(|neighbour| neighbour.pull_at).min()
     }
 
-    /// Returns the link whose backlog is most overdue. Forgets those that this bot has meanwhile
-    /// overtaken, with the entries of another neighbour.
+    /// Cancels the pulls that have become pointless, and returns the link whose pull is most
+    /// overdue.
     pub(super) fn due_pull(&mut self, now: Instant, local: LocalExtent) -> Option<LinkId> {
         for neighbour in self.links.values_mut() {
-            let is_overtaken = |summary| local.is_ahead_of(&summary);
-            if neighbour.is_ahead
-                || (!neighbour.has_dropped && neighbour.summary.is_some_and(is_overtaken))
-            {
+            // Several neighbours announce the same bulk write, and this bot may since have fetched
+            // more of it than this one had. The summary does not cover a dropped push, though.
+            let is_overtaken = !neighbour.has_dropped
+                && neighbour
+                    .summary
+                    .is_some_and(|summary| local.is_ahead_of(&summary));
+            if neighbour.is_ahead || is_overtaken {
                 neighbour.pull_at = None;
             }
         }
+
         let due = self.links.iter().filter_map(|(link, neighbour)| {
             Some((neighbour.pull_at.filter(|at| *at <= now)?, *link))
         });
@@ -462,11 +506,14 @@ impl DataNeighbours {
             .iter_mut()
             .filter(|(_, neighbour)| neighbour.sync_at.is_some_and(|at| at <= now))
             .min_by_key(|(_, neighbour)| neighbour.sync_at)?;
+
+        // A session would only fetch the refused future entries again. Keep checking
+        // instead of waiting for their date, because either clock may be corrected at any time.
         if neighbour.is_ahead {
-            // Either clock may be corrected at any time.
             neighbour.sync_at = Some(now + STATUS_INTERVAL);
             return None;
         }
+        // The neighbour's own session reconciles both directions.
         if neighbour.has_precedence(now, (local_entries, self.local_id)) {
             neighbour.sync_at = Some(now + INITIATOR_WAIT);
             return None;
@@ -490,6 +537,8 @@ impl DataNeighbours {
         }
     }
 
+    /// Updates the counts that determine the backoff and the choice of the next neighbour.
+    /// `accepted` is the number of new entries that the session delivered.
     pub(super) fn on_session_ended(
         &mut self,
         now: Instant,
@@ -500,20 +549,23 @@ impl DataNeighbours {
         let Some(neighbour) = self.links.get_mut(&link) else {
             return;
         };
-        let streak = |count: u32, continues| {
-            if continues {
-                count.saturating_add(1)
-            } else {
-                0
+
+        let was_productive = accepted > 0 || outcome == SyncOutcome::Converged;
+        if was_productive {
+            neighbour.unproductive_sessions = 0;
+            // Roots that differ while sessions make progress are no cause for a warning.
+            if let Some(since) = &mut neighbour.diverged_since {
+                *since = now;
             }
-        };
-        let was_unproductive = accepted == 0 && outcome != SyncOutcome::Converged;
-        if !was_unproductive && let Some(since) = &mut neighbour.diverged_since {
-            *since = now;
+        } else {
+            neighbour.unproductive_sessions = neighbour.unproductive_sessions.saturating_add(1);
         }
-        neighbour.unproductive_sessions = streak(neighbour.unproductive_sessions, was_unproductive);
-        neighbour.aborted_sessions =
-            streak(neighbour.aborted_sessions, outcome == SyncOutcome::Aborted);
+
+        if outcome == SyncOutcome::Aborted {
+            neighbour.aborted_sessions = neighbour.aborted_sessions.saturating_add(1);
+        } else {
+            neighbour.aborted_sessions = 0;
+        }
     }
 }
 

@@ -22,15 +22,16 @@ const PEER_WORK_RATE: Rate = Rate {
     per_second: 2_000,
     burst: 20_000,
 };
-/// Rate limit on the work that one neighbour's sync sessions may cause. The burst covers a bulk write
-/// of the default quota, and following one takes over 10,000 comparisons.
+/// Rate limit on the work that one neighbour's sync sessions may cause. The burst covers a bulk
+/// write of the default quota. A neighbour that pulls such a write makes over 10,000 comparisons.
 const SYNC_WORK_RATE: Rate = Rate {
     burst: 100_000,
     ..PEER_WORK_RATE
 };
 /// Tokens deducted from a neighbour's rate limit for responding to one of its sync requests.
 const RESPONSE_COST: u32 = 4;
-/// Tokens deducted for a pushed GC marker that is dropped, which takes a search to decide.
+/// Tokens deducted for a pushed GC marker that is dropped as early (E-9.3). Recognising one takes a
+/// search through its author's entries.
 const EARLY_MARKER_COST: u32 = 32;
 /// Maximum total size in bytes of a neighbour's queued uploads. The initiator waits for
 /// responses, which wait for its earlier uploads, so it rarely gets this far ahead.
@@ -103,6 +104,9 @@ impl DataPeer {
             // A query is also flooded, and gets a signed report.
             DataMessage::RootQuery(_) => 10,
         };
+
+        // The bucket may go into debt, and messages are dropped until that is repaid. Consuming 0
+        // tokens only checks for debt.
         if cost > 0 && self.work_bucket.consume(now, 0).is_some() {
             return false;
         }
@@ -153,8 +157,11 @@ impl DataPeer {
     /// `awaits_blobs` says whether uploaded entries are still waiting for their blobs.
     fn has_ready_request(&self, awaits_blobs: bool) -> bool {
         self.requests.front().is_some_and(|queued| {
-            queued.after_uploads <= self.merged_uploads
-                && !(awaits_blobs && queued.kind == RequestKind::CompareTree)
+            let follows_uploads = queued.after_uploads <= self.merged_uploads;
+            // Entries that wait for blobs are not in the tree yet, so a comparison of the whole
+            // trees would find them missing again.
+            let needs_blobs = awaits_blobs && queued.kind == RequestKind::CompareTree;
+            follows_uploads && !needs_blobs
         })
     }
 
@@ -194,6 +201,7 @@ impl DataPeer {
         self.markers.insert(signed.author(), (signed, origin));
     }
 
+    /// Removes and returns the held GC markers that arrived by way of `origin`.
     pub(super) fn take_markers(&mut self, origin: EntryOrigin) -> Vec<SignedEntry> {
         let all = core::mem::take(&mut self.markers).into_iter();
         let (taken, kept): (BTreeMap<_, _>, _) = all.partition(|(_, held)| held.1 == origin);
@@ -246,8 +254,11 @@ impl DataPeer {
         awaits_blobs: bool,
         is_signalled: bool,
     ) -> Option<Instant> {
+        let until = self.throttled_until?;
         let has_request = self.has_ready_request(awaits_blobs) && !is_signalled;
-        self.throttled_until
-            .filter(|until| has_request || (self.has_uploads() && *until > now))
+        // Uploads that are still queued after the throttle has ended wait for blobs or for storage,
+        // and not for a timer.
+        let has_throttled_upload = self.has_uploads() && until > now;
+        (has_request || has_throttled_upload).then_some(until)
     }
 }

@@ -24,14 +24,15 @@ const AUTHOR_RATE: Rate = Rate {
     per_second: 500,
     burst: 50_000,
 };
-/// Rate limit on pushing this bot's own entries. A bulk write travels faster in sync sessions,
-/// which batch the entries and are paced by the receiver.
+/// Rate limit on pushing this bot's own entries. A bulk write travels faster in sync
+/// sessions, which batch the entries and are paced by the receiver.
 const OWN_PUSH_RATE: Rate = Rate {
     per_second: AUTHOR_RATE.per_second,
     burst: 2_048,
 };
-/// Time after a write beyond [`OWN_PUSH_RATE`] in which no own entry is pushed. Pushing a sample of
-/// a bulk write would make the neighbours look up to date.
+/// Time after a write beyond [`OWN_PUSH_RATE`] in which no own entry is pushed. Without the pause,
+/// each new token would let one entry of a bulk write through. The neighbours would then have a
+/// recent entry, and look up to date although they lack most of the write.
 const BULK_WRITE_PAUSE: Duration = Duration::from_millis(500);
 /// Rate limit on forwarding entries that were received in sync sessions to the other neighbours.
 ///
@@ -151,6 +152,8 @@ impl PushQueue {
         };
         self.bytes += item.size();
         self.items.push_back(item);
+
+        // A slow neighbour must not grow the queue. It finds that it has lagged when it next reads.
         while self.items.len() > MAX_QUEUED_ENTRIES || self.bytes > MAX_QUEUED_BYTES {
             self.drop_first();
         }
@@ -171,12 +174,12 @@ impl PushQueue {
     ) -> bool {
         let mut has_muted = false;
         while let Some(item) = self.get(*cursor) {
-            if item.from != Some(link) {
-                if !muted.contains(&item.signed.author()) {
-                    break;
-                }
-                has_muted = true;
+            let is_echo = item.from == Some(link);
+            let is_muted = !is_echo && muted.contains(&item.signed.author());
+            if !is_echo && !is_muted {
+                break;
             }
+            has_muted |= is_muted;
             *cursor += 1;
         }
         has_muted
@@ -206,8 +209,8 @@ impl PushQueue {
     }
 
     fn get(&self, cursor: u64) -> Option<&QueuedEntry> {
-        self.items
-            .get(usize::try_from(cursor.checked_sub(self.first)?).ok()?)
+        let index = usize::try_from(cursor.checked_sub(self.first)?).ok()?;
+        self.items.get(index)
     }
 
     fn drop_first(&mut self) {

@@ -101,6 +101,8 @@ impl RootQueries {
             debug!(?link, %requester, "dropping root query of a non-member");
             return Err(DataMessageError::Dropped);
         }
+
+        // Most copies of a flooded query are duplicates, so the signature is verified last.
         match self.router.check(now, query) {
             QueryCheck::New => {}
             QueryCheck::Duplicate => {
@@ -120,12 +122,16 @@ impl RootQueries {
             debug!(?link, "rejecting root query with invalid signature");
             return Err(DataMessageError::InvalidSignature);
         }
+
         self.router.insert(now, query, Some(link));
+
+        // A neighbour has sent back a query that this bot signed when its clock was ahead.
+        // It needs no response. Having stored it, this bot gives its next query a greater
+        // timestamp, which the others accept.
         if requester == self.local_id {
-            // This bot's own query, from a time when its clock was ahead. Storing it makes the next
-            // timestamp greater.
             return Ok(QueryVerdict::Ignore);
         }
+
         let must_report =
             sender == requester || is_sampled(&query.id(), &self.local_id, members.len());
         Ok(QueryVerdict::Forward { must_report })
@@ -145,6 +151,7 @@ impl RootQueries {
             trace!(?link, %member, "dropping duplicate or unroutable root report");
             return Ok(None);
         };
+
         // only the requester's neighbours may report without being sampled. Otherwise
         // Byzantine members could outvote the sample by all reporting.
         let is_neighbour = next_hop == NextHop::Local && sender == member;
@@ -153,6 +160,7 @@ impl RootQueries {
             debug!(?link, %member, "dropping ineligible root report");
             return Err(DataMessageError::Dropped);
         }
+
         if !report.verify(&self.community, &*self.crypto) {
             debug!(?link, "rejecting root report with invalid signature");
             return Err(DataMessageError::InvalidSignature);

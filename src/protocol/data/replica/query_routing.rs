@@ -28,8 +28,8 @@ pub(super) const SAMPLING_THRESHOLD: usize = 32;
 /// is large enough that a Byzantine third rarely forms the majority of a sample.
 const SAMPLE_SIZE: u64 = 24;
 
-#[derive(Debug)]
 /// The reverse path of one root query, along which the responses are routed.
+#[derive(Debug)]
 struct QueryRoute {
     requester: BotId,
     /// The link on which the query arrived, or `None` for this bot's own query.
@@ -47,7 +47,7 @@ struct Requester {
     stale: [Option<Instant>; 2],
 }
 
-/// Reverse-path routing table of recently root queries, with a rate limit per requester.
+/// Reverse-path routing table of recent root queries, with a rate limit per requester.
 #[derive(Debug, Default)]
 pub(super) struct QueryRouter {
     routes: BTreeMap<RootQueryId, QueryRoute>,
@@ -77,18 +77,23 @@ impl QueryRouter {
     /// Checks whether a received root query is a duplicate, outdated or over its rate limit (R-10.2
     /// to ), without changing any state.
     pub(super) fn check(&self, now: Now, query: &RootQuery) -> QueryCheck {
-        let requester = self.requesters.get(&query.requester);
-        if self.routes.contains_key(&query.id())
-            || requester.is_some_and(|requester| requester.newest.timestamp == query.timestamp)
-        {
+        if self.routes.contains_key(&query.id()) {
             return QueryCheck::Duplicate;
         }
-        let Some(requester) = requester else {
+        let Some(requester) = self.requesters.get(&query.requester) else {
             return QueryCheck::New;
         };
-        if query.timestamp <= requester.newest.timestamp {
+
+        // Routes expire, but the requester's newest query is kept, so older ones cannot be
+        // replayed.
+        if query.timestamp == requester.newest.timestamp {
+            return QueryCheck::Duplicate;
+        }
+        if query.timestamp < requester.newest.timestamp {
             return QueryCheck::Superseded(requester.newest);
         }
+
+        // Two queries are allowed in each window, so the last but one must be outside it.
         let times = if is_fresh(now, query) {
             &requester.fresh
         } else {
@@ -106,6 +111,7 @@ impl QueryRouter {
     /// limit.
     pub(super) fn insert(&mut self, now: Now, query: &RootQuery, upstream: Option<LinkId>) {
         self.expire_routes(now.instant);
+
         let requester = self.requesters.entry(query.requester).or_insert(Requester {
             newest: *query,
             fresh: [None; 2],
@@ -118,15 +124,14 @@ impl QueryRouter {
             &mut requester.stale
         };
         *times = [times[1], Some(now.instant)];
+
         let id = query.id();
-        self.routes.insert(
-            id,
-            QueryRoute {
-                requester: query.requester,
-                upstream,
-                reporters: BTreeSet::new(),
-            },
-        );
+        let route = QueryRoute {
+            requester: query.requester,
+            upstream,
+            reporters: BTreeSet::new(),
+        };
+        self.routes.insert(id, route);
         self.order.push_back((now.instant, id));
     }
 
@@ -141,10 +146,10 @@ impl QueryRouter {
     /// Returns `None` if the query is unknown, or if `member` is its requester or has already
     /// reported.
     pub(super) fn report_next_hop(&self, query: &RootQueryId, member: &BotId) -> Option<NextHop> {
-        let route = self
-            .routes
-            .get(query)
-            .filter(|route| !route.reporters.contains(member) && *member != route.requester)?;
+        let route = self.routes.get(query)?;
+        if route.reporters.contains(member) || *member == route.requester {
+            return None;
+        }
         Some(route.upstream.map_or(NextHop::Local, NextHop::Link))
     }
 

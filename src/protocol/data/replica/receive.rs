@@ -12,6 +12,7 @@ use super::{DataMessage, DataMessageError, Replica};
 use crate::identity::BotId;
 use crate::ids::LinkId;
 use crate::macros::{debug, trace};
+use crate::protocol::data::entry::BlobRef;
 use crate::protocol::data::store::MergeOutcome;
 use crate::protocol::data::sync::ReceivedEntry;
 use crate::protocol::data::{Namespace, SignedEntry, ValueHash};
@@ -35,6 +36,8 @@ impl EntryOrigin {
 }
 
 impl Replica {
+    /// Handles an entry that the neighbour on `link` has pushed. `value` is its blob, or
+    /// empty if none is attached.
     pub(super) fn handle_entry(
         &mut self,
         link: LinkId,
@@ -45,6 +48,7 @@ impl Replica {
             debug!(?link, "rejecting malformed entry");
             return Err(DataMessageError::Malformed);
         };
+
         // an attached blob must match the entry's length and hash.
         if !value.is_empty() {
             let matches_entry = signed.blob().is_some_and(|blob| {
@@ -56,27 +60,35 @@ impl Replica {
                 return Err(DataMessageError::Malformed);
             }
         }
+
+        // Check the author first, because the rate limit below keeps state for each one.
         let author = signed.author();
         if !self.policy().is_known(&author) {
             debug!(?link, %author, "dropping entry of a non-member");
             return Err(DataMessageError::Dropped);
         }
+
+        // Pushes have no backpressure, so an overloaded bot drops them. It then fetches the entries
+        // in a sync session, which runs at the pace of its storage.
         let now = self.now.instant;
         if self.out.is_storage_behind() || !self.push_limits.is_within_author_rate(now, author) {
-            // a sync session delivers the entry, at the pace of this bot's storage.
             debug!(?link, %author, "dropping entry: storage is behind, or the author is too fast");
             self.neighbours.on_push_dropped(now, link);
             return Err(DataMessageError::Dropped);
         }
+
+        // A GC marker that has overtaken its author's renewals would delete entries that are still
+        // needed. Dropping it makes the roots differ, so a sync session follows, which merges the
+        // renewals first (E-9.3).
         if self.store.is_early_marker(self.now.wall, &signed) {
-            // E-9.3: the roots now differ, so a sync session delivers it after the renewals.
             debug!(?link, %author, "dropping GC marker that would void needed entries");
             if let Some(peer) = self.peers.get_mut(&link) {
                 peer.charge_early_marker(self.now.instant);
             }
             return Err(DataMessageError::Dropped);
         }
-        let value = Some(value).filter(|value| !value.is_empty());
+
+        let value = (!value.is_empty()).then_some(value);
         self.receive_entry(link, &signed, value, EntryOrigin::Push)
     }
 
@@ -90,51 +102,49 @@ impl Replica {
         value: Option<&Bytes>,
         origin: EntryOrigin,
     ) -> Result<(), DataMessageError> {
+        // An entry may be merged only once its blob is here, as `value` or in storage.
         let blob = signed.blob();
         if let Some(blob) = blob {
-            let stored = self
-                .blobs
-                .get(&blob.hash)
-                .map(|stored| stored.length as usize);
-            match value.map(Bytes::len).or(stored) {
+            let stored = self.blobs.get(&blob.hash);
+            let stored_length = stored.map(|stored| stored.length as usize);
+            match value.map(Bytes::len).or(stored_length) {
+                // The hash determines the length, so no bot can ever accept this entry.
                 Some(length) if length != blob.length as usize => {
-                    // no bot can ever accept this entry.
                     debug!(?link, "dropping entry that declares a false blob length");
                     self.drop_entry(link, signed, origin);
                     return Err(DataMessageError::Dropped);
                 }
                 None if self.store.would_keep(self.now.wall, signed) => {
-                    let id = signed.hash(&self.community);
-                    if self.fetchers.want(link, id, signed, blob, origin) {
-                        return Ok(());
-                    }
-                    debug!(
-                        ?link,
-                        "dropping entry: too many are waiting for their blobs"
-                    );
-                    self.drop_entry(link, signed, origin);
-                    return Err(DataMessageError::Dropped);
+                    return self.wait_for_blob(link, signed, blob, origin);
                 }
+                // Either the blob is here, or it is not needed because the merge will refuse the
+                // entry.
                 _ => {}
             }
         }
+
+        // The store's writes are issued only when it is drained, so the blob is written first.
         let outcome = self.store.merge(self.now.wall, signed);
         if let (Some(blob), Some(value)) = (blob, value)
             && self.store.blob_refs.contains(&blob.hash)
         {
             self.blobs.store(blob, value, &mut self.out);
         }
-        // An entry that was not pushed may come from a member that is rarely online.
-        if origin != EntryOrigin::Push
-            && matches!(outcome, MergeOutcome::New | MergeOutcome::Replaced)
-        {
+
+        // The write of a pushed entry may be postponed, because a sync session can fetch it again
+        // after a crash. Any other entry may come from a member that is rarely online, so it is
+        // written at once.
+        let is_new = matches!(outcome, MergeOutcome::New | MergeOutcome::Replaced);
+        if is_new && origin != EntryOrigin::Push {
             self.out.request_flush();
         }
+
         if matches!(origin, EntryOrigin::Session | EntryOrigin::Upload) {
             self.report.count(&outcome);
         }
         let author = signed.author();
         self.update_source(link, author, outcome, origin);
+
         match outcome {
             MergeOutcome::New | MergeOutcome::Replaced => {
                 self.forward_entry(link, signed, value, origin);
@@ -150,6 +160,7 @@ impl Replica {
             }
             MergeOutcome::Future | MergeOutcome::Rejected(_) => {
                 debug!(?link, %author, ?outcome, "entry is not admissible");
+                // The session must know, so that it does not fetch the entry over and over.
                 if (outcome, origin) == (MergeOutcome::Future, EntryOrigin::Session)
                     && let Some(session) = self.session_on(link)
                 {
@@ -161,8 +172,32 @@ impl Replica {
         }
     }
 
-    /// Mutes the links that deliver an author's entries in vain, and undoes that if pushes have
-    /// missed one.
+    /// Keeps an entry outside the store until its blob has been fetched, or drops it if too many
+    /// entries of this neighbour are waiting.
+    fn wait_for_blob(
+        &mut self,
+        link: LinkId,
+        signed: &SignedEntry,
+        blob: BlobRef,
+        origin: EntryOrigin,
+    ) -> Result<(), DataMessageError> {
+        let id = signed.hash(&self.community);
+        if self.fetchers.want(link, id, signed, blob, origin) {
+            return Ok(());
+        }
+
+        debug!(
+            ?link,
+            "dropping entry: too many are waiting for their blobs"
+        );
+        self.drop_entry(link, signed, origin);
+        Err(DataMessageError::Dropped)
+    }
+
+    /// Updates the link on which this bot wants the entries of `author` to be pushed.
+    ///
+    /// A push on any other link mutes the author there. A new entry from a sync session shows that
+    /// the chosen link has failed to push it, so the author is unmuted on all links.
     fn update_source(
         &mut self,
         link: LinkId,
@@ -196,11 +231,17 @@ impl Replica {
         }
     }
 
+    /// Stops or resumes pushing the entries of `author` on `link`.
     pub(super) fn handle_mute(&mut self, link: LinkId, author: BotId, is_muted: bool) {
-        // The check bounds the set of muted authors.
-        if (!is_muted || self.policy().is_known(&author))
-            && self.queues.set_muted(link, author, is_muted)
-        {
+        // Otherwise a neighbour could grow the set of muted authors without bound.
+        if is_muted && !self.policy().is_known(&author) {
+            return;
+        }
+
+        // The neighbour may have missed entries while the author was muted. The queue has noted
+        // that, and sends this STATUS as a BACKLOG.
+        let has_resumed = self.queues.set_muted(link, author, is_muted);
+        if has_resumed {
             self.send_status(link);
         }
     }
@@ -215,6 +256,10 @@ impl Replica {
         for ReceivedEntry { payload, .. } in received {
             let signed =
                 SignedEntry::decode(payload.clone()).map_err(|_| DataMessageError::Malformed)?;
+
+            // A session delivers entries in the order of their tree keys, so a GC marker can
+            // precede the renewals of the entries that it deletes. Hold such a marker until the
+            // others are merged (E-9.3). A further marker of the same author replaces the held one.
             if signed.namespace() == Namespace::GC
                 && let Some(peer) = self.peers.get_mut(&link)
                 && (peer.holds_marker_of(&signed.author())
@@ -223,6 +268,7 @@ impl Replica {
                 peer.hold_marker(signed, origin);
                 continue;
             }
+
             match self.receive_entry(link, &signed, None, origin) {
                 Ok(()) | Err(DataMessageError::Dropped) => {}
                 Err(error) => return Err(error),
@@ -234,8 +280,11 @@ impl Replica {
 
     /// Merges the GC markers that have waited for the other entries of a sync session (E-9.3).
     pub(super) fn merge_held_markers(&mut self, link: LinkId, origin: EntryOrigin) {
-        let peer = self.peers.get_mut(&link);
-        for marker in peer.map_or(Vec::new(), |peer| peer.take_markers(origin)) {
+        let markers = match self.peers.get_mut(&link) {
+            Some(peer) => peer.take_markers(origin),
+            None => Vec::new(),
+        };
+        for marker in markers {
             let result = self.receive_entry(link, &marker, None, origin);
             self.blame(link, result);
         }
@@ -261,8 +310,9 @@ impl Replica {
                     session.on_entry_accepted(signed);
                 }
                 self.round.on_entry_accepted();
-                // a neighbour should have pushed so old an entry, so this replica has missed
-                // updates.
+
+                // So old an entry should have been pushed to this bot long ago. It may have missed
+                // others too, so it has to compare roots with all members again.
                 if self.store.date_of(signed) <= self.watermark.settled(self.now.wall) {
                     self.round
                         .mark_unsynchronised(self.now.instant, &mut self.random);
@@ -270,11 +320,13 @@ impl Replica {
                 self.forward_synced_entry(link, signed);
             }
             EntryOrigin::Upload => self.forward_synced_entry(link, signed),
+            // The entry is not new. It has only returned to the tree together with its blob.
             EntryOrigin::Repair => {}
         }
     }
 
     /// Passes an entry from a sync session on to the other neighbours, which may lack it too.
+    /// Beyond a small rate they are sent a BACKLOG instead, and fetch what they lack.
     fn forward_synced_entry(&mut self, from: LinkId, signed: &SignedEntry) {
         self.synced_entries += 1;
         if self.push_limits.try_charge_synced(self.now.instant) {
@@ -287,12 +339,15 @@ impl Replica {
 
     /// Announces the root soon, because there are too many entries to push.
     pub(super) fn announce_backlog(&mut self) {
-        // They are not in flight, so the root can cover them at once.
+        // The announced root normally leaves out the newest entries, because they may be in flight.
+        // These are not, and the neighbours notice them only if the root covers them.
         self.watermark.reset(self.store.newest());
         self.neighbours.announce_soon(self.now.instant);
     }
 
-    /// Accounts for an entry that did not enter the tree, so that the two replicas still differ.
+    /// Notes that an entry from a sync session did not enter the tree, which leaves the two
+    /// replicas different. The session then cannot count as converged, and a report of the
+    /// divergence names the entry.
     fn drop_entry(&mut self, link: LinkId, signed: &SignedEntry, origin: EntryOrigin) {
         if matches!(origin, EntryOrigin::Push | EntryOrigin::Repair) {
             return;
@@ -332,7 +387,8 @@ impl Replica {
         link: LinkId,
         fragment: &BlobFragment,
     ) -> Result<(), DataMessageError> {
-        let (now, hash) = (self.now.instant, fragment.hash);
+        let now = self.now.instant;
+        let hash = fragment.hash;
         match self.fetchers.handle_fragment(now, link, fragment) {
             Ok(FragmentOutcome::Ignored) => {
                 trace!(?link, ?hash, "dropping unrequested blob fragment");
@@ -346,6 +402,8 @@ impl Replica {
                 }
             }
             Ok(FragmentOutcome::Complete(value)) => {
+                // Other neighbours may have sent entries with this blob too. An invalid entry is
+                // the fault of its own sender.
                 for (sender, signed, origin) in self.fetchers.take_waiting(&hash) {
                     let result = self.receive_entry(sender, &signed, Some(&value), origin);
                     self.blame(sender, result);
@@ -357,6 +415,9 @@ impl Replica {
                 return Err(error);
             }
         }
+
+        // A session pauses while its entries wait for blobs, and must not time out while those
+        // arrive.
         if let Some(session) = self.session_on(link) {
             session.touch(now);
         }
@@ -369,6 +430,9 @@ impl Replica {
         if !self.store.blob_refs.contains(&hash) {
             return;
         }
+
+        // Treat the entries as if every neighbour had just sent them. They then wait for the blob,
+        // and return to the store as soon as any neighbour supplies it.
         let links: Vec<LinkId> = self.neighbours.replicas().map(|(link, _)| link).collect();
         for signed in self.store.discard_blobs(|lost| *lost == hash) {
             for link in &links {

@@ -28,15 +28,17 @@ impl Replica {
     pub(crate) fn compare_roots(&mut self, now: Now) -> Vec<BotId> {
         self.update_time(now);
         let members = self.policy().members.clone();
+        let others = members
+            .iter()
+            .copied()
+            .filter(|member| *member != self.local_id);
         let unconfirmed = self.round.unconfirmed(
             self.now.instant,
-            members
-                .iter()
-                .copied()
-                .filter(|member| *member != self.local_id),
+            others,
             |query, member| is_sampled(query, member, members.len()),
             |cutoff| self.store.root_at(cutoff),
         );
+
         if !unconfirmed.is_empty() {
             self.round.repeat(self.now.instant);
             self.drive();
@@ -47,13 +49,20 @@ impl Replica {
     /// Runs the sessions, announcements and rounds as far as they can go.
     pub(super) fn reconcile(&mut self) {
         let now = self.now.instant;
+
+        // Continue the sessions in progress: first those of the neighbours, then this bot's own.
         self.merge_uploads();
         self.advance_session();
         self.expire_session();
+
         self.announce_root();
         while let Some(divergence) = self.neighbours.pop_divergence(now, || self.store.root()) {
             self.out.notify(DataEvent::Diverged(Box::new(divergence)));
         }
+
+        // This bot initiates one session at a time. The round has the first choice, and then a pull
+        // . A session for a differing STATUS also waits for the end of the round, which
+        // itself syncs with the neighbours whose roots differ.
         self.neighbours.update_ahead(self.now.wall, self.extent());
         self.advance_round();
         if self.session.is_none()
@@ -61,10 +70,8 @@ impl Replica {
         {
             self.start_session(link);
         }
-        if !self.round.is_idle() {
-            return;
-        }
         if self.session.is_none()
+            && self.round.is_idle()
             && let Some(link) = self.neighbours.due_session(now, self.entry_count())
         {
             self.start_session(link);
@@ -75,8 +82,10 @@ impl Replica {
         if let Some(confirmations) = self.round.confirmations() {
             return SyncState::Synchronised { confirmations };
         }
+        if !self.neighbours.has_replica() {
+            return SyncState::NoPeers;
+        }
         match &self.session {
-            _ if !self.neighbours.has_replica() => SyncState::NoPeers,
             Some(session) => SyncState::Fetching {
                 from: session.peer(),
             },
@@ -104,8 +113,11 @@ impl Replica {
 
     // ---- Announcements ----
 
+    /// Describes the local replica at `cutoff`, for a STATUS or a root report.
     fn root_summary(&mut self, cutoff: EntryVersion) -> RootSummary {
-        // Without a neighbour, the round starts as soon as one announces its root.
+        // Neighbours leave it to a bot that is catching up to start the session, so claim
+        // that only if a round is running or imminent. Without a neighbour, the round starts as
+        // soon as one announces its root.
         let is_catching_up = self.round.confirmations().is_none()
             && (self.round.is_active(self.now.instant) || !self.neighbours.has_replica());
         RootSummary {
@@ -118,15 +130,18 @@ impl Replica {
         }
     }
 
-    /// Returns `true` if `summary` has a recent cutoff, and the local root at that cutoff.
+    /// Returns `true` if `summary` has the local root at its cutoff, and that cutoff is recent.
+    ///
+    /// Equal roots at an old cutoff prove nothing, because the sender may lack all later entries.
     fn matches_local_root(&mut self, summary: &RootSummary) -> bool {
         summary.cutoff >= self.watermark.settled(self.now.wall)
             && summary.root.is_some()
             && summary.root == self.store.root_at(summary.cutoff)
     }
 
-    /// Announces the root at the latest permitted cutoff. This is for when no entries are in flight
-    /// to the neighbour.
+    /// Announces the root at the latest permitted cutoff, so that it covers even the newest
+    /// entries. This suits a new link or the end of a session, when none are in flight to the
+    /// neighbour.
     pub(super) fn send_status(&mut self, link: LinkId) {
         let summary = self.root_summary(max_cutoff(self.now.wall));
         self.send_summary(link, summary);
@@ -140,18 +155,23 @@ impl Replica {
     /// Sends the periodic announcement if it is due.
     fn announce_root(&mut self) {
         let now = self.now.instant;
-        if self.neighbours.announce_at() <= now && self.session.is_none() {
-            let summary = self.root_summary(self.watermark.cutoff(self.now.wall));
-            for link in self.neighbours.begin_announcement(now, summary.root) {
-                self.send_summary(link, summary);
-            }
-            // the root does not cover the latest entries.
-            if summary.cutoff < summary.newest && self.queues.is_any_muted() {
-                self.neighbours.announce_to_muted(now);
-            }
+        if self.neighbours.announce_at() > now || self.session.is_some() {
+            return;
+        }
+
+        let summary = self.root_summary(self.watermark.cutoff(self.now.wall));
+        for link in self.neighbours.begin_announcement(now, summary.root) {
+            self.send_summary(link, summary);
+        }
+
+        // A neighbour that has muted an author needs a root that covers the entries which it was
+        // not pushed. This one leaves out the newest entries, so another must follow.
+        if summary.cutoff < summary.newest && self.queues.is_any_muted() {
+            self.neighbours.announce_to_muted(now);
         }
     }
 
+    /// Handles a STATUS or a BACKLOG, by comparing the announced root with the local one.
     pub(super) fn handle_status(
         &mut self,
         link: LinkId,
@@ -160,25 +180,36 @@ impl Replica {
         is_backlog: bool,
     ) {
         let now = self.now.instant;
+
+        // The first STATUS on a link shows that the neighbour replicates data, so a bot that is not
+        // synchronised now has somebody to ask.
         if self.neighbours.summary(link).is_none() {
             self.start_round_if_unconfirmed();
         }
+
         if self.matches_local_root(&summary) {
             self.neighbours.handle_match(link, summary);
             if !self.round.is_idle() {
+                // For the round, a matching STATUS is as good as a converged session.
                 self.round.set_outcome(sender, SyncOutcome::Converged);
             } else if self.neighbours.is_being_served(now, link) {
-                // The neighbour's session may have outlasted the local round.
+                // The neighbour has caught up in a session of its own. The local round may have
+                // ended unconfirmed while that was running, so try again without waiting for the
+                // backoff.
                 self.start_round_if_unconfirmed();
             }
             return;
         }
+
+        // The neighbour is behind if it says so, or if its cutoff precedes entries that should have
+        // reached every member by now.
         let is_behind =
             summary.cutoff < self.watermark.settled(self.now.wall) || !summary.is_synchronised;
-        if self
+        let local = self.extent();
+        let needs_status = self
             .neighbours
-            .handle_mismatch(now, link, summary, is_behind, is_backlog, self.extent())
-        {
+            .handle_mismatch(now, link, summary, is_behind, is_backlog, local);
+        if needs_status {
             self.send_status(link);
         }
     }
@@ -207,6 +238,8 @@ impl Replica {
 
     // ---- Root queries ----
 
+    /// Forwards a new root query to the other neighbours, and reports the local root if this
+    /// bot has to.
     pub(super) fn handle_root_query(
         &mut self,
         link: LinkId,
@@ -214,10 +247,10 @@ impl Replica {
         query: &RootQuery,
     ) -> Result<(), DataMessageError> {
         let members = &self.store.policy().members;
-        match self
+        let verdict = self
             .queries
-            .handle_query(self.now, link, sender, query, members)?
-        {
+            .handle_query(self.now, link, sender, query, members)?;
+        match verdict {
             QueryVerdict::Ignore => {}
             QueryVerdict::Superseded(newer) => {
                 self.queues.send(link, DataMessage::RootQuery(newer))
@@ -235,6 +268,7 @@ impl Replica {
         Ok(())
     }
 
+    /// Passes a report on towards its requester, or counts it if that is this bot.
     pub(super) fn handle_root_report(
         &mut self,
         link: LinkId,
@@ -261,6 +295,7 @@ impl Replica {
             .start_if_unconfirmed(self.now.instant, self.has_other_members());
     }
 
+    /// Does what the round needs next: a root query, a sync session or its evaluation.
     fn advance_round(&mut self) {
         let now = self.now.instant;
         if !self.neighbours.has_replica() {
@@ -268,7 +303,8 @@ impl Replica {
             return;
         }
 
-        // the outcome of a session with these neighbours is known without running it.
+        // These neighbours hold future entries that this bot has refused. A session with them is
+        // bound to diverge, so record that outcome without running one.
         for peer in self.neighbours.ahead() {
             if !self.round.has_synced_with(&peer) {
                 self.round.set_outcome(peer, SyncOutcome::Diverged);
@@ -276,10 +312,10 @@ impl Replica {
         }
 
         let others = self.policy().members.len().saturating_sub(1);
-        match self
+        let step = self
             .round
-            .advance(now, others, |cutoff| self.store.root_at(cutoff))
-        {
+            .advance(now, others, |cutoff| self.store.root_at(cutoff));
+        match step {
             SyncRoundStep::Query => self.send_root_query(),
             SyncRoundStep::CollectReports if self.session.is_none() => {
                 if let Some(link) = self.mismatching_neighbour() {
@@ -305,19 +341,30 @@ impl Replica {
     /// Starts the next session, or ends the round if the root is confirmed or no neighbour is left
     /// to try.
     fn evaluate_round(&mut self) {
-        let (now, entries) = (self.now.instant, self.entry_count());
+        let now = self.now.instant;
+        let entries = self.entry_count();
         let tally = self.round.tally(|cutoff| self.store.root_at(cutoff));
+
+        // Even if most members agree with this bot, a neighbour may have entries that they all
+        // lack.
         if tally.is_confirmed() {
-            return match self.mismatching_neighbour() {
+            match self.mismatching_neighbour() {
                 Some(link) => self.start_session(link),
                 None => self.become_synchronised(tally),
-            };
+            }
+            return;
         }
+
+        // A neighbour that is still fetching from this bot cannot match yet, and its session
+        // reconciles both directions. Give it time to finish.
         if self.neighbours.is_any_catching_up(now, entries)
             && self.round.try_wait_for_neighbour(now)
         {
             return;
         }
+
+        // Try the next neighbour. Without one, the round queries again, backs off, or settles for a
+        // weaker confirmation.
         let candidates = self.neighbours.candidates(now, entries);
         if let Some(link) = self.round.best_neighbour(&candidates) {
             self.start_session(link);
@@ -366,10 +413,13 @@ impl Replica {
         let entries = self.neighbours.summary(link).map(|summary| summary.entries);
         let (session, requests) = SyncSession::start(now, link, peer, entries, &mut self.store);
         self.session = Some(session);
+
+        // An aborted session may have left GC markers behind. Discard them, because the entries
+        // that they were waiting for may never have arrived (E-9.3).
         if let Some(peer) = self.peers.get_mut(&link) {
-            // They are from a session that was aborted.
             peer.take_markers(EntryOrigin::Session);
         }
+
         self.neighbours.on_session_started(now, link);
         self.queues.clear_sync_requests(link);
         self.queues.send_sync_requests(link, requests);
@@ -396,18 +446,23 @@ impl Replica {
         while let Some(session) = &mut self.session {
             let link = session.link();
             let awaits_blobs = self.fetchers.has_waiting(link, EntryOrigin::Session);
+
             if let Some(outcome) = session.outcome() {
                 if !awaits_blobs {
                     self.finish_session(outcome);
                 }
                 return;
             }
+
+            // Backpressure: while a response stays queued, the requests that follow from it are not
+            // sent, so the session pauses.
             if is_storage_behind || self.fetchers.is_congested(link) {
                 return;
             }
             let Some(response) = session.next_response(awaits_blobs) else {
                 return;
             };
+
             if let Err(error) = self.apply_response(link, &response) {
                 debug!(?link, %error, "rejecting invalid sync response");
                 self.blame(link, Err(error));
@@ -416,6 +471,7 @@ impl Replica {
         }
     }
 
+    /// Verifies a sync response, sends the requests that follow from it, and merges its entries.
     fn apply_response(&mut self, link: LinkId, response: &Bytes) -> Result<(), DataMessageError> {
         let Some(session) = &mut self.session else {
             return Ok(());
@@ -425,26 +481,35 @@ impl Replica {
             .for_initiator(self.now.wall, self.clock_offset_secs);
         let (progress, requests) = session.handle_response(&mut store, response)?;
         let event = session.progress_event(&progress);
+
+        // A pass over the tree is complete once all differences have been delivered. The initiator
+        // then either ends the session, or compares the whole trees again (D-12).
         let compares_trees =
             |request: &Bytes| sync::request_kind(request) == Ok(RequestKind::CompareTree);
         let is_pass_complete = match progress.outcome {
             Some(outcome) => outcome != SyncOutcome::Aborted,
             None => requests.iter().any(compares_trees),
         };
+
         self.queues.send_sync_requests(link, requests);
         self.receive_synced(link, &progress.received, EntryOrigin::Session)?;
+
+        // The renewals for which the held GC markers were waiting have now been delivered (E-9.3).
         if is_pass_complete {
             self.merge_held_markers(link, EntryOrigin::Session);
             if let Some(session) = self.session_on(link) {
                 session.on_pass_complete();
             }
         }
+
         if let Some(event) = event {
             self.out.notify(event);
         }
         Ok(())
     }
 
+    /// Aborts the session if it has run out of time (D-14). The limit is shorter while another
+    /// neighbour has yet to be tried in this round, so that a slow one cannot hold up the round.
     fn expire_session(&mut self) {
         let Some(session) = &self.session else {
             return;
@@ -456,25 +521,37 @@ impl Replica {
         }
     }
 
+    /// Ends the session, records its outcome for the round and for the scheduling of later
+    /// sessions, and tells the responder the resulting root.
     fn finish_session(&mut self, outcome: SyncOutcome) {
         let Some(session) = self.session.take() else {
             return;
         };
-        let (link, accepted) = (session.link(), session.accepted());
+        let link = session.link();
+        let accepted = session.accepted();
         debug!(?link, ?outcome, accepted, "sync session ended");
+
         self.round.set_outcome(session.peer(), outcome);
         self.neighbours
             .on_session_ended(self.now.instant, link, outcome, accepted);
-        // An aborted session may have missed entries that this bot would accept.
+
+        // Recording refused future entries suspends the sessions with this neighbour. That
+        // is safe only after a complete session: an aborted one may have missed entries that this
+        // bot would accept.
         if outcome != SyncOutcome::Aborted {
             self.neighbours
                 .set_refused_until(link, session.refused_until().unwrap_or_default());
         }
+
+        // Entries from a session are not in flight, so the next announced root can cover them at
+        // once.
         if accepted > 0 {
-            // Entries from a session are not in flight, so the cutoff can include them at once.
             self.watermark.reset(self.store.newest());
         }
-        // different quotas explain the difference, so an earlier confirmation is outdated.
+
+        // A neighbour with another quota can hold entries that this bot never accepts. If the
+        // session did not converge, the replicas really differ, and the confirmation from an
+        // earlier round no longer holds.
         if self.neighbours.has_other_quota(link)
             && outcome != SyncOutcome::Converged
             && self.round.is_idle()
@@ -483,8 +560,9 @@ impl Replica {
             self.round
                 .mark_unsynchronised(self.now.instant, &mut self.random);
         }
-        // after a session that converged without new entries, a STATUS could only trigger
-        // another session.
+
+        // The responder is stateless, and learns the result only from a STATUS. After a session
+        // that converged without new entries, a STATUS could only trigger another session.
         if accepted > 0 || outcome != SyncOutcome::Converged {
             self.send_status(link);
         }
@@ -501,6 +579,7 @@ impl Replica {
             debug!(?link, "rejecting malformed sync request");
             return Err(DataMessageError::Malformed);
         };
+
         self.neighbours.on_sync_request(self.now.instant, link);
         let peer = self.peers.get_mut(&link);
         if !peer.is_some_and(|peer| peer.enqueue_request(request, kind)) {
@@ -534,14 +613,19 @@ impl Replica {
                 self.blame(link, result);
             }
         }
+
+        // A neighbour ends its uploads by comparing the whole trees. Before that is answered, merge
+        // the GC markers that were waiting for the rest of the upload (E-9.3).
         let finished = self.peers.iter().filter(|(link, peer)| {
-            peer.has_finished_uploading(self.fetchers.has_waiting(**link, EntryOrigin::Upload))
+            let awaits_blobs = self.fetchers.has_waiting(**link, EntryOrigin::Upload);
+            peer.has_finished_uploading(awaits_blobs)
         });
         for link in finished.map(|(link, _)| *link).collect::<Vec<_>>() {
             self.merge_held_markers(link, EntryOrigin::Upload);
         }
     }
 
+    /// Queues the response to the neighbour's oldest sync request, unless that has to wait.
     pub(super) fn respond_to_next_request(&mut self, now: Instant, link: LinkId) {
         let awaits_blobs = self.fetchers.has_waiting(link, EntryOrigin::Upload);
         let has_room = self.queues.has_room_for_response(link);

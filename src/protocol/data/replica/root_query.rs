@@ -81,12 +81,14 @@ impl Codec for RootSummary {
             entries,
             newest,
         } = EncodedSummary::decode(reader)?;
-        let has_root = flags & HAS_ROOT != 0;
+
         // a summary has only one encoding.
-        if flags > IS_SYNCHRONISED | HAS_ROOT | HAS_NEWER_ENTRIES || (!has_root && root != [0; 32])
-        {
+        let has_root = flags & HAS_ROOT != 0;
+        let has_unknown_flags = flags > IS_SYNCHRONISED | HAS_ROOT | HAS_NEWER_ENTRIES;
+        if has_unknown_flags || (!has_root && root != [0; 32]) {
             return Err(DecodeError);
         }
+
         Ok(Self {
             cutoff,
             root: has_root.then_some(Root(root)),

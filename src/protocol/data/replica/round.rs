@@ -51,8 +51,8 @@ const MAX_BACKOFF_DOUBLINGS: u32 = 8;
 /// apply the change too.
 pub(super) const POLICY_DELAY: Duration = Duration::from_secs(10);
 
-/// How long a member's report shows that this bot has its data. The member was connected when it
-/// reported, so it has pushed what it wrote soon afterwards.
+/// How long a matching report counts as evidence that this bot has the member's data. The member
+/// was connected when it reported, so what it wrote shortly afterwards has been pushed.
 const REPORT_LIFETIME: Duration = Duration::from_secs(15);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -129,6 +129,7 @@ pub(super) struct SyncRound {
     /// `true` if more members have reported their Merkle roots since this bot last checked whether
     /// it has enough reports to decide if it is in sync.
     has_new_reports: bool,
+    /// The outcome of the session with each neighbour that has been tried in this round.
     outcomes: BTreeMap<BotId, SyncOutcome>,
     /// Set if a sync session has changed the local store since the members were last asked for
     /// their Merkle roots.
@@ -221,6 +222,8 @@ impl SyncRound {
 
     /// Starts a round now, unless another member has already confirmed the local root.
     pub(super) fn start_if_unconfirmed(&mut self, now: Instant, has_other_members: bool) {
+        // A bot that counted as synchronised because it was alone needs a confirmation once there
+        // are other members.
         if self.confirmations == Some(0) && has_other_members {
             self.confirmations = None;
         }
@@ -255,6 +258,7 @@ impl SyncRound {
         root_at: impl FnOnce(EntryVersion) -> Option<Root>,
     ) -> SyncRoundStep {
         match self.phase {
+            // A new round begins.
             Phase::Idle { until } if until <= now => {
                 self.queries_sent = 0;
                 self.outcomes.clear();
@@ -287,8 +291,9 @@ impl SyncRound {
 
     /// Returns the cutoff for the next query, given that of the watermark.
     pub(super) fn next_cutoff(&self, wall: UnixMillis, watermark: EntryVersion) -> EntryVersion {
-        // before the first session the store may be stale, so the wall clock bounds the
-        // cutoff from below.
+        // The watermark follows the store's newest entry. At the first query the store may be
+        // stale, and so old a cutoff would leave out the very entries that this bot lacks. The wall
+        // clock therefore bounds it from below.
         let propagated = UnixMillis(wall.0.saturating_sub(PROPAGATION_DELAY.as_secs() * 1_000));
         match self.queries_sent {
             0 => watermark.max(EntryVersion::at(propagated)),
@@ -319,6 +324,7 @@ impl SyncRound {
             trace!(member = %report.member, "dropping root report for another query or cutoff");
             return;
         }
+
         self.reports.insert(report.member, report.summary);
         self.has_new_reports = true;
         if let Phase::Querying { until } = &mut self.phase
@@ -333,9 +339,13 @@ impl SyncRound {
     /// Returns the most promising neighbour that has not been tried in this round, or `None` if
     /// there is none or the members should be queried again first.
     pub(super) fn best_neighbour(&self, candidates: &[SyncCandidate]) -> Option<LinkId> {
+        // A session has delivered entries, which may be all that was missing. Use the remaining
+        // query to find out before starting another one.
         if self.data_changed && self.queries_sent < QUERIES_PER_ROUND {
             return None;
         }
+
+        // Neighbours whose sessions were aborted come last, and the id breaks ties.
         let untried = candidates
             .iter()
             .filter(|peer| !self.has_synced_with(&peer.id));
@@ -385,12 +395,13 @@ impl SyncRound {
         is_asked: impl Fn(&RootQueryId, &BotId) -> bool,
         root_at: impl FnOnce(EntryVersion) -> Option<Root>,
     ) -> Vec<BotId> {
-        let recent = self
-            .query
-            .filter(|_| self.has_queried_within(now, REPORT_LIFETIME));
-        let Some((query, cutoff)) = recent else {
+        let Some((query, cutoff)) = self.query else {
             return others.collect();
         };
+        if !self.has_queried_within(now, REPORT_LIFETIME) {
+            return others.collect();
+        }
+
         let local = root_at(cutoff);
         let has_confirmed = |member: &BotId| {
             self.outcomes.get(member) == Some(&SyncOutcome::Converged)
@@ -423,17 +434,27 @@ impl SyncRound {
             return tally;
         };
         let local = root_at(cutoff);
+
         for (member, summary) in &self.reports {
+            if confirms(summary, local) {
+                tally.matching += 1;
+                continue;
+            }
             match self.outcomes.get(member) {
-                _ if confirms(summary, local) => tally.matching += 1,
+                // The session has removed the difference that the member reported.
                 Some(SyncOutcome::Converged) => tally.matching += 1,
+                // A false report costs a Byzantine member nothing. Once a session has been tried,
+                // the report no longer counts against the local root.
                 Some(SyncOutcome::Diverged | SyncOutcome::Aborted) => tally.inconclusive += 1,
+                // The member could not compute its root, and claims nothing that this bot lacks.
                 None if summary.root.is_none() && !summary.has_newer_entries => {
                     tally.inconclusive += 1
                 }
                 None => tally.mismatching += 1,
             }
         }
+
+        // A neighbour that has not reported counts by the outcome of its session.
         let unreported = self
             .outcomes
             .iter()
@@ -473,13 +494,16 @@ impl SyncRound {
             };
             return false;
         }
-        // a bot that has another quota, or is surrounded by Byzantine members,
-        // mismatches permanently.
-        if tally.is_weakly_confirmed()
-            || (tally.matching > 0 && self.unconfirmed_rounds >= MAX_UNCONFIRMED_ROUNDS)
-        {
+
+        // A bot that has another quota, or is surrounded by Byzantine members, may never get a
+        // majority. Syncing cannot achieve more, so accept a tie, or after several such rounds a
+        // single match.
+        let has_retried_enough = self.unconfirmed_rounds >= MAX_UNCONFIRMED_ROUNDS;
+        if tally.is_weakly_confirmed() || (tally.matching > 0 && has_retried_enough) {
             return true;
         }
+
+        // The round has failed. Retry with exponential backoff.
         self.confirmations = None;
         self.mismatches = tally.inconclusive + tally.mismatching;
         let backoff = ROUND_BACKOFF * (1 << self.unconfirmed_rounds.min(MAX_BACKOFF_DOUBLINGS));
@@ -494,6 +518,7 @@ impl SyncRound {
     pub(super) fn confirm(&mut self, now: Instant, tally: RoundTally, random: &mut Random) {
         self.confirmations = Some(tally.matching);
         self.mismatches = tally.inconclusive + tally.mismatching;
+        // If only a minority matched, keep the count, so that the next round accepts that at once.
         if tally.is_weakly_confirmed() {
             self.unconfirmed_rounds = 0;
         }

@@ -71,6 +71,7 @@ struct LinkQueue {
 }
 
 impl LinkQueue {
+    /// Returns `true` if every entry that precedes the oldest control message has been sent.
     fn is_control_next(&self) -> bool {
         let first = self.control.iter().next();
         first.is_some_and(|queued| queued.after_cursor <= self.cursor)
@@ -78,19 +79,16 @@ impl LinkQueue {
 
     /// Returns the next pushed entry or control message, in the order in which they were queued.
     fn next_in_order(&mut self, entries: &PushQueue, durable: u64) -> Outgoing {
-        if !self.is_control_next() {
-            let next = entries.next(&mut self.cursor, durable);
-            self.has_backlog |= next == Outgoing::Lagged;
-            if next != Outgoing::Idle {
-                return next;
-            }
+        if self.is_control_next() {
+            return match self.control.pop(durable) {
+                Some(queued) => Outgoing::Message(queued.message),
+                None => Outgoing::Idle,
+            };
         }
-        if self.is_control_next()
-            && let Some(queued) = self.control.pop(durable)
-        {
-            return Outgoing::Message(queued.message);
-        }
-        Outgoing::Idle
+
+        let next = entries.next(&mut self.cursor, durable);
+        self.has_backlog |= next == Outgoing::Lagged;
+        next
     }
 
     fn next_response(&mut self, durable: u64) -> Option<DataMessage> {
@@ -163,7 +161,8 @@ impl DataSendQueues {
         }
     }
 
-    /// Applies a neighbour's MUTE. Returns `true` if it resumes entries, and so may have missed some.
+    /// Applies a neighbour's MUTE. Returns `true` if the neighbour has resumed a muted author, and
+    /// so may have missed some of its entries.
     pub(super) fn set_muted(&mut self, link: LinkId, author: BotId, is_muted: bool) -> bool {
         let Some(queue) = self.links.get_mut(&link) else {
             return false;
@@ -191,20 +190,25 @@ impl DataSendQueues {
         let Some(queue) = self.links.get_mut(&link) else {
             return;
         };
+
+        // If the replaced message is a BACKLOG, the new one must be too. Otherwise the neighbour
+        // would never learn that it has to pull.
         let mut has_backlog = core::mem::take(&mut queue.has_backlog);
-        queue.control.retain(|queued| {
-            has_backlog |= matches!(queued.message, DataMessage::Backlog(_));
-            !matches!(
-                queued.message,
-                DataMessage::Status(_) | DataMessage::Backlog(_)
-            )
+        queue.control.retain(|queued| match queued.message {
+            DataMessage::Backlog(_) => {
+                has_backlog = true;
+                false
+            }
+            DataMessage::Status(_) => false,
+            _ => true,
         });
+
         let message = if has_backlog {
-            DataMessage::Backlog
+            DataMessage::Backlog(summary)
         } else {
-            DataMessage::Status
+            DataMessage::Status(summary)
         };
-        self.send(link, message(summary));
+        self.send(link, message);
     }
 
     /// Queues a control message.
@@ -216,14 +220,12 @@ impl DataSendQueues {
             debug!(?link, "dropping outgoing data message: queue is full");
             return;
         }
-        let after_cursor = self.entries.end();
-        queue.control.push(
-            self.last_own_write,
-            ControlMessage {
-                after_cursor,
-                message,
-            },
-        );
+
+        let queued = ControlMessage {
+            after_cursor: self.entries.end(),
+            message,
+        };
+        queue.control.push(self.last_own_write, queued);
     }
 
     pub(super) fn send_to_all(&mut self, message: &DataMessage, except: Option<LinkId>) {
@@ -240,11 +242,10 @@ impl DataSendQueues {
     }
 
     pub(super) fn has_sync_requests(&self, link: LinkId) -> bool {
-        let mut control = self
-            .links
-            .get(&link)
-            .into_iter()
-            .flat_map(|queue| queue.control.iter());
+        let Some(queue) = self.links.get(&link) else {
+            return false;
+        };
+        let mut control = queue.control.iter();
         control.any(|queued| matches!(queued.message, DataMessage::SyncRequest(_)))
     }
 
@@ -282,6 +283,8 @@ impl DataSendQueues {
         self.has_skipped |= self
             .entries
             .skip_unwanted(&mut queue.cursor, link, &queue.muted);
+
+        // Round robin: ask each lane once, starting after the one that was asked last.
         for _ in 0..DataLane::COUNT {
             queue.last_lane = queue.last_lane.next();
             let next = match queue.last_lane {
@@ -295,6 +298,8 @@ impl DataSendQueues {
                 return next;
             }
         }
+
+        // The link is drained, so the caller must be told again when a message is ready.
         queue.is_signalled = false;
         Outgoing::Idle
     }
@@ -302,13 +307,12 @@ impl DataSendQueues {
     /// Returns `true` if the caller has to be told that `link` has messages, and notes that it has
     /// been. `has_other` says whether a message is ready that is not queued here.
     pub(super) fn signal(&mut self, link: LinkId, durable: u64, has_other: bool) -> bool {
-        let Some(queue) = self
-            .links
-            .get_mut(&link)
-            .filter(|queue| !queue.is_signalled)
-        else {
+        let Some(queue) = self.links.get_mut(&link) else {
             return false;
         };
+        if queue.is_signalled {
+            return false;
+        }
         queue.is_signalled = has_other || queue.has_next(&self.entries, durable);
         queue.is_signalled
     }

@@ -81,6 +81,8 @@ impl SyncSession {
         remote_entries: Option<u64>,
         store: &mut EntryStore,
     ) -> (Self, Vec<Bytes>) {
+        // The first sketch is sized for the difference of the entry counts. A large local surplus
+        // is ignored, because the neighbour is probably fetching those entries already.
         let local = store.len() as u64;
         let remote = remote_entries.unwrap_or(local);
         let diff_estimate = if local.saturating_sub(remote) > MAX_TRUSTED_SURPLUS {
@@ -88,12 +90,12 @@ impl SyncSession {
         } else {
             remote.abs_diff(local)
         };
-        let (mut initiator, mut requests) = (Initiator::default(), Vec::new());
-        initiator.start(
-            store,
-            u32::try_from(diff_estimate).unwrap_or(u32::MAX),
-            &mut requests,
-        );
+        let diff_estimate = u32::try_from(diff_estimate).unwrap_or(u32::MAX);
+
+        let mut initiator = Initiator::default();
+        let mut requests = Vec::new();
+        initiator.start(store, diff_estimate, &mut requests);
+
         let session = Self {
             peer,
             link,
@@ -133,6 +135,8 @@ impl SyncSession {
             .min(self.last_activity + RESPONSE_TIMEOUT)
     }
 
+    /// Returns the next time at which the session may expire. The shorter limit applies only if
+    /// another neighbour is waiting, so it needs one wake-up to check that.
     pub(super) fn wake_at(&self, now: Instant) -> Instant {
         let contended_deadline = self.deadline(CONTENDED_SESSION_TIMEOUT);
         if contended_deadline > now {
@@ -180,8 +184,8 @@ impl SyncSession {
     /// Pops the next response to handle, unless it has to wait for the entries of earlier responses
     /// that still lack their blobs.
     pub(super) fn next_response(&mut self, awaits_blobs: bool) -> Option<Bytes> {
-        // After the last response the initiator compares the whole trees, so the local one must be
-        // complete by then.
+        // After the last outstanding response, the initiator compares the whole trees. Entries that
+        // wait for blobs are not in the local tree yet, and would be fetched again.
         if awaits_blobs && self.initiator.outstanding_requests() <= 1 {
             return None;
         }

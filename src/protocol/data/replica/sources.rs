@@ -31,7 +31,10 @@ struct Source {
 pub(super) struct PushSources(BTreeMap<BotId, Source>);
 
 impl PushSources {
-    /// Handles an entry of `author` that the member `sender` has pushed on `link`.
+    /// Handles an entry of `author` that the member `sender` has pushed on `link`. `is_new` is
+    /// `false` for a duplicate.
+    ///
+    /// Returns the request to send on `link`, if the author has to be muted or unmuted there.
     pub(super) fn on_push(
         &mut self,
         (link, sender): (LinkId, BotId),
@@ -44,10 +47,15 @@ impl PushSources {
             is_direct,
             muted: BTreeSet::new(),
         });
-        // Following the first copy of the latest entry keeps the sources free of cycles.
+
+        // A link with the author itself is the best source. Otherwise it is the link that was first
+        // to deliver the latest entry. That neighbour had the entry before this bot, so the sources
+        // lead back to the author and form no cycle.
         if is_direct || (is_new && !source.is_direct) {
-            (source.link, source.is_direct) = (link, is_direct);
+            source.link = link;
+            source.is_direct = is_direct;
         }
+
         let is_muted = link != source.link;
         let has_changed = if is_muted {
             source.muted.insert(link)
@@ -72,6 +80,8 @@ impl PushSources {
         muted.flat_map(|source| source.muted).map(unmute).collect()
     }
 
+    /// Forgets a closed link. Returns the requests that unmute, on all other links, the authors
+    /// whose source it was.
     pub(super) fn remove_link(&mut self, link: LinkId) -> Vec<MuteRequest> {
         let mut orphans = Vec::new();
         for (author, source) in &mut self.0 {

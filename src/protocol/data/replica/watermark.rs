@@ -1,8 +1,5 @@
 //! The watermark: an entry timestamp from a few seconds ago. Replicas compare Merkle roots over the
 //! writes up to it, so that writes still in flight cause no mismatch.
-//!
-//! Only entries below the watermark have had time to reach all members, so roots are compared
-//! there.
 
 use core::time::Duration;
 
@@ -49,8 +46,8 @@ impl Watermark {
         self.sampled_at = now;
     }
 
-    /// Overwrites all past samples of the store's newest entry timestamp with `newest`. This
-    /// follows a sync session, whose entries need no more time to propagate.
+    /// Raises the watermark to `newest` at once. This is for entries that travel in sync sessions:
+    /// they are not in flight as pushes, so there is nothing to wait for.
     pub(super) fn reset(&mut self, newest: EntryVersion) {
         self.samples = [newest; 4];
     }

@@ -102,8 +102,9 @@ impl BlobFetcher {
         blob: BlobRef,
         origin: EntryOrigin,
     ) -> bool {
+        // The entry may be waiting already, for example because it was pushed. A session ends only
+        // once its own entries are merged, so count the entry as the session's.
         if let Some((_, old)) = self.waiting.get_mut(&(blob.hash, id)) {
-            // A sync session must wait for the entry even if it was pushed before.
             if matches!(origin, EntryOrigin::Session | EntryOrigin::Upload) {
                 self.counts[*old as usize] -= 1;
                 self.counts[origin as usize] += 1;
@@ -111,12 +112,15 @@ impl BlobFetcher {
             }
             return true;
         }
-        // The queues also hold blobs that have since arrived from another neighbour.
+
+        // The queues need their own limit. A blob that arrives from another neighbour releases its
+        // waiting entries, but stays queued here until its turn comes.
         if self.len() >= MAX_WAITING_ENTRIES
             || self.queue.len() + self.skipped.len() >= 4 * MAX_WAITING_ENTRIES
         {
             return false;
         }
+
         if !self.is_wanted(&blob.hash) {
             self.queue.push_back(blob);
         }
@@ -154,6 +158,8 @@ impl BlobFetcher {
         self.skipped.front().map(|(at, _)| *at + delay)
     }
 
+    /// Returns `true` if an entry still waits for `blob`, and this neighbour has not been asked for
+    /// it.
     fn is_needed(&self, blob: &BlobRef) -> bool {
         self.is_wanted(&blob.hash) && !self.requested.contains_key(&blob.hash)
     }
@@ -167,7 +173,8 @@ impl BlobFetcher {
     fn request_skipped(&mut self, now: Instant) {
         while let Some(&(_, blob)) = self.skipped.front() {
             if self.is_needed(&blob) {
-                if self.skipped_due_at() > Some(now) || !self.fits_window(&blob) {
+                let is_early = self.skipped_due_at().is_some_and(|at| at > now);
+                if is_early || !self.fits_window(&blob) {
                     return;
                 }
                 self.request(now, blob);
@@ -212,17 +219,21 @@ impl BlobFetcher {
     fn handle_fragment(
         &mut self,
         now: Instant,
-        BlobFragment {
+        fragment: &BlobFragment,
+    ) -> Result<FragmentOutcome, DataMessageError> {
+        let BlobFragment {
             hash,
             offset,
             bytes,
-        }: &BlobFragment,
-    ) -> Result<FragmentOutcome, DataMessageError> {
+        } = fragment;
         let Some(&length) = self.requested.get(hash) else {
             return Ok(FragmentOutcome::Ignored);
         };
+
+        // Offset 0 starts a blob or, without any bytes, says that the neighbour does not have it.
         if *offset == 0 {
-            // A sender that could restart a blob could evade the timeout forever.
+            // Each fragment restarts the timeout. A sender that could abandon a blob and start
+            // again could thus stall the transfer forever.
             if self.incoming.is_some() {
                 return Err(DataMessageError::Malformed);
             }
@@ -232,15 +243,18 @@ impl BlobFetcher {
             }
             self.incoming = Some((*hash, BytesMut::with_capacity(length as usize)));
         }
-        // The remainder of a transfer that has timed out continues nothing.
-        let incoming = self
-            .incoming
-            .as_mut()
-            .filter(|(other, received)| other == hash && received.len() == *offset as usize);
-        let Some((_, received)) = incoming else {
+
+        // A fragment that does not continue the current blob is no violation. It may be the
+        // remainder of a transfer that has timed out here.
+        let Some((current, received)) = &mut self.incoming else {
             return Ok(FragmentOutcome::Ignored);
         };
-        // Fragments must have the maximum length, so that a sender cannot trickle a blob.
+        if *current != *hash || received.len() != *offset as usize {
+            return Ok(FragmentOutcome::Ignored);
+        }
+
+        // All fragments but the last must have the maximum length, so that a sender cannot trickle
+        // a blob.
         if bytes.len() != MAX_PAYLOAD_LEN.min(length as usize - received.len()) {
             return Err(DataMessageError::Malformed);
         }
@@ -249,6 +263,7 @@ impl BlobFetcher {
             self.deadline = Some(now + FRAGMENT_TIMEOUT);
             return Ok(FragmentOutcome::Partial);
         }
+
         let value = core::mem::take(received).freeze();
         self.incoming = None;
         if *blake3::hash(&value).as_bytes() != hash.0 {
@@ -261,7 +276,9 @@ impl BlobFetcher {
     fn complete_request(&mut self, now: Instant, hash: &ValueHash) {
         self.requested_bytes -= self.requested.remove(hash).map_or(0, u64::from);
         self.deadline = (!self.requested.is_empty()).then(|| now + FRAGMENT_TIMEOUT);
-        // A neighbour that responds to requests without reading them must not grow this queue.
+
+        // A neighbour can guess which blobs will be requested, and respond without reading from the
+        // link. The window would then keep moving while `unsent` is never drained, so bound it.
         if self.unsent.len() > 2 * MAX_REQUESTED_BLOBS {
             self.unsent.retain(|hash| self.requested.contains_key(hash));
             self.unsent.truncate(MAX_REQUESTED_BLOBS);
@@ -344,6 +361,7 @@ impl BlobFetchers {
         for (link, fetcher) in &mut self.0 {
             if fetcher.deadline.is_some_and(|deadline| deadline <= now) {
                 debug!(?link, entries = fetcher.len(), "blob requests timed out");
+                // Resetting the whole fetcher also forgets its requests and any partial blob.
                 let entries = core::mem::take(fetcher).waiting.into_values();
                 overdue.extend(entries.map(|(signed, origin)| (*link, signed, origin)));
             }
@@ -362,6 +380,8 @@ impl BlobFetchers {
             if let Some(fetcher) = self.0.get_mut(&link) {
                 fetcher.request_skipped(now);
             }
+
+            // The fetcher is looked up anew each time, because the check needs all of them.
             while let Some(blob) = self.0.get_mut(&link).and_then(BlobFetcher::pop_queued) {
                 let is_requested = self
                     .0

@@ -153,6 +153,7 @@ impl BlobIndex {
         match message {
             DataMessage::Blobs(fragments) => {
                 for fragment in fragments {
+                    // Only a blob's last fragment ends at its length, so only that one matches.
                     let length = fragment.offset + fragment.bytes.len() as u32;
                     self.pending.remove(&BlobRef {
                         hash: fragment.hash,
@@ -161,9 +162,8 @@ impl BlobIndex {
                 }
             }
             DataMessage::Entry { signed, value } if !value.is_empty() => {
-                if let Some(blob) = SignedEntry::decode(signed.clone())
-                    .ok()
-                    .and_then(|signed| signed.blob())
+                if let Ok(signed) = SignedEntry::decode(signed.clone())
+                    && let Some(blob) = signed.blob()
                 {
                     self.pending.remove(&blob);
                 }
@@ -188,10 +188,16 @@ impl BlobIndex {
         referenced: impl Iterator<Item = &'a ValueHash>,
         out: &mut DataOutbox,
     ) -> BTreeSet<ValueHash> {
-        let (mut found, mut unused) = (BTreeMap::new(), Vec::new());
+        // Storage keys contain only a prefix of the hash. Of several with the same prefix, keep
+        // one.
+        let mut found = BTreeMap::new();
+        let mut duplicates = Vec::new();
         for name in names {
-            unused.extend(found.insert(name.hash, name));
+            if let Some(duplicate) = found.insert(name.hash, name) {
+                duplicates.push(duplicate);
+            }
         }
+
         let mut lost = BTreeSet::new();
         for &hash in referenced {
             match found.remove(&hash_prefix(&hash)) {
@@ -199,7 +205,9 @@ impl BlobIndex {
                 None => _ = lost.insert(hash),
             }
         }
-        for name in unused.into_iter().chain(found.into_values()) {
+
+        // No entry refers to the blobs that are left.
+        for name in duplicates.into_iter().chain(found.into_values()) {
             out.persist(name.key(), Bytes::new());
         }
         lost
@@ -247,11 +255,17 @@ impl BlobIndex {
         while let Some(&(expires_at, blob)) = self.garbage.front() {
             let live_bytes = self.stored_bytes.saturating_sub(self.garbage_bytes);
             let fits = self.garbage_bytes <= MIN_GARBAGE_BYTES.max(live_bytes / 2);
-            // A host may reorder a read with later writes, so a blob outlives the reads of it.
-            let is_loading = |key| self.loading.contains_key(&key);
-            if (fits && expires_at > now) || self.storage_key(&blob.hash).is_some_and(is_loading) {
+            if fits && expires_at > now {
                 break;
             }
+
+            // The host may perform a read after a later write. Deleting a blob that is being read
+            // could thus make the read fail, and the blob would be reported as corrupted.
+            let key = self.storage_key(&blob.hash);
+            if key.is_some_and(|key| self.loading.contains_key(&key)) {
+                break;
+            }
+
             self.garbage.pop_front();
             self.garbage_bytes -= u64::from(blob.length);
             // A later write may have stored the same value again.
@@ -295,9 +309,11 @@ impl BlobIndex {
         let hash = self.loading.remove(key)?;
         let value = value.filter(|value| *blake3::hash(value).as_bytes() == hash.0);
         let is_awaited = self.awaited.remove(&hash);
+
         if value.is_none() {
             debug!(?key, "stored blob is missing or corrupted");
             out.notify(DataEvent::BlobCorrupted { hash });
+            // The application keeps waiting while the blob is fetched from a neighbour.
             if is_awaited {
                 self.repairing.insert(hash);
             }
@@ -336,6 +352,7 @@ impl BlobIndex {
             .collect();
         for hash in abandoned {
             self.repairing.remove(&hash);
+            // Unless the blob has been stored again meanwhile, this reports it as missing.
             self.load_for_application(hash, out);
         }
     }

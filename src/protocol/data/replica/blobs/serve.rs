@@ -55,6 +55,7 @@ impl BlobServer {
         while self.buffered < READ_AHEAD_BYTES {
             let hash = self.requests.pop_front()?;
             let Some(blob) = index.get(&hash) else {
+                // An empty fragment tells the neighbour that this bot lacks the blob.
                 self.push(hash, Bytes::new());
                 continue;
             };
@@ -87,10 +88,14 @@ impl BlobServer {
 
     /// Returns a message with as many fragments as fit, or `None` if no fragment is ready.
     pub(crate) fn next(&mut self) -> Option<DataMessage> {
-        let (mut fragments, mut room) = (Vec::new(), MAX_PAYLOAD_LEN + FRAGMENT_OVERHEAD);
+        let mut fragments = Vec::new();
+        // One fragment of the maximum length fills a message.
+        let mut room = MAX_PAYLOAD_LEN + FRAGMENT_OVERHEAD;
         while fragments.len() < MAX_FRAGMENTS_PER_MESSAGE
             && let Some((hash, value)) = self.outgoing.front()
         {
+            // The receiver rejects a short fragment unless it ends the blob. One that does
+            // not fit therefore waits for the next message, and is not cut.
             let end = value.len().min(self.sent + MAX_PAYLOAD_LEN);
             let Some(rest) = room.checked_sub(FRAGMENT_OVERHEAD + end - self.sent) else {
                 break;
@@ -101,6 +106,7 @@ impl BlobServer {
                 offset: self.sent as u32,
                 bytes: value.slice(self.sent..end),
             });
+
             self.sent = end;
             if end == value.len() {
                 self.buffered -= FRAGMENT_OVERHEAD + end;
