@@ -69,13 +69,15 @@ impl EnvelopeState {
         to: Option<BotId>,
         body: &[u8],
     ) -> Envelope {
-        // An agreement is never retransmitted, and must not displace the calls that are.
+        // Only command messages are retransmitted. Recording the agreements to claims as well would
+        // evict those messages from `recent_sends`.
         if let Some(to) = to
             && MessageKind::of(body) != Some(MessageKind::Claim)
             && self.record_send(&to, body)
         {
             head_seq |= RETRANSMISSION_FLAG;
         }
+
         self.sent_count = self.sent_count.wrapping_add(1);
         let envelope_seq = EnvelopeSeq {
             incarnation,
@@ -114,13 +116,15 @@ impl EnvelopeState {
 
     /// Returns `true` if the envelope was already seen or is too old for the replay window (S-7.3).
     pub(super) fn is_replay(&self, envelope: &Envelope) -> bool {
-        let envelope_seq = envelope.seq();
-        let is_old = |author: &AuthorState| {
-            envelope_seq.incarnation < author.incarnation
-                || envelope_seq.incarnation == author.incarnation
-                    && author.seen.is_seen(u64::from(envelope_seq.count) + 1)
+        let Some(author) = self.authors.get(&envelope.author()) else {
+            return false;
         };
-        self.authors.get(&envelope.author()).is_some_and(is_old)
+        let seq = envelope.seq();
+        if seq.incarnation == author.incarnation {
+            author.seen.is_seen(u64::from(seq.count) + 1)
+        } else {
+            seq.incarnation < author.incarnation
+        }
     }
 
     /// Enters a verified envelope in its author's replay window.
@@ -137,11 +141,14 @@ impl EnvelopeState {
             broadcast_limit: TokenBucket::new(self.broadcast_rate, now),
         };
         let author = self.authors.entry(envelope.author()).or_insert_with(new);
+
+        // An author counts its envelopes anew after a restart.
         if incarnation > author.incarnation {
             author.incarnation = incarnation;
             author.seen = ReplayWindow::default();
         }
         author.seen.insert(u64::from(count) + 1);
+
         !envelope.is_broadcast() || author.broadcast_limit.try_consume(now)
     }
 

@@ -167,10 +167,11 @@ impl Post {
     /// Returns the topic, or `None` if it is truncated, too long or not UTF-8.
     fn try_topic(&self) -> Option<&str> {
         let len = usize::from(self.header.topic_len);
+        if len > MAX_TOPIC_LEN {
+            return None;
+        }
         let topic = self.signed.payload()[POST_KIND.header_len..].get(..len)?;
-        core::str::from_utf8(topic)
-            .ok()
-            .filter(|_| len <= MAX_TOPIC_LEN)
+        core::str::from_utf8(topic).ok()
     }
 
     /// Returns the author's Ed25519 signature of the post.
@@ -293,9 +294,8 @@ impl Envelope {
     /// Returns the member to which the envelope is addressed, or `None` if it is for all members.
     #[must_use]
     pub fn recipient(&self) -> Option<BotId> {
-        Some(self.0.header::<EnvelopeHeader>().recipient)
-            .filter(|recipient| *recipient != [0; 32])
-            .map(BotId::from_bytes_unchecked)
+        let recipient = self.0.header::<EnvelopeHeader>().recipient;
+        (recipient != [0; 32]).then(|| BotId::from_bytes_unchecked(recipient))
     }
 
     /// Returns the body of the envelope: an encoded message, which is encrypted if the envelope has
@@ -402,6 +402,7 @@ impl SignedMessage {
         let payload = r.bytes()?;
         r.byte_array::<64>()?;
         r.end()?;
+
         if !(kind.header_len..=kind.header_len + kind.max_body).contains(&payload.len()) {
             return Err(CborError::OutOfRange);
         }

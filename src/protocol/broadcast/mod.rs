@@ -276,7 +276,9 @@ impl Broadcast {
             stats: BroadcastStats::default(),
             outbox: VecDeque::new(),
         };
-        // The counter shows the next run that its cursors are complete.
+
+        // A start without a stored counter counts as a loss of the cursors, after which older posts
+        // are skipped (P-7.3). Store the counter now, so that the next run trusts its cursors.
         broadcast.save();
         Ok(broadcast)
     }
@@ -291,13 +293,14 @@ impl Broadcast {
         rtt: Duration,
     ) {
         self.plumtree.handle_link_up(now, link, rtt);
-        self.links.insert(
-            link,
-            MemberLink {
-                peer,
-                last_backlog_seq: 0,
-            },
-        );
+        let member_link = MemberLink {
+            peer,
+            last_backlog_seq: 0,
+        };
+        self.links.insert(link, member_link);
+
+        // Of this bot's unsent posts, the recent ones are sent at once. Those that are too old to
+        // be announced are the backlog, which is sent as the link has room (P-5).
         self.push_pending(now, link);
         if self.outgoing.next_backlog(now, 0).is_some() {
             self.outbox.push_back(BroadcastAction::HasMessages(link));
@@ -317,32 +320,23 @@ impl Broadcast {
         let now = clocks.instant;
         let message_id = MessageId::from_signature(post.signature());
         let author = post.id().author;
-        match self.sequencer.classify(&post) {
-            // A rate-limited post does not advance the delivery cursor, so only the Plumtree cache
-            // can recognise a second copy of it.
-            PostVerdict::New
-                if self.stats.rate_limited == 0 || !self.plumtree.is_cached(message_id) =>
-            {
-                let usage = self.author_rates.charge(now, author, post.body().len());
-                if usage > self.author_rate_limit {
-                    // P-15: drop posts above the author's limit.
-                    debug!(?link, %author, "dropping post: author exceeds rate limit");
-                    self.stats.rate_limited += 1;
-                    self.plumtree.ignore(now, message_id);
-                } else {
-                    self.disseminate(now, Some(link), message_id, post.message());
-                    if self.may_be_repeat(clocks, &post) {
-                        trace!(?link, %author, "skipping post from before the first start");
-                        self.sequencer.reorder.skip(now, post);
-                    } else {
-                        self.sequencer.reorder.insert(now, link, post);
-                    }
-                }
+        let verdict = self.sequencer.classify(&post);
+
+        // A post that was dropped for the rate limit has not advanced the delivery cursor, so a
+        // second copy is classified as new. Only the Plumtree cache can recognise that copy.
+        let was_rate_limited = verdict == PostVerdict::New
+            && self.stats.rate_limited > 0
+            && self.plumtree.is_cached(message_id);
+
+        match verdict {
+            PostVerdict::New if !was_rate_limited => {
+                self.handle_new_post(clocks, link, message_id, post);
                 PostVerdict::New
             }
-            verdict @ (PostVerdict::New | PostVerdict::Duplicate) => {
+            PostVerdict::New | PostVerdict::Duplicate => {
                 trace!(?link, %author, "dropping duplicate post");
                 self.stats.duplicates += 1;
+
                 // A post that was delivered before a restart is not in the cache, so Plumtree
                 // requests it when a neighbour announces it. That copy must not prune the link.
                 let was_requested =
@@ -368,6 +362,30 @@ impl Broadcast {
         }
     }
 
+    /// Forwards a valid, new post and queues it for delivery, unless its author exceeds the rate
+    /// limit (P-15).
+    fn handle_new_post(&mut self, clocks: Now, link: LinkId, message_id: MessageId, post: Post) {
+        let now = clocks.instant;
+        let author = post.id().author;
+
+        let usage = self.author_rates.charge(now, author, post.body().len());
+        if usage > self.author_rate_limit {
+            debug!(?link, %author, "dropping post: author exceeds rate limit");
+            self.stats.rate_limited += 1;
+            // Otherwise Plumtree would request the post again when a neighbour announces it.
+            self.plumtree.ignore(now, message_id);
+            return;
+        }
+
+        self.disseminate(now, Some(link), message_id, post.message());
+        if self.may_be_repeat(clocks, &post) {
+            trace!(?link, %author, "skipping post from before the first start");
+            self.sequencer.reorder.skip(now, post);
+        } else {
+            self.sequencer.reorder.insert(now, link, post);
+        }
+    }
+
     /// Validates an envelope received on `link` (S-7), then delivers it, forwards it, or both.
     ///
     /// `status` is that of the envelope's author, if a HEAD of it is known. `via` is the neighbour
@@ -387,7 +405,8 @@ impl Broadcast {
         let from = envelope.author();
         let to = envelope.recipient();
         let message_id = envelope.message_id();
-        // S-7.1: the author must be another member.
+
+        // S-7.1: this bot's own envelope has come back, so the link closes a cycle in the tree.
         if from == self.local_id {
             trace!(?link, "dropping own envelope");
             if envelope.is_broadcast() {
@@ -395,6 +414,7 @@ impl Broadcast {
             }
             return Ok(());
         }
+
         // S-7.1, S-7.2: the author must be a member, and the envelope must not be stale.
         if !self.sequencer.members().contains(&from)
             || status.is_some_and(|status| status.outdates(envelope.seq()))
@@ -402,7 +422,9 @@ impl Broadcast {
             debug!(?link, %from, "dropping stale or non-member envelope");
             return Ok(());
         }
-        // S-7.3: replay protection.
+
+        // S-7.3: a replay is dropped before the costly check of the signature. If Plumtree carried
+        // it, it is a duplicate, which shows that the link is redundant.
         if self.envelopes.is_replay(envelope) {
             trace!(?link, %from, "dropping duplicate envelope");
             if envelope.is_broadcast() {
@@ -410,28 +432,32 @@ impl Broadcast {
             }
             return Ok(());
         }
+
         if !self.envelopes.verify(envelope) {
             debug!(?link, %from, "rejecting envelope with invalid signature");
             return Err(ForgedEnvelope);
         }
+
+        // S-7.5: there is no route to a non-member, so forwarding would flood the envelope.
         if to.is_some_and(|to| to != self.local_id && !self.sequencer.members().contains(&to)) {
-            // S-7.5: there is no route to a non-member, so forwarding would flood the envelope.
             debug!(?link, %from, "dropping envelope addressed to non-member");
             return Ok(());
         }
-        // S-7.6: rate limits.
-        let within_rate = self.envelopes.mark_seen(now, envelope);
-        if !within_rate
-            || self
-                .author_rates
-                .charge(now, from, envelope.message().len())
-                > self.author_rate_limit
-        {
+
+        // S-7.6: calls to all members have a rate limit of their own, and every envelope counts
+        // towards its author's limit for posts. One above a limit is still marked as seen.
+        let within_broadcast_rate = self.envelopes.mark_seen(now, envelope);
+        let len = envelope.message().len();
+        let within_limits = within_broadcast_rate
+            && self.author_rates.charge(now, from, len) <= self.author_rate_limit;
+        if !within_limits {
             debug!(?link, %from, "dropping envelope: author exceeds rate limit");
             self.stats.rate_limited += 1;
             self.plumtree.ignore(now, message_id);
             return Ok(());
         }
+
+        // An envelope for all members is both delivered and forwarded.
         if to.is_none_or(|to| to == self.local_id) {
             self.outbox.push_back(BroadcastAction::Envelope {
                 from,
@@ -547,9 +573,13 @@ impl Broadcast {
         if cursors.is_empty() {
             return false;
         }
+
         for cursor in cursors {
             self.unsaved_cursors.advance(cursor);
         }
+
+        // A post that a subscriber has seen must not be delivered again after a crash, so its
+        // cursor is stored first. Without a subscriber, the write can wait.
         if self.sequencer.reorder.batch().any(has_subscriber) {
             self.save();
             self.cursor_write = Some(self.writes.last());
@@ -584,6 +614,7 @@ impl Broadcast {
     ) -> PostId {
         self.author_rates
             .charge(now.instant, self.local_id, body.len());
+
         // H-8: the incarnation increases at run time if the bot detects that it lost its state.
         self.sequencer.raise_incarnation(incarnation);
         let post = self.sequencer.sign(now.wall, topic, body);
@@ -656,13 +687,15 @@ impl Broadcast {
     /// of the limit per window, which keeps receivers from dropping our posts (P-15).
     #[must_use]
     pub(crate) fn blocked_until(&self, now: Instant) -> Option<Instant> {
-        let backlog = self
-            .outgoing
-            .full_until(now)
-            .filter(|_| !self.links.is_empty());
-        self.author_rates
-            .limited_until(now, &self.local_id, self.author_rate_limit / 2)
-            .max(backlog)
+        // Without a link, nothing could carry the earlier posts, so the application does not wait.
+        let backlog = if self.links.is_empty() {
+            None
+        } else {
+            self.outgoing.full_until(now)
+        };
+        let limit = self.author_rate_limit / 2;
+        let rate_limited = self.author_rates.limited_until(now, &self.local_id, limit);
+        rate_limited.max(backlog)
     }
 
     /// Returns the cumulative broadcast counters.
@@ -696,16 +729,21 @@ impl Broadcast {
     /// Returns `true` if this bot may have delivered `post` before it lost its stored state, and
     /// the neighbours have merely announced it again (P-7.3).
     fn may_be_repeat(&self, now: Now, post: &Post) -> bool {
+        let Some(started_at) = self.empty_start else {
+            return false;
+        };
+        let uptime = now.instant.since(started_at);
         let age = Duration::from_millis(now.wall.0.saturating_sub(post.time().0));
-        let uptime = self.empty_start.map(|start| now.instant.since(start));
+
         // The wall clock counts whole milliseconds, so an age can be up to one too high.
-        uptime.is_some_and(|uptime| {
-            uptime < ANNOUNCE_PERIOD && age > uptime + Duration::from_millis(1)
-        })
+        let predates_start = age > uptime + Duration::from_millis(1);
+        uptime < ANNOUNCE_PERIOD && predates_start
     }
 
-    /// Sends the posts that the application is waiting for on a link that has become eager.
-    /// Otherwise the next posts would overtake them, by more than receivers wait (P-10).
+    /// Sends this bot's recent unsent posts, oldest first, on a link that has become eager (P-10).
+    ///
+    /// The link carries the next posts in full. If the earlier ones were only announced, they could
+    /// arrive so much later that receivers have stopped waiting for them.
     fn push_pending(&mut self, now: Instant, link: LinkId) {
         let pending = self.outgoing.pending(now);
         let mut ids: Vec<_> = pending
@@ -749,9 +787,11 @@ impl Broadcast {
             // S-8.1: calls to all members travel like posts.
             return self.disseminate(now, from, envelope.message_id(), bytes);
         }
+
         let targets = match envelope.recipient() {
             Some(to) => self.links_towards(to, from, envelope.is_retransmission(), via),
-            // C-2.2: flooding takes the fastest path, and does not wait for the repair of the tree.
+            // Claims are flooded, because they must arrive within the bidding window, and the
+            // repair of a broken tree can take longer (C-2.2).
             None => {
                 let is_target = |(link, other): (&LinkId, &MemberLink)| {
                     (Some(*link) != from && other.peer != envelope.author()).then_some(*link)
@@ -759,6 +799,7 @@ impl Broadcast {
                 self.links.iter().filter_map(is_target).collect()
             }
         };
+
         for link in targets {
             let bytes = bytes.clone();
             self.outbox
@@ -784,14 +825,18 @@ impl Broadcast {
                 .find(|(_, member_link)| member_link.peer == peer)
                 .map(|(link, _)| *link)
         };
+
         // S-8.2: prefer the direct link, then the reverse path of the recipient's HEAD, then all
-        // links. S-8.3: one member can put itself on all reverse paths and withhold, so a
-        // retransmission trusts only the direct link.
-        let via = via.filter(|_| !is_retransmission);
-        match link_to(to).or_else(|| link_to(via?)) {
-            Some(link) => [link].into(),
-            None => links().map(|(link, _)| *link).collect(),
+        // links.
+        if let Some(link) = link_to(to) {
+            return [link].into();
         }
+        // A member that relays HEADs fastest is on all reverse paths, and can withhold envelopes. A
+        // retransmission therefore does not use the reverse path (S-8.3).
+        if !is_retransmission && let Some(link) = via.and_then(link_to) {
+            return [link].into();
+        }
+        links().map(|(link, _)| *link).collect()
     }
 }
 

@@ -59,9 +59,11 @@ impl OutgoingPosts {
             .map(|(_, (_, post))| post)
     }
 
-    /// Returns until when the recent posts amount to [`MAX_PENDING_BYTES`] if none is sent, or
-    /// `None` if they do not.
+    /// Returns until when the application has to wait if no post is sent, or `None` if it need not
+    /// wait because the recent posts amount to less than [`MAX_PENDING_BYTES`].
     pub(super) fn full_until(&self, now: Instant) -> Option<Instant> {
+        // Going from the newest post backwards, find the one that reaches the limit. There is room
+        // again once that one stops counting.
         let mut bytes = 0;
         let (published_at, _) = self.unsent.values().rev().find(|(_, post)| {
             bytes += post.message().len();
@@ -70,8 +72,8 @@ impl OutgoingPosts {
         Some(*published_at + PENDING_PERIOD).filter(|until| *until > now)
     }
 
-    /// Iterates over the recent posts, newest first. A bot with links has less than twice
-    /// [`MAX_PENDING_BYTES`] of them, and only that many are returned.
+    /// Iterates over the recent posts, newest first, up to twice [`MAX_PENDING_BYTES`]. A bot with
+    /// links never has more, because its application has to wait.
     pub(super) fn pending(&self, now: Instant) -> impl Iterator<Item = &Post> {
         let mut bytes = 0;
         let posts = self.unsent.values().rev();

@@ -45,7 +45,8 @@ pub(super) fn read(
     local_id: &BotId,
     items: impl IntoIterator<Item = KeyValue>,
 ) -> Result<(Option<u64>, DeliveryCursors), BadStorageItem> {
-    let (mut counter, mut cursors) = (None, DeliveryCursors::default());
+    let mut counter = None;
+    let mut cursors = DeliveryCursors::default();
     for (key, value) in items {
         let bad = |reason| (String::from_utf8_lossy(&key).into_owned(), reason);
         if key == COUNTER_KEY {

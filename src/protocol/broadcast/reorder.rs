@@ -120,8 +120,9 @@ struct AuthorGap {
     /// When the wait for an author's missing posts last made progress: either when the wait began,
     /// or when one of the missing posts arrived.
     progress_at: Instant,
-    /// The buffered posts that were their author's latest on arrival, with their arrival times.
-    /// The first has waited longest of all buffered posts.
+    /// The buffered posts that had the greatest id when they arrived, with their arrival times.
+    /// Every other buffered post arrived after one of these, so the first has waited longest, and
+    /// determines when [`MAX_REORDER_WAIT`] ends.
     arrivals: VecDeque<(PostId, Instant)>,
     buffered: Usage,
 }
@@ -196,30 +197,36 @@ impl ReorderBuffer {
         if self.distance(&id) == 0 {
             return;
         }
+
         let wait = REPORTED_POSTS_TIMEOUT.saturating_sub(age);
         let deadline = now + wait.max(MIN_REPORTED_POSTS_WAIT);
-        let cursor = self.cursors.get(&id.author);
-        self.reported.insert(
-            id.author,
-            ReportedPost {
-                id,
-                deadline,
-                cursor,
-            },
-        );
+        let reported = ReportedPost {
+            id,
+            deadline,
+            cursor: self.cursors.get(&id.author),
+        };
+        self.reported.insert(id.author, reported);
         self.reported_due_at = Some(self.reported_due_at.map_or(deadline, |at| at.min(deadline)));
     }
 
+    /// Puts a new post in its author's order, and releases the posts that need not wait any more.
+    /// `from` is `None` for a post that is to be skipped.
     fn buffer(&mut self, now: Instant, from: Option<LinkId>, post: Post) {
-        let (id, author) = (post.id(), post.id().author);
+        let id = post.id();
+        let author = id.author;
         let received = ReceivedPost {
             post,
             from,
             received_at: now,
         };
+
+        // The usual case: the post is the next of its author, and none is waiting.
         if !self.gaps.contains_key(&author) && self.missing_before(&received.post) == 0 {
             return self.mark_ready(received);
         }
+
+        // A post that precedes a buffered one is among those awaited. Its arrival is progress, and
+        // restarts the reorder timeout.
         let fills_gap = self
             .buffered_ids(&author)
             .next_back()
@@ -234,6 +241,7 @@ impl ReorderBuffer {
         } else {
             gap.arrivals.push_back((id, now));
         }
+
         gap.buffered.add(received.post.body().len());
         self.out_of_order_usage.add(received.post.body().len());
         self.out_of_order.insert(id, received);
@@ -257,22 +265,27 @@ impl ReorderBuffer {
     /// Gives up on the posts that HEADs have reported and that are overdue.
     fn expire_reported(&mut self, now: Instant) {
         for (author, mut reported) in mem::take(&mut self.reported) {
-            let (count, cursor) = (self.distance(&reported.id), self.cursors.get(&author));
+            let count = self.distance(&reported.id);
             if count == 0 {
+                // The cursor has reached the reported post.
                 continue;
             }
+
             if reported.deadline <= now {
-                if cursor == reported.cursor && !self.gaps.contains_key(&author) {
+                let cursor = self.cursors.get(&author);
+                let is_arriving = cursor != reported.cursor || self.gaps.contains_key(&author);
+                if !is_arriving {
                     self.cursors.advance(reported.id);
                     self.push_gap(author, count);
                     continue;
                 }
-                // Posts of this author are still arriving.
+                // Advancing the cursor would discard the posts that are still on their way.
                 reported.deadline = now + MIN_REPORTED_POSTS_WAIT;
                 reported.cursor = cursor;
             }
             self.reported.insert(author, reported);
         }
+
         let deadlines = self.reported.values().map(|reported| reported.deadline);
         self.reported_due_at = deadlines.min();
     }
@@ -339,7 +352,8 @@ impl ReorderBuffer {
         let id = post.id();
         let by_seq = self.distance(&id).saturating_sub(1);
         match self.cursors.get(&id.author) {
-            // An author that was restored from a backup repeats sequence numbers.
+            // After a crash or a restore from a backup, an author can repeat sequence numbers, so
+            // they may understate the gap. The index counts the posts of the new incarnation.
             Some(last) if last.incarnation != id.incarnation => {
                 by_seq.max(post.index().saturating_sub(1).into())
             }
@@ -376,18 +390,22 @@ impl ReorderBuffer {
                 self.gaps.remove(&author);
                 return;
             };
+
             let is_full = gap.buffered.exceeds(&MAX_BUFFERED_PER_AUTHOR)
                 || self.out_of_order_usage.exceeds(&MAX_BUFFERED_TOTAL);
-            let is_waiting = self
+            let lacks_predecessors = self
                 .out_of_order
                 .get(&first)
-                .is_some_and(|received| self.missing_before(&received.post) > 0)
+                .is_some_and(|received| self.missing_before(&received.post) > 0);
+            let is_waiting = lacks_predecessors
                 && self
                     .deadline(&first, gap)
                     .is_some_and(|deadline| now < deadline);
             if is_waiting && !is_full {
                 return;
             }
+
+            // Any predecessors that are still missing become a gap.
             let Some(received) = self.out_of_order.remove(&first) else {
                 return;
             };
@@ -404,6 +422,7 @@ impl ReorderBuffer {
 
     /// Makes a post its author's last accepted post, and queues it for the next batch.
     fn mark_ready(&mut self, ReceivedPost { post, from, .. }: ReceivedPost) {
+        // The gap covers the missing predecessors, and the post itself if it is to be skipped.
         let skipped = self.missing_before(&post) + u64::from(from.is_none());
         self.cursors.advance(post.id());
         if skipped > 0 {
@@ -417,6 +436,7 @@ impl ReorderBuffer {
 
     /// Queues a gap for the next batch, merged with a preceding one if possible.
     fn push_gap(&mut self, author: BotId, count: u64) {
+        // A gap in the current batch must not grow, because that batch's cursors are already taken.
         if self.ready.len() > self.in_flight
             && let Some(PostDelivery::Gap {
                 author: last_author,

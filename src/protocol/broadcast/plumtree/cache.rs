@@ -40,19 +40,19 @@ impl PeerSet {
     /// Slots from 128 upwards yield the empty set, so such peers are never tracked and may receive
     /// redundant messages.
     pub(super) fn single(slot: usize) -> Self {
-        Self(
-            u32::try_from(slot)
-                .ok()
-                .and_then(|slot| 1_u128.checked_shl(slot))
-                .unwrap_or(0),
-        )
+        if slot < u128::BITS as usize {
+            Self(1 << slot)
+        } else {
+            Self(0)
+        }
     }
 
     /// Returns the lowest peer table index in the set, or `None` if the set is empty.
     pub(super) fn first(self) -> Option<usize> {
-        usize::try_from(self.0.trailing_zeros())
-            .ok()
-            .filter(|_| self.0 != 0)
+        if self.0 == 0 {
+            return None;
+        }
+        usize::try_from(self.0.trailing_zeros()).ok()
     }
 
     pub(super) const fn intersects(self, other: Self) -> bool {
@@ -117,9 +117,13 @@ impl MessageCache {
         holders: PeerSet,
     ) {
         self.evict(now);
+
+        // The unannounced messages are counted from the newest, so the range has to grow in order
+        // to keep covering them.
         if self.unannounced > 0 {
             self.unannounced += 1;
         }
+
         self.bytes += bytes.len();
         self.positions
             .insert(message_id, self.evicted.wrapping_add(self.entries.len()));
@@ -147,14 +151,14 @@ impl MessageCache {
     /// The mark only serves to avoid announcing the message to that peer, so it is skipped once
     /// this bot has announced the message.
     pub(super) fn add_holder(&mut self, message_id: MessageId, slot: PeerSet) -> bool {
-        let index = self.position(message_id);
-        if let Some(entry) = index
-            .filter(|index| index + self.unannounced >= self.entries.len())
-            .and_then(|index| self.entries.get_mut(index))
-        {
+        let Some(index) = self.position(message_id) else {
+            return false;
+        };
+        let is_unannounced = index + self.unannounced >= self.entries.len();
+        if is_unannounced && let Some(entry) = self.entries.get_mut(index) {
             entry.holders.insert(slot);
         }
-        index.is_some()
+        true
     }
 
     /// Returns the ids of the cached messages that are among the newest `count` and match `filter`,
@@ -203,11 +207,13 @@ impl MessageCache {
         if !is_due && self.entries.len() < MAX_CACHE_ENTRIES && self.bytes <= MAX_CACHE_BYTES {
             return;
         }
+
+        // Remove the expired entries, and make room for one more.
         while let Some(oldest) = self.entries.front()
             && (now.since(oldest.accepted_at) >= CACHE_TTL
                 || self.entries.len() >= MAX_CACHE_ENTRIES)
         {
-            // The id may have been inserted again since.
+            // If the id has been inserted again since, its position is that of the newer entry.
             if self.positions.get(&oldest.id) == Some(&self.evicted) {
                 self.positions.remove(&oldest.id);
             }
@@ -216,16 +222,21 @@ impl MessageCache {
             self.evicted = self.evicted.wrapping_add(1);
             self.stripped = self.stripped.saturating_sub(1);
         }
+
+        // Over the size limit, the oldest entries lose their bytes. Their ids stay, so that the
+        // messages are still recognised and not requested again.
         while self.bytes > MAX_CACHE_BYTES
             && let Some(entry) = self.entries.get_mut(self.stripped)
         {
             self.bytes -= core::mem::take(&mut entry.bytes).len();
             self.stripped += 1;
         }
+
         if self.entries.len() < self.entries.capacity() / 4 {
             // Release the memory that a burst of messages allocated.
             self.entries.shrink_to(self.entries.len() * 2);
         }
+
         if is_due {
             self.evict_at = self
                 .entries

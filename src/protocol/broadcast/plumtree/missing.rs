@@ -76,10 +76,11 @@ impl MissingSet {
             missing.holders.insert(holders);
             return;
         }
-        let Some(peer) = peers
-            .get_mut(slot)
-            .filter(|peer| peer.score.outstanding < MAX_OUTSTANDING)
-        else {
+
+        // The message counts against its first announcer, so that a peer cannot grow the set
+        // without bound by announcing ids that it never supplies (S-5.1).
+        let peer = peers.get_mut(slot);
+        let Some(peer) = peer.filter(|peer| peer.score.outstanding < MAX_OUTSTANDING) else {
             debug!(
                 ?message_id,
                 "ignoring announced id: too many outstanding for this peer"
@@ -87,6 +88,7 @@ impl MissingSet {
             return;
         };
         peer.score.outstanding += 1;
+
         let request_at = now + peer.graft_timeout();
         let missing = MissingMessage {
             announced_at: now,
@@ -142,8 +144,10 @@ impl MissingSet {
             return requests;
         }
         self.next_batch_at = now + MIN_GRAFT_INTERVAL;
+
         let later = self.schedule.split_off(&(now, u64::MAX));
-        for message_id in core::mem::replace(&mut self.schedule, later).into_values() {
+        let due = core::mem::replace(&mut self.schedule, later);
+        for message_id in due.into_values() {
             let Some(missing) = self.entries.get_mut(&message_id) else {
                 continue;
             };
@@ -153,17 +157,23 @@ impl MissingSet {
                 self.remove(message_id, peers);
                 continue;
             };
+
             let ids = requests.entry(slot).or_default();
+            missing.requested_from.insert(PeerSet::single(slot));
+            missing.requested_at = Some(now);
+            missing.is_first_of_batch = ids.is_empty();
+
+            // Schedule the request to the next announcer, in case this one does not respond. It
+            // sends the messages in order, so the later ones of a batch get more time.
             let timeout = peers
                 .get_mut(slot)
                 .map_or(MIN_GRAFT_INTERVAL, |peer| peer.graft_timeout());
             let preceding = u32::try_from(ids.len()).unwrap_or(u32::MAX);
-            missing.requested_from.insert(PeerSet::single(slot));
-            missing.requested_at = Some(now);
-            missing.is_first_of_batch = ids.is_empty();
-            missing.request_at = now + timeout + (TIME_PER_REQUEST * preceding).min(MAX_BATCH_TIME);
+            let batch_time = (TIME_PER_REQUEST * preceding).min(MAX_BATCH_TIME);
+            missing.request_at = now + timeout + batch_time;
             self.schedule
                 .insert((missing.request_at, missing.order), message_id);
+
             ids.push(message_id);
         }
         requests

@@ -87,7 +87,9 @@ impl Plumtree {
         self.advance_time(now);
         let slot = self.peers.insert(PlumtreePeer::new(link_id, rtt));
         self.cache.evict(self.now);
+        // The slot may have belonged to another peer, which the cache still lists as a holder.
         self.cache.remove_holder(PeerSet::single(slot));
+
         let ids: Vec<MessageId> = self
             .cache
             .newest(MAX_CACHE_ENTRIES, |entry| entry.is_announceable(self.now))
@@ -116,6 +118,8 @@ impl Plumtree {
         let Some(peer) = self.peers.get_mut(slot) else {
             return;
         };
+
+        // Any control message shows that the peer implements Plumtree (S-1.3).
         peer.supports_lazy_push = true;
         match message {
             PlumtreeMessage::Graft { version, ids } => {
@@ -145,8 +149,9 @@ impl Plumtree {
         let Some(slot) = self.peers.slot_of(link_id) else {
             return;
         };
-        // If the id is unknown, the author may have signed two posts with the same post id. That
-        // does not make this link redundant.
+        // The caller detects duplicates by post id. If the message id is unknown, the author may
+        // have signed two different posts with that post id, which does not make this link
+        // redundant.
         if self.cache.contains(message_id) {
             self.prune(slot);
         }
@@ -178,19 +183,20 @@ impl Plumtree {
     ) {
         self.advance_time(now);
         let from = from.and_then(|link_id| self.peers.slot_of(link_id));
+
+        // The sender has the message, and so has every peer that has announced it.
         let missing = self.missing.remove(message_id, &mut self.peers);
         let mut holders = missing.map(|missing| missing.holders).unwrap_or_default();
         if let Some(from) = from {
             holders.insert(PeerSet::single(from));
         }
+
+        // Send it on the eager links to the other peers (S-2.1).
         let mut sent_to_all = true;
-        for (slot, peer) in self
-            .peers
-            .iter_mut()
-            .filter(|(slot, _)| Some(*slot) != from)
-        {
+        for (slot, peer) in self.peers.iter_mut() {
+            let is_sender = Some(slot) == from;
             let slot = PeerSet::single(slot);
-            if holders.intersects(slot) {
+            if is_sender || holders.intersects(slot) {
                 continue;
             }
             if peer.is_eager() {
@@ -203,12 +209,15 @@ impl Plumtree {
                 sent_to_all = false;
             }
         }
+
+        // The peers on lazy links get its id, from the cache (S-2.2).
         self.cache
             .insert(self.now, message_id, bytes.clone(), holders);
         if !sent_to_all {
             self.cache.unannounced = self.cache.unannounced.max(1);
             self.flush_ihaves();
         }
+
         if let (Some(from), Some(missing)) = (from, missing) {
             self.optimize_tree(from, missing);
         }
@@ -292,15 +301,18 @@ impl Plumtree {
         let Some(peer) = self.peers.get_mut(slot) else {
             return;
         };
-        if peer.supports_lazy_push && !(peer.is_eager() && ids.is_empty()) {
-            let (is_eager, link_id) = (peer.is_eager(), peer.id);
-            let version = if is_eager {
-                peer.mode_version()
-            } else {
-                peer.set_mode(true)
-            };
-            self.send(link_id, PlumtreeMessage::Graft { version, ids });
+        let has_no_effect = peer.is_eager() && ids.is_empty();
+        if !peer.supports_lazy_push || has_no_effect {
+            return;
         }
+
+        let link_id = peer.id;
+        let version = if peer.is_eager() {
+            peer.mode_version()
+        } else {
+            peer.set_mode(true)
+        };
+        self.send(link_id, PlumtreeMessage::Graft { version, ids });
     }
 
     /// Makes the Plumtree link of the peer in `slot` lazy by sending PRUNE, unless the link is
@@ -310,7 +322,8 @@ impl Plumtree {
             return;
         };
         if peer.supports_lazy_push && peer.is_eager() {
-            let (version, link_id) = (peer.set_mode(false), peer.id);
+            let link_id = peer.id;
+            let version = peer.set_mode(false);
             self.send(link_id, PlumtreeMessage::Prune { version });
         }
     }
@@ -323,11 +336,10 @@ impl Plumtree {
     /// eager and the sender's link lazy (S-10).
     fn optimize_tree(&mut self, from: usize, missing: MissingMessage) {
         if let Some(requested_at) = missing.requested_at {
-            if let Some(peer) = self
-                .peers
-                .get_mut(from)
-                .filter(|_| missing.first_announcer == from && missing.is_first_of_batch)
-            {
+            // The delay is a round trip only if this peer was asked first, and sent no other
+            // requested message before this one.
+            let is_sample = missing.first_announcer == from && missing.is_first_of_batch;
+            if is_sample && let Some(peer) = self.peers.get_mut(from) {
                 peer.score.rtt.update(self.now.since(requested_at));
             }
         } else if self.now.since(missing.announced_at) > OPTIMIZATION_THRESHOLD
@@ -343,17 +355,18 @@ impl Plumtree {
     /// Each message crosses a link once at most, which bounds amplification.
     fn serve(&mut self, slot: usize, link_id: LinkId, ids: &[MessageId]) {
         for message_id in ids {
-            let Some(entry) = self
-                .cache
-                .get_mut(*message_id)
-                .filter(|entry| !entry.bytes.is_empty())
-            else {
+            let Some(entry) = self.cache.get_mut(*message_id) else {
                 continue;
             };
+            if entry.bytes.is_empty() {
+                // Only the id is cached.
+                continue;
+            }
             if entry.holders.intersects(PeerSet::single(slot)) {
                 // The peer has the message, or it is already in flight.
                 continue;
             }
+
             entry.holders.insert(PeerSet::single(slot));
             let bytes = entry.bytes.clone();
             self.outbox.push_back(PlumtreeAction::Forward {
@@ -366,19 +379,19 @@ impl Plumtree {
     /// Sends IHAVE for newly cached broadcast messages to the peers that lack them, at most once
     /// per [`IHAVE_INTERVAL`] (S-2.2).
     fn flush_ihaves(&mut self) {
-        if self.cache.unannounced == 0
-            || self
-                .last_ihave_at
-                .is_some_and(|at| self.now < at + IHAVE_INTERVAL)
-        {
+        let is_too_soon = self
+            .last_ihave_at
+            .is_some_and(|at| self.now < at + IHAVE_INTERVAL);
+        if self.cache.unannounced == 0 || is_too_soon {
             return;
         }
         self.last_ihave_at = Some(self.now);
-        for (slot, peer) in self
-            .peers
-            .iter()
-            .filter(|(_, peer)| peer.supports_lazy_push)
-        {
+
+        // Peers to which a message was sent in full count as its holders, and do not get its id.
+        for (slot, peer) in self.peers.iter() {
+            if !peer.supports_lazy_push {
+                continue;
+            }
             let slot = PeerSet::single(slot);
             let mut unannounced = self.cache.newest(self.cache.unannounced, |entry| {
                 !entry.holders.intersects(slot)
@@ -395,6 +408,7 @@ impl Plumtree {
                 });
             }
         }
+
         self.cache.unannounced = 0;
     }
 
