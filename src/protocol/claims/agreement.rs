@@ -46,8 +46,10 @@ impl Claims {
     /// Agrees to the bids in `message` to which this bot knows no objection.
     pub(super) fn answer_bids(&mut self, bidder: BotId, message: &ClaimMessage) {
         let now = self.now.instant;
-        // The bidder may take the holder for offline, and the window gives the holder time to
-        // answer.
+
+        // Do not agree if any member holds the task or has finished it. The bidder may take that
+        // member for offline, and would then win without hearing from it. Without this agreement,
+        // it waits for the whole window, in which that member can object (C-10.1).
         let is_free = |task| {
             let mut known = self.table.get(now, task);
             !self.is_competing(task) && known.all(|(_, claim)| claim.state == TaskState::Bid)
@@ -56,6 +58,7 @@ impl Claims {
             .filter(|bid| bid.state == TaskState::Bid && is_free(bid.task))
             .map(|bid| (bid.task, bid.bid_at))
             .collect();
+
         if !bids.is_empty() && self.is_small() && self.agreement_limit.try_consume(now) {
             let surcharge = bids.len() / BIDS_PER_TOKEN;
             self.agreement_limit.consume(now, surcharge as u32);
@@ -64,6 +67,7 @@ impl Claims {
         }
     }
 
+    /// Returns `true` if so few members are online that bids are answered with agreements (C-10).
     fn is_small(&self) -> bool {
         self.online.len() < MAX_ONLINE
     }

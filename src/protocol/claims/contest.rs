@@ -67,7 +67,8 @@ impl Claims {
             .is_some_and(|phase| phase != ContestPhase::Waiting)
     }
 
-    /// Makes this bot's bid wait for another bidder too, which it may take for offline (C-10.3).
+    /// Makes this bot's bid wait for the agreement of `rival`, which has bid for the task too. This
+    /// bot may have taken it for offline, and both could then win by agreement (C-10.3).
     pub(super) fn add_rival(&mut self, task: TaskId, rival: BotId) {
         if let Some(contest) = self.contests.get_mut(&task)
             && let Some(awaited) = &mut contest.awaited
@@ -78,8 +79,10 @@ impl Claims {
 
     /// Takes `task` if `member` is the last to agree to the bid of `bid_at` (C-10.4).
     pub(super) fn count_agreement(&mut self, task: TaskId, bid_at: UnixMillis, member: BotId) {
-        // An agreement that was read late, after a pause, may have lapsed with the bid.
-        let is_in_time = self.deadlines.get(task) > Some(self.now.instant);
+        // If the process was paused, an agreement can be read after the window has ended. The bid
+        // may have lapsed at the other members by then, so the agreement no longer counts.
+        let deadline = self.deadlines.get(task);
+        let is_in_time = deadline.is_some_and(|at| at > self.now.instant);
         let bidding = ContestPhase::Bidding {
             bid_at,
             is_extended: false,
@@ -114,13 +117,15 @@ impl Claims {
             return;
         };
         contest.claims.remove(index);
-        let is_announced = match contest.phase {
+
+        // The other members must be told if this ends the lease or the bid that they know of (C-7).
+        let must_announce = match contest.phase {
             ContestPhase::Holding { .. } => index == 0,
             // The next claim inherits the bid.
             ContestPhase::Bidding { .. } => contest.claims.is_empty(),
             ContestPhase::Waiting | ContestPhase::Ready => false,
         };
-        if is_announced {
+        if must_announce {
             contest.phase = ContestPhase::Waiting;
             self.changed.insert(task);
         }
@@ -139,11 +144,12 @@ impl Claims {
         let Some(contest) = self.contests.get(&task) else {
             return;
         };
-        let others = || self.table.get(self.now.instant, task);
         if contest.claims.is_empty() || !self.members.contains(&self.local_id) {
             return self.end_contest(task, ClaimUpdate::Lost(None), ClaimUpdate::Aborted);
         }
-        // C-6.2: another member has finished the task.
+
+        // Once any member has finished the task, all claims for it end (C-6.2). The holder has
+        // succeeded if this bot is among the finishers, and has lost otherwise.
         if let Some(finisher) = self.announcer(self.now.instant, task, TaskState::Done) {
             let holding = match self.finished_until(task) {
                 Some(_) => ClaimUpdate::Finished,
@@ -151,6 +157,10 @@ impl Claims {
             };
             return self.end_contest(task, holding, ClaimUpdate::AlreadyDone(finisher));
         }
+
+        // Of this bot's own announcements the table holds only `Done`, which is ruled out above.
+        let others = || self.table.get(self.now.instant, task);
+        // Finds a member in `state` whose bid outranks this bot's bid of `bid_at`.
         let better = |state, bid_at| {
             others().find_map(|(author, other)| {
                 let is_better = other.state == state
@@ -159,6 +169,7 @@ impl Claims {
             })
         };
         let busy_until = others().map(|(_, other)| other.expires_at).max();
+
         match contest.phase {
             ContestPhase::Holding { bid_at, .. } => {
                 // C-8: of two holders that learn of each other, the later bidder gives way.
@@ -177,7 +188,9 @@ impl Claims {
             }
             ContestPhase::Waiting | ContestPhase::Ready => {}
         }
-        // C-4.1: wait for as long as another member is busy with the task.
+
+        // This bot has no bid that stands. It waits for as long as another member is busy with the
+        // task, and then bids (C-4.1). The only member has no rival, and need not bid.
         self.deadlines.set(task, busy_until);
         if busy_until.is_some() {
             self.set_phase(task, ContestPhase::Waiting);
@@ -194,22 +207,22 @@ impl Claims {
         let now = self.now.instant;
         let delay = now.since(self.deadlines.get(task).unwrap_or(now));
         match self.phase(task) {
-            // C-4.4. Extending only once lets a host with a coarse timer win too.
+            // A late timer means that the process was paused, and may not have read a better bid
+            // yet. Repeat the bid and wait for another window (C-4.4). That happens only once,
+            // because a host whose timers are always late could otherwise never win.
             Some(ContestPhase::Bidding {
                 bid_at,
                 is_extended: false,
             }) if delay > LATE_TIMER => {
-                let is_extended = true;
-                self.set_phase(
-                    task,
-                    ContestPhase::Bidding {
-                        bid_at,
-                        is_extended,
-                    },
-                );
+                let extended = ContestPhase::Bidding {
+                    bid_at,
+                    is_extended: true,
+                };
+                self.set_phase(task, extended);
                 self.deadlines.set(task, Some(now + self.window(task)));
                 self.changed.insert(task);
             }
+            // The window has ended without an objection (C-4.3).
             Some(ContestPhase::Bidding { bid_at, .. }) => self.win(task, bid_at),
             Some(ContestPhase::Holding { bid_at, expires_at }) if expires_at > now => {
                 self.start_lease(task, bid_at);
@@ -219,6 +232,7 @@ impl Claims {
                 debug!(?task, "giving up claim: lease has lapsed");
                 self.lose_lease(task, self.announcer(now, task, TaskState::Held));
             }
+            // The announcements for which this bot was waiting have expired.
             _ => self.update_contest(task),
         }
     }
@@ -238,9 +252,11 @@ impl Claims {
     pub(super) fn announce(&mut self, task: TaskId) -> Announcement {
         let now = self.now.instant;
         if self.phase(task) == Some(ContestPhase::Ready) {
-            let (awaited, window) = (self.members_to_ask(), self.bidding_window());
+            let awaited = self.members_to_ask();
+            let window = self.bidding_window();
             if let Some(contest) = self.contests.get_mut(&task) {
-                (contest.awaited, contest.window) = (awaited, window);
+                contest.awaited = awaited;
+                contest.window = window;
                 contest.phase = ContestPhase::Bidding {
                     bid_at: self.now.wall,
                     is_extended: false,
@@ -248,9 +264,11 @@ impl Claims {
             }
             self.deadlines.set(task, Some(now + window));
         }
+
         let (state, until, bid_at) = match (self.phase(task), self.finished_until(task)) {
             (_, Some(until)) => (TaskState::Done, until, UnixMillis(0)),
-            // The second window leaves time for the winner's announcement to arrive.
+            // A bid lasts for two windows (C-4.1). The second keeps the other claimants waiting
+            // until the winner's `Held` has reached them.
             (Some(ContestPhase::Bidding { bid_at, .. }), _) => {
                 (TaskState::Bid, now + 2 * self.window(task), bid_at)
             }
@@ -321,21 +339,19 @@ impl Claims {
             return;
         };
         self.deadlines.set(task, None);
+
+        // Announce the end of a lease, or of a bid that this bot gives up (C-7). A bid for a
+        // finished task needs no release, because `Done` ends the other members' claims too.
         let is_holding = matches!(contest.phase, ContestPhase::Holding { .. });
         let is_bidding = matches!(contest.phase, ContestPhase::Bidding { .. });
         if is_holding || (is_bidding && waiting == ClaimUpdate::Aborted) {
             self.changed.insert(task);
         }
+
         for (index, (ticket, _)) in contest.claims.into_iter().enumerate() {
             self.tickets.remove(&ticket);
-            self.notify(
-                ticket,
-                if is_holding && index == 0 {
-                    holding
-                } else {
-                    waiting
-                },
-            );
+            let is_holder = is_holding && index == 0;
+            self.notify(ticket, if is_holder { holding } else { waiting });
         }
     }
 }

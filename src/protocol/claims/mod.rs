@@ -140,6 +140,7 @@ impl Claims {
             return Err(ClaimError::InvalidDuration);
         }
         self.check_capacity(self.tickets.len().max(self.changed.len()), MAX_CLAIMS)?;
+
         self.add_claim(task, ticket, lease);
         self.send_if_due();
         Ok(())
@@ -173,9 +174,12 @@ impl Claims {
         if retention > MAX_CLAIM_DURATION {
             return Err(ClaimError::InvalidDuration);
         }
+        // A task with a contest was admitted when it was claimed. Any other one adds to the
+        // announcements that wait to be sent, which must stay bounded.
         if !self.contests.contains_key(&task) {
             self.check_capacity(self.changed.len(), 2 * MAX_CLAIMS)?;
         }
+
         // The announcement must outlive the bids of the claimants that have not received it yet.
         let done = Announcement {
             task,
@@ -216,6 +220,7 @@ impl Claims {
             debug!(%from, "dropping CLAIMS: sender is not another member");
             return;
         }
+
         for announcement in &message.0 {
             let task = announcement.task;
             self.store(from, announcement);
@@ -223,14 +228,20 @@ impl Claims {
                 self.add_rival(task, from);
             }
             self.update_contest(task);
-            // C-5.3: the author has missed that this bot holds the task or has finished it.
-            if matches!(announcement.state, TaskState::Bid | TaskState::Held)
+
+            // A member that competes for a task which this bot holds or has finished has missed the
+            // announcement of that, so repeat it (C-5.3).
+            let is_competing = matches!(announcement.state, TaskState::Bid | TaskState::Held);
+            if is_competing
                 && self.contested.len() < MAX_CLAIMS
                 && (self.is_holding(task) || self.finished_until(task).is_some())
             {
                 self.contested.insert(task);
             }
         }
+
+        // This comes after the contests are updated, so that this bot agrees to a better bid for
+        // which it has just withdrawn its own (C-10.1).
         self.answer_bids(from, message);
         self.send_if_due();
     }
@@ -265,7 +276,7 @@ impl Claims {
         self.links.insert(link, round_trip);
         if is_first {
             self.linked_since = Some(self.now.instant);
-            // C-4.5: no other member has received the bids so far.
+            // The bids so far were sent without a link, so no other member could object (C-4.5).
             self.restart_bids();
             self.send_if_due();
         }
@@ -361,6 +372,7 @@ impl Claims {
             self.contested.remove(&task);
             announcements.push(self.announce(task));
         }
+
         let now = self.now.instant;
         self.send_at = self.send_limit.consume(now, 1).unwrap_or(now);
         let message = ClaimMessage(announcements);

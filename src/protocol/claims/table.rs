@@ -59,17 +59,20 @@ impl ClaimTable {
     /// announcement of the member that has the most, so that a flood displaces only its author's.
     pub(super) fn insert(&mut self, now: Instant, task: TaskId, author: BotId, new: StoredClaim) {
         // C-3.2: a finished task stays finished, even if announcements are reordered.
-        if self.by_task.get(&(task, author)).is_some_and(|old| {
-            old.state == TaskState::Done && old.expires_at > now && new.state != TaskState::Done
-        }) {
+        let old = self.by_task.get(&(task, author));
+        let is_finished =
+            old.is_some_and(|old| old.state == TaskState::Done && old.expires_at > now);
+        if is_finished && new.state != TaskState::Done {
             return;
         }
+
         self.remove(task, author);
         if new.state == TaskState::Released {
             return;
         }
         self.by_task.insert((task, author), new);
         self.update_author(author, |claims| claims.insert(new.eviction_order(task)));
+
         if self.len() > MAX_STORED_ANNOUNCEMENTS
             && let Some(&(_, author)) = self.by_count.last()
             && let Some(&(_, _, task)) = self.by_author.get(&author).and_then(BTreeSet::first)
