@@ -58,8 +58,10 @@ impl Callee {
         !self.status.as_ref().is_some_and(CallStatus::is_final)
     }
 
-    /// Returns the status to report if the call ends now. K-6.4: a refusal says nothing about the
-    /// other attempts, which the callee may have accepted without saying so.
+    /// Returns the status to report if the call ends now, while this callee is pending.
+    ///
+    /// `Busy` and `ClockSkew` describe only one attempt. While another is unanswered, the callee
+    /// may have accepted that one without saying so, and the outcome is unknown (K-6.4).
     fn outcome(self) -> Option<CallStatus> {
         self.status
             .filter(|status| *status == CallStatus::Accepted || self.unanswered == 0)
@@ -131,25 +133,33 @@ impl Commands {
         if self.calls.len() >= MAX_CALLS {
             return Err(CallError::TooManyCalls);
         }
-        let (online, offline): (Vec<_>, _) =
-            (self.candidates(&request)).partition(|member| self.is_online(member));
-        // K-9: presence can be wrong, so offline members are asked if there is nobody else.
+
+        // Choose the callees. A member that appears to be offline may still be reachable, so the
+        // offline ones are asked if there is nobody else (K-9).
+        let (online, offline): (Vec<_>, _) = self
+            .candidates(&request)
+            .partition(|member| self.is_online(member));
         let are_offline = online.is_empty() && request.target != CallTarget::All;
         let candidates = if are_offline { offline } else { online };
         if candidates.is_empty() {
             return Err(CallError::NoTarget);
         }
+
+        // With a cookie, a candidate runs the call only after this bot has selected it. That keeps
+        // several candidates from all running it (K-4), and lets this bot give up on offline ones
+        // in the knowledge that it has not run (K-9).
+        let has_choice = request.target == CallTarget::Any && candidates.len() > 1;
+        let needs_cookie = has_choice || are_offline;
+
         let (first_delay, stagger) = match request.target {
             // The broadcast goes out first, so every unicast is a retransmission.
             CallTarget::All => (INITIAL_RETRY_INTERVAL, BROADCAST_RETRY_STAGGER),
+            // Offline candidates are asked all at once, and online ones one after another.
             _ if are_offline => (Duration::ZERO, Duration::ZERO),
             _ => (Duration::ZERO, NEXT_CANDIDATE_DELAY),
         };
-        // K-4, K-9: a candidate must not run the call until we have selected it, unless there is
-        // no choice.
-        let has_choice = request.target == CallTarget::Any && candidates.len() > 1;
-        let needs_cookie = has_choice || are_offline;
         let callees = self.schedule_callees(candidates, first_delay, stagger);
+
         let mut id = CallId([0; 16]);
         self.random.fill(&mut id.0);
         let call = Call {
@@ -202,6 +212,7 @@ impl Commands {
             let other = self.random.below(last as u64 + 1);
             candidates.swap(last, usize::try_from(other).unwrap_or(last));
         }
+
         let mut send_at = self.now.instant + first_delay;
         let mut callees = BTreeMap::new();
         for member in candidates {
@@ -249,6 +260,8 @@ impl Commands {
             trace!(%from, "dropping outdated READY");
             return;
         }
+
+        // The callee is evidently reachable, so the call no longer ends early (K-9).
         open.give_up_at = None;
         callee.unanswered = callee.unanswered.saturating_sub(1);
         callee.cookie = Some(cookie);
@@ -257,6 +270,8 @@ impl Commands {
             callee.send_at = now;
         }
         open.update_due_at(now);
+
+        // Of several candidates, the first to send READY runs the call (K-4.3).
         self.choose_callee(id, from);
     }
 
@@ -286,9 +301,12 @@ impl Commands {
             trace!(%from, "dropping STATUS from member that is not a callee");
             return;
         };
+
+        // Each refusal answers one attempt, even if it repeats the previous status (K-6.4).
         if matches!(status, CallStatus::Busy | CallStatus::ClockSkew) {
             callee.unanswered = callee.unanswered.saturating_sub(1);
         }
+
         let is_update = match &callee.status {
             None => true,
             // Messages can be reordered, so a `Busy` after `Accepted` is the older of the two.
@@ -299,10 +317,15 @@ impl Commands {
             trace!(%from, "dropping duplicate or outdated STATUS");
             return;
         }
+
         callee.status = Some(status.clone());
+        // A reachable callee may yet run the call, so it must not end early (K-9).
         if callee.is_pending() {
             open.give_up_at = None;
         }
+
+        // If no candidate is selected yet, one that has started the call is the choice. One that
+        // has declined gives way to the next untried one, without the usual delay (K-4).
         let has_started = matches!(
             status,
             CallStatus::Accepted
@@ -311,7 +334,6 @@ impl Commands {
                 | CallStatus::Interrupted
         );
         if open.call.needs_cookie && open.chosen.is_none() && !has_started {
-            // K-4: this candidate declined, so try the next one without waiting.
             let next = open
                 .callees
                 .values_mut()
@@ -325,6 +347,7 @@ impl Commands {
         if has_started {
             self.choose_callee(id, from);
         }
+
         self.notify(CommandEvent::Status {
             call: id,
             from,
@@ -341,24 +364,19 @@ impl Commands {
             .filter(|(_, open)| open.due_at <= now)
             .map(|(id, _)| *id)
             .collect();
+
         for id in due {
             let Some(mut open) = self.calls.remove(&id) else {
                 continue;
             };
-            if open.ends_at() <= now || !open.callees.values().any(Callee::is_pending) {
-                let unfinished = open
-                    .callees
-                    .into_iter()
-                    .filter(|(_, callee)| callee.is_pending())
-                    .map(|(member, callee)| (member, callee.outcome()))
-                    .collect();
-                self.notify(CommandEvent::Ended {
-                    call: id,
-                    unfinished,
-                    are_offline: open.give_up_at.is_some(),
-                });
+            let is_complete = !open.callees.values().any(Callee::is_pending);
+            if is_complete || open.ends_at() <= now {
+                self.end_call(id, open);
                 continue;
             }
+
+            // A call to all members is broadcast once, which is the first attempt at each callee.
+            // Retransmissions are sent individually (K-6.2).
             if core::mem::take(&mut open.needs_broadcast) {
                 self.send(None, CommandMessage::Call(open.call.clone()));
                 for callee in open.callees.values_mut() {
@@ -371,6 +389,24 @@ impl Commands {
         }
     }
 
+    /// Tells the application that a call has ended, and which callees have reported no final
+    /// status.
+    fn end_call(&mut self, id: CallId, open: OpenCall) {
+        let unfinished = open
+            .callees
+            .into_iter()
+            .filter(|(_, callee)| callee.is_pending())
+            .map(|(member, callee)| (member, callee.outcome()))
+            .collect();
+        self.notify(CommandEvent::Ended {
+            call: id,
+            unfinished,
+            are_offline: open.give_up_at.is_some(),
+        });
+    }
+
+    /// Sends or retransmits the call to each pending callee that is due, and schedules the next
+    /// attempt.
     fn send_to_due_callees(&mut self, open: &mut OpenCall) {
         let now = self.now.instant;
         let due: Vec<BotId> = open
@@ -379,16 +415,19 @@ impl Commands {
             .filter(|(_, callee)| callee.is_pending() && callee.send_at <= now)
             .map(|(member, _)| *member)
             .collect();
+
         for member in due {
             let Some(callee) = open.callees.get_mut(&member) else {
                 continue;
             };
+
             // K-6: exponential backoff with up to 25% jitter.
             let interval =
                 INITIAL_RETRY_INTERVAL * (1 << callee.attempts.min(MAX_BACKOFF_EXPONENT));
             let max_jitter_ms = u64::try_from(interval.as_millis() / 4).unwrap_or(0);
             let jitter = Duration::from_millis(self.random.below(max_jitter_ms));
             callee.send_at = now + interval + jitter;
+
             callee.attempts = callee.attempts.saturating_add(1);
             callee.unanswered = callee.unanswered.saturating_add(1);
             let message = open.message_for(member, &open.callees[&member]);

@@ -132,6 +132,7 @@ impl DedupTable {
     /// are evicted in the same way, each by the creation time of its latest call.
     pub(super) fn evict_for(&mut self, caller: &BotId, entry: &DedupEntry) -> Vec<Eviction> {
         let mut evictions = Vec::from_iter(self.evict_expired(caller, entry.created_at));
+
         if self.size() + entry.size() > self.max_total_bytes {
             let cutoffs: Vec<(BotId, UnixMillis)> = self
                 .callers

@@ -168,6 +168,7 @@ impl CommandMessage {
         if bytes.len() > MAX_COMMAND_MESSAGE {
             return Err(CborError::OutOfRange);
         }
+
         let mut reader = CborReader::new(bytes);
         let message = match (reader.array()?, reader.uint()?) {
             (9, CALL) => Self::Call(read_call(bytes, &mut reader)?),
@@ -241,6 +242,7 @@ fn read_call(message: &Bytes, reader: &mut CborReader<'_>) -> Result<Call, CborE
         arguments: message.slice_ref(reader.bytes()?),
         cookie: read_optional(reader)?.map(Cookie),
     };
+
     if !(1..=MAX_CALL_TIMEOUT_MS).contains(&call.timeout_ms) || call.arguments.len() > MAX_PAYLOAD {
         return Err(CborError::OutOfRange);
     }

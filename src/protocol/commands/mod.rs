@@ -82,7 +82,7 @@ pub struct Commands {
     remote_commands: BTreeMap<BotId, BTreeSet<CommandName>>,
     /// The commands that this bot serves, each with its help text.
     registered: BTreeMap<CommandName, ShortText>,
-    /// The access control list for incoming calls.
+    /// The limits on incoming calls.
     limits: CommandLimits,
     dedup: DedupTable,
     rate_limits: BTreeMap<BotId, RateLimits>,
@@ -378,18 +378,21 @@ impl Commands {
     /// Runs the timers that are due, and releases the actions whose writes are durable.
     fn process_due(&mut self) {
         let now = self.now.instant;
+
         // K-5: an invocation ends at its deadline if the application has not responded.
         while let Some((&id, _)) = self.running.iter().find(|(_, deadline)| **deadline <= now) {
             debug!(caller = %id.caller, "invocation expired without a response");
             self.running.remove(&id);
             self.expire_invocation(id);
         }
+
         if self.sweep_at <= now {
             self.sweep_at = now + SWEEP_INTERVAL;
             let cutoff = UnixMillis(self.now.wall.0.saturating_sub(RETENTION_MS));
             let evictions = self.dedup.sweep(cutoff);
             self.persist_evictions(evictions);
         }
+
         self.process_due_calls();
         self.release_durable_actions();
     }
@@ -399,7 +402,8 @@ impl Commands {
             self.persist(key, Bytes::new());
         }
         while let Some(action) = self.held.pop(self.writes.durable()) {
-            // An invocation can end before its first write is durable.
+            // An invocation can expire while its write is still pending. The application must then
+            // not start it, and the caller must not be told that it is running.
             if !self.is_stale(&action) {
                 self.outbox.push_back(action);
             }

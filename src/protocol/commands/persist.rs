@@ -99,6 +99,7 @@ impl Commands {
             expires_at: entry.expires_at,
             status_code,
         };
+
         let key = call_key(&caller, &call);
         // If the caller reuses the id of an evicted call, the deletion of the old item may still be
         // queued. It must not delete the new item.
@@ -117,7 +118,9 @@ impl Commands {
             }
             .encoded();
             self.persist_item(horizon_key(&caller), &body);
-            // K-2: delete a call only after the horizon that covers it is durable.
+
+            // If a crash kept the deletion of a call but lost the horizon, a replay could run the
+            // call again. So the deletions wait until the horizon is durable (K-2).
             for call in eviction.calls {
                 self.deletions
                     .push(self.writes.last(), call_key(&caller, &call));

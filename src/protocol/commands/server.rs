@@ -87,12 +87,14 @@ impl Commands {
         if call.expires_at() <= self.dedup.horizon(&from) {
             return Some(CallStatus::Expired);
         }
+
         // K-3: a call from far in the future would raise the caller's horizon, and lock it out.
         if call.created_at.0 > self.now.wall.0.saturating_add(MAX_CLOCK_SKEW_MS) {
             return Some(CallStatus::ClockSkew);
         }
-        // K-5. Registered commands are public, so `UnknownCommand` reveals nothing to a caller
-        // without permission.
+
+        // Decide whether the call runs (K-5). Registered commands are public, so `UnknownCommand`
+        // reveals nothing to a caller without permission.
         let status = if !self.registered.contains_key(&call.name) {
             CallStatus::UnknownCommand
         } else if !is_allowed {
@@ -104,11 +106,12 @@ impl Commands {
         if will_run && self.is_at_concurrency_limit(from) {
             return Some(CallStatus::Busy);
         }
-        // K-3, K-4: the caller must confirm that it wants this bot to run the call now.
-        if will_run
-            && (call.needs_cookie || !is_fresh(call, self.now))
-            && !self.has_valid_cookie(&from, call)
-        {
+
+        // The caller may be choosing among several callees (K-4), or may have given up on a call
+        // that was delayed (K-3). It must then echo a cookie, to confirm that it wants this bot to
+        // run the call now.
+        let needs_cookie = call.needs_cookie || !is_fresh(call, self.now);
+        if will_run && needs_cookie && !self.has_valid_cookie(&from, call) {
             let ready = CommandMessage::Ready {
                 call: call.id,
                 cookie: self.make_cookie(&from, &call.id, self.now.instant),
@@ -116,7 +119,9 @@ impl Commands {
             self.send(Some(from), ready);
             return None;
         }
-        // Denials are stored too, so that they stay true if the caller is allowed later.
+
+        // A denial is stored too. It promises that the call never runs, even if a copy arrives
+        // after the command has been registered or the caller has been allowed (K-1.1).
         let entry = DedupEntry::new(call, status);
         let is_within_rate = self
             .rate_limits
@@ -125,6 +130,7 @@ impl Commands {
         if !is_within_rate || !self.ensure_capacity(&from, &entry) {
             return Some(CallStatus::Busy);
         }
+
         // K-1: the event or the denial below is held back until this write is durable.
         self.store_call(from, call.id, entry);
         if will_run {
@@ -142,6 +148,7 @@ impl Commands {
         } else {
             call.timeout_ms
         };
+
         let invocation = Invocation {
             id: InvocationId {
                 caller,
@@ -219,6 +226,7 @@ impl Commands {
             HandlerResult::Failed(text) => CallStatus::Failed(text),
             HandlerResult::Refused(text) => CallStatus::Refused(text),
         };
+
         self.running.remove(id);
         self.dedup.insert(id.caller, id.call, entry);
         self.send_stored_status(id.caller, id.call);
