@@ -64,7 +64,10 @@ impl SyncRequest {
         let mut r = FixedReader::new(bytes);
         Ok(match r.u8()? {
             COMPARE => {
-                let (prefix, count, cells) = (decode_prefix(&mut r)?, r.u32()?, decode_cells(r)?);
+                let prefix = decode_prefix(&mut r)?;
+                let count = r.u32()?;
+                let cells = decode_cells(r)?;
+
                 // T-5: a subtree of depth 32 or more has no sketch.
                 if prefix.bits() >= 32 && !cells.is_empty() {
                     return Err(DecodeError);
@@ -127,6 +130,9 @@ impl SyncResponse {
             } => {
                 out.push(DIFFERENCE);
                 out.extend(hash.0);
+
+                // A sketch yields at most one fingerprint for each of its up to 144 cells, so their
+                // number fits in a byte.
                 out.push(absent.len() as u8);
                 out.extend(
                     absent
@@ -149,13 +155,16 @@ impl SyncResponse {
                 estimator: *r.array()?,
             },
             DIFFERENCE => {
-                let (hash, count) = (SubtreeHash(*r.array()?), r.u8()?);
+                let hash = SubtreeHash(*r.array()?);
+                let count = r.u8()?;
                 let absent = (0..count)
                     .map(|_| r.u32().map(KeyFingerprint))
                     .collect::<Result<Vec<_>, _>>()?;
                 if !absent.is_sorted_by(|a, b| a < b) {
                     return Err(DecodeError);
                 }
+
+                // The entries fill the rest of the message. Only the store can decode them.
                 let entries = Bytes::copy_from_slice(r.rest());
                 return Ok((
                     tag,
@@ -168,6 +177,7 @@ impl SyncResponse {
             }
             _ => return Err(DecodeError),
         };
+
         r.end()?;
         Ok((tag, response))
     }
@@ -216,6 +226,7 @@ pub(super) fn decode_entries(
 pub(super) fn upload(store: &impl SyncStore, entries: &[TreeEntry], out: &mut Vec<Bytes>) {
     let mut payloads = Vec::new();
     for payload in entries.iter().map(|entry| store.encode_entry(entry)) {
+        // The kind of the request takes one byte.
         if 1 + payloads.len() + payload.len() > MAX_SYNC_MESSAGE_LEN {
             out.push(SyncRequest::Upload(core::mem::take(&mut payloads).into()).encode());
         }
@@ -232,6 +243,8 @@ fn decode_prefix(r: &mut FixedReader<'_>) -> Result<Prefix, DecodeError> {
     let mut first = TreeKey([0; 32]);
     let length = usize::from(bits.div_ceil(8));
     first.0[..length].copy_from_slice(r.bytes(length)?);
+
+    // `Prefix::new` clears the padding, so it changes the key if a padding bit was set.
     let prefix = Prefix::new(&first, bits);
     if *prefix.first() == first {
         Ok(prefix)
@@ -244,7 +257,8 @@ fn decode_prefix(r: &mut FixedReader<'_>) -> Result<Prefix, DecodeError> {
 /// valid length (T-8).
 fn decode_cells(r: FixedReader<'_>) -> Result<Vec<u64>, DecodeError> {
     let (cells, rest) = r.rest().as_chunks();
-    if !rest.is_empty() || (!cells.is_empty() && SketchShape::with_cells(cells.len()).is_none()) {
+    let is_valid_count = cells.is_empty() || SketchShape::with_cells(cells.len()).is_some();
+    if !rest.is_empty() || !is_valid_count {
         return Err(DecodeError);
     }
     Ok(cells.iter().map(|cell| u64::from_be_bytes(*cell)).collect())

@@ -1,5 +1,9 @@
 //! The initiator of a Merkle-tree sync session, which decides which subtrees to request from the
 //! responder and how (D-8 to D-15).
+//!
+//! A session consists of *rounds*. Each starts by comparing the whole trees, and ends when all
+//! subtrees that this leads to are reconciled. A subtree is requested either with a *sketch*, from
+//! which the responder finds the differences, or as a *list* of all its entries.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -151,6 +155,9 @@ impl Initiator {
         out: &mut Vec<Bytes>,
     ) {
         self.request_root(store, diff_estimate, out);
+
+        // If no single sketch can decode that many differences, the first request will fail.
+        // Requesting the subtrees without waiting for that saves a round trip.
         if SketchShape::for_differences(diff_estimate).is_none() {
             let local_count = store.tree().len() as u32;
             self.tasks.push(SubtreeTask::new(
@@ -179,18 +186,25 @@ impl Initiator {
         response: &[u8],
         out: &mut Vec<Bytes>,
     ) -> Result<SyncProgress, DecodeError> {
+        // The caller has merged the entries of the previous response by now.
         self.unmerged.clear();
+
         let (tag, response) = SyncResponse::decode(response)?;
         let Some(request) = self.outstanding.get(&tag).copied() else {
             // D-8: the response belongs to a session that has ended.
             trace!(?tag, "dropping sync response that matches no request");
             return Ok(self.progress(Vec::new()));
         };
+
         let mut received = self.process_response(store, request, response, out)?;
         self.complete_request(&tag);
+
+        // The caller merges these entries only after this call. The next requests must include them
+        // already, or the responder would send them again.
         self.unmerged
             .extend(received.iter().map(|received| received.entry));
         received.extend(self.advance(store, out));
+
         self.done += received.len() as u64;
         self.done_bytes += received
             .iter()
@@ -212,11 +226,12 @@ impl Initiator {
     /// Returns the number of entries to request in one list. It is chosen so that entries of the
     /// average length so far fill about three quarters of a response.
     fn list_capacity(&self) -> u32 {
-        let capacity =
-            (MAX_SYNC_MESSAGE_LEN as u64 * 3 / 4 * self.done).checked_div(self.done_bytes);
-        capacity.map_or(MAX_LIST_LEN, |capacity| {
-            capacity.clamp(2, MAX_LIST_LEN.into()) as u32
-        })
+        let target_len = MAX_SYNC_MESSAGE_LEN as u64 * 3 / 4;
+        match (target_len * self.done).checked_div(self.done_bytes) {
+            Some(capacity) => capacity.clamp(2, MAX_LIST_LEN.into()) as u32,
+            // No entry has arrived yet, so their length is unknown.
+            None => MAX_LIST_LEN,
+        }
     }
 
     fn progress(&mut self, received: Vec<ReceivedEntry>) -> SyncProgress {
@@ -255,17 +270,21 @@ impl Initiator {
         if self.outcome.is_some() || !self.outstanding.is_empty() {
             return Vec::new();
         }
+
+        // The round is over. Changes that failed verification one subtree at a time may add up to
+        // the responder's whole tree by now.
         let received = self.verify_staged(store, out);
         self.unmerged
             .extend(received.iter().map(|received| received.entry));
+
         let hash = self.local_hash(store, &Prefix::ALL);
-        // D-13: only equal hashes of the whole trees prove convergence.
+        let is_stuck = self.previous_round == Some((self.remote_hash, hash));
         if self.staged.is_empty() && self.remote_hash == Some(hash) {
+            // D-13: only equal hashes of the whole trees prove convergence.
             self.finish(SyncOutcome::Converged);
-        } else if self.previous_round == Some((self.remote_hash, hash)) || self.rounds == MAX_ROUNDS
-        {
-            // A whole round changed nothing, so one side rejects entries; or the responder keeps
-            // changing.
+        } else if is_stuck || self.rounds == MAX_ROUNDS {
+            // If a whole round has changed neither tree, one side rejects entries. If the rounds
+            // are used up, the trees change faster than the session can follow.
             self.finish(SyncOutcome::Diverged);
         } else {
             // D-12: compare the whole tree again to confirm the uploads.
@@ -370,9 +389,11 @@ impl Initiator {
     ) {
         let local_count = self.local_hash(store, &task.prefix).count();
         let larger_count = task.remote_count.max(local_count);
+
+        // A collision has hidden entries from an earlier sketch of this subtree. A list has no
+        // collisions. If it would be too long, send a single cell for each of the 32 subtrees five
+        // levels down, where the entries probably no longer collide.
         if task.sketch_unreliable {
-            // Collisions hid entries from the sketch. Try single cells of smaller subtrees, or a
-            // list.
             if larger_count > MAX_LIST_LEN {
                 self.split(&task, 5, 1);
             } else {
@@ -380,8 +401,9 @@ impl Initiator {
             }
             return;
         }
+
+        // If the local subtree is empty, every entry differs, so a sketch could save nothing.
         if local_count == 0 {
-            // Every entry of the subtree differs, so a sketch could save nothing.
             if task.remote_count <= self.list_capacity() {
                 self.send_request(store, task, None, out);
             } else {
@@ -389,39 +411,53 @@ impl Initiator {
             }
             return;
         }
+
         // T-5: all keys in a subtree of depth 32 or more have the same fingerprint, so it has no
         // sketch.
-        let shape =
-            SketchShape::for_differences(task.diff_estimate).filter(|_| task.prefix.bits() < 32);
-        let cells = shape.map_or(MAX_CELLS, SketchShape::cells);
-        // Until the responder has stated its hash, assume that the differences are split between
-        // both sides.
+        let can_sketch = task.prefix.bits() < 32;
+        let shape = if can_sketch {
+            SketchShape::for_differences(task.diff_estimate)
+        } else {
+            None
+        };
+
+        let list_fits = larger_count <= MAX_LIST_LEN;
+        if list_fits && (!can_sketch || self.is_list_cheaper(&task, local_count, shape)) {
+            self.send_request(store, task, None, out);
+        } else if shape.is_some() {
+            self.send_request(store, task, shape, out);
+        } else {
+            // Expect half of the differences in each child. They do not split evenly, so allow one
+            // standard deviation more.
+            let child_estimate = task.diff_estimate / 2 + task.diff_estimate.isqrt() / 2 + 1;
+            self.split(&task, 1, child_estimate);
+        }
+    }
+
+    /// Returns `true` if a list of the subtree probably takes no more bytes than a sketch of this
+    /// `shape`, or than the longest sketch if that is `None`.
+    ///
+    /// Both transfer the differing entries. A list adds the entries that both sides have, and a
+    /// sketch adds its cells.
+    fn is_list_cheaper(
+        &self,
+        task: &SubtreeTask,
+        local_count: u32,
+        shape: Option<SketchShape>,
+    ) -> bool {
         let remote_only = if self.remote_hash.is_some() {
             task.diff_estimate
         } else {
+            // Until the responder has stated its hash, assume that the differences are split
+            // between both sides, in the proportion that explains the gap between the counts.
             task.diff_estimate
                 .saturating_add(task.remote_count)
                 .saturating_sub(local_count)
                 / 2
         };
-        // A list also transfers the common entries, so it pays off only if they are smaller than
-        // the sketch.
-        let list_is_cheaper = || {
-            let common = task.remote_count.saturating_sub(remote_only) as usize;
-            common * TreeEntry::LEN <= cells * 8 || task.prefix.bits() >= 32
-        };
-        if larger_count <= MAX_LIST_LEN && list_is_cheaper() {
-            self.send_request(store, task, None, out);
-        } else if shape.is_some() {
-            self.send_request(store, task, shape, out);
-        } else {
-            // Allow one standard deviation, because the differences do not split evenly.
-            self.split(
-                &task,
-                1,
-                task.diff_estimate / 2 + task.diff_estimate.isqrt() / 2 + 1,
-            );
-        }
+        let common = task.remote_count.saturating_sub(remote_only) as usize;
+        let cells = shape.map_or(MAX_CELLS, SketchShape::cells);
+        common * TreeEntry::LEN <= cells * size_of::<u64>()
     }
 
     /// Returns `true` if the sync session has requests to send or responses to await, apart from
@@ -444,6 +480,8 @@ impl Initiator {
             self.finish(SyncOutcome::Aborted);
             return;
         }
+
+        // `tasks` is a stack, so the first subtree goes on last.
         let children = descendants(&task.prefix, bits)
             .map(|prefix| SubtreeTask::new(prefix, (task.remote_count >> bits) + 1, diff_estimate));
         self.tasks
@@ -464,14 +502,22 @@ impl Initiator {
             return;
         }
         self.requests_sent += 1;
-        let (prefix, local_hash) = (task.prefix, self.local_hash(store, &task.prefix));
-        let cells = shape.map_or_else(Vec::new, |shape| self.local_cells(store, &prefix, shape));
+
+        let prefix = task.prefix;
+        let local_hash = self.local_hash(store, &prefix);
+        let cells = match shape {
+            Some(shape) => self.local_cells(store, &prefix, shape),
+            None => Vec::new(),
+        };
         let request = SyncRequest::Compare {
             prefix,
             count: local_hash.count(),
             cells,
         }
         .encode();
+
+        // Responses are matched by tag, so this request replaces an outstanding one with the same
+        // tag. That one's expected entries must leave `entries_in_flight` with it.
         let tag = RequestTag::of(&request);
         self.complete_request(&tag);
         self.outstanding.insert(
@@ -499,9 +545,8 @@ fn key_and_entry(change: &TreeChange) -> (TreeKey, Option<&TreeEntry>) {
 /// Converts an unverified difference from the sync responder into the change that makes the local
 /// Merkle tree match the responder's.
 pub(super) fn staged_change((key, remote): (&TreeKey, &Option<ReceivedEntry>)) -> TreeChange {
-    remote
-        .as_ref()
-        .map_or(TreeChange::Remove(*key), |received| {
-            TreeChange::Put(received.entry)
-        })
+    match remote {
+        Some(received) => TreeChange::Put(received.entry),
+        None => TreeChange::Remove(*key),
+    }
 }

@@ -49,7 +49,8 @@ impl SyncInitiator {
     /// saves one round trip. A bad one costs bandwidth but does not affect correctness.
     #[must_use]
     pub fn new(store: &mut impl SyncStore, diff_estimate: u32) -> Self {
-        let (mut initiator, mut requests) = (Initiator::default(), Vec::new());
+        let mut initiator = Initiator::default();
+        let mut requests = Vec::new();
         initiator.start(store, diff_estimate, &mut requests);
         Self {
             initiator: Some(initiator),
@@ -95,13 +96,15 @@ impl SyncInitiator {
 
         let end = match result {
             Ok(progress) => {
-                // It precedes the requests, so that a host can pass a response as soon as it has one.
+                // The merge goes ahead of all queued requests. Otherwise the response to one of
+                // them could arrive before the host has polled the merge, and would be refused.
                 if !progress.received.is_empty() {
                     self.actions
                         .push_front(SyncAction::Merge(progress.received));
                 }
                 match progress.outcome {
-                    // The algorithm stops once nothing is left to transfer, but the trees differ.
+                    // The algorithm reports convergence once nothing is left to transfer. If the
+                    // store has withheld an upload, the trees differ nevertheless.
                     Some(SyncOutcome::Converged) if has_skipped_upload => {
                         Some(Ok(SyncOutcome::Diverged))
                     }
@@ -110,6 +113,7 @@ impl SyncInitiator {
             }
             Err(error) => Some(Err(error)),
         };
+
         self.actions
             .extend(requests.into_iter().map(SyncAction::Send));
         if let Some(result) = end {
@@ -121,7 +125,9 @@ impl SyncInitiator {
 
     /// Returns the next action, or [`Output::Idle`] without a deadline if there is none.
     pub fn poll(&mut self) -> Output<SyncAction> {
-        let action = self.actions.pop_front();
-        action.map_or(Output::Idle { wake_at: None }, Output::Do)
+        match self.actions.pop_front() {
+            Some(action) => Output::Do(action),
+            None => Output::Idle { wake_at: None },
+        }
     }
 }

@@ -121,11 +121,14 @@ pub(super) fn request_kind(request: &[u8]) -> Result<RequestKind, DecodeError> {
 fn descendants(prefix: &Prefix, bits: u32) -> impl Iterator<Item = Prefix> + use<> {
     let prefix = *prefix;
     (0..1_u32 << bits).map(move |index| {
-        (0..bits).rev().fold(prefix, |prefix, bit| {
-            prefix
-                .children()
-                .map_or(prefix, |children| children[(index >> bit & 1) as usize])
-        })
+        // The bits of `index` are the path from `prefix`, with the most significant one first.
+        let mut descendant = prefix;
+        for bit in (0..bits).rev() {
+            if let Some(children) = descendant.children() {
+                descendant = children[(index >> bit & 1) as usize];
+            }
+        }
+        descendant
     })
 }
 
@@ -133,6 +136,7 @@ fn descendants(prefix: &Prefix, bits: u32) -> impl Iterator<Item = Prefix> + use
 /// 4-bit checksum for each of 512 subtrees.
 type DiffEstimator = [u8; 256];
 
+/// Packs bits 20 to 23 of each cell into the form that is sent, with two cells in a byte.
 fn diff_estimator(estimator_cells: &EstimatorCells) -> DiffEstimator {
     core::array::from_fn(|index| {
         let high = (estimator_cells[2 * index] >> 20) & 0x0f;

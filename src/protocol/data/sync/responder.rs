@@ -8,7 +8,9 @@ use super::checked::CheckedStore;
 use super::encoding::{RequestTag, SyncRequest, SyncResponse, decode_entries, encode_entries};
 use super::{MAX_SYNC_MESSAGE_LEN, MAX_SYNC_PAYLOAD_LEN, ReceivedEntry, SyncStore, diff_estimator};
 use crate::convention::UsageError;
-use crate::protocol::data::tree::{Prefix, SketchShape, SubtreeHash, TreeEntry};
+use crate::protocol::data::tree::{
+    KeyFingerprint, Prefix, SketchShape, SubtreeHash, Tree, TreeEntry,
+};
 use crate::wire::DecodeError;
 
 /// Maximum number of entries over which the sync responder computes an IBLT sketch for one request
@@ -51,33 +53,47 @@ pub fn respond(store: &mut impl SyncStore, request: &[u8]) -> Result<SyncReply, 
 }
 
 fn reply_to(store: &mut impl SyncStore, request: &[u8]) -> Result<SyncReply, DecodeError> {
-    let (prefix, remote_count, cells) = match SyncRequest::decode(request)? {
-        SyncRequest::Upload(entries) => {
-            return decode_entries(store, &entries).map(SyncReply::Merge);
-        }
+    match SyncRequest::decode(request)? {
+        SyncRequest::Upload(entries) => decode_entries(store, &entries).map(SyncReply::Merge),
         SyncRequest::Compare {
             prefix,
             count,
             cells,
-        } => (prefix, count, cells),
-    };
-    let hash = store.tree().subtree_hash(&prefix);
+        } => {
+            let response = compare(store, &prefix, count, &cells);
+            Ok(SyncReply::Send(response.encode(RequestTag::of(request))))
+        }
+    }
+}
+
+/// Responds to a request to compare a subtree, in which the initiator has `remote_count` entries.
+/// `cells` is the initiator's sketch of it, or is empty in a request for all entries.
+fn compare(
+    store: &mut impl SyncStore,
+    prefix: &Prefix,
+    remote_count: u32,
+    cells: &[u64],
+) -> SyncResponse {
+    let hash = store.tree().subtree_hash(prefix);
+    if let Some(response) = difference(store, prefix, hash, cells) {
+        return response;
+    }
+
+    // The request has failed, and the initiator needs a hint for the size of its next one. The
+    // estimator is a better hint than the entry count, but takes 256 bytes and describes only the
+    // whole tree. It is sent after a sketch whose failure the counts do not explain (D-5, D-6).
     let count = hash.count();
-    // D-5, D-6: an estimator is sent only for a sketch of the whole tree, and only if the entry
-    // counts do not explain the failure.
-    let count_suffices = cells.is_empty()
-        || (cells.len() == 1 && SMALL_COUNT_GAP.contains(&count.abs_diff(remote_count)));
-    let response = if let Some(response) = difference(store, &prefix, hash, &cells) {
-        response
-    } else if prefix != Prefix::ALL || count_suffices {
+    let is_list = cells.is_empty();
+    let counts_explain_failure =
+        cells.len() == 1 && SMALL_COUNT_GAP.contains(&count.abs_diff(remote_count));
+    if *prefix != Prefix::ALL || is_list || counts_explain_failure {
         SyncResponse::TooManyDifferences { count }
     } else {
         SyncResponse::Estimate {
             hash,
             estimator: diff_estimator(store.tree().estimator_cells()),
         }
-    };
-    Ok(SyncReply::Send(response.encode(RequestTag::of(request))))
+    }
 }
 
 /// Builds the sync response for a Merkle subtree. It lists the differences decoded from the
@@ -90,26 +106,24 @@ fn difference(
     hash: SubtreeHash,
     cells: &[u64],
 ) -> Option<SyncResponse> {
-    let (mut absent, mut entries) = (Vec::new(), Vec::new());
     let tree = store.tree();
+    let mut absent = Vec::new();
+    let mut entries = Vec::new();
     if cells.is_empty() {
+        // Refuse a list that is too long before visiting its entries, which could be millions.
         if hash.count() as usize > MAX_SYNC_MESSAGE_LEN / TreeEntry::LEN {
             return None;
         }
         entries.extend(tree.iter_prefix(prefix));
     } else {
+        // D-7: a sketch that is not cached is computed from every entry of the subtree.
         if !tree.has_cached_sketch(prefix) && hash.count() > MAX_UNCACHED_SKETCH_ENTRIES {
             return None;
         }
-        let codec = tree.sketch_codec(prefix);
-        let shape = SketchShape::with_cells(cells.len())?;
-        let local = tree.sketch_cells(prefix, shape);
-        let difference = local
-            .iter()
-            .zip(cells)
-            .map(|(local, remote)| local.wrapping_sub(*remote))
-            .collect();
-        for fingerprint in codec.decode(prefix, shape, difference)? {
+
+        // Send the entries with each differing fingerprint. If there are none, only the initiator
+        // has such an entry, and is told that it is absent here.
+        for fingerprint in differing_fingerprints(tree, prefix, cells)? {
             let before = entries.len();
             entries.extend(tree.iter_prefix(&fingerprint.prefix()));
             if entries.len() == before {
@@ -117,6 +131,7 @@ fn difference(
             }
         }
     }
+
     // D-6: the fingerprints share the room with the payloads.
     let max_len = MAX_SYNC_PAYLOAD_LEN - absent.len() * 4;
     Some(SyncResponse::Difference {
@@ -124,4 +139,22 @@ fn difference(
         absent,
         entries: encode_entries(store, &entries, max_len)?,
     })
+}
+
+/// Subtracts the initiator's sketch `cells` from the local sketch of the subtree, which cancels the
+/// common entries, and decodes the rest. Returns `None` if the sketch is too short.
+fn differing_fingerprints(
+    tree: &Tree,
+    prefix: &Prefix,
+    cells: &[u64],
+) -> Option<Vec<KeyFingerprint>> {
+    let codec = tree.sketch_codec(prefix);
+    let shape = SketchShape::with_cells(cells.len())?;
+    let local = tree.sketch_cells(prefix, shape);
+    let difference = local
+        .iter()
+        .zip(cells)
+        .map(|(local, remote)| local.wrapping_sub(*remote))
+        .collect();
+    codec.decode(prefix, shape, difference)
 }

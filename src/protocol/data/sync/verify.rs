@@ -13,13 +13,16 @@ use super::initiator::{
 use super::{DiffEstimator, ReceivedEntry, SyncStore};
 use crate::protocol::data::TreeKey;
 use crate::protocol::data::tree::{
-    KeyFingerprint, Prefix, SketchShape, SubtreeHash, TreeChange, TreeEntry,
+    KeyFingerprint, Prefix, SketchShape, SubtreeHash, Tree, TreeChange, TreeEntry,
 };
 use crate::wire::DecodeError;
 
 /// Maximum number of received entries that a sync session buffers until a Merkle hash verifies them
 /// (D-15).
 const MAX_STAGED: usize = 8_192;
+
+/// The responder's entry for each key at which it claims to differ, or `None` if it has no entry.
+type RemoteEntries = BTreeMap<TreeKey, Option<ReceivedEntry>>;
 
 /// A decoded sync response that describes the responder's Merkle subtree as changes to the local
 /// one.
@@ -39,33 +42,34 @@ impl Initiator {
     pub(super) fn process_response(
         &mut self,
         store: &mut impl SyncStore,
-        OutstandingRequest {
-            task,
-            shape,
-            local_hash,
-        }: OutstandingRequest,
+        request: OutstandingRequest,
         response: SyncResponse,
         out: &mut Vec<Bytes>,
     ) -> Result<Vec<ReceivedEntry>, DecodeError> {
+        let OutstandingRequest {
+            task,
+            shape,
+            local_hash,
+        } = request;
         let is_root = task.prefix == Prefix::ALL;
+
         match response {
             SyncResponse::TooManyDifferences { count } => {
-                self.retry_with_larger_estimate(task, shape, [count, local_hash.count()])
+                self.retry_with_larger_estimate(task, shape, count, local_hash.count());
+                Ok(Vec::new())
             }
             SyncResponse::Estimate { hash, estimator } if is_root => {
                 self.remote_hash = Some(hash);
                 let diff_estimate = estimate_differences(&self.local_estimator(store), &estimator);
-                self.retry_with_larger_estimate(
-                    SubtreeTask {
-                        diff_estimate,
-                        ..task
-                    },
-                    shape,
-                    [hash.count(), local_hash.count()],
-                );
+                let task = SubtreeTask {
+                    diff_estimate,
+                    ..task
+                };
+                self.retry_with_larger_estimate(task, shape, hash.count(), local_hash.count());
+                Ok(Vec::new())
             }
             // D-9: an estimator is valid only for the whole tree.
-            SyncResponse::Estimate { .. } => return Err(DecodeError),
+            SyncResponse::Estimate { .. } => Err(DecodeError),
             SyncResponse::Difference {
                 hash,
                 absent,
@@ -80,57 +84,87 @@ impl Initiator {
                     entries,
                 };
                 delta.validate()?;
-                if is_root {
-                    self.remote_hash = Some(hash);
-                }
-                let has_changed = self.local_hash(store, &delta.prefix) != local_hash;
-                let before = out.len();
-                if let Some(received) = self.verify_delta(store, &delta, out) {
-                    if is_root && received.is_empty() && out.len() == before {
-                        self.finish(SyncOutcome::Converged);
-                    }
-                    return Ok(received);
-                }
-                self.handle_hash_mismatch(&delta, has_changed);
+                Ok(self.process_delta(store, &delta, local_hash, out))
             }
         }
-        Ok(Vec::new())
+    }
+
+    /// Processes the differences that the responder has found in a subtree, and returns the entries
+    /// to merge. `hash_at_request` is the hash that the local subtree had when it was requested.
+    fn process_delta(
+        &mut self,
+        store: &mut impl SyncStore,
+        delta: &SubtreeDelta,
+        hash_at_request: SubtreeHash,
+        out: &mut Vec<Bytes>,
+    ) -> Vec<ReceivedEntry> {
+        let is_root = delta.prefix == Prefix::ALL;
+        if is_root {
+            self.remote_hash = Some(delta.hash);
+        }
+
+        // This must precede the verification, whose staged changes count towards the local hash.
+        let has_changed = self.local_hash(store, &delta.prefix) != hash_at_request;
+        let requests_before = out.len();
+        let Some(received) = self.verify_delta(store, delta, out) else {
+            self.handle_hash_mismatch(delta, has_changed);
+            return Vec::new();
+        };
+
+        // The hash of the whole tree is verified, and there is nothing to transfer either way.
+        let has_uploads = out.len() != requests_before;
+        if is_root && received.is_empty() && !has_uploads {
+            self.finish(SyncOutcome::Converged);
+        }
+        received
     }
 
     /// Schedules a Merkle subtree to be requested again, because it has more differences than the
     /// last request could resolve.
+    ///
+    /// `shape` is that request's sketch, or `None` if it asked for a list. The counts are the
+    /// numbers of entries that the two sides have in the subtree.
     fn retry_with_larger_estimate(
         &mut self,
         task: SubtreeTask,
         shape: Option<SketchShape>,
-        [remote_count, local_count]: [u32; 2],
+        remote_count: u32,
+        local_count: u32,
     ) {
         // If a large difference was expected from the start, the subtrees have already been
         // requested.
         if task.prefix == Prefix::ALL && self.has_other_requests() {
             return;
         }
-        // If the local subtree is empty, the count tells all. Long entries can overflow a short
-        // list.
-        if shape.is_none() && local_count == 0 && remote_count <= MAX_LIST_LEN {
-            return self.halve(&SubtreeTask {
+
+        // Even a short list overflows a response if its entries are long. A sketch cannot help if
+        // the local subtree is empty, because every entry differs. Ask for two shorter lists.
+        let was_list = shape.is_none();
+        if was_list && local_count == 0 && remote_count <= MAX_LIST_LEN {
+            self.halve(&SubtreeTask {
                 remote_count,
                 ..task
             });
+            return;
         }
-        // Treat a list that was too long like the longest sketch, so that the subtree is split.
-        let capacity = shape.unwrap_or(SketchShape::LONGEST).capacity();
+
+        // At least as many entries differ as the gap between the counts. If that is 80 % of the
+        // estimate or more, it is the better estimate. Otherwise add a margin to the estimate.
         let count_gap = remote_count.abs_diff(local_count);
-        // If the gap between the counts is at least 80 % of the estimate, it is the better
-        // estimate.
         let gap_explains_estimate = task.diff_estimate - task.diff_estimate / 5 <= count_gap;
         let likely = if gap_explains_estimate {
             count_gap
         } else {
             task.diff_estimate + task.diff_estimate / 16
         };
+
+        // The next request must resolve at least 1.5 times as many differences as the failed one.
+        // A list that was too long counts as the longest sketch, so that the subtree is split.
+        let capacity = shape.unwrap_or(SketchShape::LONGEST).capacity();
         let diff_estimate = likely.max(capacity + capacity / 2 + 1);
-        let remote_count = if shape.is_none() {
+
+        // Overstate the count after a list has failed, so that it is not requested again.
+        let remote_count = if was_list {
             remote_count.max(MAX_LIST_LEN + 1)
         } else {
             remote_count
@@ -149,9 +183,14 @@ impl Initiator {
         store: &mut impl SyncStore,
         out: &mut Vec<Bytes>,
     ) -> Vec<ReceivedEntry> {
-        let Some(hash) = self.remote_hash.filter(|_| !self.staged.is_empty()) else {
+        if self.staged.is_empty() {
+            return Vec::new();
+        }
+        let Some(hash) = self.remote_hash else {
             return Vec::new();
         };
+
+        // A delta applies on top of the staged changes, so an empty one verifies just those.
         let empty_delta = SubtreeDelta {
             prefix: Prefix::ALL,
             hash,
@@ -175,22 +214,47 @@ impl Initiator {
         delta: &SubtreeDelta,
         out: &mut Vec<Bytes>,
     ) -> Option<Vec<ReceivedEntry>> {
-        let prefix = delta.prefix;
-        let tree = store.tree();
-        let staged = self
-            .staged
-            .range(*prefix.first()..)
-            .take_while(|(key, _)| prefix.contains(key));
-        // The responder's entry, or `None`, for each key at which it claims to differ.
-        let mut remote: BTreeMap<TreeKey, Option<ReceivedEntry>> = staged
-            .map(|(key, received)| (*key, received.clone()))
-            .collect();
-        if delta.is_list {
-            remote = tree
-                .iter_prefix(&prefix)
-                .map(|entry| (entry.key, None))
-                .collect();
+        let remote = self.remote_entries(store.tree(), delta);
+        let hash = self.hash_after_delta(store, delta, &remote);
+
+        // `remote` includes or supersedes whatever was staged for this subtree.
+        self.staged.retain(|key, _| !delta.prefix.contains(key));
+
+        // A sketch can miss an entry, and the rest of the delta is then still right. Stage it if
+        // there is room, so that the next request finds only what is missing (D-11).
+        if hash != Some(delta.hash) {
+            if self.staged.len() + remote.len() <= MAX_STAGED {
+                self.staged.extend(remote);
+            }
+            return None;
         }
+
+        let (received, mut to_upload) = split_by_direction(store.tree(), remote);
+        to_upload.retain(|entry| store.should_upload(entry));
+        encoding::upload(store, &to_upload, out);
+        Some(received)
+    }
+
+    /// Reconstructs how the responder's subtree differs from that of the local `tree`, according to
+    /// `delta` and the staged changes. The result is not verified.
+    fn remote_entries(&self, tree: &Tree, delta: &SubtreeDelta) -> RemoteEntries {
+        let prefix = delta.prefix;
+        let mut remote: RemoteEntries = if delta.is_list {
+            // A list is complete, so the responder lacks each local entry that it does not name.
+            tree.iter_prefix(&prefix)
+                .map(|entry| (entry.key, None))
+                .collect()
+        } else {
+            // The request's sketch included the staged changes, so the delta builds on them.
+            self.staged
+                .range(*prefix.first()..)
+                .take_while(|(key, _)| prefix.contains(key))
+                .map(|(key, received)| (*key, received.clone()))
+                .collect()
+        };
+
+        // The responder has no entry with an absent fingerprint. That applies to every key which
+        // starts with it, whether the key is staged or in the tree.
         for fingerprint in &delta.absent {
             let fingerprint_prefix = fingerprint.prefix();
             let staged = remote
@@ -204,50 +268,37 @@ impl Initiator {
                     .map(|entry| (entry.key, None)),
             );
         }
-        remote.extend(
-            delta
-                .entries
-                .iter()
-                .map(|received| (received.entry.key, Some(received.clone()))),
-        );
-        let hash = if delta.is_list {
+
+        for received in &delta.entries {
+            remote.insert(received.entry.key, Some(received.clone()));
+        }
+        remote
+    }
+
+    /// Computes the hash that the responder's subtree has if `delta` is true and complete (D-10).
+    /// `remote` is the result of [`remote_entries`](Self::remote_entries) for `delta`.
+    ///
+    /// Returns `None` for a list that is unsorted or has keys outside the subtree.
+    fn hash_after_delta(
+        &self,
+        store: &mut impl SyncStore,
+        delta: &SubtreeDelta,
+        remote: &RemoteEntries,
+    ) -> Option<SubtreeHash> {
+        if delta.is_list {
             let entries: Vec<TreeEntry> = delta
                 .entries
                 .iter()
                 .map(|received| received.entry)
                 .collect();
-            SubtreeHash::from_entries(&entries, &prefix)
-        } else {
-            let changes: Vec<TreeChange> = self
-                .unmerged_changes(&prefix)
-                .chain(remote.iter().map(staged_change))
-                .collect();
-            Some(store.tree().subtree_hash_after(&prefix, &changes))
-        };
-        self.staged.retain(|key, _| !prefix.contains(key));
-        if hash != Some(delta.hash) {
-            if self.staged.len() + remote.len() <= MAX_STAGED {
-                self.staged.extend(remote);
-            }
-            return None;
+            return SubtreeHash::from_entries(&entries, &delta.prefix);
         }
-        let (mut received, mut to_upload) = (Vec::new(), Vec::new());
-        let order = |entry: &TreeEntry| (entry.version, entry.hash);
-        let tree = store.tree();
-        for (key, remote) in remote {
-            match (tree.get(&key), remote) {
-                (Some(local), Some(remote)) if order(&local) == order(&remote.entry) => {}
-                (Some(local), Some(remote)) if order(&local) < order(&remote.entry) => {
-                    received.push(remote)
-                }
-                (Some(local), _) => to_upload.push(local),
-                (None, Some(remote)) => received.push(remote),
-                (None, None) => {}
-            }
-        }
-        to_upload.retain(|entry| store.should_upload(entry));
-        encoding::upload(store, &to_upload, out);
-        Some(received)
+
+        let changes: Vec<TreeChange> = self
+            .unmerged_changes(&delta.prefix)
+            .chain(remote.iter().map(staged_change))
+            .collect();
+        Some(store.tree().subtree_hash_after(&delta.prefix, &changes))
     }
 
     /// Decides how the sync session continues after the responder's changes to a subtree did not
@@ -259,14 +310,14 @@ impl Initiator {
             // itself.
             self.finish(SyncOutcome::Aborted);
         } else if has_changed {
-            // The local subtree changed after the request, so retry it. The whole tree is compared
-            // again anyway.
+            // The local subtree has changed since the request, so the delta no longer fits it.
+            // Retry, unless it is the whole tree, which the next round compares anyway.
             if task.prefix != Prefix::ALL {
                 self.tasks.push(task);
             }
         } else {
-            // Two entries share their cells, or two versions have the same weight. Descend into
-            // smaller subtrees.
+            // The sketch has missed a difference, because two entries share their cells or two
+            // versions have the same weight. The same sketch would miss it again.
             self.tasks.push(SubtreeTask {
                 sketch_unreliable: true,
                 ..task
@@ -275,12 +326,35 @@ impl Initiator {
     }
 }
 
+/// Decides which side has the newer entry for each key of `remote` (D-12). Returns the responder's
+/// entries that the local `tree` needs, and the local entries that the responder needs.
+fn split_by_direction(tree: &Tree, remote: RemoteEntries) -> (Vec<ReceivedEntry>, Vec<TreeEntry>) {
+    // T-1: the greater version wins, and then the greater hash.
+    let order = |entry: &TreeEntry| (entry.version, entry.hash);
+
+    let mut to_merge = Vec::new();
+    let mut to_upload = Vec::new();
+    for (key, remote) in remote {
+        match (tree.get(&key), remote) {
+            (Some(local), Some(remote)) if order(&local) == order(&remote.entry) => {}
+            (Some(local), Some(remote)) if order(&local) < order(&remote.entry) => {
+                to_merge.push(remote)
+            }
+            (Some(local), _) => to_upload.push(local),
+            (None, Some(remote)) => to_merge.push(remote),
+            (None, None) => {}
+        }
+    }
+    (to_merge, to_upload)
+}
+
 /// Estimates the number of entries in which two Merkle trees differ, from their set-difference
 /// estimators.
 ///
 /// The result is the expected number of uniformly random keys needed to hit as many of the 512
 /// cells as differ (the coupon collector's sum).
 fn estimate_differences(local: &DiffEstimator, remote: &DiffEstimator) -> u32 {
+    // Each byte holds two cells of four bits.
     let xor = local
         .iter()
         .zip(remote)
@@ -288,9 +362,12 @@ fn estimate_differences(local: &DiffEstimator, remote: &DiffEstimator) -> u32 {
     let differing_cells = xor
         .map(|bits| u32::from(bits & 0xf0 > 0) + u32::from(bits & 0x0f > 0))
         .sum::<u32>();
+
     // Correct for the 1 in 16 differing cells whose four bits are equal by chance.
     let occupied = (differing_cells * 16 / 15).min(511);
-    // Sum in fixed point with 8 fractional bits.
+
+    // With `filled` cells hit, it takes 512 / (512 - filled) keys on average to hit another. Sum
+    // that in fixed point with 8 fractional bits.
     let estimate: u32 = (0..occupied)
         .map(|filled| (512 << 8) / (512 - filled))
         .sum();
@@ -302,15 +379,18 @@ impl SubtreeDelta {
     /// requested subtree, and that a full listing marks no keys as absent (D-9).
     fn validate(&self) -> Result<(), DecodeError> {
         let is_sorted = self.entries.is_sorted_by(|a, b| a.entry.key < b.entry.key);
-        let in_subtree = self
+        let in_subtree = |key: &TreeKey| self.prefix.contains(key);
+        let keys_in_subtree = self
             .entries
             .iter()
-            .all(|received| self.prefix.contains(&received.entry.key))
+            .all(|received| in_subtree(&received.entry.key))
             && self
                 .absent
                 .iter()
-                .all(|fingerprint| self.prefix.contains(fingerprint.prefix().first()));
-        if is_sorted && in_subtree && (!self.is_list || self.absent.is_empty()) {
+                .all(|fingerprint| in_subtree(fingerprint.prefix().first()));
+        let is_list_with_absent = self.is_list && !self.absent.is_empty();
+
+        if is_sorted && keys_in_subtree && !is_list_with_absent {
             Ok(())
         } else {
             Err(DecodeError)
