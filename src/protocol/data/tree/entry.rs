@@ -115,9 +115,10 @@ impl Prefix {
         let bits = bits.min(256);
         let mut first = *key;
         for (offset, byte) in (0..).step_by(8).zip(&mut first.0) {
-            *byte &= !0xff_u8
-                .checked_shr(u32::from(bits.saturating_sub(offset)))
-                .unwrap_or(0);
+            // Clear the bits after the prefix. A shift by 8 or more means that the byte has none.
+            let prefix_bits = u32::from(bits.saturating_sub(offset));
+            let padding = 0xff_u8.checked_shr(prefix_bits).unwrap_or(0);
+            *byte &= !padding;
         }
         Self { first, bits }
     }

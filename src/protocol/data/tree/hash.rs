@@ -46,6 +46,7 @@ impl SubtreeHash {
     #[must_use]
     pub(crate) fn from_entries(entries: &[TreeEntry], prefix: &Prefix) -> Option<Self> {
         let sorted = entries.is_sorted_by(|a, b| a.key < b.key);
+        // Sorted keys all start with the prefix if the first and the last do.
         let in_subtree = [entries.first(), entries.last()]
             .into_iter()
             .flatten()
@@ -59,8 +60,9 @@ impl SubtreeHash {
         if entries.len() <= MAX_BUCKET_LEN {
             return Self::from_bucket(entries);
         }
-        let (left, right) =
-            entries.split_at(entries.partition_point(|entry| !key_bit(&entry.key, depth)));
+
+        let split = entries.partition_point(|entry| !key_bit(&entry.key, depth));
+        let (left, right) = entries.split_at(split);
         Self::from_children(
             &Self::from_sorted(left, depth + 1),
             &Self::from_sorted(right, depth + 1),
@@ -87,6 +89,8 @@ impl SubtreeHash {
     /// Computes the hash of a Merkle leaf bucket of at most [`MAX_BUCKET_LEN`] entries in key
     /// order.
     pub(super) fn from_bucket<'a>(entries: impl IntoIterator<Item = &'a TreeEntry>) -> Self {
+        // Write the entries after the 16-byte tag, into a buffer that is large enough for a full
+        // bucket. The padding has to wait until their number is known.
         let mut blocks =
             const { padded::<{ bucket_blocks(MAX_BUCKET_LEN) }>(b"interbot bucket\0", 0) };
         let (_, rest) = blocks.as_flattened_mut().split_at_mut(16);
@@ -98,6 +102,7 @@ impl SubtreeHash {
         if count == 0 {
             return Self::EMPTY;
         }
+
         let blocks = &mut blocks[..bucket_blocks(count)];
         pad(blocks.as_flattened_mut(), 16 + count * TreeEntry::LEN);
         Self::new(sha256(blocks), count as u32)
@@ -128,6 +133,8 @@ impl BranchHasher {
         hashes.as_chunks_mut().0[side] = hash.0;
     }
 
+    /// Returns the number of entries in both children. Each hash ends with its count, and they end
+    /// at the offsets 48 and 80.
     #[inline]
     pub(super) fn count(&self) -> u32 {
         let bytes = self.0.as_flattened();
@@ -155,7 +162,8 @@ impl fmt::Debug for SubtreeHash {
     }
 }
 
-/// Returns the number of SHA-256 blocks needed to hash a bucket of `entries` entries.
+/// Returns the number of SHA-256 blocks needed to hash a bucket of `entries` entries. The tag takes
+/// 16 bytes, and the padding at least 9.
 const fn bucket_blocks(entries: usize) -> usize {
     (16 + entries * TreeEntry::LEN + 9).div_ceil(64)
 }

@@ -96,8 +96,10 @@ impl Tree {
     /// [`new`](Self::new).
     #[must_use]
     pub fn build(seed: [u8; 32], mut entries: Vec<TreeEntry>) -> Self {
+        // Entries sort by key, version and hash, so the last one of each key is its newest (T-1).
         entries.sort_unstable();
         dedup_keep_last(&mut entries, |entry| entry.key);
+
         let mut sketch = SketchCache::new(&seed);
         sketch.rebuild(entries.iter(), entries.len());
         Self {
@@ -160,9 +162,12 @@ impl Tree {
         if changes.is_empty() {
             return self.subtree_hash(prefix);
         }
+
+        // The sort is stable, so the last change of each key is the one that remains.
         let mut changes = changes.to_vec();
         changes.sort_by_key(|change| *change.key());
         dedup_keep_last(&mut changes, |change| *change.key());
+
         self.trie.refresh();
         self.trie.subtree_hash_after(prefix, &changes)
     }
@@ -222,7 +227,8 @@ impl Tree {
     }
 
     fn update_sketch(&mut self, old: Option<&TreeEntry>, new: Option<&TreeEntry>) {
-        if self.sketch.update(old, new, self.trie.len()) {
+        let needs_rebuild = self.sketch.update(old, new, self.trie.len());
+        if needs_rebuild {
             self.sketch
                 .rebuild(self.trie.iter_prefix(&Prefix::ALL), self.trie.len());
         }

@@ -105,12 +105,14 @@ impl SketchShape {
         codec: SketchCodec,
         fingerprint: KeyFingerprint,
     ) -> impl Iterator<Item = usize> {
+        // T-8: a shorter row is the longest one wrapped around. The single cell has rows of length
+        // 0. Treating those as 1 avoids a division by zero, and makes the first index 0.
         let [[a, b], [c, d]] = codec.full_row_indices(fingerprint);
         let [first, second] = self.rows.map(|row| row.max(1));
         let indices = [a % first, b % first, first + c % second, first + d % second];
-        indices
-            .into_iter()
-            .take(if self == Self::SHORTEST { 1 } else { 4 })
+
+        let count = if self == Self::SHORTEST { 1 } else { 4 };
+        indices.into_iter().take(count)
     }
 
     /// Shrinks the full-size IBLT `longest` to this size by summing cells, and adds the result to
@@ -175,7 +177,8 @@ impl SketchCodec {
     /// version and content hash.
     pub(crate) fn weight(self, entry: &TreeEntry) -> i16 {
         let word = u64::from_be_bytes(entry.hash.0.as_chunks().0[self.hash_word]);
-        (word.wrapping_add(entry.version.0.wrapping_mul(GOLDEN_GAMMA)) >> 49).max(1) as i16
+        let mixed = word.wrapping_add(entry.version.0.wrapping_mul(GOLDEN_GAMMA));
+        (mixed >> 49).max(1) as i16
     }
 
     /// Computes the IBLT sketch of `entries`, for set reconciliation.
@@ -203,12 +206,8 @@ impl SketchCodec {
         if let Some(entry) = old.or(new) {
             let weight = |entry: Option<&TreeEntry>| entry.map_or(0, |entry| self.weight(entry));
             let fingerprint = KeyFingerprint::of(entry);
-            self.add(
-                cells,
-                shape,
-                fingerprint,
-                symbol(fingerprint, weight(new) - weight(old)),
-            );
+            let change = symbol(fingerprint, weight(new) - weight(old));
+            self.add(cells, shape, fingerprint, change);
         }
     }
 
@@ -242,21 +241,25 @@ impl SketchCodec {
         mut cells: Vec<u64>,
     ) -> Option<Vec<KeyFingerprint>> {
         let mut decoded = Vec::new();
+        // The cells that may be pure, that is, hold a single key.
         let mut stack: Vec<usize> = (0..cells.len()).collect();
         while let Some(index) = stack.pop() {
             let Some((fingerprint, weight)) = decode_pure_cell(cells[index]) else {
                 continue;
             };
-            if !prefix.contains(fingerprint.prefix().first())
-                || !shape
+
+            // A sum of several symbols can look pure, and yield a spurious fingerprint. A genuine
+            // one lies in the subtree, and maps to the cell in which it was found.
+            let is_plausible = prefix.contains(fingerprint.prefix().first())
+                && shape
                     .cell_indices(self, fingerprint)
-                    .any(|cell| cell == index)
-            {
+                    .any(|cell| cell == index);
+            if !is_plausible {
                 continue;
             }
-            // A sum of several symbols can look pure. Its other cells then yield the same
-            // fingerprint again, which cancels it. Ignore a third occurrence, which would restart
-            // the cycle.
+
+            // If a spurious fingerprint passes that test, its other cells yield it again with the
+            // opposite sign, which cancels it. A third occurrence would restart that cycle.
             let occurrences = decoded
                 .iter()
                 .filter(|other| **other == fingerprint)
@@ -264,21 +267,25 @@ impl SketchCodec {
             if occurrences == 2 {
                 continue;
             }
-            // In an honest sketch, each extracted key empties one cell permanently.
+
+            // In an honest sketch, each extracted key empties one cell permanently. Forged cells
+            // could yield more keys than that, and keep the decoder busy.
             if decoded.len() == cells.len() {
                 return None;
             }
+
+            // Peel the key off all its cells, which may leave them pure.
             decoded.push(fingerprint);
-            self.add(
-                &mut cells,
-                shape,
-                fingerprint,
-                symbol(fingerprint, weight).wrapping_neg(),
-            );
+            let inverse = symbol(fingerprint, weight).wrapping_neg();
+            self.add(&mut cells, shape, fingerprint, inverse);
             stack.extend(shape.cell_indices(self, fingerprint));
         }
         decoded.sort_unstable();
         decoded.dedup();
+
+        // Keys that share their cells cannot be peeled, and leave a few cells non-zero. The other
+        // keys have been found then, and the initiator notices the gap from the subtree hash. If
+        // more cells remain, the sketch was too short.
         let residual = cells.iter().filter(|cell| **cell != 0).count();
         let max_residual = if shape == SketchShape::SHORTEST {
             0
@@ -306,6 +313,9 @@ impl SketchCodec {
         mixed = (mixed ^ mixed >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
         mixed = (mixed ^ mixed >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);
         mixed ^= mixed >> 31;
+
+        // T-6: each row uses 32 bits of the hash, 16 for its first index and 16 for the distance
+        // to its second. `step + step / 5 + 1` counts from 1 and skips the multiples of 6.
         let scale = |limit: usize, shift: u32| (limit * usize::from((mixed >> shift) as u16)) >> 16;
         [48, 16].map(|shift| {
             let first = scale(MAX_ROW_LEN, shift);
@@ -327,8 +337,12 @@ fn symbol(fingerprint: KeyFingerprint, weight: i16) -> u64 {
 /// Returns the key fingerprint and weight difference in an IBLT cell, if the cell appears to be
 /// pure (to hold a single key).
 fn decode_pure_cell(cell: u64) -> Option<(KeyFingerprint, i16)> {
+    // A pure cell is `weight × 2^48 + weight × fingerprint`. The product fits in the low 48 bits,
+    // as a signed integer, and the weight is what remains.
     let product = (cell << 16) as i64 >> 16;
     let weight = (cell.wrapping_sub(product as u64) >> 48) as i16;
+
+    // In a sum of several symbols, the weight rarely divides the product.
     let fingerprint = u32::try_from(product.checked_div(weight.into())?).ok()?;
     (i64::from(weight) * i64::from(fingerprint) == product)
         .then_some((KeyFingerprint(fingerprint), weight))
@@ -378,16 +392,15 @@ impl SketchCache {
 
     /// Recomputes the cached IBLT sketches from all `len` entries of the Merkle tree.
     pub(crate) fn rebuild<'a>(&mut self, entries: impl Iterator<Item = &'a TreeEntry>, len: usize) {
+        let cell_count = if len >= LARGE_TREE_LEN {
+            MAX_CELLS << CACHED_PREFIX_BITS
+        } else {
+            MAX_CELLS
+        };
         self.cells.clear();
-        self.cells.resize(
-            if len >= LARGE_TREE_LEN {
-                MAX_CELLS << CACHED_PREFIX_BITS
-            } else {
-                MAX_CELLS
-            },
-            0,
-        );
+        self.cells.resize(cell_count, 0);
         self.estimator_cells.fill(0);
+
         for entry in entries {
             self.add(None, Some(entry));
         }
@@ -402,26 +415,28 @@ impl SketchCache {
     /// Returns the IBLT sketch of a subtree, or `None` if it is not cached and needs
     /// [`SketchCodec::encode`].
     pub(crate) fn get(&self, prefix: &Prefix, shape: SketchShape) -> Option<Vec<u64>> {
+        // The sketch is the sum of those of `count` adjacent cached subtrees, starting at `first`.
         let bits = self.cached_bits();
         let extra_bits = bits.checked_sub(prefix.bits())?;
         let first = usize::from(prefix.first().0[0]) >> (8 - bits);
+        let count = 1_usize << extra_bits;
+
+        // A single cell has no rows to fold into. But each cell of the estimator is the single-cell
+        // sketch of a small subtree, so those can be summed instead.
         if shape == SketchShape::SHORTEST {
             let estimator_cells = self
                 .estimator_cells
                 .chunks_exact(self.estimator_cells.len() >> bits)
                 .skip(first)
-                .take(1 << extra_bits)
+                .take(count)
                 .flatten();
             return Some(alloc::vec![
                 estimator_cells.fold(0, |sum, cell| sum.wrapping_add(*cell))
             ]);
         }
+
         let mut sum = alloc::vec![0; shape.cells()];
-        let sketches = self
-            .cells
-            .chunks_exact(MAX_CELLS)
-            .skip(first)
-            .take(1 << extra_bits);
+        let sketches = self.cells.chunks_exact(MAX_CELLS).skip(first).take(count);
         for cells in sketches {
             shape.fold(cells, &mut sum);
         }
@@ -441,13 +456,15 @@ impl SketchCache {
         }
     }
 
+    /// Applies the change of one key to the cached sketch that covers it, and to the estimator.
     fn add(&mut self, old: Option<&TreeEntry>, new: Option<&TreeEntry>) {
-        let first = old.or(new).map_or(0, |entry| usize::from(entry.key.0[0]));
+        let first_byte = old.or(new).map_or(0, |entry| usize::from(entry.key.0[0]));
         let subtree = if self.is_large() {
-            first >> (8 - CACHED_PREFIX_BITS)
+            first_byte >> (8 - CACHED_PREFIX_BITS)
         } else {
             0
         };
+
         self.codec.update(
             &mut self.cells[subtree * MAX_CELLS..][..MAX_CELLS],
             SketchShape::LONGEST,

@@ -18,14 +18,9 @@ struct SpeculativeSubtree {
 impl SpeculativeSubtree {
     fn new(entries: Vec<TreeEntry>, depth: u16) -> Self {
         let hash = SubtreeHash::from_sorted(&entries, depth);
-        Self {
-            hash,
-            bucket: if entries.len() > MAX_BUCKET_LEN {
-                Vec::new()
-            } else {
-                entries
-            },
-        }
+        let is_branch = entries.len() > MAX_BUCKET_LEN;
+        let bucket = if is_branch { Vec::new() } else { entries };
+        Self { hash, bucket }
     }
 }
 
@@ -41,6 +36,7 @@ impl Trie {
     ) -> SubtreeHash {
         match self.covering_node(prefix) {
             (node, cover) if cover == *prefix => node.subtree_after(prefix.bits(), changes).hash,
+            // The prefix lies within a bucket, so the trie has no node for it.
             _ => SubtreeHash::from_sorted(
                 &apply_changes(self.iter_prefix(prefix), changes),
                 prefix.bits(),
@@ -48,13 +44,17 @@ impl Trie {
         }
     }
 
+    /// Returns this subtree, which is at `depth`, as it would be after `changes`. Visits only the
+    /// paths to the changed keys.
     fn subtree_after(&self, depth: u16, changes: &[TreeChange]) -> SpeculativeSubtree {
         let Some(children) = self.children() else {
             return SpeculativeSubtree::new(apply_changes(self.entries(), changes), depth);
         };
+
+        // Start from the children's present hashes, and replace those of the ones that change.
         let mut hasher = BranchHasher::new(&children.each_ref().map(Self::hash));
-        let (left, right) =
-            changes.split_at(changes.partition_point(|change| !key_bit(change.key(), depth)));
+        let split = changes.partition_point(|change| !key_bit(change.key(), depth));
+        let (left, right) = changes.split_at(split);
         let changed = |child: &Self, changes: &[TreeChange]| {
             (!changes.is_empty()).then(|| child.subtree_after(depth + 1, changes))
         };
@@ -64,12 +64,16 @@ impl Trie {
                 hasher.set(side, &subtree.hash);
             }
         }
+
         if hasher.count() as usize > MAX_BUCKET_LEN {
             return SpeculativeSubtree {
                 hash: hasher.finish(),
                 bucket: Vec::new(),
             };
         }
+
+        // Removals have left so few entries that the branch becomes a bucket (T-2), whose hash is
+        // computed from the entries themselves.
         let entries = children
             .iter()
             .zip(subtrees)

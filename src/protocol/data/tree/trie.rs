@@ -83,6 +83,7 @@ impl Trie {
                 Ok(_) => Insertion::Unchanged,
                 Err(index) => {
                     entries.insert(index, entry);
+                    // T-2: a bucket that overflows becomes a branch.
                     if entries.len() > MAX_BUCKET_LEN {
                         *self = Self::build(entries, depth);
                     }
@@ -90,6 +91,7 @@ impl Trie {
                 }
             },
         };
+
         if insertion != Insertion::Unchanged {
             self.hash = None;
         }
@@ -105,12 +107,14 @@ impl Trie {
             TrieNode::Branch { len, children } => {
                 let old = children[side(key, depth)].remove(key, depth + 1)?;
                 *len -= 1;
+                // T-2: a branch whose entries fit in a bucket becomes one.
                 if *len <= MAX_BUCKET_LEN {
                     self.node = TrieNode::Bucket(self.entries().copied().collect());
                 }
                 old
             }
         };
+
         self.hash = None;
         Some(old)
     }
@@ -158,6 +162,7 @@ impl Trie {
     pub(super) fn subtree_hash(&self, prefix: &Prefix) -> SubtreeHash {
         match self.covering_node(prefix) {
             (node, cover) if cover == *prefix => node.hash(),
+            // The prefix lies within a bucket, so the trie has no node for it.
             _ => SubtreeHash::from_bucket(self.iter_prefix(prefix)),
         }
     }
