@@ -54,9 +54,10 @@ impl Value {
         if bytes.len() <= MAX_INLINE_LEN {
             return Some(Self::Inline(Bytes::copy_from_slice(bytes)));
         }
-        let length = u32::try_from(bytes.len())
-            .ok()
-            .filter(|_| bytes.len() <= MAX_VALUE_LEN)?;
+        if bytes.len() > MAX_VALUE_LEN {
+            return None;
+        }
+        let length = u32::try_from(bytes.len()).ok()?;
         Some(Self::Blob {
             length,
             hash: ValueHash(*blake3::hash(bytes).as_bytes()),
@@ -189,8 +190,8 @@ const fn value_offset(namespace: &[u8], key: &[u8]) -> usize {
 pub(crate) struct UnsignedEntry<'a> {
     pub(crate) author: BotId,
     pub(crate) version: EntryVersion,
-    /// The version of the original write. It is less than `version` in a renewal (E-8), and can be
-    /// after a fast clock (E-5.2).
+    /// The version of the original write. It is less than `version` in a renewal (E-8), or if a
+    /// fast clock has left the author's versions in the future (E-5.2).
     pub(crate) since: EntryVersion,
     pub(crate) expiry: Option<UnixMillis>,
     pub(crate) namespace: Namespace,
@@ -200,6 +201,7 @@ pub(crate) struct UnsignedEntry<'a> {
 }
 
 impl UnsignedEntry<'_> {
+    /// Encodes the entry and appends its signature, which is valid only in `community`.
     pub(crate) fn sign(&self, community: &CommunityId, signer: &dyn Signer) -> SignedEntry {
         let mut out = Vec::new();
         let flags = match self.value {
@@ -215,10 +217,12 @@ impl UnsignedEntry<'_> {
             expiry: self.expiry.map_or(0, |expiry| expiry.0),
         };
         header.encode(&mut out);
+
         out.extend(self.namespace.header());
         out.extend(self.namespace.name_bytes());
         KeyLength(self.key.len()).write(&mut out);
         out.extend(self.key.as_bytes());
+
         match self.value {
             Some(Value::Inline(bytes)) => {
                 out.extend(u16::try_from(bytes.len()).unwrap_or(u16::MAX).to_be_bytes());
@@ -227,6 +231,7 @@ impl UnsignedEntry<'_> {
             Some(&Value::Blob { length, hash }) => BlobRef { hash, length }.encode(&mut out),
             None => {}
         }
+
         let signature = signer.sign(&[ENTRY_DOMAIN, community.as_bytes(), &out].concat());
         out.extend(signature);
         SignedEntry(out.into())
@@ -278,16 +283,26 @@ impl SignedEntry {
             expiry,
             ..
         } = EntryHeader::decode(&mut r)?;
-        let (kind, name_length) = (r.u8()?, r.u8()?);
+        if since > version {
+            return Err(DecodeError);
+        }
+
+        let kind = r.u8()?;
+        let name_length = r.u8()?;
         let namespace = Namespace::decode(kind, r.bytes(name_length.into())?).ok_or(DecodeError)?;
         let KeyLength(key_length) = KeyLength::read(&mut r)?;
         let key = r.bytes(key_length)?;
-        let is_valid = since <= version && core::str::from_utf8(key).is_ok_and(is_valid_key);
+        if !core::str::from_utf8(key).is_ok_and(is_valid_key) {
+            return Err(DecodeError);
+        }
+
         // E-13.1: a counter entry holds one shard or is a tombstone, and never expires.
         let is_counter = namespace.kind() == MergeKind::Counter;
         if is_counter && (flags == FLAG_BLOB || expiry != 0) {
             return Err(DecodeError);
         }
+
+        // Each value has one encoding: inline up to `MAX_INLINE_LEN`, and as a blob beyond (E-1).
         match flags {
             FLAG_BLOB => {
                 let length = BlobRef::decode(&mut r)?.length as usize;
@@ -310,12 +325,9 @@ impl SignedEntry {
             FLAG_TOMBSTONE if expiry == 0 => {}
             _ => return Err(DecodeError),
         }
+
         r.bytes(SIGNATURE_LEN)?;
-        if is_valid {
-            Ok(bytes.len() - r.rest().len())
-        } else {
-            Err(DecodeError)
-        }
+        Ok(bytes.len() - r.rest().len())
     }
 
     /// Returns the canonical encoding of this key-value entry, including its signature.
@@ -464,8 +476,8 @@ impl SignedEntry {
 
     /// Returns `true` if this entry differs from `old` only in its version and signature (E-8).
     pub(super) fn is_renewal_of(&self, old: &Self) -> bool {
-        let ((header, content), (old_header, old_content)) =
-            (self.split_header(), old.split_header());
+        let (header, content) = self.split_header();
+        let (old_header, old_content) = old.split_header();
         let version = old_header.version;
         EntryHeader { version, ..header } == old_header && content == old_content
     }

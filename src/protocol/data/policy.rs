@@ -152,7 +152,10 @@ impl DataPolicy {
 
     /// Returns the quota by which the size of the tree is measured: Q in E-4.2.
     pub(super) fn capacity(&self) -> Quota {
-        self.quota.max(self.highest_quota.unwrap_or(self.quota))
+        match self.highest_quota {
+            Some(highest) => self.quota.max(highest),
+            None => self.quota,
+        }
     }
 
     /// Returns `true` if the members and the quota are known, and come from this bot's
