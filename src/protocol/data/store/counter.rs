@@ -28,8 +28,10 @@ pub(super) const MAX_COUNTED_SHARDS: usize = 256;
 /// starting another (E-13.3).
 pub(super) const MAX_OWN_SHARDS: usize = 32;
 
-/// The ids of the shards that this run has started. It needs more than one, because a shard that a
-/// tombstone hides must stay as it is: a removal can bring it back.
+/// The range of the ids of the shards that this run has started.
+///
+/// One id is not enough. A shard that a tombstone hides counts again if the tombstone's author is
+/// removed, so it must not be overwritten, and the next increment starts another.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ShardIds {
     first: u64,
@@ -120,27 +122,17 @@ impl EntryStore {
             return Err(WriteError::WrongMergeKind);
         }
         self.check_writable(now, namespace, key)?;
-        let path = key_path(namespace, key, Some(&self.local_id));
-        let own: Vec<&SignedEntry> = self.index.visible_under(&path).collect();
-        if (own.iter()).any(|signed| is_base(signed) && is_future(now, signed.since())) {
-            // The base would cover the new entry.
-            return Err(WriteError::ClockBehind);
-        }
-        let shards = || own.iter().filter(|signed| !is_base(signed));
-        let current = shards()
-            .find(|signed| self.shard_ids.includes(signed))
-            .or_else(|| {
-                shards()
-                    .next()
-                    .filter(|_| shards().count() >= MAX_OWN_SHARDS)
-            });
-        let shard = match current.and_then(|signed| signed.counter_shard()) {
+
+        let shard = match self.shard_to_continue(now, namespace, key)? {
             Some(shard) => shard,
             None => self.start_shard(namespace, key),
         };
+
+        // Neither the counter as a whole nor this shard may overflow.
         let add = |total: i64| total.checked_add(amount).ok_or(WriteError::CounterOverflow);
         add(self.counter(namespace, key))?;
         let total = add(shard.total)?;
+
         let write = LocalWrite {
             namespace,
             key,
@@ -151,11 +143,46 @@ impl EntryStore {
         self.commit(now, &write)
     }
 
+    /// Returns the existing shard to which an increment of the counter `key` adds, or `None` if it
+    /// has to start a new one (E-13.3).
+    ///
+    /// # Errors
+    ///
+    /// Returns [`WriteError::ClockBehind`] if this bot's base is a future entry. It would cover any
+    /// shard that is written now, and the increment would be lost.
+    fn shard_to_continue(
+        &self,
+        now: UnixMillis,
+        namespace: Namespace,
+        key: &str,
+    ) -> Result<Option<CounterShard>, WriteError> {
+        let path = key_path(namespace, key, Some(&self.local_id));
+        let own: Vec<&SignedEntry> = self.index.visible_under(&path).collect();
+        let has_future_base = own
+            .iter()
+            .any(|signed| is_base(signed) && is_future(now, signed.since()));
+        if has_future_base {
+            return Err(WriteError::ClockBehind);
+        }
+
+        // Only this run's shard is certain to have its latest total. But a bot that keeps
+        // restarting without folding must not pile up shards, so at the limit it adds to the
+        // newest.
+        let shards = || own.iter().filter(|signed| !is_base(signed));
+        let mut current = shards().find(|signed| self.shard_ids.includes(signed));
+        if current.is_none() && shards().count() >= MAX_OWN_SHARDS {
+            current = shards().next();
+        }
+        Ok(current.and_then(|signed| signed.counter_shard()))
+    }
+
     /// Returns an empty shard of this run that replaces no entry of the counter `key`.
     fn start_shard(&mut self, namespace: Namespace, key: &str) -> CounterShard {
         let id = self.shard_ids.last;
         let tree_key = (self.index.hasher).shard_key(namespace, &self.local_id, key, id);
-        self.shard_ids.last += u64::from(self.index.find(&tree_key).is_some());
+        if self.index.find(&tree_key).is_some() {
+            self.shard_ids.last += 1;
+        }
         CounterShard {
             id: self.shard_ids.last,
             total: 0,
@@ -165,21 +192,7 @@ impl EntryStore {
     /// Folds the shards of earlier runs, as far as one step allows. Returns `true` if counters may
     /// remain to be folded.
     pub(super) fn fold_counters(&mut self, now: UnixMillis) -> bool {
-        let mut old_shards: BTreeMap<(Namespace, &str), usize> = BTreeMap::new();
-        for signed in self.index.by_author(&self.local_id) {
-            if signed.counter_shard().is_some()
-                && !self.shard_ids.includes(signed)
-                && !self.index.is_hidden(signed)
-            {
-                *old_shards
-                    .entry((signed.namespace(), signed.key()))
-                    .or_default() += 1;
-            }
-        }
-        let crowded = old_shards.into_iter().filter(|(_, count)| *count > 2);
-        let counters: Vec<(Namespace, String)> = crowded
-            .map(|((namespace, key), _)| (namespace, key.into()))
-            .collect();
+        let counters = self.counters_to_fold();
         let mut folded = 0;
         for (namespace, key) in &counters {
             if let Some(write) = self.fold(now, *namespace, key)
@@ -196,30 +209,69 @@ impl EntryStore {
         false
     }
 
-    /// Returns the base that covers this bot's shards of earlier runs but the newest, or `None` if
-    /// the counter cannot be folded (E-13.4).
+    /// Returns the counters in which folding would reduce the number of this bot's shards.
+    fn counters_to_fold(&self) -> Vec<(Namespace, String)> {
+        // Count the effective shards of earlier runs, including the base.
+        let mut old_shards: BTreeMap<(Namespace, &str), usize> = BTreeMap::new();
+        for signed in self.index.by_author(&self.local_id) {
+            if signed.counter_shard().is_some()
+                && !self.shard_ids.includes(signed)
+                && !self.index.is_hidden(signed)
+            {
+                *old_shards
+                    .entry((signed.namespace(), signed.key()))
+                    .or_default() += 1;
+            }
+        }
+
+        // Folding leaves two of them: the base and the newest.
+        old_shards
+            .into_iter()
+            .filter(|(_, count)| *count > 2)
+            .map(|((namespace, key), _)| (namespace, key.into()))
+            .collect()
+    }
+
+    /// Returns the write of a base that replaces this bot's shards of earlier runs, except for the
+    /// newest, with their sum. Returns `None` if the counter cannot be folded (E-13.4).
+    ///
+    /// A base *covers* its author's shards up to its own `since`, which then no longer count.
     fn fold<'a>(
         &self,
         now: UnixMillis,
         namespace: Namespace,
         key: &'a str,
     ) -> Option<LocalWrite<'a>> {
+        // Take the present base and every shard that it does not cover. That includes those which
+        // are hidden for being beyond `MAX_COUNTED_SHARDS`: they count again once they are folded.
         let path = key_path(namespace, key, Some(&self.local_id));
-        // Shards beyond `MAX_COUNTED_SHARDS` are hidden, and count again once they are folded.
         let own = self.index.under(&path).map(|stored| &stored.signed);
         let shards: Vec<&SignedEntry> = own
             .filter(|signed| !signed.is_tombstone() && !self.index.is_covered(signed))
             .collect();
+
+        // The newest shard of another run may belong to a second process with this bot's key. If
+        // that added to the shard after it was folded, its total would count twice. So the base
+        // reaches only up to the shard before it.
         let old = shards.iter().filter(|old| !self.shard_ids.includes(old));
-        let old = old.map(|signed| signed.since());
-        // If this bot is a copy, the original may still add to the newest, which would count twice.
-        let newest = old.clone().max()?;
-        let since = old.filter(|since| *since < newest).max()?;
-        // The base would cover a deleted shard for good, although a removal can void the deletion.
-        let is_deleted = |signed: &&SignedEntry| self.index.is_deleted_shard(signed);
-        if is_future(now, since) || shards.iter().any(is_deleted) {
+        let old_dates = old.map(|signed| signed.since());
+        let newest = old_dates.clone().max()?;
+        let since = old_dates.filter(|since| *since < newest).max()?;
+
+        // A base in the future would cover the increments that are made until then.
+        if is_future(now, since) {
             return None;
         }
+
+        // A shard that a tombstone hides counts again if the tombstone's author is removed. A base
+        // cannot follow that: it would include the shard's total for good, or lose it for good.
+        if shards
+            .iter()
+            .any(|signed| self.index.is_deleted_shard(signed))
+        {
+            return None;
+        }
+
         let covered = shards.iter().filter(|signed| signed.since() <= since);
         let total = covered.map(|signed| total_of(signed)).sum::<i128>();
         let base = CounterShard {

@@ -9,8 +9,10 @@
 //! | a value | if it is effective | while a deletion hides it, or a base covers it |
 //! | a deletion | if it has hidden a value ever since it was written | while it hides no value |
 //!
-//! An overwritten value is spare but not useless, because a removal can bring it back. A deletion
-//! that hides a late write does not count, or else other members could use up this bot's quota.
+//! An overwritten value is spare but not useless, because it comes back if the member that
+//! overwrote it is removed. A deletion does not start to count again if an older write arrives late
+//! and is hidden by it. Otherwise other members could use up this bot's quota with backdated
+//! writes.
 //!
 //! Only entries that are spare or hide a value have a [`Note`], so most values cost nothing here.
 
@@ -70,7 +72,8 @@ impl Note {
         self.pinned_by.filter(|_| self.is_deletion)
     }
 
-    /// Starts with the time of the write, so that the notes of a burst are stored together.
+    /// Returns the key of the note's storage item. It starts with the time of the write, so that
+    /// the notes on a burst of writes are stored together.
     fn storage_key(&self, tree_key: &TreeKey) -> Bytes {
         let name = [&self.since.encoded()[..], &tree_key.0[..16]].concat();
         storage::item_key(NOTE_PREFIX, &name)
@@ -84,7 +87,8 @@ pub(super) struct Notes {
     spare: QuotaUsage,
     /// The deletions that count against the quota, by [holder](Note::holder).
     held: BTreeMap<BotId, QuotaUsage>,
-    /// The deletions that count although they hide nothing, because a value may have been evicted.
+    /// The deletions that hide nothing at present, but still count. The value that each of them hid
+    /// may only have been evicted, and may return as a renewal (E-10.4).
     in_doubt: BTreeSet<TreeKey>,
     last_rank: u64,
     /// The time for which the bot has run, in all its runs, on the monotonic clock.
@@ -120,6 +124,8 @@ impl Notes {
             self.replace(TreeKey(tree_key), Some(note));
             note.useless_since.unwrap_or_default()
         };
+
+        // The running time is stored only now and then, so a note can have a later one.
         self.running_time = self.running_time.max(time);
         self.saved_time = self.running_time;
         Ok(())
@@ -131,6 +137,8 @@ impl Notes {
             Some(note) => self.by_tree_key.insert(tree_key, note),
             None => self.by_tree_key.remove(&tree_key),
         };
+
+        // Move the entry's usage from the old note's total to the new one's.
         if let Some(note) = old
             && let Some(sum) = self.sum_for(&note)
         {
@@ -141,16 +149,20 @@ impl Notes {
         {
             *sum = *sum + note.usage();
         }
+
+        // Only a deletion that is in doubt is useless without being spare.
         if new.is_some_and(|note| note.spare_rank.is_none() && note.useless_since.is_some()) {
             self.in_doubt.insert(tree_key);
         } else {
             self.in_doubt.remove(&tree_key);
         }
+
         let rank = new.and_then(|note| note.spare_rank);
         self.last_rank = self.last_rank.max(rank.unwrap_or(0));
         old
     }
 
+    /// Returns the total that includes the entry of `note`, or `None` for a value that counts.
     fn sum_for(&mut self, note: &Note) -> Option<&mut QuotaUsage> {
         match note.spare_rank {
             Some(_) => Some(&mut self.spare),
@@ -188,26 +200,35 @@ impl EntryStore {
     }
 
     /// Updates the notes after the entry `changed`, of any author, was inserted, removed or
-    /// expired. `is_new_write` says whether it was inserted, and is no renewal.
+    /// expired. `is_new_write` is `true` if it was inserted and is not a renewal.
     pub(super) fn review_change(&mut self, changed: &SignedEntry, is_new_write: bool) {
-        let (namespace, key) = (changed.namespace(), changed.key());
+        let namespace = changed.namespace();
+        let key = changed.key();
         let is_own = changed.author() == self.local_id;
         if namespace == Namespace::GC {
             return;
         }
+
         if is_own {
             self.review(&self.index.hasher.tree_key_of(changed), is_new_write);
         }
+
+        // The change can also affect this bot's other entries for the same key.
         let hasher = &self.index.hasher;
         match (namespace.kind(), changed.counter_shard()) {
+            // Another member's entry can hide this bot's entry for the key, or be hidden by it.
             (MergeKind::LastWriterWins, _) if !is_own => {
                 self.review(&hasher.tree_key(namespace, &self.local_id, key), false);
             }
             (_, Some(shard)) => {
+                // Any entry of a counter can change whether this bot's tombstone hides a shard.
                 let tombstone = hasher.tombstone_key(namespace, &self.local_id, key);
                 let mut affected = Vec::from([tombstone]);
+
+                // Any tombstone can hide this bot's shards, and its own base can cover them. The
+                // index lists the shards that count and then the others, newest first, so twice
+                // the limit includes those that count now and those that counted before.
                 if changed.is_tombstone() || (is_own && shard.is_base()) {
-                    // These are the shards that count, and those that counted before the change.
                     let path = key_path(namespace, key, Some(&self.local_id));
                     let newest = self.index.under(&path).take(2 * MAX_COUNTED_SHARDS);
                     affected.extend(newest.map(|stored| hasher.tree_key_of(&stored.signed)));
@@ -229,6 +250,7 @@ impl EntryStore {
 
     /// Brings all notes up to date, after a restart or a change of the policy.
     pub(super) fn review_all(&mut self) {
+        // Apart from the entries that have a note, only those that supply no value can need one.
         let hidden = self.index.hidden_of(self.local_id);
         let hidden = hidden.map(|signed| self.index.hasher.tree_key_of(signed));
         let noted = self.notes.iter().map(|(tree_key, _)| *tree_key);
@@ -242,8 +264,10 @@ impl EntryStore {
     pub(super) fn review(&mut self, tree_key: &TreeKey, is_new_write: bool) {
         let old = self.notes.get(tree_key).copied();
         let new = self.index.find(tree_key).and_then(|signed| {
+            // A note carries over to a renewal, but not to another write under the same tree key.
             let old = old.filter(|old| old.since == signed.since());
-            // E-10.4: every tombstone gets a note, so one that has none has lost it.
+            // Every tombstone gets a note, so one without a note has lost it. It is unknown what it
+            // has hidden so far, and it counts as just written (E-10.4).
             let is_lost = old.is_none() && signed.is_tombstone();
             self.classify(signed, old, is_new_write || is_lost)
         });
@@ -251,7 +275,12 @@ impl EntryStore {
             return;
         }
         self.notes.replace(*tree_key, new);
-        if let Some(old) = old.filter(|old| new.is_none_or(|new| new.since != old.since)) {
+
+        // The storage key includes `since`, so the note on another write does not overwrite the
+        // old.
+        if let Some(old) = old
+            && new.is_none_or(|new| new.since != old.since)
+        {
             self.unpersist(old.storage_key(tree_key));
         }
         if let Some(new) = new {
@@ -260,40 +289,63 @@ impl EntryStore {
         }
     }
 
-    /// Returns the note that the own entry `signed` needs now, given the one that it has had.
+    /// Returns the note that this bot's entry `signed` needs now, or `None` if it needs none. `old`
+    /// is its note so far, and `is_new` is `true` if it has just been written.
     fn classify(&self, signed: &SignedEntry, old: Option<Note>, is_new: bool) -> Option<Note> {
         let is_deletion = signed.is_deleted_at(self.index.clock());
-        let was_pinned = is_new || old.is_some_and(|old| old.pinned_by.is_some());
-        // The flag is of no use for a value that never becomes a deletion.
+
+        // An entry is *pinned* if it has hidden a value ever since it was written, so one that has
+        // lost its pin never regains it. A pin only decides whether a deletion counts, so it is not
+        // tracked for a value that never expires.
+        let old_pin = old.and_then(|old| old.pinned_by);
+        let was_pinned = is_new || old_pin.is_some();
         let may_be_pinned = was_pinned && (is_deletion || signed.expiry().is_some());
-        let hidden = (is_deletion || may_be_pinned)
-            .then(|| self.author_hidden_by(signed))
-            .flatten();
-        // E-10.4: a session that overfills an author's share can evict a hidden value before it
-        // delivers that value's renewal. Only the marker that follows shows whether it is gone.
+        let hidden_author = if is_deletion || may_be_pinned {
+            self.author_hidden_by(signed)
+        } else {
+            None
+        };
+
+        // A sync session that overfills an author's share can evict the hidden value before it
+        // delivers that value's renewal. Only the marker that follows shows whether the value is
+        // gone, so the pin stays while that author's share is nearly full (E-10.4).
         let is_overfull = |author: &BotId| {
             let usage = self.index.total_usage(author);
             usage.exceeds(self.policy.capacity().scaled(7, 4))
         };
-        let in_doubt = old.and_then(|old| old.pinned_by).filter(is_overfull);
-        let pinned_by = hidden.or(in_doubt).filter(|_| may_be_pinned);
+        let pin_in_doubt = old_pin.filter(is_overfull);
+        let pinned_by = if may_be_pinned {
+            hidden_author.or(pin_in_doubt)
+        } else {
+            None
+        };
+
+        // This is the table in the module's documentation.
         let (is_spare, is_useless) = if is_deletion {
-            (pinned_by.is_none(), hidden.is_none())
+            (pinned_by.is_none(), hidden_author.is_none())
         } else if !self.index.is_hidden(signed) {
+            // An effective value.
             (false, false)
         } else if signed.namespace().kind() == MergeKind::Counter {
-            // A shard beyond the limit of E-13.2 counts again once it is folded.
+            // A shard can also be hidden because its author has too many (E-13.2). It must be kept
+            // then, because its total counts again once it is folded.
             let is_void = self.index.is_covered(signed) || self.index.is_deleted_shard(signed);
             (is_void, is_void)
         } else {
+            // A value that another member has overwritten or deleted.
             let is_deleted = self.rivals(signed).any(|rival| {
                 rival.lww_order() > signed.lww_order() && rival.is_deleted_at(self.index.clock())
             });
             (true, is_deleted)
         };
+        if !is_spare && pinned_by.is_none() {
+            return None;
+        }
+
+        // An entry that stays spare keeps its rank, and one that stays useless keeps its time.
         let rank = old.and_then(|old| old.spare_rank);
         let useless_since = old.and_then(|old| old.useless_since);
-        (is_spare || pinned_by.is_some()).then(|| Note {
+        Some(Note {
             since: signed.since(),
             size: signed.size(),
             is_deletion,

@@ -32,16 +32,20 @@ impl EntryStore {
 
     /// Iterates over the future entries of all authors, including their markers.
     pub(crate) fn future_entries(&self, now: UnixMillis) -> impl Iterator<Item = &SignedEntry> {
+        // Usually there are none, and the entries need not be visited.
         let all = self.may_have_future_entries(now).then(|| self.index.iter());
-        (all.into_iter().flatten()).filter(move |signed| is_future(now, signed.since()))
+        all.into_iter()
+            .flatten()
+            .filter(move |signed| is_future(now, signed.since()))
     }
 
     /// Returns `true` if the tree has a future entry of another author. The local clock was then
     /// either fast along with that author's or is slow now, and only the owner can tell which.
     pub(crate) fn has_future_entry_of_others(&self, now: UnixMillis) -> bool {
-        if !is_future(now, self.newest[1]) {
+        if !is_future(now, self.newest.others) {
             return false;
         }
+
         let mut others = self.index.authors();
         others.retain(|author| *author != self.local_id);
         others.iter().any(|author| {
@@ -65,12 +69,15 @@ impl EntryStore {
             return redated;
         }
 
-        // The new dates keep the old order. A counter's base comes after the shards that it covers.
+        // Write the entries again in their old order, so that the new dates keep it. A counter's
+        // base also covers a shard with the same `since`, and must follow that one to go on doing
+        // so.
         let mut future: Vec<SignedEntry> = self.future_entries(now).cloned().collect();
         future.sort_by_key(|signed| {
             let is_base = signed.counter_shard().is_some_and(CounterShard::is_base);
             (signed.since(), is_base)
         });
+
         let can_sign = self.can_sign();
         for signed in future {
             if can_sign && signed.author() == self.local_id {
@@ -88,7 +95,10 @@ impl EntryStore {
 
         self.recompute_newest();
         self.review_all();
-        // Every past root would otherwise revert these keys.
+
+        // A root at a cutoff undoes the logged changes with a later date. Those with a
+        // future date are later than every such cutoff, so they would revert these keys in all
+        // roots.
         self.log.retain(|date| !is_future(now, date));
         self.report_changes(ChangeCause::Repair);
         redated
@@ -99,7 +109,8 @@ impl EntryStore {
     /// Stores the date of the application's write `signed`, if it is the earliest that was made
     /// without knowing all of this bot's entries.
     pub(super) fn note_unsynchronised_write(&mut self, now: UnixMillis, signed: &SignedEntry) {
-        // An import's `since` is older than the entries that a backup has brought back.
+        // An import is dated back. If its `since` were stored, older entries from a backup would
+        // pass for writes that were made after the restore.
         let date = signed.since().max(EntryVersion::at(now));
         if !self.gc.has_synchronised && self.first_unsynchronised.is_none_or(|first| date < first) {
             self.first_unsynchronised = Some(date);
@@ -122,10 +133,14 @@ impl EntryStore {
         signed: &SignedEntry,
         tree_key: &TreeKey,
     ) -> Vec<SignedEntry> {
-        let is_own = signed.author() == self.local_id;
-        let Some(first) = self.first_unsynchronised.filter(|_| is_own) else {
+        if signed.author() != self.local_id {
+            return Vec::new();
+        }
+        let Some(first) = self.first_unsynchronised else {
             return Vec::new();
         };
+
+        // A marker voids all entries up to its floor. Any other entry replaces at most one.
         let mut displaced = match Marker::of(signed) {
             Some(marker) if signed.namespace() == Namespace::GC => {
                 self.own_entries_up_to(marker.floor)
@@ -133,7 +148,8 @@ impl EntryStore {
             _ => Vec::from_iter(self.signed_entry(tree_key)),
         };
 
-        // An entry from the backup itself can look later too, if a fast clock has dated it.
+        // Keep the writes that were made since the restore, and are later than `signed`. An entry
+        // from the backup can look like one if a fast clock has dated it, so leave out future ones.
         displaced.retain(|own| {
             let is_new = own.since() >= first && !is_future(self.index.clock(), own.since());
             is_new && own.since() > signed.since()
