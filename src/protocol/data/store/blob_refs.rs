@@ -23,11 +23,14 @@ pub(crate) struct BlobRefs {
 impl BlobRefs {
     /// Sets the blobs to which the storage item `key` refers. Pass none if the item was deleted.
     pub(super) fn set(&mut self, key: &[u8], blobs: impl IntoIterator<Item = ValueHash>) {
+        // Count the new references before the old ones are released, so that a blob which is in
+        // both is not reported as released.
         let blobs: Box<[ValueHash]> = blobs.into_iter().collect();
         for hash in &blobs {
             *self.counts.entry(*hash).or_default() += 1;
             self.released.remove(hash);
         }
+
         let old = if blobs.is_empty() {
             self.by_item.remove(key)
         } else {

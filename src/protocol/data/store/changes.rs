@@ -56,8 +56,10 @@ impl EntryStore {
     /// [`begin_change`](Self::begin_change).
     pub(super) fn report_changes(&mut self, cause: ChangeCause) {
         while let Some((path, PendingChange { entry, before })) = self.pending_changes.pop_first() {
-            let (namespace, key) = (entry.namespace(), entry.key().into());
+            let namespace = entry.namespace();
+            let key = entry.key().into();
             let event = match self.snapshot(&entry) {
+                // The entries changed without effect, as after a renewal or a write that lost.
                 after if after == before => continue,
                 Snapshot::Total(total) => {
                     let author = entry.author();
@@ -71,6 +73,8 @@ impl EntryStore {
                     })
                 }
                 Snapshot::Value(resolved) => {
+                    // The event names the write that now decides the key. If the key has no entry
+                    // left, it names the one that was removed.
                     let write = self.latest_write(&path).unwrap_or(&entry);
                     StoreEvent::Changed(ValueChange {
                         namespace,
@@ -92,6 +96,7 @@ impl EntryStore {
         if now == self.index.clock() {
             return;
         }
+
         let expiring = self.index.expiring(now);
         for signed in &expiring {
             self.begin_change(signed);
@@ -103,12 +108,15 @@ impl EntryStore {
         self.report_changes(ChangeCause::Expiry);
     }
 
+    /// Reads the key of `signed` as the application would now.
     fn snapshot(&self, signed: &SignedEntry) -> Snapshot {
-        let (namespace, key) = (signed.namespace(), signed.key());
+        let namespace = signed.namespace();
+        let key = signed.key();
         if namespace.kind() == MergeKind::Counter {
             let exists = self.has_counter(namespace, key);
             return Snapshot::Total(exists.then(|| self.counter(namespace, key)));
         }
+
         let author = reader_author(signed);
         Snapshot::Value(self.get(self.index.clock(), namespace, author.as_ref(), key))
     }

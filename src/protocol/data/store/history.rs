@@ -36,9 +36,11 @@ pub(super) const MAX_TAIL_ENTRIES: usize = 4 * MAX_VERSIONS;
 const MAX_PAGE_BYTES: usize = 32_000;
 /// The lifetimes in milliseconds that separate an author's shelves: a minute, an hour and a day.
 const LIFETIME_STEPS: [u64; 3] = [60_000, 3_600_000, 86_400_000];
-/// The level of the entries that a change of the membership or the quota has removed. They are
-/// exempt from the size limits, because the earlier quota bounds them and the change may be undone.
-/// They also never expire, or else a wrong wall clock could erase the only copy.
+/// The level of the entries that a change of the membership or the quota has removed.
+///
+/// The change may be undone, and the history may then have the only copy. So these entries are
+/// exempt from the size limits, which is safe because the earlier quota bounds them. They also
+/// never expire, or else a wrong wall clock could delete them.
 pub(super) const EXCLUDED: u8 = u8::MAX;
 /// Granularity in milliseconds of the timer that removes old entries from the history, so that one
 /// wake-up removes many.
@@ -89,6 +91,7 @@ pub(super) fn excess_version<'a>(
     if sizes.clone().count() <= MAX_VERSIONS && sizes.sum::<u64>() <= MAX_VERSIONS_BYTES {
         return None;
     }
+
     let (newest, _) = versions
         .clone()
         .max_by_key(|(_, retired)| retired.signed.version())?;
@@ -202,6 +205,7 @@ impl History {
         shelf.pages.insert(row, summary);
     }
 
+    /// Accounts for a page or an entry that is being added, and returns the shelf to put it on.
     fn grow(&mut self, id: ShelfId, usage: QuotaUsage, retired_at: UnixMillis) -> &mut Shelf {
         if id.expires() {
             self.oldest = Some(self.oldest.map_or(retired_at, |old| old.min(retired_at)));
@@ -229,7 +233,8 @@ impl History {
     /// Iterates over the pages and the entries of the tails, each with the time of its retirement.
     fn items(&self) -> impl Iterator<Item = (ShelfId, Row, UnixMillis)> {
         self.shelves.iter().flat_map(|(&id, shelf)| {
-            let (pages, tail) = (shelf.pages.iter(), shelf.tail.iter());
+            let pages = shelf.pages.iter();
+            let tail = shelf.tail.iter();
             pages
                 .map(move |(row, summary)| (id, *row, summary.retired_at))
                 .chain(tail.map(move |entry| (id, entry.row, entry.retired.retired_at)))
@@ -241,9 +246,15 @@ impl History {
         if !self.usage(author, EXCLUDED - 1).exceeds(limit) {
             return None;
         }
+
+        // Take the oldest item from the shelf of the shortest-lived entries. Its pages are older
+        // than its tail.
         let (id, shelf) = self.shelves_of(author, EXCLUDED - 1).next()?;
-        let oldest_page = shelf.pages.keys().next();
-        Some((*id, *oldest_page.or(shelf.tail.front().map(|e| &e.row))?))
+        let row = match shelf.pages.keys().next() {
+            Some(oldest_page) => *oldest_page,
+            None => shelf.tail.front()?.row,
+        };
+        Some((*id, row))
     }
 
     /// Returns the entry to drop if a tail has too many versions of `tree_key`.
@@ -268,7 +279,8 @@ fn author_limit(quota: Quota) -> Quota {
 impl EntryStore {
     /// Adds an entry to the history, and enforces the size limits.
     pub(super) fn shelve(&mut self, level: u8, tree_key: TreeKey, retired: RetiredEntry) {
-        let (author, row) = (retired.signed.author(), self.new_row());
+        let author = retired.signed.author();
+        let row = self.new_row();
         let id = ShelfId { author, level };
         let body = [level.encoded(), retired.encoded()].concat();
         let blob = blob_hash(&retired.signed);
@@ -279,10 +291,14 @@ impl EntryStore {
             retired,
         };
         self.history.insert_entry(id, entry);
+
+        // Limit the versions of this key first. Once they are in a page, they cannot be deleted
+        // one by one.
         while let Some(row) = self.history.excess_in_tail(id, &tree_key) {
             self.forget(id, row);
         }
         self.pack_page(id);
+
         let limit = author_limit(self.policy.capacity());
         while let Some((id, row)) = self.history.next_eviction(author, limit) {
             self.forget(id, row);
@@ -291,11 +307,17 @@ impl EntryStore {
 
     /// Moves the oldest entries of a tail into a page, if the tail is too long.
     fn pack_page(&mut self, id: ShelfId) {
-        let shelf = self.history.shelves.get(&id);
-        let Some(shelf) = shelf.filter(|shelf| shelf.tail.len() > MAX_TAIL_ENTRIES) else {
+        let Some(shelf) = self.history.shelves.get(&id) else {
             return;
         };
-        let (mut body, mut page, mut packed) = (Vec::new(), Vec::new(), Vec::new());
+        if shelf.tail.len() <= MAX_TAIL_ENTRIES {
+            return;
+        }
+
+        // Take as many entries as fit in a page.
+        let mut body = Vec::new();
+        let mut page = Vec::new();
+        let mut packed_rows = Vec::new();
         for TailEntry { row, retired, .. } in &shelf.tail {
             let encoded = retired.encoded();
             if body.len() + encoded.len() > MAX_PAGE_BYTES {
@@ -303,17 +325,21 @@ impl EntryStore {
             }
             body.extend(encoded);
             page.push(retired.clone());
-            packed.push(*row);
+            packed_rows.push(*row);
         }
-        // In this order, a crash can leave an entry twice, but loses none.
+
+        // Write the page and its summary before deleting the entries' own items. A crash in between
+        // then leaves an entry in both places, rather than in neither.
         let row = self.new_row();
         self.persist(row_key(PAGE_PREFIX, row), &body, None);
         let summary = PageSummary::of(&page);
         self.persist_summary(id, row, &summary);
         self.history.insert_page(id, row, summary);
-        for row in packed {
+        for row in packed_rows {
             self.forget(id, row);
         }
+
+        // This may be the first page. Without a stored digest, the next start would read it.
         self.persist_checked_policy();
     }
 
@@ -328,6 +354,9 @@ impl EntryStore {
         let Some(shelf) = self.history.shelves.get_mut(&id) else {
             return;
         };
+
+        // A page has two storage items. Its summary is deleted first, because a start deletes a
+        // page without a summary, whereas a summary without its page would look like damage.
         let position = shelf.tail.binary_search_by_key(&row, |entry| entry.row);
         let (usage, prefixes): (_, &[&str]) = if let Some(summary) = shelf.pages.remove(&row) {
             (summary.usage(), &[SUMMARY_PREFIX, PAGE_PREFIX])
@@ -336,6 +365,7 @@ impl EntryStore {
         } else {
             return;
         };
+
         shelf.usage = shelf.usage - usage;
         if shelf.pages.is_empty() && shelf.tail.is_empty() {
             self.history.shelves.remove(&id);
@@ -345,12 +375,14 @@ impl EntryStore {
         }
     }
 
+    /// Deletes the pages and entries that `is_unwanted` selects by shelf and time of retirement.
     fn forget_where(&mut self, is_unwanted: impl Fn(ShelfId, UnixMillis) -> bool) {
         let items = self.history.items();
         let unwanted: Vec<_> = items.filter(|(id, _, at)| is_unwanted(*id, *at)).collect();
         for (id, row, _) in unwanted {
             self.forget(id, row);
         }
+
         let expiring = self.history.items().filter(|(id, ..)| id.expires());
         self.history.oldest = expiring.map(|(.., at)| at).min();
     }
@@ -365,7 +397,8 @@ impl EntryStore {
     /// Forgets the entries of the history whose blobs are lost. Pages are immutable, so they keep
     /// such entries, and a read skips them.
     pub(super) fn forget_blobs(&mut self, is_lost: impl Fn(&ValueHash) -> bool) {
-        let (mut entries, mut pages) = (Vec::new(), Vec::new());
+        let mut entries = Vec::new();
+        let mut pages = Vec::new();
         for (&id, shelf) in &mut self.history.shelves {
             for entry in &shelf.tail {
                 if blob_hash(&entry.retired.signed).is_some_and(|hash| is_lost(&hash)) {
@@ -379,6 +412,7 @@ impl EntryStore {
                 }
             }
         }
+
         for (id, row) in entries {
             self.forget(id, row);
         }
@@ -399,11 +433,15 @@ impl EntryStore {
     /// Returns when the oldest entry leaves the history. Returns `None` if none expires, if the
     /// clock is in doubt, or if the retention period is unknown because no policy has been set.
     pub(super) fn next_prune(&self) -> Option<UnixMillis> {
-        let oldest = self.history.oldest.filter(|_| !self.doubts_clock)?;
-        expiry(oldest, self.policy.retention_ms()).filter(|_| !self.policy.members.is_empty())
+        if self.doubts_clock || self.policy.members.is_empty() {
+            return None;
+        }
+        expiry(self.history.oldest?, self.policy.retention_ms())
     }
 }
 
+/// Returns when an entry leaves the history: at the end of the retention period, rounded up to the
+/// granularity of the timer. Returns `None` if that overflows.
 fn expiry(retired_at: UnixMillis, retention_ms: u64) -> Option<UnixMillis> {
     let end = retired_at.0.checked_add(retention_ms)?;
     end.checked_next_multiple_of(PRUNE_INTERVAL_MS)
@@ -420,7 +458,8 @@ pub(super) fn is_past_retention(
 
 /// Decodes the body of a page.
 pub(super) fn decode_page(body: &Bytes) -> Result<Vec<RetiredEntry>, DecodeError> {
-    let (mut entries, mut rest) = (Vec::new(), &body[..]);
+    let mut entries = Vec::new();
+    let mut rest = &body[..];
     while !rest.is_empty() {
         let (retired, after) = RetiredEntry::decode_prefix(rest)?;
         entries.push(retired);

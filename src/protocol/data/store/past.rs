@@ -62,13 +62,16 @@ impl PastRead {
     }
 
     fn add(&mut self, signed: &SignedEntry) {
-        let (query, key) = (&self.query, signed.key());
-        if signed.namespace() != query.namespace
-            || !key.starts_with(&query.prefix)
-            || query.after.as_deref() >= Some(key)
-        {
+        let query = &self.query;
+        let key = signed.key();
+        let is_selected = signed.namespace() == query.namespace
+            && key.starts_with(&query.prefix)
+            && query.after.as_deref().is_none_or(|after| after < key);
+        if !is_selected {
             return;
         }
+
+        // Entries arrive in any order, so keep the smallest keys that have been seen so far.
         let entries = self.found.entry(key.into()).or_default();
         entries.push(signed.clone());
         if self.found.len() > query.limit + 1 {
@@ -102,8 +105,11 @@ fn visible(
     mut entries: Vec<SignedEntry>,
     at: UnixMillis,
 ) -> Vec<SignedEntry> {
-    // If the clock was set back, two versions of an entry can claim the same time. T-1 decides.
+    // If the clock was set back, two versions of an entry can both seem to have been in the tree at
+    // that time. The newer is inserted last, so that it replaces the other as in the tree (T-1).
     entries.sort_by_key(SignedEntry::version);
+
+    // A temporary index applies the same merge rules as a read of the present.
     let mut index = EntryIndex::new(hasher.clone());
     index.set_clock(at);
     for signed in entries {

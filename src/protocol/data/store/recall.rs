@@ -68,7 +68,8 @@ impl KeyRead {
     }
 }
 
-/// The task that is waiting for the last of its `pages`.
+/// A task that has started. Its remaining `pages` are read from the end, so the last one is the one
+/// that it is waiting for.
 struct RunningTask {
     task: RecallTask,
     pages: Vec<(ShelfId, Row)>,
@@ -78,8 +79,9 @@ struct RunningTask {
 pub(super) struct Recall {
     running: Option<RunningTask>,
     queued: VecDeque<RecallTask>,
-    /// The stored digest of the policy under which the pages hold nothing to reinstate. It spares
-    /// a start from reading them, and is absent while a reinstatement is incomplete.
+    /// The stored digest of the policy under which the pages hold nothing to reinstate. A start
+    /// with the same policy need not read them. It is absent while a reinstatement is incomplete,
+    /// so that a restart resumes that.
     pub(super) checked_policy: Option<PolicyDigest>,
 }
 
@@ -129,7 +131,8 @@ impl EntryStore {
     /// Arranges for [`run_recall`](Self::run_recall) to reinstate entries. Call this before the
     /// removals that may uncover them, so that a crash cannot lose the task.
     pub(super) fn queue_reinstatement(&mut self, cause: ChangeCause) {
-        // Without a policy nothing is admitted, and setting one finds that none was checked.
+        // No task is needed while there is no policy, because nothing is admitted then. Clearing
+        // the checked policy makes `set_policy` queue one later.
         let is_queued = matches!(
             self.recall.queued.back(),
             Some(RecallTask::Reinstate { .. })
@@ -143,7 +146,8 @@ impl EntryStore {
     }
 
     pub(super) fn policy_digest(&self) -> PolicyDigest {
-        let (limit, mut bytes) = (self.author_limit(), Vec::new());
+        let mut bytes = Vec::new();
+        let limit = self.author_limit();
         (limit.max_entries, limit.max_bytes).encode(&mut bytes);
         Vec::from_iter(self.policy.members.iter().copied()).encode(&mut bytes);
         let readers: BTreeMap<BotId, UnixMillis> = self
@@ -167,7 +171,8 @@ impl EntryStore {
             .any(|task| matches!(task, RecallTask::Reinstate { .. }))
     }
 
-    /// Stores that the present policy has been checked, if it has and there are pages.
+    /// Stores that the pages hold nothing to reinstate under the present policy. Does nothing while
+    /// a reinstatement is pending, or if there are no pages for a start to skip.
     pub(super) fn persist_checked_policy(&mut self) {
         let is_pending = self.is_reinstating();
         if self.recall.checked_policy.is_none() && !is_pending && self.history.has_pages() {
@@ -204,6 +209,7 @@ impl EntryStore {
         let Some(mut running) = self.recall.running.take_if(is_awaited) else {
             return;
         };
+
         if let Some((id, row)) = running.pages.pop() {
             self.scan_page(&mut running.task, id, row, value);
         }
@@ -213,20 +219,25 @@ impl EntryStore {
 
     /// Scans what is in memory, and lists the pages that `task` needs.
     fn start_task(&self, mut task: RecallTask) -> RunningTask {
-        let (mut author, mut key, mut at) = (None, None, None);
+        // A read starts with the entries in the tree, and narrows down the part of the history that
+        // is searched. A reinstatement searches all of it, and a purge none.
+        let mut only_author = None;
+        let mut only_key = None;
+        let mut only_at = None;
         match &mut task {
             RecallTask::Read(read) => {
                 let path = key_path(read.namespace, &read.key, read.author.as_ref());
                 let current = self.index.under(&path).map(|stored| stored.signed.clone());
                 read.current = current.collect();
-                (author, key) = (read.author, Some(fingerprint(read.namespace, &read.key)));
+                only_author = read.author;
+                only_key = Some(fingerprint(read.namespace, &read.key));
             }
             RecallTask::ReadPast { read, .. } => {
                 let path = prefix_path(read.query.namespace, &read.query.prefix);
                 for stored in self.index.under(&path) {
                     read.add_current(stored);
                 }
-                at = Some(read.query.at);
+                only_at = Some(read.query.at);
             }
             RecallTask::Reinstate { .. } => {}
             RecallTask::Purge { .. } => {
@@ -234,18 +245,22 @@ impl EntryStore {
                 return RunningTask { task, pages };
             }
         }
+
+        // The tails are in memory, and are scanned at once. A page has to be loaded, unless its
+        // summary shows that it lacks the key, or that all its entries had left the tree by then.
         let mut pages = Vec::new();
         for (&id, shelf) in &self.history.shelves {
-            if author.is_some_and(|author| author != id.author) {
+            if only_author.is_some_and(|author| author != id.author) {
                 continue;
             }
             for entry in &shelf.tail {
                 self.scan_entry(&mut task, &entry.retired);
             }
             for (&row, summary) in &shelf.pages {
-                if key.is_none_or(|key| summary.keys.binary_search(&key).is_ok())
-                    && at.is_none_or(|at| at < summary.retired_at)
-                {
+                let may_have_key =
+                    only_key.is_none_or(|key| summary.keys.binary_search(&key).is_ok());
+                let may_cover_time = only_at.is_none_or(|at| at < summary.retired_at);
+                if may_have_key && may_cover_time {
                     pages.push((id, row));
                 }
             }
@@ -253,33 +268,40 @@ impl EntryStore {
         RunningTask { task, pages }
     }
 
+    /// Passes the entries of a loaded page to `task`. `value` is its storage item, if that exists.
     fn scan_page(&mut self, task: &mut RecallTask, id: ShelfId, row: Row, value: Option<&Bytes>) {
         // The page may have been evicted since the task started.
         let shelf = self.history.shelves.get(&id);
         if !shelf.is_some_and(|shelf| shelf.pages.contains_key(&row)) {
             return;
         }
+
         let key = row_key(PAGE_PREFIX, row);
         let body = value.and_then(|value| storage::decode_item(&self.local_id, &key, value).ok());
         let Some(page) = body.and_then(|body| history::decode_page(&body).ok()) else {
             self.forget(id, row);
             return self.notify(StoreEvent::HistoryDamaged);
         };
-        let (retention_ms, now) = (self.policy.retention_ms(), self.index.clock());
+
+        // A page stays until its newest entry expires, so it can hold older ones that have expired.
+        let retention_ms = self.policy.retention_ms();
+        let now = self.index.clock();
         for retired in page {
-            // A page stays until its newest entry expires.
             if !id.expires() || !history::is_past_retention(retired.retired_at, retention_ms, now) {
                 self.scan_entry(task, &retired);
             }
         }
     }
 
+    /// Adds an entry of the history to what `task` has found, if it is relevant.
     fn scan_entry(&self, task: &mut RecallTask, retired: &RetiredEntry) {
         let signed = &retired.signed;
         if !self.has_blob_of(signed) {
             return;
         }
+
         match task {
+            // Only a read of the past includes entries that are void under the present policy.
             RecallTask::ReadPast { read, .. } => read.add_retired(retired),
             _ if self.policy.authorise(signed).is_err() => {}
             RecallTask::Read(read) => read.add(retired),
@@ -288,6 +310,7 @@ impl EntryStore {
                 if self.admit(self.index.clock(), signed, &entry) != Ok(Admission::Insert) {
                     return;
                 }
+                // Of several versions under one tree key, only the newest can return (T-1).
                 let best = newest.entry(entry.key).or_insert_with(|| signed.clone());
                 if (best.version(), best.hash(&self.community)) < (entry.version, entry.hash) {
                     *best = signed.clone();
@@ -297,6 +320,7 @@ impl EntryStore {
         }
     }
 
+    /// Returns `false` if `signed` refers to a blob that storage has lost or no longer keeps.
     fn has_blob_of(&self, signed: &SignedEntry) -> bool {
         blob_hash(signed).is_none_or(|hash| self.blob_refs.contains(&hash))
     }
@@ -309,8 +333,11 @@ impl EntryStore {
             self.recall.running = Some(running);
             return;
         }
+
         match running.task {
             RecallTask::Read(read) => {
+                // List the most recent write first. A reinstated entry is both in the tree and in
+                // the history, and must appear only once.
                 let earlier = read.earlier.into_values().flatten();
                 let mut entries = read.current;
                 entries.extend(earlier.map(|retired| retired.signed));
@@ -342,7 +369,9 @@ impl EntryStore {
         // Markers and newer entries first, because they can rule out the others.
         candidates
             .sort_by_key(|signed| Reverse((signed.namespace() == Namespace::GC, signed.version())));
-        // An insertion can evict a page, and so release the blob of a later candidate.
+
+        // Check each candidate again. The store may have changed while the pages were read, and an
+        // insertion can evict a page, and so release the blob of a later candidate.
         for signed in &candidates {
             let entry = self.tree_entry(signed);
             if self.admit(self.index.clock(), signed, &entry) == Ok(Admission::Insert)
@@ -352,6 +381,7 @@ impl EntryStore {
                 self.log.truncate();
             }
         }
+
         self.persist_checked_policy();
         self.report_changes(cause);
     }
