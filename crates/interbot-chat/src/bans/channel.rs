@@ -67,10 +67,10 @@ impl BanList {
 
     /// Accepts the integration's report of the channel.
     pub(crate) fn update(&mut self, mut channel: Channel) {
-        let (report, mut old) = (
-            std::mem::take(&mut channel.bans),
-            std::mem::take(&mut self.listed),
-        );
+        let report = std::mem::take(&mut channel.bans);
+        let mut old = std::mem::take(&mut self.listed);
+
+        // Rebuild the list from the report. Afterwards `old` has the bans that the report lacks.
         for entry in &report {
             if let Ok(mask) = entry.mask.parse::<Mask>() {
                 let key = mask.canonical().to_owned();
@@ -87,17 +87,21 @@ impl BanList {
             }
         }
         self.other_entries = report.len() - self.listed.len();
-        // An incomplete list does not show that a ban was removed.
-        for (key, missing) in old
-            .into_iter()
-            .filter(|_| self.channel.apply_bans && channel.apply_bans)
-        {
-            if !missing.is_confirmed {
-                self.listed.insert(key, missing);
-            } else if let Some(wanted) = self.wanted.get_mut(&key) {
-                self.unsaved_lifts.append(&mut wanted.possible_lifts);
+
+        // A report is complete only if it has `apply_bans`. Unless both this one and the previous
+        // one are, the absence of a ban does not show that it was removed.
+        if self.channel.apply_bans && channel.apply_bans {
+            for (key, missing) in old {
+                if !missing.is_confirmed {
+                    // The report may predate the request for this ban.
+                    self.listed.insert(key, missing);
+                } else if let Some(wanted) = self.wanted.get_mut(&key) {
+                    // An operator has removed a shared ban, so it must not be set here again.
+                    self.unsaved_lifts.append(&mut wanted.possible_lifts);
+                }
             }
         }
+
         self.channel = channel;
     }
 
@@ -117,38 +121,44 @@ impl BanList {
     pub(crate) fn set_shared(&mut self, bans: &[Ban], config: &Config) {
         self.wanted.clear();
         let unsaved = std::mem::take(&mut self.unsaved_lifts);
+
         for (rank, ban) in bans.iter().enumerate() {
-            if ban.active
+            let applies_here = ban.active
                 && ban.objection.is_none()
                 && ban
                     .scope
-                    .includes_channel(&self.channel.name, config.case_mapping)
-            {
-                let new = ChannelBan {
-                    mask: ban.mask.completed(),
-                    reason: ban.reason().into(),
-                    expires_at: ban.expires_at,
-                };
-                // Bans with different scopes can have the same mask. The longest one counts.
-                let wanted = self
-                    .wanted
-                    .entry(ban.mask.canonical().into())
-                    .or_insert(Wanted {
-                        ban: new,
-                        rank,
-                        possible_lifts: Vec::new(),
-                    });
-                wanted.ban.expires_at = wanted
-                    .ban
-                    .expires_at
-                    .zip(ban.expires_at)
-                    .map(|(a, b)| a.max(b));
-                let lift = Lift::new(ban, &self.channel.name, config);
-                if unsaved.iter().any(|it| it.key == lift.key) {
-                    self.unsaved_lifts.push(lift);
-                } else if !ban.lifts.contains(&lift.key) {
-                    wanted.possible_lifts.push(lift);
-                }
+                    .includes_channel(&self.channel.name, config.case_mapping);
+            if !applies_here {
+                continue;
+            }
+
+            // Bans with different scopes can have the same mask, which then stays until the last
+            // of them expires.
+            let new = ChannelBan {
+                mask: ban.mask.completed(),
+                reason: ban.reason().into(),
+                expires_at: ban.expires_at,
+            };
+            let wanted = self
+                .wanted
+                .entry(ban.mask.canonical().into())
+                .or_insert(Wanted {
+                    ban: new,
+                    rank,
+                    possible_lifts: Vec::new(),
+                });
+            wanted.ban.expires_at = match (wanted.ban.expires_at, ban.expires_at) {
+                (Some(one), Some(other)) => Some(one.max(other)),
+                (None, _) | (_, None) => None,
+            };
+
+            // If an operator has removed the ban from this channel, its lift is either in the store
+            // or still unsaved. Otherwise the lift is kept ready for such a removal.
+            let lift = Lift::new(ban, &self.channel.name, config);
+            if unsaved.iter().any(|it| it.key == lift.key) {
+                self.unsaved_lifts.push(lift);
+            } else if !ban.lifts.contains(&lift.key) {
+                wanted.possible_lifts.push(lift);
             }
         }
     }
@@ -156,14 +166,16 @@ impl BanList {
     /// Returns an event for each ban whose expiry the integration does not know yet.
     pub(crate) fn take_expiry_changes(&mut self) -> Vec<Event> {
         let mut events = Vec::new();
-        for (key, listed) in self
-            .listed
-            .iter_mut()
-            .filter(|(_, it)| it.is_managed && self.channel.apply_bans)
-        {
-            if let Some(Wanted { ban, .. }) = self.wanted.get(key)
-                && listed.announced_expiry.replace(ban.expires_at) != Some(ban.expires_at)
-            {
+        if !self.channel.apply_bans {
+            return events;
+        }
+
+        for (key, listed) in self.listed.iter_mut().filter(|(_, it)| it.is_managed) {
+            let Some(Wanted { ban, .. }) = self.wanted.get(key) else {
+                continue;
+            };
+            let announced = listed.announced_expiry.replace(ban.expires_at);
+            if announced != Some(ban.expires_at) {
                 let ban = ChannelBan {
                     mask: listed.mask.clone(),
                     ..ban.clone()
@@ -182,8 +194,11 @@ impl BanList {
         let overflow = self.missing().count();
         let is_full = overflow > 0 && self.room() == 0 && self.obsolete().next().is_none();
         let is_new = is_full && !self.is_overflow_reported;
+
+        // A requested ban can still be refused, so the overflow ends only when all are confirmed.
         let is_settled = overflow == 0 && self.listed.values().all(|it| it.is_confirmed);
-        self.is_overflow_reported = is_full || self.is_overflow_reported && !is_settled;
+        self.is_overflow_reported = is_full || (self.is_overflow_reported && !is_settled);
+
         is_new.then_some(overflow)
     }
 
@@ -195,13 +210,14 @@ impl BanList {
     }
 
     pub(crate) fn has_changes(&self) -> bool {
-        self.obsolete().next().is_some() || self.room() > 0 && self.missing().next().is_some()
+        self.obsolete().next().is_some() || (self.room() > 0 && self.missing().next().is_some())
     }
 
     /// Returns the next change of at most `max_masks` masks, and assumes that it is carried out.
     /// Removals come first, because they make room. Then the newest bans are set.
     pub(crate) fn take_change(&mut self, max_masks: usize) -> Option<Event> {
         let channel = self.channel.name.clone();
+
         let masks = one_line(self.obsolete().cloned(), max_masks, |mask| mask);
         if !masks.is_empty() {
             for mask in &masks {
@@ -209,6 +225,7 @@ impl BanList {
             }
             return Some(Event::Unban { channel, masks });
         }
+
         let mut missing: Vec<_> = self.missing().collect();
         missing.sort_by_key(|wanted| std::cmp::Reverse(wanted.rank));
         let bans = one_line(
@@ -228,6 +245,7 @@ impl BanList {
         (!bans.is_empty()).then_some(Event::Ban { channel, bans })
     }
 
+    /// Returns the masks to remove: those that this bot has set, and that no longer apply here.
     fn obsolete(&self) -> impl Iterator<Item = &Mask> {
         let listed = self.listed.iter().take_while(|_| self.channel.apply_bans);
         listed
@@ -235,6 +253,7 @@ impl BanList {
             .map(|(_, it)| &it.mask)
     }
 
+    /// Returns the bans to set: those that apply here, and are neither listed nor lifted.
     fn missing(&self) -> impl Iterator<Item = &Wanted> {
         let wanted = self.wanted.iter().take_while(|_| self.channel.apply_bans);
         wanted
@@ -246,18 +265,15 @@ impl BanList {
         self.listed.len() + self.other_entries
     }
 
+    /// Returns the number of bans that still fit, by the reported and the observed capacity.
     fn room(&self) -> usize {
-        let capacity = self
-            .channel
-            .max_bans
-            .map(|max| max as usize)
-            .into_iter()
-            .chain(self.observed_capacity)
-            .min();
-        capacity.unwrap_or(usize::MAX).saturating_sub(self.len())
+        let reported = self.channel.max_bans.map_or(usize::MAX, |max| max as usize);
+        let observed = self.observed_capacity.unwrap_or(usize::MAX);
+        reported.min(observed).saturating_sub(self.len())
     }
 }
 
+/// Returns as many of the first `items` as fit into one `MODE` command.
 fn one_line<T>(items: impl Iterator<Item = T>, max_masks: usize, mask: fn(&T) -> &Mask) -> Vec<T> {
     let mut bytes = 0;
     let fits = |item: &T| {

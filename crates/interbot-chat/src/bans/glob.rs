@@ -50,26 +50,36 @@ impl CaseMapping {
 ///
 /// Takes time proportional to the product of the lengths.
 pub(super) fn intersects(a: &str, b: &str, mapping: CaseMapping) -> bool {
-    let (a, b) = (mapping.fold(a), mapping.fold(b));
-    // Most servers match `?` against one byte, and others against one character.
-    sequences_intersect(a.as_bytes(), b.as_bytes(), b'*', b'?')
-        || !(a.is_ascii() && b.is_ascii()) && {
-            let [a, b] = [&a, &b].map(|text| text.chars().collect::<Vec<_>>());
-            sequences_intersect(&a, &b, '*', '?')
-        }
+    let a = mapping.fold(a);
+    let b = mapping.fold(b);
+
+    // Most servers match `?` against one byte, and others against one character. That makes a
+    // difference only outside ASCII.
+    if sequences_intersect(a.as_bytes(), b.as_bytes(), b'*', b'?') {
+        return true;
+    }
+    if a.is_ascii() && b.is_ascii() {
+        return false;
+    }
+    let [a, b] = [&a, &b].map(|text| text.chars().collect::<Vec<_>>());
+    sequences_intersect(&a, &b, '*', '?')
 }
 
 /// Searches the product automaton. State `(i, j)` is reachable if some text matches both `a[..i]`
 /// and `b[..j]`, where a star at either position may have consumed its end.
 fn sequences_intersect<T: Copy + Eq>(a: &[T], b: &[T], star: T, any: T) -> bool {
+    // State `(i, j)` has the index `i * width + j`. Every transition leads to a higher index, so
+    // one pass finds all reachable states.
     let width = b.len() + 1;
     let mut reachable = vec![false; (a.len() + 1) * width];
     reachable[0] = true;
+
     for state in 0..reachable.len() {
         if !reachable[state] {
             continue;
         }
         match (a.get(state / width), b.get(state % width)) {
+            // A star either ends here, or consumes the other pattern's next element.
             (x, y) if x == Some(&star) || y == Some(&star) => {
                 if x.is_some() {
                     reachable[state + width] = true;
@@ -84,6 +94,7 @@ fn sequences_intersect<T: Copy + Eq>(a: &[T], b: &[T], star: T, any: T) -> bool 
             _ => {}
         }
     }
+
     reachable[reachable.len() - 1]
 }
 

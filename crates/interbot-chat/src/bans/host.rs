@@ -36,10 +36,9 @@ impl Host {
             Some((address, prefix))
                 if is_numeric(address) && !prefix.contains(char::is_alphabetic) =>
             {
-                Some(Range::new(
-                    address.parse().ok()?,
-                    Some(prefix.parse().ok()?),
-                )?)
+                let address = address.parse().ok()?;
+                let prefix = prefix.parse().ok()?;
+                Some(Range::new(address, Some(prefix))?)
             }
             _ => pattern
                 .parse()
@@ -66,9 +65,11 @@ impl Host {
             }
             Some(range) => range.prefix < SITE_IPV6_PREFIX,
             None => {
+                // A pattern stays within one site if it spells out three octets or four groups
+                // before its first wildcard.
                 let fixed = self.pattern.split(['*', '?']).next().unwrap_or("");
                 let is_one_site = fixed.matches('.').count() >= 3
-                    || fixed.matches(':').count() >= 4 && !fixed.contains("::");
+                    || (fixed.matches(':').count() >= 4 && !fixed.contains("::"));
                 self.is_address_pattern() && !is_one_site
             }
         }
@@ -84,13 +85,15 @@ impl Host {
 
     /// Returns `true` if some host matches both.
     pub(super) fn intersects(&self, other: &Self, mapping: CaseMapping) -> bool {
-        glob::intersects(&self.pattern, &other.pattern, mapping)
-            || match (self.range, other.range) {
-                (Some(a), Some(b)) => a.overlaps(b),
-                (Some(range), None) => range.intersects_pattern(&other.pattern),
-                (None, Some(range)) => range.intersects_pattern(&self.pattern),
-                (None, None) => false,
-            }
+        if glob::intersects(&self.pattern, &other.pattern, mapping) {
+            return true;
+        }
+        match (self.range, other.range) {
+            (Some(a), Some(b)) => a.overlaps(b),
+            (Some(range), None) => range.intersects_pattern(&other.pattern),
+            (None, Some(range)) => range.intersects_pattern(&self.pattern),
+            (None, None) => false,
+        }
     }
 }
 
@@ -133,11 +136,13 @@ impl Range {
         (self.address ^ other.address).leading_zeros() >= self.prefix.min(other.prefix)
     }
 
+    /// Returns `true` if the wildcard `pattern` can match the text of an address in this range.
     fn intersects_pattern(self, pattern: &str) -> bool {
         let pattern = pattern.to_ascii_lowercase();
-        let is_only_ipv4 = self.overlaps(Self::IPV4) && self.prefix >= MAPPED_PREFIX;
-        self.overlaps(Self::IPV4) && self.intersects_ipv4_pattern(pattern.as_bytes())
-            || !is_only_ipv4 && self.intersects_ipv6_pattern(&pattern)
+        let has_ipv4 = self.overlaps(Self::IPV4);
+        let has_ipv6 = !has_ipv4 || self.prefix < MAPPED_PREFIX;
+        (has_ipv4 && self.intersects_ipv4_pattern(pattern.as_bytes()))
+            || (has_ipv6 && self.intersects_ipv6_pattern(&pattern))
     }
 
     /// Runs the pattern as a nondeterministic automaton over all values of each octet.
@@ -145,14 +150,16 @@ impl Range {
         if !pattern.iter().all(|byte| b"0123456789.*?".contains(byte)) {
             return false;
         }
+
+        // In a CIDR range, each octet varies between its bounds independently of the others.
         let host_bits = u32::MAX
             .checked_shr(self.prefix.saturating_sub(MAPPED_PREFIX))
             .unwrap_or(0);
         let address = self.address as u32;
-        let (first, last) = (
-            (address & !host_bits).to_be_bytes(),
-            (address | host_bits).to_be_bytes(),
-        );
+        let first = (address & !host_bits).to_be_bytes();
+        let last = (address | host_bits).to_be_bytes();
+
+        // The states are the positions in the pattern that the octets so far can lead to.
         let mut states = skip_stars(pattern, [0]);
         for octet in 0..4 {
             let dot = if octet == 0 { "" } else { "." };
@@ -174,12 +181,18 @@ impl Range {
             let address = Ipv6Addr::from_bits(self.address).to_string();
             return glob::intersects(pattern, &address, CaseMapping::Ascii);
         }
+
         let is_address = pattern
             .chars()
             .all(|c| c.is_ascii_hexdigit() || ":*?".contains(c));
-        let Some(wildcard) = pattern.find(['*', '?']).filter(|_| is_address) else {
+        if !is_address {
+            return false;
+        }
+        let Some(wildcard) = pattern.find(['*', '?']) else {
             return false;
         };
+
+        // The complete groups at the start define a range that contains all matching addresses.
         let complete = pattern[..wildcard]
             .rsplit_once(':')
             .map_or("", |(groups, _)| groups);

@@ -217,13 +217,13 @@ impl Mask {
     /// ```
     #[must_use]
     pub fn matches(&self, user: &str, mapping: CaseMapping) -> bool {
-        let Some(mut user) = user
-            .parse::<Self>()
-            .ok()
-            .filter(|_| !glob::has_wildcard(user))
-        else {
+        if glob::has_wildcard(user) {
+            return false;
+        }
+        let Ok(mut user) = user.parse::<Self>() else {
             return false;
         };
+
         if let (
             Target::Hostmask { host, .. },
             Target::Hostmask {
@@ -231,13 +231,15 @@ impl Mask {
             },
         ) = (&self.target, &mut user.target)
         {
-            // Compare text with text and an address with a range. Mixed comparisons are inexact.
+            // Comparing a range with a pattern can err towards `true`. So a pattern is compared
+            // only with the text of the user's host, and a range only with a single address.
             if host.range.is_none() {
                 user_host.range = None;
             } else if user_host.range.is_none() || user_host.pattern.contains('/') {
                 return false;
             }
         }
+
         self.intersects(&user, mapping) == Some(true)
     }
 
@@ -248,6 +250,7 @@ impl Mask {
     /// count. Returns `false` for an unknown extban.
     #[must_use]
     pub fn is_too_broad(&self) -> bool {
+        // Collect the patterns that could make the mask narrow. A broad range does not.
         let parts: Vec<&str> = match &self.target {
             Target::Hostmask { nick, user, host } => match host.range {
                 Some(range) if range.is_broad() => vec![nick, user],
@@ -257,6 +260,7 @@ impl Mask {
             Target::Account(name) | Target::RealName(name) | Target::MatrixUser(name) => vec![name],
             Target::Unknown => return false,
         };
+
         let literals: usize = parts
             .iter()
             .map(|part| part.matches(char::is_alphanumeric).count())
@@ -344,16 +348,20 @@ impl FromStr for Mask {
         {
             return Err(InvalidMask::InvalidCharacter);
         }
+
         // Solanum cuts a mask at the first `$` after its first character.
         let dollar = text.match_indices('$').find(|(at, _)| *at > 0);
         let (mask, forward) = text.split_at(dollar.map_or(text.len(), |(at, _)| at));
         let mut forms = Forms::default();
         let mut target = parse_target(mask, &mut forms)?;
-        // Other servers read the whole text, which is harmless only if the rest is a channel name.
+
+        // Other servers take the whole text for the mask. Unless the rest is a plain channel name,
+        // it could select other users there than on Solanum.
         let is_channel = forward.starts_with("$#") && !forward.contains(['!', '@', ':', '*', '?']);
         if !forward.is_empty() && !is_channel {
             target = Target::Unknown;
         }
+
         forms.push(forward);
         if forms.completed.len() > MAX_MASK_LEN {
             return Err(InvalidMask::TooLong(forms.completed.len()));
@@ -368,29 +376,34 @@ impl FromStr for Mask {
 
 /// Parses a mask without a `$#channel` suffix, and appends it to `forms`.
 fn parse_target(text: &str, forms: &mut Forms) -> Result<Target, InvalidMask> {
+    let is_matrix_user = text
+        .strip_prefix('@')
+        .is_some_and(|id| id.contains(':') && !id.contains(['!', '@']));
+    if is_matrix_user {
+        forms.push(text);
+        return Ok(Target::MatrixUser(normalise(text)?));
+    }
+
+    // An extban starts with `$`, or with a name and a colon. An IPv6 address such as `fe::1` can
+    // start in the same way, but is a host.
     let is_address = |text: &str| {
         text.split('/')
             .next()
             .is_some_and(|it| it.parse::<Ipv6Addr>().is_ok())
     };
-    if text
-        .strip_prefix('@')
-        .is_some_and(|id| id.contains(':') && !id.contains(['!', '@']))
-    {
-        forms.push(text);
-        return Ok(Target::MatrixUser(normalise(text)?));
-    }
     let (name, argument) = text.split_once(':').unwrap_or((text, ""));
     let letters = name.strip_prefix(['~', '!']).unwrap_or(name);
-    let is_extban = text.starts_with('$')
-        || name.len() < text.len()
-            && letters.chars().all(|c| c.is_ascii_alphabetic() || c == '-')
-            && !is_address(text);
+    let has_name =
+        name.len() < text.len() && letters.chars().all(|c| c.is_ascii_alphabetic() || c == '-');
+    let is_extban = text.starts_with('$') || (has_name && !is_address(text));
     if !is_extban {
         return parse_hostmask(text, forms);
     }
+
+    // The names of extbans are case-sensitive.
     forms.push_exact(&format!("{name}:"));
     let target = match (name, argument.split_once(':')) {
+        // These two kinds wrap another mask, which selects the users.
         _ if ACTING_EXTBANS.contains(&name) => return parse_target(argument, forms),
         (_, Some((parameter, mask))) if PARAMETERISED_EXTBANS.contains(&name) => {
             forms.push(&format!("{parameter}:"));
@@ -430,9 +443,11 @@ fn parse_hostmask(text: &str, forms: &mut Forms) -> Result<Target, InvalidMask> 
     {
         return Err(InvalidMask::Malformed);
     }
+
     forms.push(&format!("{nick}!{user}@{host}"));
-    let (nick, user, host) = (normalise(nick)?, normalise(user)?, normalise(host)?);
-    let host = Host::parse(&host).ok_or(InvalidMask::InvalidRange)?;
+    let nick = normalise(nick)?;
+    let user = normalise(user)?;
+    let host = Host::parse(&normalise(host)?).ok_or(InvalidMask::InvalidRange)?;
     Ok(Target::Hostmask { nick, user, host })
 }
 

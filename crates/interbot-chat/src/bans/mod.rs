@@ -177,21 +177,14 @@ impl Ban {
 
     /// Returns the mask followed by the scope, such as `troll!*@* in #tea on libera`.
     pub(crate) fn subject(&self) -> String {
-        let channel = self
-            .scope
-            .channel
-            .iter()
-            .map(|channel| format!(" in {channel}"));
-        let network = self
-            .scope
-            .network
-            .iter()
-            .map(|network| format!(" on {network}"));
-        format!(
-            "{}{}",
-            self.mask,
-            channel.chain(network).collect::<String>()
-        )
+        let mut subject = self.mask.to_string();
+        if let Some(channel) = &self.scope.channel {
+            subject += &format!(" in {channel}");
+        }
+        if let Some(network) = &self.scope.network {
+            subject += &format!(" on {network}");
+        }
+        subject
     }
 }
 
@@ -210,8 +203,9 @@ impl fmt::Display for Objection {
     }
 }
 
-/// Decides whether the bot with this `config` may set a ban.
+/// Returns the reason why the bot with this `config` must not set a ban, or `None` if it may.
 fn objection(mask: &Mask, scope: &Scope, config: &Config) -> Option<Objection> {
+    // A server may truncate the mask, which can make it match more users.
     let mask = &mask.after_truncation();
     let protocol = match mask.kind() {
         _ if mask.is_too_broad() => return Some(Objection::TooBroad),
@@ -219,6 +213,7 @@ fn objection(mask: &Mask, scope: &Scope, config: &Config) -> Option<Objection> {
         MaskKind::MatrixUser => Protocol::Matrix,
         MaskKind::Hostmask | MaskKind::Account | MaskKind::RealName => Protocol::Irc,
     };
+
     let is_elsewhere = scope
         .network
         .as_ref()
@@ -226,6 +221,8 @@ fn objection(mask: &Mask, scope: &Scope, config: &Config) -> Option<Objection> {
     if is_elsewhere || protocol != config.protocol {
         return Some(Objection::OtherNetwork);
     }
+
+    // A known match is reported in preference to one that merely cannot be ruled out.
     match (matches_owner(mask, config), matches_bot(mask, config)) {
         (Some(true), _) => Some(Objection::MatchesOwner),
         (_, Some(true)) => Some(Objection::MatchesBot),
@@ -244,41 +241,44 @@ fn can_match_hidden_address(mask: &Mask, config: &Config) -> bool {
         .owners
         .iter()
         .partition(|masks| masks.iter().any(Mask::has_address));
-    // A protected user who matches the bot's hostmask gives the bot's address too.
+
+    // If the bot's hostmask matches an owner whose address is known, that counts as the bot's
+    // address too.
     let hidden_bot = config.hostmask.iter().filter(|own| {
         let mut masks = located.iter().copied().flatten();
         !own.has_address() && !masks.any(|mask| mask.intersects(own, mapping) == Some(true))
     });
+
     let mut users = hidden.into_iter().flatten().chain(hidden_bot);
     users.any(|user| mask.can_match_by_address(user, mapping))
 }
 
-/// Returns `None` if `mask` matches no owner's mask, but tests an attribute that the bot does not
-/// know of some owner.
+/// Returns whether `mask` can match an owner, or `None` if that cannot be determined: it matches no
+/// known mask, but tests an attribute, such as the account, that is not known for every owner.
 fn matches_owner(mask: &Mask, config: &Config) -> Option<bool> {
     let intersects = |owner: &Mask| mask.intersects(owner, config.case_mapping);
-    if config
-        .owners
-        .iter()
-        .flatten()
-        .any(|owner| intersects(owner) == Some(true))
-    {
+    let mut known_masks = config.owners.iter().flatten();
+    if known_masks.any(|owner| intersects(owner) == Some(true)) {
         return Some(true);
     }
-    let mut owners = config.owners.iter();
-    owners
-        .all(|masks| masks.iter().any(|owner| owner.kind() == mask.kind()))
-        .then_some(false)
+
+    let has_attribute = |masks: &Vec<Mask>| masks.iter().any(|owner| owner.kind() == mask.kind());
+    let is_verified = config.owners.iter().all(has_attribute);
+    is_verified.then_some(false)
 }
 
-/// Returns `None` if the bot does not know the attribute that `mask` tests.
+/// Returns whether `mask` matches the bot, or `None` if the bot does not know the attribute that
+/// `mask` tests.
 fn matches_bot(mask: &Mask, config: &Config) -> Option<bool> {
     let matches = |own: &str| {
+        // A real name can contain spaces and commas, which a mask cannot.
         let own = own.replace(|c: char| c.is_whitespace() || c == ',', "?");
         mask.intersects(&own.parse().ok()?, config.case_mapping)
     };
+
     match (mask.kind(), &config.hostmask, &config.account) {
         (MaskKind::Hostmask, Some(hostmask), _) => matches(hostmask.as_str()),
+        // The nickname alone can rule a match out, but cannot confirm one.
         (MaskKind::Hostmask, None, _) => {
             matches(&format!("{}!*@*", config.nick)).filter(|hit| !hit)
         }

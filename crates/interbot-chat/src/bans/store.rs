@@ -73,22 +73,19 @@ impl Record {
         (self.mask, self.scope, endorsement)
     }
 
+    /// Checks the scope's names, and shortens the reason and the user to plain lines.
     fn sanitised(self) -> Result<Self, Error> {
         let is_invalid = |name: &String| {
             !(1..=MAX_SCOPE_LEN).contains(&name.len())
                 || name.contains(|c: char| c.is_whitespace() || c.is_control())
         };
-        if self
-            .scope
-            .network
-            .iter()
-            .chain(&self.scope.channel)
-            .any(is_invalid)
-        {
+        let mut names = self.scope.network.iter().chain(&self.scope.channel);
+        if names.any(is_invalid) {
             return Err(invalid(format!(
                 "a network or channel name must be 1 to {MAX_SCOPE_LEN} bytes without spaces"
             )));
         }
+
         Ok(Self {
             reason: text::excerpt(&self.reason, MAX_REASON_LEN),
             by: text::excerpt(&self.by, MAX_NICK_LEN),
@@ -124,25 +121,35 @@ pub(crate) fn imported_entry(
             let record: Record = value
                 .decode()
                 .map_err(|error| error.context("the value is neither a reason nor a ban"))?;
-            // Readers ignore such a row, so a member could hide it in an export.
+
+            // Readers ignore a record that is stored under the wrong id. A member could plant one
+            // unnoticed, and importing an export would then make this bot endorse it.
             let record = record
                 .validated(key)
                 .ok_or_else(|| invalid("the ban is malformed, or has another id than its row"))?;
-            // As a mirror, it would be withdrawn when this bot next shares its own ban list.
+
+            // A record that mirrors a ban list would be withdrawn when this bot next shares its
+            // own list, which does not contain it.
             Record {
                 mirror_of: None,
                 ..record
             }
         }
     };
+
     if record.mask.after_truncation().is_too_broad() {
-        let (mask, objection) = (record.mask, Objection::TooBroad);
-        return Err(invalid(format!("cannot ban {mask}: {objection}")));
+        return Err(invalid(format!(
+            "cannot ban {}: {}",
+            record.mask,
+            Objection::TooBroad
+        )));
     }
+
     let record = record.sanitised()?;
     Ok((ban_id(&record.mask, &record.scope), Json::encode(&record)?))
 }
 
+/// Treats an expiry that is more than [`MAX_LIFETIME_MS`] away as none.
 fn bounded(expires_at: Option<UnixMillis>, now: UnixMillis) -> Option<UnixMillis> {
     expires_at.filter(|time| time.0.saturating_sub(now.0) <= MAX_LIFETIME_MS)
 }
@@ -192,17 +199,25 @@ pub(crate) struct BanStore {
 impl BanStore {
     /// Returns the bans whose ids start with `prefix`, oldest first.
     pub(crate) async fn load(&self, prefix: &str) -> Result<Vec<Ban>, Error> {
-        let (voters, now) = (voters(&self.bot).await?, self.bot.now().await?.wall);
+        let voters = voters(&self.bot).await?;
+        let now = self.bot.now().await?.wall;
         let exemptions = self.own(self.exemptions().scan(prefix)).await?;
+
+        // Group the valid endorsements of all members by the id of their ban.
         let mut groups = BTreeMap::<String, Vec<Endorsed>>::new();
         let mut entries = well_typed(self.records().scan(prefix));
         while let Some(entry) = entries.try_next().await? {
             if let Some(record) = entry.value.validated(&entry.key) {
-                let mut endorsed = record.endorsement(entry.author, bounded(entry.expires_at, now));
-                endorsed.2.is_voter = voters.contains(&endorsed.2.bot.id);
-                groups.entry(entry.key).or_default().push(endorsed);
+                let expires_at = bounded(entry.expires_at, now);
+                let (mask, scope, mut endorsement) = record.endorsement(entry.author, expires_at);
+                endorsement.is_voter = voters.contains(&endorsement.bot.id);
+                groups
+                    .entry(entry.key)
+                    .or_default()
+                    .push((mask, scope, endorsement));
             }
         }
+
         let mut bans: Vec<Ban> = groups
             .into_iter()
             .filter_map(|(id, group)| self.tally(&id, group, &exemptions))
@@ -211,15 +226,21 @@ impl BanStore {
         Ok(bans)
     }
 
+    /// Combines the endorsements of the ban `id` with this bot's `exemptions` and settings. Returns
+    /// `None` if there is no endorsement.
     fn tally(
         &self,
         id: &str,
         mut group: Vec<Endorsed>,
         exemptions: &BTreeMap<String, Entry<UnixMillis>>,
     ) -> Option<Ban> {
+        // The oldest endorsement, preferably a voter's, supplies the spelling of mask and scope.
         group.sort_by_key(|(.., endorsement)| (!endorsement.is_voter, endorsement.created_at));
         let (mask, scope, first) = group.first()?.clone();
         let endorsements: Vec<Endorsement> = group.into_iter().map(|(.., it)| it).collect();
+
+        // The ban is active while `threshold` voters endorse it. With their expiries in descending
+        // order, permanent ones first, it therefore ends with the one at that position.
         let mut ends: Vec<_> = endorsements
             .iter()
             .filter(|it| it.is_voter)
@@ -228,26 +249,34 @@ impl BanStore {
         ends.sort_by_key(|end| std::cmp::Reverse((end.is_none(), *end)));
         let threshold = self.config.limits.ban_threshold;
         let end = ends.get(threshold as usize - 1);
-        // If all endorsements are newer than the exemption, this is another ban: the exempted one
-        // has ended while this bot was offline.
+        let active = end.is_some();
+        let expires_at = *end.or(ends.first()).unwrap_or(&first.expires_at);
+
+        // An exemption records the newest endorsement at the time when it was made. If all present
+        // ones are newer, the exempted ban has ended while this bot was offline, and the exemption
+        // does not apply to this new one.
         let mut lifts: Vec<String> = exemptions
             .range(id.to_owned()..)
             .take_while(|(key, _)| key.starts_with(id))
-            .filter(|(_, exemption)| end.is_some() && first.created_at <= exemption.value)
+            .filter(|(_, exemption)| active && first.created_at <= exemption.value)
             .map(|(key, _)| key.clone())
             .collect();
+
+        // The bare id exempts the whole bot. The longer keys exempt single channels.
         let is_exempt = lifts.iter().any(|key| key == id);
         lifts.retain(|key| key != id);
+        let objection = if is_exempt {
+            Some(Objection::Exempt)
+        } else {
+            objection(&mask, &scope, &self.config)
+        };
+
         Some(Ban {
             lifts,
-            active: end.is_some(),
+            active,
             endorsements_needed: threshold.saturating_sub(ends.len() as u32),
-            expires_at: *end.or(ends.first()).unwrap_or(&first.expires_at),
-            objection: if is_exempt {
-                Some(Objection::Exempt)
-            } else {
-                objection(&mask, &scope, &self.config)
-            },
+            expires_at,
+            objection,
             mask,
             scope,
             endorsements,
@@ -256,22 +285,21 @@ impl BanStore {
 
     /// Endorses a ban in place of an earlier endorsement, and ends its exemptions.
     pub(crate) async fn endorse(&self, request: BanRequest) -> Result<Ban, Error> {
-        let (record, expires_at) = self.prepare(request, self.bot.now().await?.wall)?;
+        let (mut record, expires_at) = self.prepare(request, self.bot.now().await?.wall)?;
         let id = ban_id(&record.mask, &record.scope);
+
+        // A renewal keeps its creation time, so that other bots do not take it for a new ban and
+        // end their exemptions.
         let old = self.own(self.records().scan(&id)).await?.remove(&id);
-        let created_at = old.map_or(record.created_at, |old| old.value.created_at);
-        self.write(
-            &id,
-            &Record {
-                created_at,
-                ..record
-            },
-            expires_at,
-        )
-        .await?;
+        if let Some(old) = old {
+            record.created_at = old.value.created_at;
+        }
+        self.write(&id, &record, expires_at).await?;
+
         for key in self.own(self.exemptions().scan(&id)).await?.keys() {
             self.exemptions().delete(key).await?;
         }
+
         self.load(&id)
             .await?
             .pop()
@@ -299,11 +327,14 @@ impl BanStore {
                 format!("there is no such ban of {mask}"),
             ));
         }
+
         let mut remaining = Vec::new();
         for id in ids {
             self.records().delete(&id).await?;
             for mut ban in self.load(&id).await? {
-                if let Some(newest) = ban.last_endorsed_at().filter(|_| ban.active) {
+                if ban.active
+                    && let Some(newest) = ban.last_endorsed_at()
+                {
                     self.exemptions().put(&id, &newest).await?;
                     ban.objection = Some(Objection::Exempt);
                 }
@@ -315,13 +346,15 @@ impl BanStore {
 
     /// Makes the endorsements that mirror this network's ban list equal to `list`.
     pub(crate) async fn share(&self, list: Vec<BanRequest>) -> Result<ShareReport, Error> {
-        let (now, mirror_of) = (
-            self.bot.now().await?.wall,
-            Some(self.config.network.to_ascii_lowercase()),
-        );
+        let now = self.bot.now().await?.wall;
+        let mirror_of = Some(self.config.network.to_ascii_lowercase());
         let mut own = self.own(self.records().scan("")).await?;
-        let (mut report, mut seen, mut changes) =
-            (ShareReport::default(), BTreeSet::new(), Vec::new());
+        let mut report = ShareReport::default();
+
+        // Compare the list with this bot's endorsements. Afterwards `own` has those that the list
+        // lacks.
+        let mut seen = BTreeSet::new();
+        let mut changes = Vec::new();
         for request in list {
             let mask = request.mask.clone();
             let (mut record, expires_at) = match self.prepare(request, now) {
@@ -331,28 +364,32 @@ impl BanStore {
                     continue;
                 }
             };
+
             let id = ban_id(&record.mask, &record.scope);
             let old = own.remove(&id);
             record.mirror_of.clone_from(&mirror_of);
             record.created_at = old.as_ref().map_or(now, |old| old.value.created_at);
+
+            // An endorsement from another source, such as an owner's command, is left alone.
             let is_kept = old.is_some_and(|old| {
-                old.value.mirror_of != mirror_of
-                    || (&old.value, old.expires_at) == (&record, expires_at)
+                let has_other_source = old.value.mirror_of != mirror_of;
+                has_other_source || (old.value == record && old.expires_at == expires_at)
             });
             if seen.insert(id.clone()) && !is_kept {
                 changes.push((id, record, expires_at));
             }
         }
-        // Concurrent writes share a disk flush.
+
+        // Write in concurrent batches, because concurrent writes share a disk flush.
         for batch in changes.chunks(256) {
-            try_join_all(
-                batch
-                    .iter()
-                    .map(|(id, record, end)| self.write(id, record, *end)),
-            )
-            .await?;
+            let writes = batch
+                .iter()
+                .map(|(id, record, end)| self.write(id, record, *end));
+            try_join_all(writes).await?;
         }
         report.written = changes.len() as u64;
+
+        // Withdraw what an earlier call on this network has endorsed, and is no longer listed.
         for (id, _) in own
             .iter()
             .filter(|(_, old)| old.value.mirror_of == mirror_of)
@@ -371,16 +408,16 @@ impl BanStore {
     /// Deletes the exemptions whose bans have ended.
     pub(crate) async fn prune(&self) -> Result<(), Error> {
         for key in self.own(self.exemptions().scan("")).await?.keys() {
+            // The key of a lift has a `/` after the ban's id. Any other key is just the id.
             let lifted = key.split_once('/').map(|(id, _)| id);
-            let is_in_use =
-                self.load(lifted.unwrap_or(key))
-                    .await?
-                    .iter()
-                    .any(|ban| match lifted {
-                        Some(_) => ban.lifts.contains(key),
-                        None => ban.objection == Some(Objection::Exempt),
-                    });
-            // A bot that is still downloading the data may have the exemption before the ban.
+            let bans = self.load(lifted.unwrap_or(key)).await?;
+            let is_in_use = bans.iter().any(|ban| match lifted {
+                Some(_) => ban.lifts.contains(key),
+                None => ban.objection == Some(Objection::Exempt),
+            });
+
+            // A bot that is still downloading the data may have received the exemption before its
+            // ban, so the absence of the ban counts only once it is synchronised.
             if !is_in_use && self.bot.status().await?.data.phase == SyncPhase::Synchronised {
                 self.exemptions().delete(key).await?;
             }
@@ -388,6 +425,7 @@ impl BanStore {
         Ok(())
     }
 
+    /// Validates a request, and returns the record to store with its expiry.
     fn prepare(
         &self,
         request: BanRequest,
@@ -400,6 +438,7 @@ impl BanStore {
             scope,
             expires_at,
         } = request;
+
         let mask: Mask = mask.parse()?;
         match objection(&mask, &scope, &self.config) {
             // Other bots may be able to set these.
@@ -409,6 +448,7 @@ impl BanStore {
         if expires_at.is_some_and(|time| time <= now) {
             return Err(invalid("the ban has already expired"));
         }
+
         let record = Record {
             mask,
             scope,
