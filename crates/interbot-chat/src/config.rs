@@ -223,6 +223,7 @@ impl Config {
             line_burst,
             ..
         } = self.limits;
+
         if self.network.is_empty() {
             return Err(crate::invalid("the network name is empty"));
         }

@@ -103,6 +103,7 @@ pub fn infobot(file: &[u8]) -> Factpack {
     for (index, line) in file.split(|&byte| byte == b'\n').enumerate() {
         let line = decode(line);
         let line = line.trim();
+
         let first = |separators: &[&str]| {
             let splits = separators
                 .iter()
@@ -110,8 +111,10 @@ pub fn infobot(file: &[u8]) -> Factpack {
             splits.min_by_key(|(key, _)| key.len())
         };
         // A separator with spaces takes precedence, so that a key can be `<=>`.
-        match first(&[" => ", " =is=> ", " =are=> "]).or_else(|| first(&["=>", "=is=>", "=are=>"]))
-        {
+        let split =
+            first(&[" => ", " =is=> ", " =are=> "]).or_else(|| first(&["=>", "=is=>", "=are=>"]));
+
+        match split {
             Some((key, text)) => pack.facts.push(Fact::new(key.trim(), text.trim(), "")),
             None if line.is_empty() || line.starts_with('#') => {}
             None => pack.rejected.push(Rejection::new(

@@ -65,7 +65,8 @@ impl Karma {
     ///
     /// Returns an error if this bot cannot write at all. Problems with single names are reported.
     pub async fn import(&self, scores: Vec<(String, i64)>) -> Result<ImportReport, Error> {
-        let (mut report, mut totals) = (ImportReport::default(), BTreeMap::<_, i64>::new());
+        let mut report = ImportReport::default();
+        let mut totals = BTreeMap::<_, i64>::new();
         for (name, score) in scores {
             match name.parse::<Key>() {
                 Ok(key) => {
@@ -75,6 +76,7 @@ impl Karma {
                 Err(error) => report.rejected.push(Rejection::new(&name, error)),
             }
         }
+
         let mut entries = Vec::new();
         for (key, total) in totals {
             entries.push(BatchEntry::new(key, Json::encode(&total)?));
@@ -91,7 +93,8 @@ impl Karma {
     ///
     /// Returns an error if the bot has stopped.
     pub async fn top(&self, count: usize) -> Result<Vec<(String, i64)>, Error> {
-        // No prefix selects only the common scores, so `Counter::top` does not apply.
+        // The common scores have an empty prefix, which matches the channels' scores too. So
+        // `Counter::top` cannot select them, and all scores are ranked and filtered here.
         let mut scores = self
             .counter
             .scan(self.scope.prefix())

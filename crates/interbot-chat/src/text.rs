@@ -19,10 +19,12 @@ const MAX_CONTENT_LEN: usize = MAX_LINE_LEN - BOT_MARK.len() - QUOTE_MARK.len() 
 /// privileges of this bot. Every line is marked, since their commands are unknown, and nearly every
 /// line quotes a user or a member.
 pub(crate) fn mark(line: &str) -> String {
-    // Limnoria can also be addressed at the end, and then runs the commands in brackets.
+    // Limnoria can also be addressed by its nickname at the end of a line, and then runs the
+    // commands that the line has in brackets. A second mark keeps it from finding its nickname.
     let is_in_nick = |c: char| c.is_alphanumeric() || r"[]\`_^{|}-".contains(c);
     if line.contains(['[', '<', '{', '(']) && line.ends_with(is_in_nick) {
-        // The space keeps the mark out of a URL. Such a line has no ellipsis, so there is room.
+        // The space keeps the mark out of a URL. There is room for both, because `wrap` reserves
+        // space for an ellipsis, and this line does not end with one.
         format!("{BOT_MARK}{line} {BOT_MARK}")
     } else {
         format!("{BOT_MARK}{line}")
@@ -105,12 +107,16 @@ pub(crate) fn wrap_with_room(text: &str, max_lines: usize, room: usize) -> Vec<S
                 }
                 return lines;
             }
+
+            // Break at the last space, unless that would leave half of the line empty.
             let mut line = truncate(rest, MAX_CONTENT_LEN - room);
             if line.len() < rest.len()
                 && let Some(space) = line.rfind(' ').filter(|&at| at > MAX_CONTENT_LEN / 2)
             {
                 line = &line[..space];
             }
+
+            // Another bot may use the leading punctuation as its command prefix.
             let is_prefix = |c: char| c.is_ascii_punctuation() && !"`\"(>".contains(c);
             let mark = if line.starts_with(is_prefix) {
                 QUOTE_MARK

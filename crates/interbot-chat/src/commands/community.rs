@@ -56,31 +56,7 @@ impl CommunityCommand {
                 .values()
                 .map(|(name, value)| format!("{name}={value}"))
                 .join(" "),
-            Self::Invite(role)
-                if role != InvitedRole::Rejoin && bot.status().await?.addresses.is_empty() =>
-            {
-                return Err(invalid("other bots have no address at which to reach this one").with_hint(
-                    "set `listen` in its settings, as in 0.0.0.0:7700; if that is set, also set \
-                     `advertise` to the HOST:PORT that they should use",
-                ));
-            }
-            Self::Invite(role) => {
-                let invitation = bot.request(api::Invite::new().with_role(role)).await?;
-                let parts = match text::wrap(&invitation.to_string(), usize::MAX).len() {
-                    1 => String::new(),
-                    lines => {
-                        format!(" It has {lines} lines. In a chat, send each in turn after `join`.")
-                    }
-                };
-                let warning = invitation
-                    .warning
-                    .as_ref()
-                    .map_or(String::new(), |warning| format!(" Warning: {warning}."));
-                let text = format!(
-                    "Send this invitation privately to the other bot's owner. It works once.{parts}{warning}\n{invitation}"
-                );
-                return Ok(Reply::styled(ReplyStyle::Secret, text));
-            }
+            Self::Invite(role) => return invite(bot, role).await,
             Self::Invitations => invitations(bot).await?,
             Self::Revoke(id) => {
                 bot.revoke_invitation(id).await?;
@@ -102,6 +78,33 @@ impl CommunityCommand {
     }
 }
 
+/// Creates an invitation. The reply is private even in a channel, where anyone could use it.
+async fn invite(bot: &Bot, role: InvitedRole) -> Result<Reply, Error> {
+    if role != InvitedRole::Rejoin && bot.status().await?.addresses.is_empty() {
+        let error = invalid("other bots have no address at which to reach this one");
+        return Err(error.with_hint(
+            "set `listen` in its settings, as in 0.0.0.0:7700; if that is set, also set \
+             `advertise` to the HOST:PORT that they should use",
+        ));
+    }
+
+    let invitation = bot.request(api::Invite::new().with_role(role)).await?;
+
+    let parts = match text::wrap(&invitation.to_string(), usize::MAX).len() {
+        1 => String::new(),
+        lines => format!(" It has {lines} lines. In a chat, send each in turn after `join`."),
+    };
+    let warning = match &invitation.warning {
+        Some(warning) => format!(" Warning: {warning}."),
+        None => String::new(),
+    };
+    let text = format!(
+        "Send this invitation privately to the other bot's owner. It works once.{parts}{warning}\n{invitation}"
+    );
+    Ok(Reply::styled(ReplyStyle::Secret, text))
+}
+
+/// Describes the bot and its community, with any problems first.
 async fn status(bot: &Bot) -> Result<String, Error> {
     let status = bot.status().await?;
     if !status.is_member {
@@ -111,13 +114,15 @@ async fn status(bot: &Bot) -> Result<String, Error> {
         );
         return Ok(format!("This bot is not a member. {progress}"));
     }
+
     let advice = match status.members {
         _ if status.has_fixed_members => String::new(),
         1 => "`invite` lets another bot in, and `join INVITATION` moves this one to another community.".into(),
         _ => bot.health().await?.summary,
     };
-    let [members, links] = [(status.members, "member"), (status.links, "link")]
-        .map(|(count, noun)| text::count(count as usize, noun));
+    let members = text::count(status.members as usize, "member");
+    let links = text::count(status.links as usize, "link");
+
     let others = status.other_branches.iter();
     let upgrade = status.upgrade.iter().map(|upgrade| &upgrade.message);
     let problems: String = upgrade
@@ -125,6 +130,7 @@ async fn status(bot: &Bot) -> Result<String, Error> {
         .chain(&status.clock_warning)
         .flat_map(|message| [message.as_str(), "\n"])
         .collect();
+
     Ok(format!(
         "{problems}{} has {links}. The community has {members}, {} online. {advice}",
         describe::bot(&status.bot),
@@ -133,7 +139,8 @@ async fn status(bot: &Bot) -> Result<String, Error> {
 }
 
 async fn members(bot: &Bot) -> Result<Vec<String>, Error> {
-    let (members, now) = (bot.members().await?, bot.now().await?.wall);
+    let members = bot.members().await?;
+    let now = bot.now().await?.wall;
     Ok(members.into_iter().map(|one| member(one, now)).collect())
 }
 
@@ -151,13 +158,11 @@ fn member(member: api::Member, now: UnixMillis) -> String {
         Some(status) if !status.is_voter() => ", no vote",
         _ => "",
     };
-    format!(
-        "{}: {presence}{role}",
-        describe::bot(&api::NamedBot {
-            id: member.id,
-            name: member.name
-        })
-    )
+    let name = describe::bot(&api::NamedBot {
+        id: member.id,
+        name: member.name,
+    });
+    format!("{name}: {presence}{role}")
 }
 
 async fn invitations(bot: &Bot) -> Result<String, Error> {
@@ -176,17 +181,16 @@ async fn invitations(bot: &Bot) -> Result<String, Error> {
 }
 
 async fn proposals(bot: &Bot) -> Result<String, Error> {
-    let (proposals, status) = (bot.proposals().await?, bot.status().await?.status);
+    let proposals = bot.proposals().await?;
+    let status = bot.status().await?.status;
     let mut lines: Vec<_> = proposals
         .iter()
         .map(|proposal| describe::proposal(proposal, status))
         .collect();
-    lines.extend(
-        bot.request(api::ListJoinRequests::new())
-            .await?
-            .iter()
-            .map(describe::join_request),
-    );
+
+    let requests = bot.request(api::ListJoinRequests::new()).await?;
+    lines.extend(requests.iter().map(describe::join_request));
+
     Ok(if lines.is_empty() {
         "No proposals are open.".into()
     } else {
@@ -198,7 +202,11 @@ async fn proposals(bot: &Bot) -> Result<String, Error> {
 async fn propose(bot: &Bot, words: &str) -> Result<String, Error> {
     let (verb, arguments) = text::split_word(words);
     let (subject, mut rest) = text::split_word(arguments);
-    let (mut role, mut name, mut cutoff_at) = (None, String::new(), None);
+
+    // The options end at the first word without `=`. What then remains in `rest` is the reason.
+    let mut role = None;
+    let mut name = String::new();
+    let mut cutoff_at = None;
     while let Some((option, value)) = text::split_word(rest).0.split_once('=') {
         match (verb, option) {
             ("admit" | "promote" | "demote", "role") => role = Some(parse_role(value)?),
@@ -214,6 +222,7 @@ async fn propose(bot: &Bot, words: &str) -> Result<String, Error> {
         }
         rest = text::split_word(rest).1;
     }
+
     let change = match verb {
         "admit" => ProposedChange::admit(
             subject
@@ -224,6 +233,7 @@ async fn propose(bot: &Bot, words: &str) -> Result<String, Error> {
         ),
         "promote" => ProposedChange::promote(&bot.member(subject).await?, role)?,
         "demote" => ProposedChange::demote(&bot.member(subject).await?, role, cutoff_at)?,
+        // The parser accepts no other verb than these and `remove`.
         _ => ProposedChange::remove(subject, cutoff_at),
     };
     Ok(bot.propose(change, rest).await?.message)
@@ -252,6 +262,8 @@ fn cutoff(text: &str, now: UnixMillis) -> Result<UnixMillis, Error> {
 
 /// Handles an invitation, or a part of one that is too long for a message.
 async fn join(chat: &Chat, part: &str, nick: &str) -> Result<Reply, Error> {
+    // A part without the prefix of an invitation continues the earlier parts. Any other starts
+    // anew.
     let earlier = chat.replace_partial_invitation(String::new());
     let (text, parsed) = match part.parse::<Invitation>() {
         Err(ParseCodeError::WrongPrefix(_)) => {
@@ -261,6 +273,8 @@ async fn join(chat: &Chat, part: &str, nick: &str) -> Result<Reply, Error> {
         }
         parsed => (part.to_owned(), parsed),
     };
+
+    // An incomplete invitation fails its checksum, so keep the text and ask for the next part.
     if matches!(parsed, Err(ParseCodeError::InvalidChecksum)) && text.len() < MAX_INVITATION_LEN {
         let end: String = text
             .chars()
@@ -272,11 +286,14 @@ async fn join(chat: &Chat, part: &str, nick: &str) -> Result<Reply, Error> {
         ));
         return Err(error.with_hint("send `join` with its next part, or start again"));
     }
+
     let invitation = parsed.map_err(invalid)?;
     if invitation.expires_at() <= chat.bot().now().await?.wall {
         return Err(invalid("the invitation has expired")
             .with_hint("ask for a new one, or check this bot's clock"));
     }
+
+    // The integration carries out the migration when it gets the event.
     let notice = migration_notice(&chat.bot().status().await?, &invitation);
     Ok(Reply {
         event: Some(Event::Migrate {

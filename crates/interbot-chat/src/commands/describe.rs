@@ -95,6 +95,7 @@ pub(crate) fn proposal(proposal: &Proposal, status: Option<MemberStatus>) -> Str
         proposal.no.len(),
         text::count(thresholds.voters, "voter")
     );
+
     if let Some(outcome) = proposal.outcome {
         let outcome = match outcome {
             ProposalOutcome::Passed => "passed",
@@ -107,6 +108,7 @@ pub(crate) fn proposal(proposal: &Proposal, status: Option<MemberStatus>) -> Str
         };
         return format!("Proposal {number} {outcome} ({tally}): {summary}.");
     }
+
     let advice = match proposal.own_vote {
         Some(Choice::Yes) => " This bot voted yes.".into(),
         Some(Choice::No) => " This bot voted no.".into(),
@@ -118,12 +120,15 @@ pub(crate) fn proposal(proposal: &Proposal, status: Option<MemberStatus>) -> Str
     let remaining = text::duration(Duration::from_millis(
         proposal.remaining_ms.unwrap_or_default(),
     ));
-    // A new proposal has no votes, since even its author's follows in a later block (M-49).
+
+    // A new proposal has no votes, since even its author's follows in a later block (M-49). An
+    // empty tally is therefore left out.
     let progress = if proposal.yes.is_empty() && proposal.no.is_empty() {
         format!("Voting ends in {remaining}")
     } else {
         format!("So far {tally}, {remaining} left")
     };
+
     let warnings: String = proposal
         .warnings
         .iter()

@@ -8,7 +8,7 @@ use interbot::api::Error;
 use super::parse::{Command, TypedScope};
 use super::{Reply, ReplyStyle, describe, help};
 use crate::bans::{BanRequest, Scope};
-use crate::facts::{self, ALIAS_TAG, Fact, Key, fold};
+use crate::facts::{self, ALIAS_TAG, Fact, Facts, Key, fold};
 use crate::message::Message;
 use crate::session::Chat;
 use crate::{invalid, text};
@@ -19,85 +19,49 @@ const MAX_LISTED: usize = 20;
 /// The length of a text that is quoted in a confirmation.
 const QUOTE_LEN: usize = 160;
 
+/// Executes a command whose sender has been authorised, and returns the reply to `message`.
 pub(crate) async fn execute(
     chat: &Chat,
     message: &Message,
     command: Command,
 ) -> Result<Reply, Error> {
-    let (bot, nick) = (chat.bot(), message.nick.as_str());
-    let (facts, karma) = (chat.facts(message), chat.karma(message));
+    let bot = chat.bot();
+    let nick = message.nick.as_str();
+    let facts = chat.facts(message);
+    let karma = chat.karma(message);
+
     let text = match command {
         Command::Help(name) => chat.qualify(&help(&name, message.role, &chat.config())?),
+
+        // Factoids.
         Command::What(key) => {
             let unknown = || {
                 facts::unknown(&key)
                     .with_hint("`search TEXT` finds similar ones, and `learn KEY = TEXT` adds one")
             };
-            return Ok(render(
-                &facts.resolve(&key).await?.ok_or_else(unknown)?,
-                nick,
-            ));
+            let fact = facts.resolve(&key).await?.ok_or_else(unknown)?;
+            return Ok(render(&fact, nick));
         }
-        Command::Learn { key, text } => format!(
-            "Learned `{key}`.{}",
-            replaced(chat, facts.learn(&key, &text, nick).await?)
-        ),
-        Command::Alias { key, target } => {
-            // An alias of an alias could form a cycle.
-            let target: Key = facts
-                .resolve(&target)
-                .await?
-                .ok_or_else(|| facts::unknown(&target))?
-                .key
-                .parse()?;
-            if key == target {
-                return Err(invalid("a factoid cannot be an alias of itself"));
-            }
-            let old = facts
-                .learn(&key, &format!("{ALIAS_TAG}{target}"), nick)
-                .await?;
-            format!(
-                "`{key}` is now an alias of `{target}`.{}",
-                replaced(chat, old)
-            )
+        Command::Learn { key, text } => {
+            let old = facts.learn(&key, &text, nick).await?;
+            format!("Learned `{key}`.{}", replaced(chat, old))
         }
-        Command::Forget(key) => format!(
-            "Forgot `{key}`.{}",
-            replaced(chat, Some(facts.forget(&key, nick).await?))
-        ),
+        Command::Alias { key, target } => alias(chat, &facts, &key, &target, nick).await?,
+        Command::Forget(key) => {
+            let old = facts.forget(&key, nick).await?;
+            format!("Forgot `{key}`.{}", replaced(chat, Some(old)))
+        }
         Command::History(key) => history(chat, message, &key).await?,
         Command::Undo { key, version } => match facts.undo(&key, version, nick).await? {
             Some(fact) => format!("Restored `{key}` to {}.", quote(&fact)),
             None => format!("`{key}` is forgotten again."),
         },
-        Command::Search(query) => {
-            let found = facts.search(&query, MAX_LISTED + 1).await?;
-            let keys: Vec<_> = found
-                .iter()
-                .take(MAX_LISTED)
-                .map(|fact| format!("`{}`", fact.key))
-                .collect();
-            match found.len() {
-                0 => "No factoid contains that.".into(),
-                1..=MAX_LISTED => format!("Found {}.", keys.join(", ")),
-                _ => format!("Found {} and more.", keys.join(", ")),
-            }
+        Command::Search(query) => search(&facts, &query).await?,
+        Command::Lock(key) => lock(chat, &facts, &key, nick).await?,
+        Command::Unlock(key) => {
+            facts.set_locked(&key, false, nick).await?;
+            format!("Unlocked `{key}`.")
         }
-        Command::Lock(key) => {
-            facts.set_locked(&key, true, nick).await?;
-            match facts.resolve(&key).await {
-                Ok(Some(target)) if !target.locked => format!(
-                    "Locked `{key}`. It is an alias of `{}`, whose text can still change until you send {}.",
-                    target.key,
-                    chat.qualify(&format!("`lock {}`", target.key))
-                ),
-                _ => format!("Locked `{key}`."),
-            }
-        }
-        Command::Unlock(key) => facts
-            .set_locked(&key, false, nick)
-            .await
-            .map(|()| format!("Unlocked `{key}`."))?,
         Command::Revert(user) => {
             let keys = facts.revert(&user, REVERT_PERIOD, nick).await?;
             format!(
@@ -105,17 +69,15 @@ pub(crate) async fn execute(
                 text::count(keys.len(), "factoid")
             )
         }
+
+        // Karma.
         Command::Karma(Some(key)) => format!("`{key}` has karma {}.", karma.get(&key).await?),
         Command::Karma(None) => match &karma.top(MAX_LISTED / 2).await?[..] {
             [] => "There are no scores yet. NAME++ adds one.".into(),
-            top => format!(
-                "Highest karma: {}.",
-                text::list(
-                    top.iter().map(|(key, score)| format!("{key} ({score})")),
-                    MAX_LISTED,
-                    ", "
-                )
-            ),
+            top => {
+                let scores = top.iter().map(|(key, score)| format!("{key} ({score})"));
+                format!("Highest karma: {}.", text::list(scores, MAX_LISTED, ", "))
+            }
         },
         Command::AddKarma { key, .. } if key.folded() == fold(nick) => {
             "You cannot change your own karma.".into()
@@ -123,6 +85,8 @@ pub(crate) async fn execute(
         Command::AddKarma { key, amount } => {
             format!("`{key}` now has karma {}.", karma.add(&key, amount).await?)
         }
+
+        // Bans.
         Command::Bans(query) => bans(chat, message, &query).await?,
         Command::Ban {
             mask,
@@ -134,6 +98,7 @@ pub(crate) async fn execute(
             let expires_at =
                 duration.map(|duration| UnixMillis(now.0 + duration.as_secs() * 1_000));
             let scope = resolve_scope(chat, message, scope)?.unwrap_or_default();
+
             let ban = chat
                 .ban(BanRequest {
                     by: nick.into(),
@@ -160,6 +125,8 @@ pub(crate) async fn execute(
                 format!("This bot does not endorse the ban of {mask}, and it is not active.")
             }
         }
+
+        // The community, and the commands that its members offer.
         Command::Why(subject) => describe::votes(&bot.proposal(subject).await?),
         Command::Offers => chat.describe_offers(message.role).await?,
         Command::Call { command, text } => return chat.call_offer(message, command, text).await,
@@ -174,6 +141,59 @@ pub(crate) async fn execute(
     Ok(text.into())
 }
 
+/// Makes `key` an alias of the factoid that `target` resolves to.
+async fn alias(
+    chat: &Chat,
+    facts: &Facts,
+    key: &Key,
+    target: &Key,
+    nick: &str,
+) -> Result<String, Error> {
+    // An alias of an alias could form a cycle, so the new one refers to the end of the chain.
+    let fact = facts.resolve(target).await?;
+    let target: Key = fact.ok_or_else(|| facts::unknown(target))?.key.parse()?;
+    if *key == target {
+        return Err(invalid("a factoid cannot be an alias of itself"));
+    }
+
+    let old = facts
+        .learn(key, &format!("{ALIAS_TAG}{target}"), nick)
+        .await?;
+    Ok(format!(
+        "`{key}` is now an alias of `{target}`.{}",
+        replaced(chat, old)
+    ))
+}
+
+async fn search(facts: &Facts, query: &str) -> Result<String, Error> {
+    // One extra result shows whether the list is complete.
+    let found = facts.search(query, MAX_LISTED + 1).await?;
+    let keys: Vec<_> = found
+        .iter()
+        .take(MAX_LISTED)
+        .map(|fact| format!("`{}`", fact.key))
+        .collect();
+    Ok(match found.len() {
+        0 => "No factoid contains that.".into(),
+        1..=MAX_LISTED => format!("Found {}.", keys.join(", ")),
+        _ => format!("Found {} and more.", keys.join(", ")),
+    })
+}
+
+/// Locks a factoid, and warns if it is an alias whose target is not locked.
+async fn lock(chat: &Chat, facts: &Facts, key: &Key, nick: &str) -> Result<String, Error> {
+    facts.set_locked(key, true, nick).await?;
+    Ok(match facts.resolve(key).await {
+        Ok(Some(target)) if !target.locked => format!(
+            "Locked `{key}`. It is an alias of `{}`, whose text can still change until you send {}.",
+            target.key,
+            chat.qualify(&format!("`lock {}`", target.key))
+        ),
+        _ => format!("Locked `{key}`."),
+    })
+}
+
+/// Returns the answer to `nick`, who has asked for `fact`.
 fn render(fact: &Fact, nick: &str) -> Reply {
     let (style, text) = match (fact.strip_tag("<reply>"), fact.strip_tag("<action>")) {
         (Some(text), _) => (ReplyStyle::Verbatim, text.into()),
@@ -192,6 +212,8 @@ fn quote(fact: &Fact) -> String {
     format!("\"{}\"{by}", text::excerpt(&fact.text, QUOTE_LEN))
 }
 
+/// Returns a sentence that quotes the factoid that was replaced, if any, and says how to restore
+/// it.
 fn replaced(chat: &Chat, old: Option<Fact>) -> String {
     let Some(old) = old else { return String::new() };
     // Without a version, `undo` would take the end of a key such as `issue #7` for one.
@@ -209,13 +231,12 @@ fn max_items(message: &Message) -> usize {
 }
 
 async fn history(chat: &Chat, message: &Message, key: &Key) -> Result<String, Error> {
-    let (versions, now) = (
-        chat.facts(message).history(key).await?,
-        chat.bot().now().await?.wall,
-    );
+    let versions = chat.facts(message).history(key).await?;
+    let now = chat.bot().now().await?.wall;
     if versions.is_empty() {
         return Err(facts::unknown(key));
     }
+
     let lines = versions.iter().zip(1..).map(|(version, number)| {
         let content = match &version.fact {
             Some(fact) => format!(
@@ -243,29 +264,28 @@ async fn history(chat: &Chat, message: &Message, key: &Key) -> Result<String, Er
 }
 
 async fn bans(chat: &Chat, message: &Message, query: &str) -> Result<String, Error> {
-    let (mut bans, now, query) = (
-        chat.bans().await?,
-        chat.bot().now().await?.wall,
-        fold(query),
-    );
+    let mut bans = chat.bans().await?;
+    let now = chat.bot().now().await?.wall;
+
+    let query = fold(query);
     bans.retain(|ban| fold(&ban.subject()).contains(&query) || fold(ban.reason()).contains(&query));
     if bans.is_empty() {
-        return Ok(if query.is_empty() {
+        let text = if query.is_empty() {
             "There are no shared bans."
         } else {
             "No shared ban matches that."
-        }
-        .into());
+        };
+        return Ok(text.into());
     }
-    // Active bans first, and then the newest.
+
+    // List the active bans first, and within each group the newest. The bans are ordered by age,
+    // so a stable sort and a reversal achieve that.
     bans.sort_by_key(|ban| ban.active);
-    Ok(text::list(
-        bans.iter()
-            .rev()
-            .map(|ban| text::excerpt(&describe::ban(ban, now), 340)),
-        max_items(message),
-        "\n",
-    ))
+    let lines = bans
+        .iter()
+        .rev()
+        .map(|ban| text::excerpt(&describe::ban(ban, now), 340));
+    Ok(text::list(lines, max_items(message), "\n"))
 }
 
 fn resolve_scope(

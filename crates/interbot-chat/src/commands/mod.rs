@@ -132,6 +132,8 @@ impl Spec {
             Group::Bans => config.bans,
             Group::Community => true,
         };
+
+        // Disabling a command also disables those that can have its effect.
         let mut disabled = config
             .disabled_commands
             .iter()
@@ -173,6 +175,7 @@ impl Invocation {
             "" => "help",
             rest => rest,
         };
+
         let needs_word = |spec: &Spec| {
             config.require_command_word && !matches!(spec.group, Group::Factoids | Group::Karma)
         };
@@ -201,11 +204,20 @@ impl Invocation {
     /// Returns `None` if this bot would not call another member for `text`.
     pub(crate) fn shared(text: &str, config: &Config) -> Option<Self> {
         let name = text::split_word(text).0.to_lowercase();
-        let own = config.offers.iter().filter(|offer| offer.refusal.is_none());
         let disabled = &config.disabled_commands;
         let is_on = config.call_offers && !disabled.iter().any(|it| it.to_lowercase() == "offers");
+        if !is_on {
+            return None;
+        }
+
+        // Other members are not called for a command that this bot offers itself or has disabled.
+        let own = config.offers.iter().filter(|offer| offer.refusal.is_none());
         let mut excluded = own.map(|offer| &offer.name).chain(disabled);
-        (is_on && excluded.all(|other| other.to_lowercase() != name)).then(|| Self {
+        if excluded.any(|other| other.to_lowercase() == name) {
+            return None;
+        }
+
+        Some(Self {
             text: text.trim().into(),
             kind: Kind::Shared(name),
         })
@@ -253,6 +265,8 @@ impl Invocation {
             return Err(invalid("the message is not valid UTF-8")
                 .with_hint("set your chat client to UTF-8"));
         }
+
+        // Only built-in commands have a required role and a syntax to check.
         let (word, arguments) = text::split_word(&self.text);
         let spec = match &self.kind {
             Kind::BuiltIn(spec) => spec,
@@ -267,6 +281,7 @@ impl Invocation {
                 });
             }
         };
+
         let name = spec.name();
         if message.role < spec.role {
             return Err(Error::new(
@@ -274,6 +289,8 @@ impl Invocation {
                 format!("`{name}` is {}", audience(spec.role)),
             ));
         }
+
+        // In a channel, every bot of this owner would execute the command.
         if message.channel.is_some() && PRIVATE_COMMANDS.contains(&name) {
             let error = invalid(format!(
                 "send `{name}` in a private message to the bot that you mean"
@@ -284,6 +301,7 @@ impl Invocation {
                 error
             });
         }
+
         parse::arguments(spec, arguments)
     }
 }
@@ -300,6 +318,7 @@ fn unknown(name: &str) -> Error {
 /// Puts [`WORD`] in front of each command that `text` has in backticks.
 pub(crate) fn qualify(text: &str) -> String {
     let qualify = |(index, part): (usize, &str)| {
+        // The parts with an odd index are those between two backticks.
         if index % 2 == 1 && Spec::find(text::split_word(part).0).is_some() {
             format!("{WORD} {part}")
         } else {
@@ -334,6 +353,7 @@ fn help(name: &str, role: Role, config: &Config) -> Result<String, Error> {
             names.join(", ")
         ));
     }
+
     let spec = Spec::find(name).ok_or_else(|| unknown(name))?;
     let audience = if spec.role == Role::Visitor {
         String::new()

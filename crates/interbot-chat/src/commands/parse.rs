@@ -95,8 +95,11 @@ impl Command {
 pub(super) fn arguments(spec: &Spec, text: &str) -> Result<Command, Error> {
     let words: Vec<&str> = text.split_whitespace().collect();
     let community = |command| Ok(Command::Community(command));
+
     match (spec.name(), &words[..]) {
         ("help", _) => Ok(Command::Help(split_word(text).0.into())),
+
+        // Factoids.
         ("what", [_, ..]) => Ok(Command::What(key(text)?)),
         ("learn", _) => {
             let (key, text) = assignment(text).ok_or_else(|| spec.usage_error())?;
@@ -121,6 +124,7 @@ pub(super) fn arguments(spec: &Spec, text: &str) -> Result<Command, Error> {
         ("forget", [_, ..]) => Ok(Command::Forget(key(text)?)),
         ("history", [_, ..]) => Ok(Command::History(key(text)?)),
         ("undo", [_, ..]) => {
+            // Users count versions from 1, as `history` lists them.
             let numbered = text.rsplit_once(" #").and_then(|(name, number)| {
                 Some((name, number.parse::<usize>().ok()?.checked_sub(1)?))
             });
@@ -133,8 +137,12 @@ pub(super) fn arguments(spec: &Spec, text: &str) -> Result<Command, Error> {
         ("lock", [_, ..]) => Ok(Command::Lock(key(text)?)),
         ("unlock", [_, ..]) => Ok(Command::Unlock(key(text)?)),
         ("revert", [nick]) => Ok(Command::Revert((*nick).into())),
+
+        // Karma.
         ("karma", []) => Ok(Command::Karma(None)),
         ("karma", _) => Ok(Command::Karma(Some(key(text)?))),
+
+        // Bans.
         ("bans", _) => Ok(Command::Bans(text.into())),
         ("ban", ["add", mask, rest @ ..]) => {
             ban(mask.parse()?, rest)?.ok_or_else(|| spec.usage_error())
@@ -151,6 +159,8 @@ pub(super) fn arguments(spec: &Spec, text: &str) -> Result<Command, Error> {
                 scope,
             })
         }
+
+        // The community.
         ("why", [_]) => Ok(Command::Why(text.into())),
         ("offers", _) => Ok(Command::Offers),
         ("status", _) => community(CommunityCommand::Status),
@@ -192,10 +202,11 @@ pub(super) fn karma_change(text: &str) -> Option<Command> {
         .split_once(" #")
         .map_or(text, |(change, _)| change)
         .trim();
-    let (name, amount) = text
-        .strip_suffix("++")
-        .zip(Some(1))
-        .or(text.strip_suffix("--").zip(Some(-1)))?;
+    let (name, amount) = match text.strip_suffix("++") {
+        Some(name) => (name, 1),
+        None => (text.strip_suffix("--")?, -1),
+    };
+
     let name = match name
         .strip_prefix('(')
         .and_then(|name| name.strip_suffix(')'))
@@ -204,25 +215,29 @@ pub(super) fn karma_change(text: &str) -> Option<Command> {
         None if name.contains(char::is_whitespace) => return None,
         None => name,
     };
-    let key = name
-        .parse()
-        .ok()
-        .filter(|_| name.contains(char::is_alphanumeric))?;
+    if !name.contains(char::is_alphanumeric) {
+        return None;
+    }
+
+    let key = name.parse().ok()?;
     Some(Command::AddKarma { key, amount })
 }
 
-/// Quotes are removed only around a key that contains the separator, which needs them in `learn`.
+/// Parses a key. One that contains ` = ` needs double quotes in `learn`, so the other commands
+/// accept them too. Around any other key, quotes are a part of it.
 fn key(text: &str) -> Result<Key, Error> {
     let quoted = text
         .strip_prefix('"')
         .and_then(|text| text.strip_suffix('"'));
-    Ok(quoted
-        .filter(|key| key.contains(" = "))
-        .unwrap_or(text)
-        .parse()?)
+    let key = match quoted {
+        Some(key) if key.contains(" = ") => key,
+        _ => text,
+    };
+    Ok(key.parse()?)
 }
 
-/// Splits `KEY = TEXT`. Without spaces, `=` is a separator only if there is no other.
+/// Splits `KEY = TEXT`, where a key that contains ` = ` is in double quotes. Without spaces, `=` is
+/// a separator only if there is no other.
 fn assignment(text: &str) -> Option<(&str, &str)> {
     let quoted = text
         .strip_prefix('"')
@@ -232,6 +247,7 @@ fn assignment(text: &str) -> Option<(&str, &str)> {
         text.split_once('=')
             .filter(|(_, rest)| !rest.contains('=') && !rest.starts_with(' '))
     };
+
     let (key, value) = quoted
         .or_else(|| text.split_once(" = "))
         .or_else(unspaced)?;
@@ -240,7 +256,10 @@ fn assignment(text: &str) -> Option<(&str, &str)> {
 
 /// Parses the options and the reason of `ban add`. Returns `None` if there is no reason.
 fn ban(mask: Mask, mut words: &[&str]) -> Result<Option<Command>, Error> {
-    let (mut duration, mut scope) = (None, None);
+    // The outer `None` means that no duration has been given, and the inner one `permanent`.
+    let mut duration = None;
+    let mut scope = None;
+
     while let [word, rest @ ..] = words {
         if duration.is_none() && word.eq_ignore_ascii_case("permanent") {
             duration = Some(None);
@@ -252,6 +271,7 @@ fn ban(mask: Mask, mut words: &[&str]) -> Result<Option<Command>, Error> {
             }
             duration = Some(Some(parsed));
         } else if !scope_option(word, &mut scope) {
+            // The first word that is no option starts the reason.
             let duration = duration.unwrap_or(Some(DEFAULT_BAN_DURATION));
             return Ok(Some(Command::Ban {
                 mask,

@@ -49,7 +49,9 @@ pub(crate) fn exported_entry(stored_key: &str, value: &Json) -> Result<(String, 
     })?;
     let (key, fact) = fact.sanitised()?;
     let (scope, stored_key) = KeyScope::split(stored_key);
-    // Readers ignore such a row, so a member could hide it in an export.
+
+    // Readers ignore a factoid that is stored under another key than its own. A member could plant
+    // one unnoticed, and importing an export would then make it visible.
     if key.folded() != fold(stored_key) {
         return Err(invalid("the factoid has another key than its row"));
     }
@@ -65,16 +67,19 @@ impl ImportReport {
         entries: &[api::BatchEntry],
         options: ImportOptions,
     ) -> Result<(), Error> {
+        let mode = if options.overwrite {
+            WriteMode::Overwrite
+        } else {
+            WriteMode::SkipExistingAndDeleted
+        };
+
         for batch in entries.chunks(BATCH_LEN) {
             let request = api::PutBatch::new(namespace, batch.to_vec())
                 .with_kind(crate::import::kind(namespace).unwrap_or_default())
-                .with_mode(if options.overwrite {
-                    WriteMode::Overwrite
-                } else {
-                    WriteMode::SkipExistingAndDeleted
-                })
+                .with_mode(mode)
                 .with_dry_run(options.dry_run);
             let result = bot.request(request).await?;
+
             self.written += result.written;
             self.skipped += result.skipped.len() as u64;
             self.rejected.extend(
@@ -103,8 +108,9 @@ impl Facts {
         facts: Vec<Fact>,
         options: ImportOptions,
     ) -> Result<ImportReport, Error> {
-        let (mut report, mut seen, mut entries) =
-            (ImportReport::default(), BTreeSet::new(), Vec::new());
+        let mut report = ImportReport::default();
+        let mut seen = BTreeSet::new();
+        let mut entries = Vec::new();
         for fact in facts {
             let name = fact.key.clone();
             match fact.sanitised() {
@@ -117,12 +123,19 @@ impl Facts {
                         .rejected
                         .push(Rejection::new(&name, "an earlier factoid has the same key"));
                 }
-                Ok((key, fact)) => entries.push(
-                    api::BatchEntry::new(self.scope.stored(&key), Json::encode(&fact)?)
-                        .with_written_at(fact.changed_at.filter(|_| !options.overwrite)),
-                ),
+                Ok((key, fact)) => {
+                    // A backdated write loses to later edits, which an overwrite must not.
+                    let written_at = if options.overwrite {
+                        None
+                    } else {
+                        fact.changed_at
+                    };
+                    let entry = api::BatchEntry::new(self.scope.stored(&key), Json::encode(&fact)?);
+                    entries.push(entry.with_written_at(written_at));
+                }
             }
         }
+
         report
             .write(&self.bot, NAMESPACE, &entries, options)
             .await?;
@@ -138,46 +151,16 @@ impl Facts {
         let period = u64::try_from(period.as_millis()).unwrap_or(u64::MAX);
         let since = UnixMillis(self.bot.now().await?.wall.0.saturating_sub(period));
         let user = fold(&text::excerpt(user, MAX_NICK_LEN));
-        let involves_user = |fact: &Fact| {
-            fact.editor
-                .iter()
-                .chain([&fact.by])
-                .any(|name| fold(name) == user)
-        };
-        let is_unwanted = |version: &FactVersion| {
-            let fact = version.fact.as_ref();
-            fact.map_or(Some(version.written_at), |fact| fact.changed_at) >= Some(since)
-                && (fold(&version.user) == user || version.fact.as_ref().is_some_and(involves_user))
-        };
+
         let mut reverted = Vec::new();
         let mut entries = self.scan();
         while let Some(current) = entries.try_next().await? {
-            if current.locked || !involves_user(&current) || current.changed_at < Some(since) {
+            if current.locked || !involves(&current, &user) || current.changed_at < Some(since) {
                 continue;
             }
+
             let key: Key = current.key.parse()?;
-            let mut history = self.history(&key).await?.into_iter();
-            let mut earlier = None;
-            while let Some(version) = history.next() {
-                if !is_unwanted(&version) {
-                    earlier = version.fact;
-                    break;
-                }
-                // If the user's text was restored, the versions since it was written have been
-                // rejected, and must not return.
-                let is_original = |it: &FactVersion| {
-                    let pair = it.fact.as_ref().zip(version.fact.as_ref());
-                    pair.is_some_and(|(old, new)| {
-                        fold(&new.by) == user
-                            && new.editor.is_some()
-                            && old.editor.is_none()
-                            && (&old.text, &old.by) == (&new.text, &new.by)
-                    })
-                };
-                if let Some(distance) = history.as_slice().iter().position(is_original) {
-                    history.by_ref().take(distance).for_each(drop);
-                }
-            }
+            let earlier = before_changes_by(self.history(&key).await?, &user, since);
             if earlier.as_ref().map_or("", |fact| &fact.text) != current.text {
                 self.restore(&key, earlier, by).await?;
                 reverted.push(key);
@@ -185,4 +168,46 @@ impl Facts {
         }
         Ok(reverted)
     }
+}
+
+/// Returns `true` if `user`, a case-folded nickname, has written or last edited `fact`.
+fn involves(fact: &Fact, user: &str) -> bool {
+    let mut names = fact.editor.iter().chain([&fact.by]);
+    names.any(|name| fold(name) == user)
+}
+
+/// Returns the factoid as it was before the changes that `user` has made from the time `since`, or
+/// `None` if it did not exist. `history` starts with the current version, and `user` is
+/// case-folded.
+fn before_changes_by(history: Vec<FactVersion>, user: &str, since: UnixMillis) -> Option<Fact> {
+    let is_unwanted = |version: &FactVersion| {
+        let fact = version.fact.as_ref();
+        let changed_at = match fact {
+            Some(fact) => fact.changed_at,
+            None => Some(version.written_at),
+        };
+        changed_at >= Some(since)
+            && (fold(&version.user) == user || fact.is_some_and(|fact| involves(fact, user)))
+    };
+
+    let mut history = history.into_iter();
+    while let Some(version) = history.next() {
+        if !is_unwanted(&version) {
+            return version.fact;
+        }
+
+        // If this version restores a text of the user, whoever restored it has rejected the
+        // versions in between. They must not return, so continue where the text was first written.
+        let is_original = |it: &FactVersion| {
+            let (Some(old), Some(new)) = (&it.fact, &version.fact) else {
+                return false;
+            };
+            let restores_users_text = fold(&new.by) == user && new.editor.is_some();
+            restores_users_text && old.editor.is_none() && old.text == new.text && old.by == new.by
+        };
+        if let Some(distance) = history.as_slice().iter().position(is_original) {
+            history.by_ref().take(distance).for_each(drop);
+        }
+    }
+    None
 }

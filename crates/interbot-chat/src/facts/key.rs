@@ -66,7 +66,8 @@ pub(crate) struct KeyScope {
 
 impl KeyScope {
     pub(crate) fn new(channel: Option<&str>) -> Self {
-        // Bots can disagree on the case mapping, but not on the spelling apart from case.
+        // All bots must derive the same prefix, but their settings can name different case
+        // mappings. So a fixed one is used.
         let prefix = channel.map(|name| CaseMapping::Rfc1459.fold(name) + CHANNEL_SEPARATOR);
         Self {
             prefix: prefix.unwrap_or_default(),

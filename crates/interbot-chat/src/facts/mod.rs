@@ -92,7 +92,8 @@ impl Fact {
     /// Removes formatting and control characters. Any member can write any value, so this applies
     /// to reads as well as writes.
     fn sanitised(self) -> Result<(Key, Self), Error> {
-        let (key, text) = (self.key.parse::<Key>()?, text::plain(&self.text));
+        let key = self.key.parse::<Key>()?;
+        let text = text::plain(&self.text);
         if text.len() > MAX_TEXT_LEN {
             let message = format!(
                 "the text has {} bytes, and the limit is {MAX_TEXT_LEN}",
@@ -100,6 +101,7 @@ impl Fact {
             );
             return Err(Error::new(ErrorKind::TooLarge, message));
         }
+
         let fact = Self {
             key: key.to_string(),
             text,
@@ -183,6 +185,7 @@ impl Facts {
                 None => return Ok(fact),
             }
         }
+
         let message = format!(
             "the aliases of `{key}` form a cycle or a chain of more than {MAX_ALIAS_DEPTH}"
         );
@@ -236,6 +239,7 @@ impl Facts {
             .await?
             .into_iter()
             .flatten();
+
         let versions = revisions.map(|revision| {
             let fact = revision
                 .entry
@@ -275,11 +279,13 @@ impl Facts {
                 .iter()
                 .find(|it| it.fact.as_ref().map(|fact| &fact.text) != current.as_ref()),
         };
+
         let message = format!("this bot has no such earlier version of `{key}`");
         let fact = target
             .ok_or_else(|| Error::new(ErrorKind::NotFound, message))?
             .fact
             .clone();
+
         self.restore(key, fact.clone(), by).await?;
         Ok(fact)
     }
@@ -288,7 +294,10 @@ impl Facts {
     /// the key first.
     pub async fn search(&self, query: &str, limit: usize) -> Result<Vec<Fact>, Error> {
         let query = fold(&text::plain(query));
-        let (mut by_key, mut by_text) = (Vec::new(), Vec::new());
+        let mut by_key = Vec::new();
+        let mut by_text = Vec::new();
+
+        // A later match in a key displaces one in a text, so only the former can end the scan.
         let mut entries = self.scan();
         while by_key.len() < limit
             && let Some(fact) = entries.try_next().await?
@@ -302,6 +311,7 @@ impl Facts {
                 by_text.push(fact);
             }
         }
+
         Ok(by_key.into_iter().chain(by_text).take(limit).collect())
     }
 
@@ -313,18 +323,20 @@ impl Facts {
         })
     }
 
+    /// Makes `fact` the current version again for the chat user `by`. `None` forgets the factoid.
     async fn restore(&self, key: &Key, fact: Option<Fact>, by: &str) -> Result<(), Error> {
-        let fact = fact.map_or_else(
-            || Fact::new(key.to_string(), "", by),
-            |fact| Fact {
+        let fact = match fact {
+            Some(fact) => Fact {
                 locked: false,
                 editor: Some(by.into()),
                 ..fact
             },
-        );
+            None => Fact::new(key.to_string(), "", by),
+        };
         self.replace(key, fact).await.map(drop)
     }
 
+    /// Stores `fact` with the present time unless the key is locked, and returns the old factoid.
     async fn replace(&self, key: &Key, fact: Fact) -> Result<Option<Fact>, Error> {
         let old = self.get(key).await?;
         if old.as_ref().is_some_and(|old| old.locked) {
