@@ -35,6 +35,7 @@ const MAX_ITEMISED: usize = 3;
 impl Chat {
     /// Keeps the session's bans up to date. `signals` reports new settings and exemptions.
     pub(super) async fn watch_bans(self, signals: Receiver<()>) -> Result<(), Error> {
+        // Subscribe before the first read, so that no change is missed. A signal appears as `None`.
         let watch = api::Watch::new(bans::NAMESPACE).with_kind(MergeKind::PerAuthor);
         let (opened, writes) = self.bot().subscribe(watch);
         let mut events = stream::select(
@@ -51,15 +52,20 @@ impl Chat {
             if let Err(error) = self.ban_store().prune().await {
                 tracing::debug!(%error, "cannot delete an exemption");
             }
+
             let bans = self.reload_bans().await?;
             if self.state().config.bans {
                 self.report_refusals(&bans, &mut refused).await?;
             }
+
+            // The first result is the announcer's baseline, so existing bans are not announced.
             match announcer.take() {
                 Some(changes) => self.spawn(self.clone().announce_bans(bans, changes)),
                 None => wake_announcer.raise(),
             }
-            // Writes of other members do not count, so they cannot keep this bot busy.
+
+            // Wait for something that can change the active bans. Only the endorsements of voters
+            // count, so other members cannot keep this bot busy by writing.
             let is_relevant = |event: &Option<Event>| match event {
                 Some(Event::Changed(change)) => voters.contains(&change.author.id),
                 Some(
@@ -73,6 +79,9 @@ impl Chat {
                 Some(_) => false,
             };
             while !is_relevant(&events.next().await.ok_or_else(Error::stopped)?) {}
+
+            // Let a burst of changes cause one reload. Lifts are stored without that delay, and
+            // again after it, because `drain` may discard the signal of a new one.
             self.save_lifts().await;
             self.bot().sleep(RELOAD_DELAY).await?;
             drain(&mut events);
@@ -89,6 +98,7 @@ impl Chat {
             .values()
             .flat_map(|list| list.unsaved_lifts.clone())
             .collect();
+
         for lift in lifts {
             if let Err(error) = self.ban_store().save_lift(&lift).await {
                 return tracing::debug!(%error, "cannot store a lifted ban");
@@ -96,6 +106,7 @@ impl Chat {
             for list in self.state().channels.values_mut() {
                 list.unsaved_lifts.retain(|it| *it != lift);
             }
+
             let Ok(now) = self.now().await else { return };
             let text = format!(
                 "An operator has removed the shared ban of {} from {}. This bot sets it there again only after `ban add`.",
@@ -130,7 +141,8 @@ impl Chat {
             .filter(|ban| ban.active)
             .collect();
         let state = &mut *self.state();
-        // If the settings have changed meanwhile, a signal is pending.
+        // If the settings have changed meanwhile, these bans were validated against the old ones
+        // and must not be applied. A signal is pending then, which causes another reload.
         if Arc::ptr_eq(&state.config, &store.config) {
             for list in state.channels.values_mut() {
                 list.set_shared(&bans, &store.config);
@@ -147,13 +159,17 @@ impl Chat {
         bans: &[Ban],
         refused: &mut BTreeSet<String>,
     ) -> Result<(), Error> {
-        let (now, known) = (self.now().await?, std::mem::take(refused));
-        // Before the bot is connected, it does not know its own host.
+        let now = self.now().await?;
+        let known = std::mem::take(refused);
+
+        // Until the bot is connected it does not know its own host, and cannot verify bans by host.
+        // That is worth a notice only once it applies bans in some channel.
         let applies_bans = self
             .state()
             .channels
             .values()
             .any(|list| list.channel.apply_bans);
+
         for ban in bans {
             match ban.objection {
                 None | Some(Objection::Exempt | Objection::OtherNetwork) => {}
@@ -188,6 +204,7 @@ impl Chat {
                 .get(&state.config.case_mapping.fold(&channel));
             bans.retain(|ban| list.is_some_and(|list| list.is_unconfirmed(&ban.mask)));
         }
+
         if !bans.is_empty() {
             let masks = text::list(bans.iter().map(|ban| ban.mask.to_string()), 3, ", ");
             let text = format!(
@@ -205,13 +222,8 @@ impl Chat {
         mut changes: Receiver<()>,
     ) -> Result<(), Error> {
         while changes.next().await.is_some() {
-            for _ in 0..MAX_QUIET_ROUNDS {
-                match self.bot().timeout(QUIET_PERIOD, changes.next()).await {
-                    Ok(_) => {}
-                    Err(error) if error.kind == ErrorKind::Timeout => break,
-                    Err(error) => return Err(error),
-                }
-            }
+            self.wait_until_quiet(&mut changes).await?;
+
             let wall = self.bot().now().await?.wall;
             let (bans, mapping, channels) = {
                 let state = self.state();
@@ -219,7 +231,9 @@ impl Chat {
                 let names: Vec<String> = channels.map(|list| list.channel.name.clone()).collect();
                 (state.bans.clone(), state.config.case_mapping, names)
             };
+            // After a change of the settings there are no bans until the next reload.
             let Some(bans) = bans else { continue };
+
             let mut has_announced = false;
             for channel in channels {
                 let [old, new] = [&announced, &bans].map(|bans| {
@@ -232,30 +246,55 @@ impl Chat {
                 let Some(text) = describe_changes(&old, &new, wall) else {
                     continue;
                 };
-                // Bots can receive the changes in different batches, but they reach the same state.
-                let ends: Vec<_> = new
-                    .iter()
-                    .map(|(id, ban)| format!("{id} {}", ban.expires_at.map_or(0, |end| end.0)))
-                    .collect();
-                let content = format!("bans\n{}", ends.join(" "));
-                let (task, chat) = (
-                    self.task(&channel, &content, RETENTION).await?,
-                    self.clone(),
-                );
-                self.spawn(async move {
-                    let outcome = task.claim(Stage::Answer, CLAIM_TIMEOUT).await?;
-                    if let Outcome::Won(claim) = outcome {
-                        chat.queue_announcement(&channel, &chat.qualify(&text), Some(claim));
-                    }
-                    Ok(())
-                });
+                self.announce_once(channel, text, &new).await?;
                 has_announced = true;
             }
+
             announced = bans;
             if has_announced {
                 self.bot().sleep(ANNOUNCEMENT_INTERVAL).await?;
             }
         }
+        Ok(())
+    }
+
+    /// Waits until `changes` has been silent for [`QUIET_PERIOD`], or has signalled
+    /// [`MAX_QUIET_ROUNDS`] times.
+    async fn wait_until_quiet(&self, changes: &mut Receiver<()>) -> Result<(), Error> {
+        for _ in 0..MAX_QUIET_ROUNDS {
+            match self.bot().timeout(QUIET_PERIOD, changes.next()).await {
+                Ok(_) => {}
+                Err(error) if error.kind == ErrorKind::Timeout => break,
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(())
+    }
+
+    /// Queues `text` for `channel`, unless another bot announces the change that has led to `bans`.
+    async fn announce_once(
+        &self,
+        channel: String,
+        text: String,
+        bans: &BTreeMap<String, &Ban>,
+    ) -> Result<(), Error> {
+        // Bots can receive the changes in different batches, so their texts can differ. They reach
+        // the same bans, however, so the task is named after those.
+        let ends: Vec<_> = bans
+            .iter()
+            .map(|(id, ban)| format!("{id} {}", ban.expires_at.map_or(0, |end| end.0)))
+            .collect();
+        let content = format!("bans\n{}", ends.join(" "));
+        let task = self.task(&channel, &content, RETENTION).await?;
+
+        let chat = self.clone();
+        self.spawn(async move {
+            let outcome = task.claim(Stage::Answer, CLAIM_TIMEOUT).await?;
+            if let Outcome::Won(claim) = outcome {
+                chat.queue_announcement(&channel, &chat.qualify(&text), Some(claim));
+            }
+            Ok(())
+        });
         Ok(())
     }
 }
@@ -265,7 +304,8 @@ fn drain(stream: &mut (impl Stream + Unpin)) {
     while let Some(Some(_)) = stream.next().now_or_never() {}
 }
 
-/// Returns `None` if nothing has changed, apart from bans that this bot refuses to set.
+/// Describes how the bans in `new` differ from those in `old`, both by id. Returns `None` if
+/// nothing has changed, apart from bans that this bot refuses to set.
 fn describe_changes(
     old: &BTreeMap<String, &Ban>,
     new: &BTreeMap<String, &Ban>,
@@ -277,9 +317,12 @@ fn describe_changes(
             None | Some(Objection::Unverifiable | Objection::Exempt)
         )
     };
-    let (mut added, mut changed, mut ended) = (Vec::new(), Vec::new(), Vec::new());
+
+    let mut added = Vec::new();
+    let mut changed = Vec::new();
     for (id, ban) in new.iter().filter(|(_, ban)| is_acceptable(ban)) {
-        let (subject, term) = (ban.subject(), describe::term(ban.expires_at, now));
+        let subject = ban.subject();
+        let term = describe::term(ban.expires_at, now);
         match old.get(id) {
             None => added.push(format!(
                 "New shared ban of {subject} ({term}), endorsed by {}.",
@@ -291,12 +334,16 @@ fn describe_changes(
             Some(_) => {}
         }
     }
+
+    let mut ended = Vec::new();
     for (_, ban) in old
         .iter()
         .filter(|(id, ban)| is_acceptable(ban) && !new.contains_key(*id))
     {
         ended.push(format!("The shared ban of {} has ended.", ban.subject()));
     }
+
+    // A few changes get a line each. More would flood the channel, so they are only counted.
     match added.len() + changed.len() + ended.len() {
         0 => None,
         1..=MAX_ITEMISED => {

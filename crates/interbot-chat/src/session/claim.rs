@@ -64,13 +64,16 @@ struct Usage {
 }
 
 impl Occurrences {
+    /// Reserves the lowest number that is not in use for `content`.
     fn allocate(&mut self, now: Duration, content: [u8; 32], retention: Duration) -> Occurrence {
         self.0
             .retain(|_, usage| usage.open_claims > 0 || now < usage.retained_until + REUSE_MARGIN);
+
         let mut occurrence = (content, 0);
         while self.0.contains_key(&occurrence) {
             occurrence.1 += 1;
         }
+
         if self.0.len() >= MAX_REMEMBERED
             && let Some((&first, _)) = self.0.iter().min_by_key(|(_, usage)| **usage)
         {
@@ -168,7 +171,8 @@ impl Chat {
         }
     }
 
-    /// Must be called for each occurrence of `content`, in the order of the chat.
+    /// Returns the task for the next occurrence of `content`. It must be called for each one, in
+    /// the order of the chat, so that all bots assign the same numbers.
     pub(super) async fn task(
         &self,
         channel: &str,
@@ -179,13 +183,17 @@ impl Chat {
         let mut task = self.task_with_key(channel, String::new());
         task.retention = retention;
         let hash = blake3::hash(format!("{}\n{content}", task.group).as_bytes());
-        // The node also knows the numbers that an earlier session of this bot has used.
+
+        // A new session does not know which numbers an earlier session of this bot has used, but
+        // the node remembers the claims. Skip the numbers under which this bot has won one.
         for _ in 0..MAX_REMEMBERED {
             let occurrence = self
                 .state()
                 .occurrences
                 .allocate(now, hash.into(), retention);
-            (task.key, task.occurrence) = (format!("{hash} {}", occurrence.1), Some(occurrence));
+            task.key = format!("{hash} {}", occurrence.1);
+            task.occurrence = Some(occurrence);
+
             let winners = task
                 .winners(&[Stage::Run, Stage::Answer, Stage::Error])
                 .await?;
@@ -206,6 +214,8 @@ impl Chat {
         let Some(channel) = &message.channel else {
             return Ok(None);
         };
+
+        // All bots see the same id, so it needs no occurrence number.
         if let Some(id) = &message.id {
             let task = self.task_with_key(channel, format!("{kind} id {id}"));
             return Ok(Some(MessageTask {
@@ -214,14 +224,16 @@ impl Chat {
                 lossy: None,
             }));
         }
+
+        // Otherwise the content identifies the message. Each of its forms gets a task, and the last
+        // is the main one: the exact form if this bot could decode it, and else the lossy one.
         let Fingerprint { exact, lossy } =
             Fingerprint::new(&message.nick, &text::plain(&redecode(&message.text)));
-        let (is_decoded, mut tasks) = (exact.is_some(), Vec::new());
+        let is_decoded = exact.is_some();
+        let mut tasks = Vec::new();
         for form in lossy.into_iter().chain(exact) {
-            tasks.push(
-                self.task(channel, &format!("{kind} {form}"), RETENTION)
-                    .await?,
-            );
+            let content = format!("{kind} {form}");
+            tasks.push(self.task(channel, &content, RETENTION).await?);
         }
         Ok(tasks.pop().map(|task| MessageTask {
             task,
@@ -237,7 +249,8 @@ impl MessageTask {
         &self.task
     }
 
-    /// Gives the bots that can deal with the message better the time to claim it. Call this before
+    /// Waits so that better placed bots can claim the message first: those that could decode it,
+    /// and those that have an answer or a more useful error. Call this before
     /// [`claim`](Self::claim).
     pub(super) async fn yield_to_others(
         &self,
@@ -315,19 +328,22 @@ impl Task {
     async fn bid(&self, stage: Stage) -> Result<Outcome, Error> {
         let mut claim = Claim::new(self.clone(), stage);
 
-        // The others get a head start, unless one of them has won already.
+        // This bot's last line in the channel was refused or not sent, and the next may fail too.
+        // So the others get a head start, unless one of them has won already.
         let has_failed = self.chat.state().delivery.has_failed_in(&self.channel);
         if has_failed && self.other_winner(&[stage]).await?.is_none() {
             self.bot().sleep(HEAD_START).await?;
         }
 
+        // `None` means that this bot may act, with or without the agreement of the others.
         let winner = match self.bot().claim(&self.group, &self.key(stage), LEASE).await {
             Ok(ClaimOutcome::Won(guard)) => {
                 claim.guard = Some(guard);
                 None
             }
-            // Another plugin of this bot has answered the same occurrence. An id, in contrast,
-            // recurs only if its message is delivered twice.
+            // This bot has won the same occurrence before, for another of its plugins, so this
+            // answer is a different one. A task with an id is excluded: an id recurs only if its
+            // message is delivered twice, and that must not be answered again.
             Ok(ClaimOutcome::DoneBy(winner))
                 if winner.id == self.bot().id() && self.occurrence.is_some() =>
             {
@@ -335,6 +351,7 @@ impl Task {
             }
             Ok(ClaimOutcome::DoneBy(winner)) => Some(winner),
             Err(error) if error.kind == ErrorKind::Stopped => return Err(error),
+            // A reader may not claim.
             Err(error) if error.kind == ErrorKind::PermissionDenied => self.watch(stage).await?,
             Err(error) => {
                 tracing::debug!(%error, "answering without a claim");
@@ -441,9 +458,11 @@ impl Claim {
 
 impl Drop for Claim {
     fn drop(&mut self) {
-        // The session's state may be locked here, and reading the clock is asynchronous.
+        // Ending the claim needs the session's state, which may be locked here, and the clock,
+        // which is asynchronous. So it is left to a task.
         if let Some(occurrence) = self.task.occurrence {
-            let (chat, retention) = (self.task.chat.clone(), self.task.retention);
+            let chat = self.task.chat.clone();
+            let retention = self.task.retention;
             self.task.chat.spawn(async move {
                 let now = chat.now().await?;
                 chat.state()

@@ -39,11 +39,15 @@ impl Chat {
             return false;
         };
         let is_built_in = invocation.shared_name().is_none();
-        // In a channel, another bot may grant this user the role.
+
+        // A user who lacks the role gets no refusal in a channel, because another bot there may
+        // grant the role and execute the command. Replayed history is not executed either.
         let is_for_others = message.role < invocation.role() && message.channel.is_some();
         if is_for_others || state.history.contains(&message) {
             return is_built_in;
         }
+
+        // Each role has its own backlog, so visitors cannot crowd out trusted users.
         let role = message.role;
         let backlog =
             state.running_commands[role as usize] + state.outbox.len(Priority::of_answer(role));
@@ -51,6 +55,7 @@ impl Chat {
             tracing::debug!("ignoring a chat command: too many are waiting");
             return is_built_in;
         }
+
         state.running_commands[role as usize] += 1;
         drop(state);
         let chat = self.clone();
@@ -111,11 +116,14 @@ impl Chat {
         if self.state().history.contains(&message) {
             return Ok(None);
         }
+
+        // Every bot must count this occurrence, so the task is created even for an ignored sender.
         let task = self.message_task("custom", &message).await?;
         let now = self.now().await?;
         if is_own_or_marked(&message, &self.config()) || self.is_ignored(now, &message).await {
             return Ok(None);
         }
+
         let mut responder = Responder::new(self, message, RETENTION);
         Ok(responder
             .claim(task.as_ref(), Stage::Run)
@@ -126,15 +134,19 @@ impl Chat {
     /// Every bot executes a command that only reads, and then claims the answer like a plugin's
     /// output. A command with an effect is also claimed before it is executed.
     async fn run(&self, message: Message, invocation: Invocation) -> Result<(), Error> {
-        // Each bot executes its own owner's commands. Where messages have ids, as on Matrix, two
-        // bots can have the same name.
+        // Not every command is claimed. Each bot executes its own owner's commands, and those that
+        // address it by name. The latter are claimed all the same where messages have ids, as on
+        // Matrix, because two bots can have the same name there.
         let is_named = after_name(&text::plain(&message.text), &self.state().config).is_some();
         let is_shared = invocation.role() < Role::Owner && (!is_named || message.id.is_some());
         let task = self.command_task(&message).await?.filter(|_| is_shared);
+
         let now = self.now().await?;
         if !self.is_available(&invocation).await? || self.is_ignored(now, &message).await {
             return Ok(());
         }
+
+        // A refusal is not returned yet: like any other error, it becomes the reply below.
         let command = self.admit(now, &invocation, &message).await;
         let mut responder = Responder::new(self, message.clone(), CLAIM_TIMEOUT);
         responder.is_unknown_command = invocation.is_unknown();
@@ -142,19 +154,23 @@ impl Chat {
         if has_effect && !responder.claim(task.as_ref(), Stage::Run).await? {
             return Ok(());
         }
+
+        // Execute the command, and choose the stage under which its reply is claimed. An error
+        // that is claimed as `Stage::Error` yields to another bot's answer.
         let result = async {
             self.bot()
                 .timeout(COMMAND_TIMEOUT, commands::execute(self, &message, command?))
                 .await?
         };
         let (reply, stage) = match result.await {
-            // The callee has declined, and needs the message for its own answer or error.
+            // The member that offers the command has seen the message itself, and has declined the
+            // call. Leave the claim to it, for its own answer or error.
             Ok(reply) if reply.text.is_empty() => return Ok(()),
             Ok(reply) if reply.style == ReplyStyle::FailedCall && message.serial.is_some() => {
                 (reply, Stage::Error)
             }
             Ok(reply) => (reply, Stage::Answer),
-            // Another bot can still answer.
+            // This bot is stopping. Dropping its claim lets another bot answer.
             Err(error) if error.kind == ErrorKind::Stopped => return Err(error),
             Err(mut error) => {
                 // Another bot may have other limits or, for an observed message, other plugins.
@@ -173,8 +189,9 @@ impl Chat {
             }
         };
 
-        // A lost confirmation does less harm than a change that is made twice. A call, however, is
-        // made for its result, and is repeated by another bot unless that arrives.
+        // Complete the claim on the execution before the reply is sent. If the reply is then lost,
+        // no other bot repeats the change, which would do more harm. A call of an offered command,
+        // however, is made for its result, so another bot should repeat it unless that arrives.
         if invocation.shared_name().is_none() {
             responder.complete();
         }
@@ -196,7 +213,8 @@ impl Chat {
         let command = invocation.parse(message)?;
         if message.role == Role::Visitor {
             let costs = self.costs(&command, message).await;
-            let (visitor, limits) = (VisitorId::of(message), self.state().config.limits);
+            let visitor = VisitorId::of(message);
+            let limits = self.state().config.limits;
             if !self.state().visitors.charge(now, visitor, costs, limits) {
                 let error = Error::new(
                     ErrorKind::QuotaExceeded,
@@ -214,7 +232,9 @@ impl Chat {
         if self.is_from_member(message).await {
             return true;
         }
-        let (mut state, visitor) = (self.state(), VisitorId::of(message));
+
+        let mut state = self.state();
+        let visitor = VisitorId::of(message);
         let is_flooding = message.role == Role::Visitor
             && (!state.visitors.admit_command(now, visitor)
                 || state.outbox.lines_for(visitor) >= MAX_PRIVATE_LINES);
@@ -224,12 +244,14 @@ impl Chat {
         is_flooding
     }
 
+    /// Returns the daily limits towards which `command` counts.
     async fn costs(&self, command: &Command, message: &Message) -> &'static [Cost] {
         match command {
             Command::AddKarma { .. } => &[Cost::Karma],
             Command::Undo { .. } => &[Cost::Edit, Cost::Removal],
             Command::Learn { key, .. } | Command::Alias { key, .. } | Command::Forget(key) => {
-                // Any user can take the nickname of an absent one, so it counts only for a day.
+                // Replacing one's own text is no removal. But any user can take the nickname of an
+                // absent one, so a text counts as the sender's own only for a day.
                 let now = self.bot().now().await.map_or(u64::MAX, |now| now.wall.0);
                 let is_own = |old: &Fact| {
                     fold(&old.by) == fold(&message.nick)
@@ -249,8 +271,10 @@ impl Chat {
 
 /// Returns the rest of `text` if it starts by addressing this bot.
 pub(super) fn after_name<'a>(text: &'a str, config: &Config) -> Option<&'a str> {
-    let (mapping, (first, rest)) = (config.case_mapping, text::split_word(text));
-    (mapping.fold(first.strip_suffix([':', ','])?) == mapping.fold(&config.nick)).then_some(rest)
+    let (first, rest) = text::split_word(text);
+    let name = first.strip_suffix([':', ','])?;
+    let mapping = config.case_mapping;
+    (mapping.fold(name) == mapping.fold(&config.nick)).then_some(rest)
 }
 
 /// Finds the command in a message, or returns `None` if it has none that this bot handles.
@@ -258,10 +282,10 @@ fn recognise(message: &Message, config: &Config) -> Option<Invocation> {
     if message.text.len() > MAX_MESSAGE_LEN || is_own_or_marked(message, config) {
         return None;
     }
-    let (text, command) = (
-        text::plain(&message.text),
-        message.command.as_deref().map(text::plain),
-    );
+
+    // A text is marked as a command by the integration, by the prefix or by the bot's name.
+    let text = text::plain(&message.text);
+    let command = message.command.as_deref().map(text::plain);
     let after_prefix = text
         .strip_prefix(&config.prefix)
         .filter(|_| !config.prefix.is_empty());
@@ -269,12 +293,25 @@ fn recognise(message: &Message, config: &Config) -> Option<Invocation> {
         .as_deref()
         .or(after_prefix)
         .or_else(|| after_name(&text, config));
-    marked
-        .or(message.channel.is_none().then_some(&text))
-        .and_then(|command| Invocation::command(command, config))
-        .or_else(|| Invocation::karma(marked.unwrap_or(&text), config))
-        // A private message can contain a password, so it never leaves this bot.
-        .or_else(|| Invocation::shared(marked.filter(|_| message.channel.is_some())?, config))
+
+    // In private, a built-in command needs no mark. A karma change never does.
+    let is_private = message.channel.is_none();
+    let candidate = marked.unwrap_or(&text);
+    if (marked.is_some() || is_private)
+        && let Some(invocation) = Invocation::command(candidate, config)
+    {
+        return Some(invocation);
+    }
+    if let Some(invocation) = Invocation::karma(candidate, config) {
+        return Some(invocation);
+    }
+
+    // Any other command may be on offer at another member. But a private message can contain a
+    // password, so it never leaves this bot.
+    if is_private {
+        return None;
+    }
+    Invocation::shared(marked?, config)
 }
 
 /// The right to answer one message. Dropping it passes the message to another bot.
@@ -309,7 +346,9 @@ impl Responder {
         }
     }
 
-    /// Returns `false` if another bot has carried out `stage`, or still holds it at the timeout. That
+    /// Claims `stage`, and returns `true` if this bot may carry it out.
+    ///
+    /// Returns `false` if another bot has done so, or still holds the claim at the timeout. That
     /// bot may be slow and not dead, and a command must not have its effect twice.
     async fn claim(&mut self, task: Option<&MessageTask>, stage: Stage) -> Result<bool, Error> {
         let Some(task) = task else { return Ok(true) };
@@ -325,6 +364,7 @@ impl Responder {
         self.claims.drain(..).for_each(Claim::complete);
     }
 
+    /// Queues `reply` as lines for the sender. The claims go with them, and end when they are sent.
     fn send(self, reply: Reply) {
         let Self {
             chat,
@@ -332,6 +372,8 @@ impl Responder {
             claims,
             ..
         } = self;
+
+        // A secret is sent privately even if it was asked for in a channel.
         let channel = message
             .channel
             .as_ref()
@@ -340,14 +382,16 @@ impl Responder {
             Some(_) => MAX_CHANNEL_LINES,
             None => MAX_PRIVATE_LINES,
         };
+
+        let is_addressed = !matches!(reply.style, ReplyStyle::Action | ReplyStyle::Verbatim);
         let is_action = reply.style == ReplyStyle::Action;
         let line = |text: String| match channel {
             Some(channel) => Line {
-                addressee: (!is_action && reply.style != ReplyStyle::Verbatim)
-                    .then(|| format!("{}{}", text::BOT_MARK, message.nick)),
+                addressee: is_addressed.then(|| format!("{}{}", text::BOT_MARK, message.nick)),
                 ..Line::in_channel(channel, &text)
             },
-            // An action cannot be sent as a notice.
+            // Private lines are sent as notices, which other bots do not take for commands. An
+            // action cannot be a notice, so it needs the mark.
             None if is_action => Line::private(&message.nick, text::mark(&text)),
             None => Line::private(&message.nick, text),
         };
@@ -358,6 +402,8 @@ impl Responder {
                 ..line(text)
             })
         };
+
+        // The result of a call is already wrapped.
         let lines: Vec<String> = match reply.style {
             ReplyStyle::Call | ReplyStyle::FailedCall => {
                 reply.text.lines().map(String::from).collect()
@@ -366,6 +412,7 @@ impl Responder {
         };
         let mut events: VecDeque<Event> = lines.into_iter().map(say).collect();
         events.extend(reply.event);
+
         let sender = Some(VisitorId::of(&message));
         chat.enqueue(
             Priority::of_answer(message.role),

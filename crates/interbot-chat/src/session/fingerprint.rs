@@ -28,6 +28,7 @@ impl Fingerprint {
         let mut words = vec![redecode(nick)];
         words.extend(text.split_ascii_whitespace().map(String::from));
         let exact = words.join(" ");
+
         let mut lossy = String::with_capacity(exact.len());
         for character in exact.chars() {
             if !matches!(character, '\u{80}'..='\u{ff}' | UNDECODED) {
@@ -36,6 +37,7 @@ impl Fingerprint {
                 lossy.push(UNDECODED);
             }
         }
+
         Self {
             exact: (!exact.contains(UNDECODED)).then_some(exact),
             lossy: lossy.contains(UNDECODED).then_some(lossy),
@@ -49,13 +51,15 @@ const UNDECODED: char = char::REPLACEMENT_CHARACTER;
 /// some other encoding, and becomes U+FFFD.
 pub(super) fn redecode(text: &str) -> String {
     let mut text = text.to_owned();
-    // The sender's text may itself be such a mistake, so all bots repeat until none is left.
+    // The sender's text may itself contain this mistake, so one bot can see it applied once and
+    // another twice. Repeating until none is left gives both the same result.
     while !text.is_ascii()
         && let Ok(bytes) = text.chars().map(u8::try_from).collect()
         && let Ok(decoded) = String::from_utf8(bytes)
     {
         text = decoded;
     }
+
     text.chars()
         .map(|character| match character {
             '\u{80}'..='\u{9f}' => UNDECODED,

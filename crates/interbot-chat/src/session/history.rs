@@ -63,6 +63,8 @@ impl Chat {
         }
     }
 
+    /// Ends the replay in the channels that were joined before ping `number`, and pings again if
+    /// others were joined since.
     fn end_ping(&self, state: &mut State, number: u64) {
         let history = &mut state.history;
         if number != history.last_ping {

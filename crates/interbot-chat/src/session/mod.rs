@@ -100,6 +100,7 @@ impl Chat {
     /// Returns an error if the network name is empty or a limit is out of range.
     pub fn open(bot: &Bot, config: Config) -> Result<(Self, Events), Error> {
         config.validate()?;
+
         let (tasks, spawned) = mpsc::unbounded();
         let (wake_output, output_signals) = Signal::new();
         let (wake_bans, ban_signals) = Signal::new();
@@ -129,6 +130,8 @@ impl Chat {
             state,
             tasks,
         }));
+
+        // These tasks are only queued. They run while the event stream is polled.
         chat.spawn(chat.clone().watch_bans(ban_signals));
         chat.spawn(chat.clone().watch_community(bot.events()));
         chat.spawn(chat.clone().publish_nick());
@@ -136,6 +139,7 @@ impl Chat {
         chat.spawn(chat.clone().decide_announcements(announcements));
         chat.spawn(chat.clone().watch_queue(queue_progress));
 
+        // `work` yields no events. It is merged with the output so that polling drives the tasks.
         let work = spawned
             .for_each_concurrent(None, |task| task)
             .into_stream()
@@ -163,18 +167,25 @@ impl Chat {
     pub fn configure(&self, config: Config) -> Result<(), Error> {
         config.validate()?;
         let mut state = self.state();
-        if (&state.config.network, &state.config.nick) != (&config.network, &config.nick) {
+
+        let is_new_network = state.config.network != config.network;
+        if is_new_network || state.config.nick != config.nick {
             self.spawn(self.clone().publish_nick());
         }
-        if (&state.config.network, &state.config.offers) != (&config.network, &config.offers) {
+        if is_new_network || state.config.offers != config.offers {
             state.wake_offers.raise();
         }
+
         if *state.config != config {
+            // The keys depend on the case mapping, which may have changed.
             let channels = std::mem::take(&mut state.channels).into_values();
             state.channels = channels
                 .map(|list| (config.case_mapping.fold(&list.channel.name), list))
                 .collect();
-            (state.config, state.bans) = (Arc::new(config), None);
+
+            // No ban list changes until the bans have been validated against the new settings.
+            state.config = Arc::new(config);
+            state.bans = None;
             state.wake_bans.raise();
         }
         Ok(())
@@ -195,7 +206,9 @@ impl Chat {
                 list.set_shared(state.bans.as_deref().unwrap_or_default(), &state.config);
                 list
             });
-        // Some refusals of bans are reported only while the bot applies bans.
+
+        // The task that watches the bans stores the lifts. It also reports the bans that cannot be
+        // verified, but only while the bot applies bans, so it must run again when that begins.
         let starts_to_apply = channel.apply_bans && !list.channel.apply_bans;
         list.update(channel);
         if starts_to_apply || !list.unsaved_lifts.is_empty() {
@@ -391,7 +404,9 @@ impl Stream for Events {
 impl Drop for Events {
     fn drop(&mut self) {
         self.chat.0.tasks.close_channel();
-        // Tasks and claims refer to the session, which would otherwise never be freed.
+
+        // The state holds tasks and claims, which in turn refer to the session. Without breaking
+        // these cycles, it would never be freed.
         let mut state = self.chat.state();
         state.outbox.close();
         state.held.close();

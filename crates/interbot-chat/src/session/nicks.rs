@@ -23,7 +23,9 @@ impl Chat {
     /// Records this bot's current nickname, once it is a member.
     pub(super) async fn publish_nick(self) -> Result<(), Error> {
         let network = self.config().network.to_ascii_lowercase();
-        let (bot, nicks) = (self.bot(), self.nicks());
+        let bot = self.bot();
+        let nicks = self.nicks();
+
         let publish = async {
             bot.ready().await?;
             let stored = nicks.get(bot.id(), &network).await.ok().flatten();
@@ -34,6 +36,7 @@ impl Chat {
             }
             Ok::<(), Error>(())
         };
+
         // A bot that may not write is working as intended, so this is no warning.
         if let Err(error) = publish.await {
             tracing::debug!(%error, "cannot record this bot's nickname");
@@ -60,7 +63,8 @@ impl Chat {
             if config.case_mapping.fold(&entry.value) == sender
                 && self.bot().member(entry.author.id).await.is_ok()
             {
-                // A member can also record the nickname of a user.
+                // A member can silence a user by recording that user's nickname, so the log names
+                // the member.
                 let member = describe::bot(&entry.author);
                 let text = format!("not answering {nick:?}, the nickname of {member}");
                 self.state().emit(Event::Log { text });

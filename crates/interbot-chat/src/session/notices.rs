@@ -64,6 +64,7 @@ pub(super) struct NoticeLimits([(Limiter, usize); 7]);
 impl Chat {
     /// Notifies the owners or, beyond the topic's rate limit, counts the notice in a later summary.
     pub(super) fn notice(&self, now: Duration, topic: Topic, text: &str) {
+        // Once a notice has been omitted, so are all others of its topic until the summary.
         let omitted = {
             let (limiter, omitted) = &mut self.state().notices.0[topic as usize];
             if *omitted > 0 || !limiter.try_acquire(now, topic.rate()) {
@@ -71,9 +72,11 @@ impl Chat {
             }
             *omitted
         };
+
         if omitted == 0 {
             self.notify_owners(text);
         } else if omitted == 1 {
+            // The first omission schedules the summary.
             let chat = self.clone();
             self.spawn(async move {
                 chat.bot().sleep(topic.rate().interval).await?;
@@ -84,18 +87,21 @@ impl Chat {
         }
     }
 
+    /// Turns the community's events into notices for the owners, until the bot stops.
     pub(super) async fn watch_community(
         self,
         mut events: Subscription<Event>,
     ) -> Result<(), Error> {
         while let Some(event) = events.next().await {
-            // A reader can neither offer commands nor record its nickname.
+            // A reader can neither offer commands nor record its nickname, so both are tried again
+            // whenever this bot's own membership changes.
             if let Ok(Event::MemberAdded { member } | Event::MemberChanged { member, .. }) = &event
                 && member.id == self.bot().id()
             {
                 self.state().wake_offers.raise();
                 self.spawn(self.clone().publish_nick());
             }
+
             let (topic, text) = match event {
                 Ok(Event::Proposed { proposal }) => (
                     Topic::Proposals,
@@ -117,6 +123,7 @@ impl Chat {
                     Topic::Proposals,
                     describe::error(&error.context("a proposal or vote of this bot was dropped")),
                 ),
+
                 Ok(Event::JoinRequested(request)) => {
                     (Topic::JoinRequests, describe::join_request(&request))
                 }
@@ -139,6 +146,7 @@ impl Chat {
                     Topic::Members,
                     format!("This bot now follows the checkpoint {checkpoint}."),
                 ),
+
                 Ok(Event::Warning(warning)) => (Topic::Warnings, warning.message),
                 _ => continue,
             };

@@ -90,7 +90,8 @@ fn is_valid_name(name: &str) -> bool {
 
 /// Returns the names that are on offer in lower case, and a sentence about each of the others.
 fn accepted_offers(config: &Config) -> (Vec<String>, Vec<String>) {
-    let (mut names, mut refusals) = (Vec::new(), Vec::new());
+    let mut names = Vec::new();
+    let mut refusals = Vec::new();
     for offer in &config.offers {
         let name = offer.name.to_lowercase();
         let reason = match &offer.refusal {
@@ -145,12 +146,16 @@ impl Chat {
         loop {
             let config = self.state().config.clone();
             let (names, refusals) = accepted_offers(&config);
+
+            // The owners hear of each refusal once, and not after every change of the settings.
             for refusal in refusals.iter().filter(|it| !reported.contains(*it)) {
                 self.notify_owners(refusal);
             }
             reported = refusals;
+
             if !names.is_empty() {
-                // A call has no more authority than a stranger's private message.
+                // Even readers may call, because a call has no more authority than a stranger's
+                // private message.
                 let request = api::RegisterCommand::new(endpoint(&config.network))
                     .with_help(names.join(" "))
                     .with_allow(Allow::Readers);
@@ -158,6 +163,8 @@ impl Chat {
                 if let Err(error) = registered.await {
                     self.notify_owners(&format!("This bot offers no commands: {error}."));
                 } else {
+                    // Serve calls until the next change. Dropping the subscription then unregisters
+                    // the command, and the next round registers the new list.
                     let mut events = events.take_until(changes.next());
                     while let Some(event) = events.next().await {
                         if let Ok(api::Event::Invocation(invocation)) = event {
@@ -169,6 +176,8 @@ impl Chat {
                     }
                 }
             }
+
+            // Nothing is being served, so wait for a reason to try again.
             changes.next().await.ok_or_else(Error::stopped)?;
         }
     }
@@ -189,9 +198,14 @@ impl Chat {
         Ok(())
     }
 
+    /// Lets the integration run the command that another member has called, and returns its lines.
+    /// Returns `None` if this bot is in the caller's channel, and so has seen the message itself.
     async fn run_offer(&self, invocation: &Invocation) -> Result<Option<Vec<String>>, Error> {
-        let (call, now): (Call, _) = (invocation.arguments.decode()?, self.now().await?);
-        // A plugin may remember the nickname, so it must also differ from those of earlier runs.
+        let call: Call = invocation.arguments.decode()?;
+        let now = self.now().await?;
+
+        // The command runs for an invented user, whose nickname identifies the lines of its result.
+        // A plugin may remember that nickname, so it must also differ from those of earlier runs.
         let unique = format!("{} {}", self.bot().now().await?.wall.0, invocation.id);
         let nick = format!(
             "{CALLER_PREFIX}{:.26}",
@@ -199,12 +213,14 @@ impl Chat {
         );
         let user = text::excerpt(&call.user, MAX_NICK_LEN);
         let (sender, progress) = mpsc::channel(MAX_RESULT_LINES);
+
         {
             let state = &mut *self.state();
             let config = state.config.clone();
             if !accepted_offers(&config).0.contains(&call.command) {
                 return Err(invalid("that command is not on offer"));
             }
+
             let is_here = |channel: &String| {
                 state
                     .channels
@@ -215,9 +231,12 @@ impl Chat {
             {
                 return Ok(None);
             }
+
             if call.text.len() > MAX_TEXT_LEN {
                 return Err(invalid("the text is too long"));
             }
+
+            // Limit the calls of each member. A limiter that is full again need not be kept.
             let limits = &mut state.calls.limits;
             limits.retain(|_, limiter| limiter.full_at() > now);
             if !limits
@@ -227,6 +246,7 @@ impl Chat {
             {
                 return Err(invalid("each bot may make 40 calls a minute"));
             }
+
             let caller = describe::bot(&invocation.caller);
             state.emit(Event::Log {
                 text: format!("running `{}` for {user:?} at {caller}", call.command),
@@ -241,6 +261,8 @@ impl Chat {
 
         let lines = self.collect_result(progress).await?;
         self.state().calls.running.remove(&nick);
+
+        // Where the lines mention the invented user, they mean the real one.
         let for_user = lines.iter().map(|line| line.replace(&nick, &user));
         Ok(Some(for_user.collect()))
     }
@@ -276,7 +298,9 @@ impl Chat {
         let others = members
             .into_iter()
             .filter(|member| member.id != self.bot().id() && member.presence == Presence::Online);
+
         let provider = |member: api::Member| {
+            // `false` sorts first, so this prefers the session on the same network.
             let command = member
                 .commands
                 .into_iter()
@@ -314,10 +338,12 @@ impl Chat {
                 label(&provider.member)
             )
         };
+
         let mut lists: Vec<_> = self.providers().await?.iter().map(describe).collect();
         if !own.is_empty() {
             lists.push(format!("{} (this bot)", own.join(", ")));
         }
+
         let mut lines = vec![match lists.len() {
             0 => "No member that is online offers a command.".into(),
             _ => format!("On offer: {}.", lists.join("; ")),
@@ -338,7 +364,9 @@ impl Chat {
     ) -> Result<Reply, Error> {
         let provider = self.provider(&command).await?;
         let provider = provider.ok_or_else(|| invalid("that command is no longer on offer"))?;
-        // The callee does not answer a message that addresses this bot.
+
+        // A callee that is in the named channel declines, because it answers the message itself.
+        // It would not answer one that addresses this bot, so the channel is left out then.
         let is_named = after_name(&text::plain(&message.text), &self.config()).is_some();
         let call = Call {
             command: command.clone(),
@@ -347,6 +375,7 @@ impl Chat {
             channel: message.channel.clone().filter(|_| !is_named),
             user: message.nick.clone(),
         };
+
         let endpoint = Command::<Call, Option<Vec<String>>>::named(&provider.endpoint);
         let call = self.bot().call(endpoint, call).on(provider.member.id);
         let (style, result) = match call.timeout(CALL_TIMEOUT).await {
@@ -365,6 +394,8 @@ impl Chat {
                 ),
             ),
         };
+
+        // Each line names the member that it comes from.
         let origin = format!(" (via {})", label(&provider.member));
         let lines = text::wrap_with_room(&result, MAX_RESULT_LINES, origin.len());
         let lines: Vec<_> = lines.iter().map(|line| format!("{line}{origin}")).collect();

@@ -95,9 +95,13 @@ impl Chat {
     /// Does nothing unless the message has a [`serial`](Message::serial). It executes no command.
     pub fn observe(&self, message: Message) {
         let Some(serial) = message.serial else { return };
-        let (chat, line) = (self.clone(), message.clone());
+        let chat = self.clone();
+        let line = message.clone();
         let (outputs, receiver) = mpsc::channel(MAX_WAITING);
         let state = &mut *self.state();
+
+        // The plugins' output and a built-in command await the same task, so that the message uses
+        // only one occurrence number.
         let is_history = state.history.contains(&message);
         let task = async move {
             // The other bots do not see the history, so it must use no occurrence numbers.
@@ -111,6 +115,7 @@ impl Chat {
             self.clone()
                 .decide_answers(message, task.clone(), is_history, receiver),
         );
+
         if state.held.causes.len() >= MAX_CAUSES {
             state.held.causes.pop_first();
         }
@@ -125,11 +130,18 @@ impl Chat {
     /// [`Config::ping`](crate::Config::ping), the session bids for one answer at a time, when the
     /// previous one has been [sent](Self::handle_sent). All lines of an answer are released together.
     pub fn handle_output(&self, output: Output) {
-        let (state, id) = (&mut *self.state(), output.id);
+        let state = &mut *self.state();
+        let id = output.id;
+
         let cause = output
             .cause
             .and_then(|serial| state.held.causes.get_mut(&serial));
-        let queue = cause.map_or(&mut state.held.announcements, |cause| &mut cause.outputs);
+        let queue = match cause {
+            Some(cause) => &mut cause.outputs,
+            None => &mut state.held.announcements,
+        };
+
+        // A line that cannot be queued is sent, since a duplicate is better than a lost line.
         if queue.try_send(output).is_err() {
             state.release_line(id, None);
         }
@@ -163,14 +175,16 @@ impl Chat {
         let mut error_verdict = None;
 
         while let Some(output) = outputs.next().await {
-            // A single bot would not react to its own output. Two that react to each other's never
-            // stop, even if each reaction goes to another channel.
+            // Nothing that replayed history or another member has caused is sent. A single bot
+            // would not react to its own output, and two that react to each other's never stop,
+            // even if each reaction goes to another channel.
             if is_history || self.is_from_member(&cause).await {
                 self.state().discard_line(output.id);
                 continue;
             }
 
-            // Output for other places, and late output, is matched by its text.
+            // Only a timely line to the message's channel or sender is an answer. Any other is
+            // queued again as an announcement, which the bots match by its text.
             let target = text::fold_channel(&output.target);
             let mut places = cause.channel.iter().chain([&cause.nick]);
             let is_answer = places.any(|place| text::fold_channel(place) == target);
@@ -183,7 +197,8 @@ impl Chat {
                 continue;
             };
 
-            // An error that follows an answer is a part of it.
+            // The first line of an answer or an error is claimed, and the others share its verdict.
+            // An error that follows an answer is a part of that answer.
             let (stage, verdict) = if output.is_error && answer_verdict.is_none() {
                 (Stage::Error, &mut error_verdict)
             } else {
@@ -254,8 +269,8 @@ impl Chat {
         let turn = self.take_turn().await;
         let outcome = match select(pin!(claim), pin!(task.taken(stage))).await {
             Either::Left((outcome, _)) => outcome,
-            // Another bot is about to send its line, and this one only stands by. Meanwhile it can
-            // bid for the next.
+            // Another bot has won, and this one only waits in case that bot fails. It gives up its
+            // turn, so that it can bid for its next line meanwhile.
             Either::Right((_, claim)) => {
                 drop(turn);
                 claim.await

@@ -111,20 +111,27 @@ impl Outbox {
         };
     }
 
+    /// Takes the next event of `priority`.
     fn pop(&mut self, priority: Priority) -> Option<Event> {
         let queue = &mut self.queues[priority as usize];
-        // Another bot has taken over, for example after a partition.
+
+        // Discard the items whose claims another bot has taken over, for example after a partition.
         while !queue.front_mut()?.claims.iter_mut().all(Claim::is_held) {
             queue.pop_front();
         }
+
         let item = queue.front_mut()?;
-        let (event, sender) = (item.events.pop_front(), item.sender);
+        let event = item.events.pop_front();
+        let sender = item.sender;
         if item.events.is_empty() {
             self.sending = queue.pop_front()?.claims;
         }
+
+        // Users take turns: the stable sort moves this sender's items behind all others.
         queue
             .make_contiguous()
             .sort_by_key(|item| item.sender == sender);
+
         self.lines_since_notice = match priority {
             Priority::Notice => 0,
             _ => self.lines_since_notice.saturating_add(1),
@@ -152,8 +159,10 @@ impl State {
         }
     }
 
-    /// The integration's flood control can be slower than the session's. Output waits here and not
-    /// there, so that it does not hold up the bot's other lines. Only that for the owners goes on.
+    /// Returns `false` while output of `priority` must wait for the session's previous line.
+    ///
+    /// The integration's flood control can be slower than the session's, and lines that pile up
+    /// there hold up the bot's other lines. So output waits here, except that for the owners.
     fn may_send(&self, priority: Priority) -> bool {
         let is_for_owners = matches!(priority, Priority::OwnerAnswer | Priority::Notice);
         is_for_owners || !self.delivery.has_queued(Source::Session)
@@ -166,12 +175,15 @@ impl State {
         self.outbox.pop(priority)
     }
 
+    /// Chooses the next event to pass to the integration, or says how long there is none.
     fn next_output(&mut self, now: Duration) -> Next {
         let limits = self.config.limits;
         let rate = Rate {
             burst: limits.line_burst,
             interval: Duration::from_millis(limits.line_interval_ms),
         };
+
+        // Unpaced events, including changes of expiry, go first and ignore the rate limit.
         if self.outbox.unpaced.is_empty() && self.bans.is_some() {
             self.outbox.unpaced.extend(
                 self.channels
@@ -183,6 +195,7 @@ impl State {
             return Next::Event(event);
         }
 
+        // Charge the rate limit only if there is something to send.
         let has_ban_changes =
             self.bans.is_some() && self.channels.values().any(|list| list.has_changes());
         let mut sendable = Priority::ALL.into_iter().filter(|it| self.may_send(*it));
@@ -193,6 +206,8 @@ impl State {
             return Next::Wait(self.outbox.pace.ready_at(rate) - now);
         }
 
+        // The order is answers, notices, changes of ban lists and announcements. A change or a
+        // notice that has waited for several lines moves up, so that a flood cannot starve it.
         let mut event = None;
         if !has_ban_changes || self.outbox.lines_since_ban < MAX_LINES_BEFORE_BAN {
             let mut urgent = [
@@ -202,6 +217,7 @@ impl State {
                 Priority::Notice,
             ];
             if self.outbox.lines_since_notice >= MAX_LINES_BEFORE_NOTICE {
+                // Move notices directly behind the answers to owners.
                 urgent[1..].rotate_right(1);
             }
             event = urgent.into_iter().find_map(|priority| self.pop(priority));
@@ -217,6 +233,7 @@ impl State {
             event = self.pop(Priority::Announcement);
         }
 
+        // An integration that reports its lines gets a receipt, and the claims wait for its report.
         if self.config.ping
             && let Some(Event::Say(line)) = &mut event
         {
@@ -270,16 +287,22 @@ impl Chat {
     /// Returns the paced events. The stream ends when the bot stops.
     pub(super) fn output(self, signals: Receiver<()>) -> impl Stream<Item = Event> + Send {
         stream::unfold((self, signals), |(chat, mut signals)| async move {
+            // The request for another event shows that the previous one has been carried out.
             let sent = std::mem::take(&mut chat.state().outbox.sending);
             sent.into_iter().for_each(Claim::complete);
 
             loop {
                 let now = chat.now().await.ok()?;
+
                 let overflows = chat.state().take_overflows();
                 for (channel, count) in overflows {
                     let bans = text::count(count, "shared ban");
-                    chat.notice(now, Topic::BanLists, &format!("The ban list of {channel} is full, so {bans} could not be set. Remove some bans there."));
+                    let text = format!(
+                        "The ban list of {channel} is full, so {bans} could not be set. Remove some bans there."
+                    );
+                    chat.notice(now, Topic::BanLists, &text);
                 }
+
                 let next = chat.state().next_output(now);
                 match next {
                     Next::Event(event) => {
@@ -292,6 +315,7 @@ impl Chat {
                         return Some((event, (chat, signals)));
                     }
                     Next::Idle => signals.next().await?,
+                    // A signal ends the wait early, because an unpaced event may have arrived.
                     Next::Wait(delay) => match chat.bot().timeout(delay, signals.next()).await {
                         Err(error) if error.kind != ErrorKind::Timeout => return None,
                         _ => {}

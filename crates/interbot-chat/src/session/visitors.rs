@@ -67,8 +67,9 @@ impl Visitors {
     /// Counts a command, and returns `false` if the visitor is flooding.
     pub(super) fn admit_command(&mut self, now: Duration, visitor: VisitorId) -> bool {
         if self.usage.len() >= MAX_VISITORS && !self.usage.contains_key(&visitor) {
-            // The collective limit keeps the visitors with daily usage far below the capacity, so
-            // a flood of new identities cannot evict them.
+            // Evict the visitor whose limits recover first. A flood of new identities cannot use
+            // this to reset a daily limit: the collective limit keeps the number of visitors with
+            // daily usage far below the capacity.
             let full_at = |usage: &Usage| {
                 usage
                     .daily
@@ -100,19 +101,25 @@ impl Visitors {
         let Some(usage) = self.usage.get_mut(&visitor) else {
             return false;
         };
-        let (mut own, mut collective) = (usage.daily, self.collective);
+
+        // Charge copies, so that a refused command counts towards no limit.
+        let mut own = usage.daily;
+        let mut collective = self.collective;
         let is_allowed = costs.iter().all(|&cost| {
             let count = match cost {
                 Cost::Edit => limits.edits_per_day,
                 Cost::Removal => limits.removals_per_day,
                 Cost::Karma => limits.karma_per_day,
             };
-            own[cost as usize].try_acquire(now, Rate::per(count, DAY))
-                && collective[cost as usize]
-                    .try_acquire(now, Rate::per(count.saturating_mul(COLLECTIVE_FACTOR), DAY))
+            let own_rate = Rate::per(count, DAY);
+            let collective_rate = Rate::per(count.saturating_mul(COLLECTIVE_FACTOR), DAY);
+            own[cost as usize].try_acquire(now, own_rate)
+                && collective[cost as usize].try_acquire(now, collective_rate)
         });
+
         if is_allowed {
-            (usage.daily, self.collective) = (own, collective);
+            usage.daily = own;
+            self.collective = collective;
         }
         is_allowed
     }
