@@ -1,7 +1,7 @@
 //! The `chat.*` methods, which expose [`interbot_chat`].
 
 use std::collections::HashMap;
-use std::future::ready;
+use std::future::{Ready, ready};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use futures_util::stream::{self, Stream};
@@ -23,227 +23,223 @@ const MAX_SESSIONS: usize = 64;
 const MAX_CLAIMS: usize = 1_024;
 const DEFAULT_SEARCH_LIMIT: u16 = 20;
 
+/// Adds all `chat.*` methods.
 pub(super) fn register(methods: &mut Methods, migrator: Migrator) {
-    methods.add_subscription("chat.open", move |session, ChatOpen { config }| {
-        ready(open(&session, &migrator, config))
+    register_sessions(methods, migrator);
+    register_messages(methods);
+    register_delivery(methods);
+    register_channels(methods);
+    register_replies(methods);
+    register_bans(methods);
+    register_facts(methods);
+    register_karma(methods);
+}
+
+/// Adds the methods that start a session and change its settings.
+fn register_sessions(methods: &mut Methods, migrator: Migrator) {
+    methods.add_subscription("chat.open", move |session, params: ChatOpen| {
+        ready(open(&session, &migrator, params.config))
     });
     methods.add(
         "chat.configure",
-        |session, ChatConfigure { config }| async move {
-            chat(&session, &config.network)?.configure(config)
+        |session, params: ChatConfigure| async move {
+            let chat = chat(&session, &params.config.network)?;
+            chat.configure(params.config)
         },
     );
-    methods.add(
-        "chat.message",
-        |session, ChatHandleMessage { network, message }| {
-            ready(chat(&session, &network).map(|chat| chat.handle_message(message)))
-        },
-    );
-    methods.add(
-        "chat.permissions",
-        |session, ChatPermissions { network, message }| async move {
-            chat(&session, &network)?.permissions(&message).await
-        },
-    );
-    methods.add(
-        "chat.observe",
-        |session, ChatObserve { network, message }| {
-            ready(chat(&session, &network).map(|chat| chat.observe(message)))
-        },
-    );
-    methods.add(
-        "chat.output",
-        |session, ChatHandleOutput { network, output }| {
-            ready(chat(&session, &network).map(|chat| chat.handle_output(output)))
-        },
-    );
-    methods.add(
-        "chat.result",
-        |session,
-         ChatHandleResult {
-             network,
-             nick,
-             text,
-         }| {
-            ready(chat(&session, &network).map(|chat| chat.handle_result(&nick, &text)))
-        },
-    );
-    methods.add(
-        "chat.returned",
-        |session, ChatHandleReturn { network, nick }| {
-            ready(chat(&session, &network).map(|chat| chat.handle_return(&nick)))
-        },
-    );
-    methods.add(
-        "chat.join",
-        |session, ChatHandleJoin { network, channel }| {
-            ready(chat(&session, &network).map(|chat| chat.handle_join(&channel)))
-        },
-    );
-    methods.add("chat.pong", |session, ChatHandlePong { network, token }| {
-        ready(chat(&session, &network).map(|chat| chat.handle_pong(&token)))
+}
+
+/// Adds the methods that pass in the users' messages and the output of the bot's plugins.
+fn register_messages(methods: &mut Methods) {
+    methods.add("chat.message", |session, params: ChatHandleMessage| {
+        with_chat(&session, &params.network, |chat| {
+            chat.handle_message(params.message)
+        })
     });
     methods.add(
-        "chat.sent",
-        |session, ChatHandleSent { network, receipt }| {
-            ready(chat(&session, &network).map(|chat| chat.handle_sent(receipt)))
+        "chat.permissions",
+        |session, params: ChatPermissions| async move {
+            let chat = chat(&session, &params.network)?;
+            chat.permissions(&params.message).await
         },
     );
+    methods.add("chat.observe", |session, params: ChatObserve| {
+        with_chat(&session, &params.network, |chat| {
+            chat.observe(params.message)
+        })
+    });
+    methods.add("chat.output", |session, params: ChatHandleOutput| {
+        with_chat(&session, &params.network, |chat| {
+            chat.handle_output(params.output)
+        })
+    });
+    methods.add("chat.result", |session, params: ChatHandleResult| {
+        with_chat(&session, &params.network, |chat| {
+            chat.handle_result(&params.nick, &params.text)
+        })
+    });
+    methods.add("chat.returned", |session, params: ChatHandleReturn| {
+        with_chat(&session, &params.network, |chat| {
+            chat.handle_return(&params.nick)
+        })
+    });
+}
+
+/// Adds the methods that report on the connection to the server, and on the lines sent over it.
+fn register_delivery(methods: &mut Methods) {
+    methods.add("chat.join", |session, params: ChatHandleJoin| {
+        with_chat(&session, &params.network, |chat| {
+            chat.handle_join(&params.channel)
+        })
+    });
+    methods.add("chat.pong", |session, params: ChatHandlePong| {
+        with_chat(&session, &params.network, |chat| {
+            chat.handle_pong(&params.token)
+        })
+    });
+    methods.add("chat.sent", |session, params: ChatHandleSent| {
+        with_chat(&session, &params.network, |chat| {
+            chat.handle_sent(params.receipt)
+        })
+    });
     methods.add(
         "chat.throttling",
-        |session, ChatHandleThrottling { network }| {
-            ready(chat(&session, &network).map(|chat| chat.handle_throttling()))
+        |session, params: ChatHandleThrottling| {
+            with_chat(&session, &params.network, |chat| chat.handle_throttling())
         },
     );
     methods.add(
         "chat.disconnection",
-        |session, ChatHandleDisconnection { network }| {
-            ready(chat(&session, &network).map(|chat| chat.handle_disconnection()))
+        |session, params: ChatHandleDisconnection| {
+            with_chat(&session, &params.network, |chat| {
+                chat.handle_disconnection()
+            })
         },
     );
-    methods.add(
-        "chat.refusal",
-        |session, ChatHandleRefusal { network, channel }| {
-            ready(chat(&session, &network).map(|chat| chat.handle_refusal(&channel)))
-        },
-    );
+    methods.add("chat.refusal", |session, params: ChatHandleRefusal| {
+        with_chat(&session, &params.network, |chat| {
+            chat.handle_refusal(&params.channel)
+        })
+    });
+}
+
+/// Adds the methods that report the state of channels.
+fn register_channels(methods: &mut Methods) {
     methods.add(
         "chat.update_channel",
-        |session, ChatUpdateChannel { network, channel }| {
-            ready(chat(&session, &network).map(|chat| chat.update_channel(channel)))
+        |session, params: ChatUpdateChannel| {
+            with_chat(&session, &params.network, |chat| {
+                chat.update_channel(params.channel)
+            })
         },
     );
-    methods.add(
-        "chat.leave_channel",
-        |session, ChatLeaveChannel { network, channel }| {
-            ready(chat(&session, &network).map(|chat| chat.leave_channel(&channel)))
-        },
-    );
-    methods.add(
-        "chat.ban_list_full",
-        |session,
-         ChatBanListFull {
-             network,
-             channel,
-             mask,
-         }| {
-            ready(
-                chat(&session, &network)
-                    .map(|chat| chat.handle_ban_list_full(&channel, mask.as_ref())),
-            )
-        },
-    );
+    methods.add("chat.leave_channel", |session, params: ChatLeaveChannel| {
+        with_chat(&session, &params.network, |chat| {
+            chat.leave_channel(&params.channel)
+        })
+    });
+    methods.add("chat.ban_list_full", |session, params: ChatBanListFull| {
+        with_chat(&session, &params.network, |chat| {
+            chat.handle_ban_list_full(&params.channel, params.mask.as_ref())
+        })
+    });
+}
+
+/// Adds the methods with which the integration sends texts of its own.
+fn register_replies(methods: &mut Methods) {
     methods.add("chat.claim", claim);
-    methods.add("chat.reply", |session, ChatReply { claim, text }| {
-        ready(take_claim(&session, claim).map(|responder| responder.reply(&text)))
+    methods.add("chat.reply", |session, params: ChatReply| {
+        let responder = take_claim(&session, params.claim);
+        ready(responder.map(|responder| responder.reply(&params.text)))
     });
-    methods.add("chat.release", |session, ChatRelease { claim }| {
-        ready(take_claim(&session, claim).map(drop))
+    methods.add("chat.release", |session, params: ChatRelease| {
+        ready(take_claim(&session, params.claim).map(drop))
     });
-    methods.add(
-        "chat.announce",
-        |session,
-         ChatAnnounce {
-             network,
-             channel,
-             text,
-         }| ready(chat(&session, &network).map(|chat| chat.announce(&channel, &text))),
-    );
-    methods.add(
-        "chat.bans",
-        |session, ChatListBans { network }| async move { chat(&session, &network)?.bans().await },
-    );
-    methods.add("chat.ban", |session, ChatAddBan { network, ban }| async move { chat(&session, &network)?.ban(ban).await });
-    methods.add(
-        "chat.unban",
-        |session,
-         ChatUnban {
-             network,
-             mask,
-             scope,
-         }| async move { chat(&session, &network)?.unban(&mask, scope.as_ref()).await },
-    );
+    methods.add("chat.announce", |session, params: ChatAnnounce| {
+        with_chat(&session, &params.network, |chat| {
+            chat.announce(&params.channel, &params.text)
+        })
+    });
+}
+
+/// Adds the methods for shared bans, which are validated against the settings of a session.
+fn register_bans(methods: &mut Methods) {
+    methods.add("chat.bans", |session, params: ChatListBans| async move {
+        let chat = chat(&session, &params.network)?;
+        chat.bans().await
+    });
+    methods.add("chat.ban", |session, params: ChatAddBan| async move {
+        let chat = chat(&session, &params.network)?;
+        chat.ban(params.ban).await
+    });
+    methods.add("chat.unban", |session, params: ChatUnban| async move {
+        let chat = chat(&session, &params.network)?;
+        chat.unban(&params.mask, params.scope.as_ref()).await
+    });
     methods.add(
         "chat.share_bans",
-        |session, ChatShareBans { network, bans }| async move {
-            chat(&session, &network)?.share_bans(bans).await
+        |session, params: ChatShareBans| async move {
+            let chat = chat(&session, &params.network)?;
+            chat.share_bans(params.bans).await
         },
     );
-    methods.add(
-        "chat.get_fact",
-        |session, ChatGetFact { key, channel }| async move {
-            facts_of(&session, channel).resolve(&key).await
-        },
-    );
-    methods.add(
-        "chat.learn",
-        |session,
-         ChatLearn {
-             key,
-             text,
-             by,
-             channel,
-         }| async move { facts_of(&session, channel).learn(&key, &text, &by).await },
-    );
-    methods.add(
-        "chat.forget",
-        |session, ChatForget { key, by, channel }| async move {
-            facts_of(&session, channel).forget(&key, &by).await
-        },
-    );
+}
+
+/// Adds the methods for factoids, which need no session.
+fn register_facts(methods: &mut Methods) {
+    methods.add("chat.get_fact", |session, params: ChatGetFact| async move {
+        let facts = facts_of(&session, params.channel);
+        facts.resolve(&params.key).await
+    });
+    methods.add("chat.learn", |session, params: ChatLearn| async move {
+        let facts = facts_of(&session, params.channel);
+        facts.learn(&params.key, &params.text, &params.by).await
+    });
+    methods.add("chat.forget", |session, params: ChatForget| async move {
+        let facts = facts_of(&session, params.channel);
+        facts.forget(&params.key, &params.by).await
+    });
     methods.add(
         "chat.fact_history",
-        |session, ChatFactHistory { key, channel }| async move {
-            facts_of(&session, channel).history(&key).await
+        |session, params: ChatFactHistory| async move {
+            let facts = facts_of(&session, params.channel);
+            facts.history(&params.key).await
         },
     );
     methods.add(
         "chat.search_facts",
-        |session,
-         ChatSearchFacts {
-             query,
-             limit,
-             channel,
-         }| async move {
-            facts_of(&session, channel)
-                .search(&query, limit.unwrap_or(DEFAULT_SEARCH_LIMIT).into())
-                .await
+        |session, params: ChatSearchFacts| async move {
+            let facts = facts_of(&session, params.channel);
+            let limit = params.limit.unwrap_or(DEFAULT_SEARCH_LIMIT);
+            facts.search(&params.query, limit.into()).await
         },
     );
     methods.add(
         "chat.import_facts",
-        |session,
-         ChatImportFacts {
-             facts,
-             options,
-             channel,
-         }| async move { facts_of(&session, channel).import(facts, options).await },
+        |session, params: ChatImportFacts| async move {
+            let facts = facts_of(&session, params.channel);
+            facts.import(params.facts, params.options).await
+        },
     );
+}
+
+/// Adds the methods for karma, which need no session.
+fn register_karma(methods: &mut Methods) {
     methods.add(
         "chat.import_karma",
-        |session, ChatImportKarma { scores, channel }| async move {
-            let scores = scores.into_iter().map(|it| (it.name, it.score)).collect();
-            Karma::new(session.bot())
-                .in_channel(channel.as_deref())
-                .import(scores)
-                .await
+        |session, params: ChatImportKarma| async move {
+            let karma = karma_of(&session, params.channel);
+            let scores = params.scores.into_iter().map(|it| (it.name, it.score));
+            karma.import(scores.collect()).await
         },
     );
-    methods.add(
-        "chat.karma",
-        |session,
-         ChatKarma {
-             key,
-             amount,
-             channel,
-         }| async move {
-            let karma = Karma::new(session.bot()).in_channel(channel.as_deref());
-            match amount {
-                Some(amount) => karma.add(&key, amount).await,
-                None => karma.get(&key).await,
-            }
-        },
-    );
+    methods.add("chat.karma", |session, params: ChatKarma| async move {
+        let karma = karma_of(&session, params.channel);
+        match params.amount {
+            Some(amount) => karma.add(&params.key, amount).await,
+            None => karma.get(&params.key).await,
+        }
+    });
 }
 
 /// The chat state of one connection.
@@ -264,6 +260,7 @@ fn lock(chats: &Mutex<Chats>) -> MutexGuard<'_, Chats> {
     chats.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
+/// Returns the chat session that this connection has opened for `network`.
 fn chat(session: &Session, network: &str) -> Result<Chat> {
     let found = lock(&chats(session))
         .sessions
@@ -276,8 +273,21 @@ fn chat(session: &Session, network: &str) -> Result<Chat> {
     })
 }
 
+/// Calls a method of a chat session that does not wait, and returns its result as a future.
+fn with_chat<R>(
+    session: &Session,
+    network: &str,
+    action: impl FnOnce(Chat) -> R,
+) -> Ready<Result<R>> {
+    ready(chat(session, network).map(action))
+}
+
 fn facts_of(session: &Session, channel: Option<String>) -> Facts {
     Facts::new(session.bot()).in_channel(channel.as_deref())
+}
+
+fn karma_of(session: &Session, channel: Option<String>) -> Karma {
+    Karma::new(session.bot()).in_channel(channel.as_deref())
 }
 
 /// A session and its events. Dropping it unregisters the session, and releases its claims.
@@ -289,12 +299,14 @@ struct OpenChat {
     events: Events,
 }
 
+/// Starts a chat session, which lasts until the returned stream of its events is dropped.
 fn open(
     session: &Session,
     migrator: &Migrator,
     config: Config,
 ) -> Result<impl Stream<Item = Event> + use<>> {
-    let (state, network) = (chats(session), config.network.to_ascii_lowercase());
+    let network = config.network.to_ascii_lowercase();
+    let state = chats(session);
     let sessions = &mut lock(&state).sessions;
     if sessions.contains_key(&network) {
         let error = invalid(format_args!(
@@ -308,6 +320,7 @@ fn open(
             "this connection has too many chat sessions",
         ));
     }
+
     let (chat, events) = Chat::open(session.bot(), config)?;
     sessions.insert(network.clone(), chat.clone());
     let open = OpenChat {
@@ -328,7 +341,8 @@ impl OpenChat {
         let migrator = &self.migrator;
         loop {
             tokio::select! {
-                // A session whose bot has stopped must leave the report to its successor.
+                // A migration stops the bot, and each report is taken only once. Events go first,
+                // so that a session that has ended leaves the report to the next one.
                 biased;
                 event = self.events.next() => match event? {
                     // The outcome arrives as a report.
@@ -352,12 +366,16 @@ impl Drop for OpenChat {
     }
 }
 
+/// Claims a message, and returns the number under which the connection then holds the claim.
 async fn claim(session: Session, ChatClaim { network, message }: ChatClaim) -> Result<Option<u64>> {
     let Some(responder) = chat(&session, &network)?.claim(message).await? else {
         return Ok(None);
     };
-    // The session may have ended meanwhile.
+
+    // The session may have ended during the wait. It has then released its claims, and nothing
+    // would release this one.
     chat(&session, &network)?;
+
     let state = chats(&session);
     let mut state = lock(&state);
     if state.claims.len() >= MAX_CLAIMS {
