@@ -1,6 +1,6 @@
 // The web dashboard. The server formats all tables; the scripts display them and send actions.
 
-import { showNamespaces } from "./data.js";
+import { DataBrowser } from "./data.js";
 import { showInvitations, showMembers, showProposals, showRequests } from "./members.js";
 import { button, byId, element, paragraph, prose, request, show, table, without } from "./ui.js";
 
@@ -13,6 +13,8 @@ if (location.hash) {
   history.replaceState(null, "", location.pathname);
 }
 addEventListener("hashchange", () => location.reload());
+
+const dataBrowser = new DataBrowser();
 
 const capitalised = (text) => text.charAt(0).toUpperCase() + text.slice(1);
 const scrollButton = (text, id) => button(text, () => byId(id).scrollIntoView());
@@ -100,7 +102,7 @@ function showSnapshot(snapshot) {
   showProposals(snapshot);
   showInvitations(snapshot);
   showRequests(snapshot);
-  showNamespaces(snapshot);
+  dataBrowser.showNamespaces(snapshot);
   show("events", table(snapshot.events, { isProse: true }));
   const columns = ["Peer", "State", "Path", "Address", "Age", "RTT", "Sent", "Received"];
   show("peers", table(snapshot.peers, { columns }));
