@@ -28,6 +28,8 @@ pub(crate) async fn back_up(config: &Config, file: &Path, output: Output) -> Res
         return Err(invalid(format_args!("{} already exists", file.display()))
             .with_hint("a backup overwrites nothing; choose another name"));
     }
+
+    // A running bot has locked its directory, and must write the backup itself.
     let backup = match connect(&config.data_dir).await {
         Ok(client) => {
             warn_of_future_entries(&client, output).await;
@@ -43,6 +45,7 @@ pub(crate) async fn back_up(config: &Config, file: &Path, output: Output) -> Res
         }
         Err(error) => return Err(error),
     };
+
     let bot = backup.bot();
     output.print(
         &json!({ "bot": bot, "file": file.to_string_lossy() }),
@@ -73,10 +76,13 @@ async fn warn_of_future_entries(client: &Client, output: Output) {
 /// Lets the running bot write to its own directory, because a service may write nowhere else.
 async fn fetch(client: &Client, data_dir: &Path, file: &Path) -> Result<Backup> {
     let name: PathBuf = client.call("backup", json!({})).await?;
-    // The bot may be another user's, and must not make root touch a file elsewhere.
+
+    // This command may run as root, and the bot as another user. Only the file name of its response
+    // is used, so that it cannot make root read or delete a file outside the data directory.
     let written = data_dir.join(name.file_name().unwrap_or_default());
     let source = File::open(&written).context(format_args!("cannot read {}", written.display()))?;
-    // The bot would remove it too, but may be killed first.
+
+    // The bot would delete this copy too, but may be killed first. The open file stays readable.
     let _ = fs::remove_file(written);
     Backup::save(source, file)
 }
@@ -93,15 +99,19 @@ pub(crate) fn restore(data_dir: &Path, args: &RestoreArgs, output: Output) -> Re
         }
         _ => error,
     })?;
+
     let previous = previous.map(|path| path.display().to_string());
-    let (bot, created_at) = (backup.bot(), backup.created_at());
+    let bot = backup.bot();
+    let created_at = backup.created_at();
     let result = json!({ "bot": bot, "created_at": created_at, "previous_state": previous });
     output.print(&result, || {
-        let kept = previous.iter();
-        let kept = kept.map(|path| format!(" Its previous state is in {path}."));
-        let kept: String = kept.collect();
+        let kept = match &previous {
+            Some(path) => format!(" Its previous state is in {path}."),
+            None => String::new(),
+        };
         format!("Restored {bot} as of {}.{kept}", time(created_at))
     })?;
+
     output.note(
         "Make sure that it runs nowhere else, and start it as usual. Its unused \
          invitations are void. If it is the only voter, it decides nothing until it has heard from \

@@ -103,8 +103,11 @@ impl Cli {
 
     pub(crate) async fn execute(self) -> Result<()> {
         let output = self.output();
+
+        // Both are lazy, because some subcommands need no running bot, and some no configuration.
         let config = || Config::load(&self.config);
         let session = async || Session::connect(&config()?.data_dir, output).await;
+
         match self.verb {
             Verb::Start(verb) => verb.execute(config(), output).await,
             Verb::Status(verb) => verb.execute(&config()?.data_dir, output).await,
@@ -185,6 +188,7 @@ fn grouped_help() -> String {
         ("Messages and commands", MessagingVerb::augment_subcommands),
         ("Tools", ToolVerb::augment_subcommands),
     ];
+
     let mut template = String::from("{about}\n\n{usage-heading} {usage}\n");
     for (heading, add_verbs) in groups {
         let _ = writeln!(template, "\n{HEADING}{heading}:{HEADING:#}");

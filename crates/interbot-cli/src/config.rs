@@ -203,6 +203,7 @@ fn one_or_many<'de, D: Deserializer<'de>>(value: D) -> std::result::Result<Vec<S
 impl Settings {
     /// Returns `true` if the bot is to dial, and may listen, with `transport`.
     pub(crate) fn uses(&self, transport: TransportName) -> bool {
+        // iroh must be built in, and its UDP traffic cannot go through a proxy.
         let is_possible =
             transport != TransportName::Iroh || (cfg!(feature = "iroh") && self.proxy.is_none());
         is_possible && (self.transports.is_empty() || self.transports.contains(&transport))
@@ -215,6 +216,7 @@ impl Settings {
             _ if !self.listen.is_empty() => self.listen.iter().map(String::as_str).collect(),
             _ if !self.uses(TransportName::Tcp) => Vec::new(),
             None => vec![DEFAULT_LISTEN],
+            // Behind a proxy, the bot listens by default only if it advertises an address.
             Some(_) if self.advertise.is_empty() => Vec::new(),
             Some(_) => vec![DEFAULT_LISTEN_WITH_PROXY],
         };
@@ -230,15 +232,18 @@ impl Settings {
     /// Replaces the settings for which `args` has a value.
     pub(crate) fn apply(&mut self, args: &NetworkArgs) {
         if !args.listen.is_empty() || args.no_listen {
-            (self.listen, self.no_listen) = (args.listen.clone(), args.no_listen);
+            self.listen.clone_from(&args.listen);
+            self.no_listen = args.no_listen;
         }
         if !args.transports.is_empty() {
             self.transports.clone_from(&args.transports);
         }
+
         // The paths may be saved, and must then not depend on the working directory.
         let absolute = |file: &Option<PathBuf>| std::path::absolute(file.as_ref()?).ok();
         self.tls_cert = absolute(&args.tls_cert).or(self.tls_cert.take());
         self.tls_key = absolute(&args.tls_key).or(self.tls_key.take());
+
         self.proxy = args.proxy.clone().or(self.proxy.take());
         if !args.advertise.is_empty() {
             self.advertise.clone_from(&args.advertise);
@@ -267,6 +272,8 @@ impl Settings {
                 "correct that line; if it is meant for a later version, upgrade this program",
             )
         })?;
+
+        // Relative paths start at the file's directory.
         for path in settings.tls_cert.iter_mut().chain(&mut settings.tls_key) {
             *path = file.with_file_name("").join(&*path);
         }
@@ -286,6 +293,8 @@ pub(crate) struct Config {
 impl Config {
     pub(crate) fn load(args: &ConfigArgs) -> Result<Self> {
         let explicit = args.config.as_deref().map(Settings::read).transpose()?;
+
+        // The option takes precedence over `data-dir` in an explicit file, which is relative to it.
         let configured_dir = || {
             let base = args.config.as_deref()?.parent()?;
             Some(base.join(explicit.as_ref()?.data_dir.as_ref()?))
@@ -294,13 +303,15 @@ impl Config {
             Some(dir) => dir,
             None => default_data_dir()?,
         };
-        // Every subcommand passes here before it reads a file of the directory. Other errors get
-        // better advice where the directory is used.
+
+        // Refuse a directory in an unsupported format here, before any subcommand reads its files.
+        // Other errors are left to the code that uses the directory, which gives better advice.
         if let Err(error) = DataDir::check_format(&data_dir)
             && error.kind == ErrorKind::UnsupportedVersion
         {
             return Err(error);
         }
+
         let file = data_dir.join(FILE_NAME);
         let settings = match explicit {
             Some(settings) => settings,

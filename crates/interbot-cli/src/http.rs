@@ -80,10 +80,12 @@ pub(crate) async fn serve(listener: &TcpListener, handler: impl Handler) -> Infa
             tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
             continue;
         };
+
         connections.retain(|connection| !connection.task.is_finished());
         if connections.len() >= MAX_CONNECTIONS {
             connections.remove(eviction_index(&connections));
         }
+
         let is_authenticated = Arc::<AtomicBool>::default();
         let task = tokio::spawn(converse(stream, handler.clone(), is_authenticated.clone()));
         connections.push(Connection {
@@ -91,16 +93,20 @@ pub(crate) async fn serve(listener: &TcpListener, handler: impl Handler) -> Infa
             is_authenticated,
             task,
         });
+
         // Let the new connection present its token before a flood can displace it.
         tokio::task::yield_now().await;
     }
 }
 
+/// Chooses the connection to close. It prefers an unauthenticated one, then the source with the
+/// most connections, and then the oldest.
 fn eviction_index(connections: &[Connection]) -> usize {
     let mut counts = HashMap::<IpAddr, usize>::new();
     for connection in connections {
         *counts.entry(connection.source).or_default() += 1;
     }
+
     let rank = |&index: &usize| {
         let Connection {
             source,
@@ -116,6 +122,7 @@ fn eviction_index(connections: &[Connection]) -> usize {
     (0..connections.len()).min_by_key(rank).unwrap_or_default()
 }
 
+/// Serves one connection, and sets `is_authenticated` once any of its requests is.
 async fn converse(
     stream: TcpStream,
     handler: Arc<impl Handler>,
@@ -126,6 +133,7 @@ async fn converse(
         let handler = handler.clone();
         async move { Ok::<_, Infallible>(handler.handle(request).await) }
     });
+
     // With a timer, hyper closes a connection that sends no complete head for 30 s. An error
     // concerns only this client.
     let _ = http1::Builder::new()

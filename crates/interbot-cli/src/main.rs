@@ -52,7 +52,8 @@ fn main() -> ExitCode {
 }
 
 fn execute(cli: Cli) -> Result<()> {
-    // The parent process waits for each response, which a handover between threads would delay.
+    // With `--rpc`, the parent process waits for each response. One thread answers sooner, because
+    // no request is handed over between threads.
     let mut builder = if cli.serves_parent() {
         Builder::new_current_thread()
     } else {
@@ -63,6 +64,7 @@ fn execute(cli: Cli) -> Result<()> {
         .enable_all()
         .build()
         .context("cannot start the runtime")?;
+
     let result = runtime.block_on(cli.execute());
     // A blocked read of standard input must not delay the exit.
     runtime.shutdown_background();

@@ -44,6 +44,7 @@ pub(crate) struct UnitArgs {
 /// Prints a unit that runs the bot with its configuration file.
 pub(crate) fn print_unit(config: &Config, args: &UnitArgs, output: Output) -> Result<()> {
     crate::keys::require(&config.data_dir)?;
+
     let user = match &args.user {
         Some(user) => user.clone(),
         None => owner(&config.data_dir)?,
@@ -51,16 +52,22 @@ pub(crate) fn print_unit(config: &Config, args: &UnitArgs, output: Output) -> Re
     if user == "0" || user == "root" {
         output.warning("the bot would run as root; give the data directory to another user first");
     }
+
+    // The service does not inherit this environment, so it would silently bypass the proxy.
     if config.settings.proxy.is_none() && std::env::var_os("INTERBOT_PROXY").is_some() {
         let error = invalid("the service would not get INTERBOT_PROXY, and would dial directly");
         return Err(error.with_hint("set `proxy` in the configuration file"));
     }
+
     let program = std::env::current_exe().context("cannot find this program")?;
-    let (program, dir) = (quote(&program)?, quote(&config.data_dir)?);
+    let program = quote(&program)?;
+    let dir = quote(&config.data_dir)?;
     let mut arguments = format!("run --data-dir {dir}");
     if let Some(file) = &config.explicit_file {
         arguments += &format!(" --config {}", quote(file)?);
     }
+
+    // The bot gets no capability, unless it must bind a port below 1024.
     let listeners = config.settings.listen()?.into_iter();
     let ports = listeners
         .map(|address| address.socket)
@@ -74,6 +81,7 @@ pub(crate) fn print_unit(config: &Config, args: &UnitArgs, output: Output) -> Re
     } else {
         ""
     };
+
     // The prefix `:` in ExecStart disables the expansion of variables.
     let unit = format!(
         "\

@@ -75,15 +75,18 @@ impl MemberList {
         if line.is_empty() {
             return Ok(());
         }
+
         let (bot, name) = line.split_once(char::is_whitespace).unwrap_or((line, ""));
         match bot {
             "former" => return self.add_former(name.trim()),
             "quota" => return self.set_quota(name),
             _ => {}
         }
-        let (id, address) = bot
-            .split_once('@')
-            .map_or((bot, None), |(id, rest)| (id, Some(rest)));
+
+        let (id, address) = match bot.split_once('@') {
+            Some((id, address)) => (id, Some(address)),
+            None => (bot, None),
+        };
         let id: BotId = id.parse().map_err(invalid)?;
         if let Some(address) = address {
             interbot_host::check_address(address)?;

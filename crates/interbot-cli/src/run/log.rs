@@ -59,7 +59,9 @@ impl Log {
 
     /// Logs the events of `bot` until it stops.
     pub(super) fn follow(&self, bot: &Bot) {
-        let (log, bot, mut events) = (self.clone(), bot.clone(), bot.events());
+        let log = self.clone();
+        let bot = bot.clone();
+        let mut events = bot.events();
         tokio::spawn(async move {
             while let Some(event) = events.next().await {
                 if let Ok(event) = event {

@@ -70,6 +70,9 @@ impl Migrator {
         let Ok(community) = read_text(&self.data_dir.join(PENDING_FILE)) else {
             return;
         };
+
+        // If the bot is not in the new community, it has stopped before the move. Otherwise it may
+        // still be waiting for its admission.
         let outcome = async {
             if bot.status().await?.community != community {
                 let message = "the move was interrupted, because the bot stopped";
@@ -80,12 +83,14 @@ impl Migrator {
             }
             wait_for_admission(bot, |delay| self.publish(delay, log)).await
         };
+
         match outcome.await {
             Ok(()) => self.conclude(
                 "The community has admitted this bot. If it was stopped while it moved there, its \
                  old community may still list it.",
                 log,
             ),
+            // The file stays, so the next start reports the outcome.
             Err(error) if error.kind == ErrorKind::Stopped => {}
             Err(error) => self.conclude(&migration_failure(&error), log),
         }
@@ -135,20 +140,25 @@ pub(super) fn channel(data_dir: &Path, network: Network) -> (Migrator, Applicati
 }
 
 impl Applications {
-    /// Handles requests until `bot` can move.
+    /// Handles requests to migrate until a community has admitted `bot`, and returns that
+    /// migration.
     pub(super) async fn next_admitted(&mut self, bot: &Bot, log: &Log) -> Migration {
         let migrator = &self.migrator;
+
+        // First report on a migration of an earlier run, unless a new request supersedes it.
         let mut next = tokio::select! {
             biased;
             request = self.requests.recv() => request,
             () = migrator.conclude_pending(bot, log) => None,
         };
+
         loop {
             let Some((invitation, reply)) = next.take() else {
-                // `migrator` keeps the channel open.
+                // This never yields `None`, because `migrator` holds a sender.
                 next = self.requests.recv().await;
                 continue;
             };
+
             let (migration, notice) = match self.apply(bot, &invitation, log).await {
                 Ok(started) => started,
                 Err(error) => {
@@ -158,6 +168,8 @@ impl Applications {
                 }
             };
             let _ = reply.send(Ok(notice));
+
+            // Wait for the admission. A failure or a newer request ends this application.
             tokio::select! {
                 outcome = migration.admitted(|delay| migrator.publish(delay, log)) => match outcome {
                     Ok(()) => return migration,
@@ -169,20 +181,25 @@ impl Applications {
         }
     }
 
+    /// Starts an application, and returns it with the notice of what becomes of the data.
     async fn apply(
         &self,
         bot: &Bot,
         invitation: &str,
         log: &Log,
     ) -> Result<(Migration, &'static str)> {
-        let (dir, status) = (&self.migrator.data_dir, bot.status().await?);
+        let dir = &self.migrator.data_dir;
+        let status = bot.status().await?;
         let _ = write_file(dir, REPORT_FILE, "The bot is applying.");
         let parsed = parse_invitation(invitation)?;
         let notice = migration_notice(&status, &parsed);
         log.notice(notice);
+
+        // If the bot stops during the move, this file lets the next start report the outcome.
         let community = parsed.community().to_string();
         write_file(dir, PENDING_FILE, &community)
             .context(format_args!("cannot write {PENDING_FILE}"))?;
+
         let warnings = [
             relay::invitation_warning(&self.network.settings, invitation),
             relay::migration_warning(&status.addresses, invitation),
@@ -190,6 +207,7 @@ impl Applications {
         for warning in warnings.into_iter().flatten() {
             log.notice(&warning);
         }
+
         let network = self.network.clone();
         let configure = move |builder| network.for_dialling(builder);
         let migration = Migration::start(dir, bot, invitation, configure).await?;

@@ -138,6 +138,7 @@ impl StartVerb {
         }
     }
 
+    /// Applies the options to `config`, starts the bot, and warns of options that have no effect.
     async fn start(&self, mut config: Config, output: Output) -> Result<(Service, Instance)> {
         let args = self.bot();
         let stored = config.settings.clone();
@@ -146,7 +147,9 @@ impl StartVerb {
             config.settings.listen_only_on_request();
         }
         config.settings.name = args.name.clone().or(config.settings.name);
-        // This comes before the signal handlers, so that Ctrl-C can end the wait for input.
+
+        // Read the invitation before `Service::new` installs the signal handlers, so that Ctrl-C
+        // can still end a wait for standard input.
         let invitation = match self {
             Self::Join { invitation, .. } => read_invitation(invitation, output)?,
             _ => String::new(),
@@ -154,57 +157,10 @@ impl StartVerb {
         if let Some(warning) = relay::invitation_warning(&config.settings, &invitation) {
             output.warning(&warning);
         }
+
         let service = Service::new(config, output, args).await?;
-        let builder = service.builder();
-        let instance = match self {
-            Self::Create {
-                rules, description, ..
-            } => {
-                let wanted = apply_rules(Rules::default(), rules)?;
-                let instance = service
-                    .start(builder.create().rules(wanted).description(description))
-                    .await?;
-                if !rules.is_empty() && instance.bot.rules().await.ok() != Some(wanted) {
-                    output
-                        .warning("the bot resumes in its existing community, so --rule is ignored");
-                }
-                instance
-            }
-            Self::Join { reason, .. } => match service
-                .start(builder.join(&invitation).reason(reason))
-                .await
-            {
-                // An application may still pass the invitation of a community that it has left.
-                Err(error) if error.kind == ErrorKind::WrongCommunity && args.embedded => {
-                    return Err(error.with_hint(
-                        "to stay, omit the invitation; to move, open the bot without \
-                         it and pass it to `bot.api.migrate`; to start afresh, use another directory",
-                    ));
-                }
-                Err(error) if error.kind == ErrorKind::WrongCommunity => {
-                    // The outcome appears in the log.
-                    drop(service.migrator.begin(&invitation));
-                    service.start(service.builder()).await?
-                }
-                result => {
-                    let mut instance = result?;
-                    // A parent process learns the outcome from `ready`.
-                    instance.is_applying = !args.rpc;
-                    instance
-                }
-            },
-            Self::Run {
-                members: Some(file),
-                community: Some(community),
-                ..
-            } => {
-                crate::keys::require(&service.config.data_dir)?;
-                service
-                    .start(with_members(builder, community, MemberList::read(file)?))
-                    .await?
-            }
-            Self::Run { .. } => service.start(builder).await?,
-        };
+        let instance = self.start_bot(&service, &invitation, output).await?;
+
         if let (Some(name), Ok(status)) = (&args.name, instance.bot.status().await)
             && status.is_member
             && status.bot.name != *name
@@ -215,17 +171,94 @@ impl StartVerb {
                 status.bot.name
             ));
         }
-        // A parent process passes its options at every start.
+
+        // `create` and `join` save their options for a later `run`. With `--rpc` that is not
+        // needed, because the parent process passes them at every start.
         if !args.rpc {
             let is_saved = !matches!(self, Self::Run { .. }) && service.config.save_if_new()?;
             if !is_saved {
                 warn_of_unsaved_options(&stored, &service.config.settings, output);
             }
         }
+
         if let Some(parent) = service.config.settings.parent {
             warn_of_unknown_parent(&instance.bot, parent, output).await;
         }
         Ok((service, instance))
+    }
+
+    /// Creates, joins or resumes the community, as the subcommand says. Only `join` has an
+    /// `invitation`.
+    async fn start_bot(
+        &self,
+        service: &Service,
+        invitation: &str,
+        output: Output,
+    ) -> Result<Instance> {
+        let builder = service.builder();
+        match self {
+            Self::Create {
+                rules, description, ..
+            } => {
+                let wanted = apply_rules(Rules::default(), rules)?;
+                let builder = builder.create().rules(wanted).description(description);
+                let instance = service.start(builder).await?;
+                if !rules.is_empty() && instance.bot.rules().await.ok() != Some(wanted) {
+                    output
+                        .warning("the bot resumes in its existing community, so --rule is ignored");
+                }
+                Ok(instance)
+            }
+
+            Self::Join { reason, .. } => {
+                let builder = builder.join(invitation).reason(reason);
+                self.join_or_migrate(service, builder, invitation).await
+            }
+
+            Self::Run {
+                members: Some(file),
+                community: Some(community),
+                ..
+            } => {
+                crate::keys::require(&service.config.data_dir)?;
+                let builder = with_members(builder, community, MemberList::read(file)?);
+                service.start(builder).await
+            }
+            Self::Run { .. } => service.start(builder).await,
+        }
+    }
+
+    /// Starts a bot that joins with `invitation`. If the data directory holds another community,
+    /// the bot migrates instead.
+    async fn join_or_migrate(
+        &self,
+        service: &Service,
+        builder: Builder,
+        invitation: &str,
+    ) -> Result<Instance> {
+        match service.start(builder).await {
+            // An embedded bot does not migrate, because its application may still pass the
+            // invitation of a community that it has left.
+            Err(error) if error.kind == ErrorKind::WrongCommunity && self.bot().embedded => {
+                Err(error.with_hint(
+                    "to stay, omit the invitation; to move, open the bot without \
+                     it and pass it to `bot.api.migrate`; to start afresh, use another directory",
+                ))
+            }
+            // Any other bot resumes in its old community, and applies from there. The outcome
+            // appears in the log.
+            Err(error) if error.kind == ErrorKind::WrongCommunity => {
+                drop(service.migrator.begin(invitation));
+                service.start(service.builder()).await
+            }
+            result => {
+                let mut instance = result?;
+                // With `--rpc`, the program keeps running if the bot is not admitted, and the
+                // parent process learns the outcome from `ready`.
+                instance.is_applying = !self.is_rpc();
+                Ok(instance)
+            }
+        }
     }
 }
 
@@ -240,13 +273,15 @@ async fn warn_of_unknown_parent(bot: &interbot::client::Bot, parent: BotId, outp
     }
 }
 
-/// Points out the options of this start whose absence from a later one would do harm unnoticed.
+/// Warns of options that are not in the configuration file, if a later start without them would do
+/// harm that the owner might not notice.
 fn warn_of_unsaved_options(stored: &Settings, used: &Settings, output: Output) {
     if used.proxy.is_some() && stored.proxy.is_none() {
         output.warning(
             "the configuration file has no `proxy`, so a start without this option dials directly",
         );
     }
+
     let listens = |settings: &Settings| settings.listen().is_ok_and(|all| !all.is_empty());
     if listens(used) && !listens(stored) {
         output.warning(
@@ -254,6 +289,7 @@ fn warn_of_unsaved_options(stored: &Settings, used: &Settings, output: Output) {
              remove `no-listen`",
         );
     }
+
     for (name, differs) in [
         ("advertise", used.advertise != stored.advertise),
         ("serve-relay", used.serve_relay != stored.serve_relay),

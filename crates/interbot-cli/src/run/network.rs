@@ -29,16 +29,20 @@ impl Network {
                 ));
             }
         }
-        // The builder permits any scheme once it has a transport that is not built in.
+
+        // The builder accepts any scheme once it has a transport that is not built in, such as
+        // iroh. So a mistyped address must be rejected here.
         for address in &settings.advertise {
             interbot_host::check_address(address)?;
         }
+
         let listen = settings.listen()?;
         let has_wss = listen.iter().any(|address| address.scheme == "wss");
         if has_wss && (settings.tls_cert.is_none() || settings.tls_key.is_none()) {
             return Err(invalid("a wss:// listener needs --tls-cert and --tls-key")
                 .with_hint("behind a reverse proxy that has the certificate, listen on ws://"));
         }
+
         Ok(Self {
             settings: settings.clone(),
             relays: Relays::new(settings)?,
@@ -62,7 +66,10 @@ impl Network {
                 builder = builder.disable_transport(transport);
             }
         }
-        self.proxy.iter().cloned().fold(builder, Builder::proxy)
+        if let Some(proxy) = &self.proxy {
+            builder = builder.proxy(proxy.clone());
+        }
+        builder
     }
 
     /// Applies all settings, for the node that other bots dial.
@@ -71,17 +78,19 @@ impl Network {
         if let (Some(chain), Some(key)) = (&self.settings.tls_cert, &self.settings.tls_key) {
             builder = builder.tls_certificate(chain, key);
         }
-        let builder = self
-            .settings
-            .parent
-            .into_iter()
-            .fold(builder, Builder::parent);
-        let listen = self.listen.iter().map(ToString::to_string);
-        let builder = listen.fold(builder, Builder::listen);
-        self.settings
-            .advertise
-            .iter()
-            .filter(|address| !is_relay(address))
-            .fold(builder, Builder::advertise)
+        if let Some(parent) = self.settings.parent {
+            builder = builder.parent(parent);
+        }
+        for address in &self.listen {
+            builder = builder.listen(address.to_string());
+        }
+
+        // The address of a relay is advertised by the iroh transport.
+        for address in &self.settings.advertise {
+            if !is_relay(address) {
+                builder = builder.advertise(address);
+            }
+        }
+        builder
     }
 }

@@ -41,6 +41,7 @@ impl Relays {
             let message = "an iroh:// address is advertised, but this bot runs no relay";
             return Err(invalid(message).with_hint("add --serve-relay, or use --relay instead"));
         }
+
         #[cfg(feature = "iroh")]
         if settings.uses(TransportName::Iroh) {
             let configs = Some(configs(settings)?);
@@ -49,6 +50,8 @@ impl Relays {
                 ..Self::default()
             });
         }
+
+        // iroh is off, so an option that needs it is an error.
         let options = [
             ("--serve-relay", settings.serve_relay.is_some()),
             ("--relay", !settings.relay.is_empty()),
@@ -121,6 +124,7 @@ impl Relays {
     }
 }
 
+/// Returns the configurations for a node that only dials, and for the one that other bots dial.
 #[cfg(feature = "iroh")]
 fn configs(settings: &Settings) -> Result<(IrohConfig, IrohConfig)> {
     let mut client = IrohConfig::new();
@@ -133,11 +137,15 @@ fn configs(settings: &Settings) -> Result<(IrohConfig, IrohConfig)> {
     let Some(local) = settings.serve_relay else {
         return Ok((client.clone().dial_only(), client));
     };
+
     let mut server = client.clone().serve_relay(local);
     let advertised = settings.advertise.iter().map(|address| address.parse());
     let advertised: Vec<Address> = advertised.collect::<Result<_>>()?;
     let with_scheme = |scheme| advertised.iter().find(|one| one.scheme() == scheme);
-    // The host of a WebSocket address is usually a reverse proxy, which does not forward the relay.
+
+    // Without an iroh:// address, the relay is advertised at the host of a tcp:// address. That of
+    // a WebSocket address is no use: it is usually a reverse proxy, which does not forward the
+    // relay.
     match (with_scheme("iroh"), with_scheme("tcp")) {
         (Some(relay), _) => server = server.advertise_relay(relay.host(), relay.port()),
         (None, Some(tcp)) if local.port() != 0 && !tcp.is_onion() => {
@@ -165,6 +173,7 @@ pub(super) fn invitation_warning(settings: &Settings, invitation: &str) -> Optio
     let invitation: Invitation = invitation.trim().parse().ok()?;
     let relay = invitation.addresses().find(|address| is_relay(address))?;
     let relays = Relays::new(settings).ok()?;
+
     let is_usable = |address| match is_relay(address) {
         true => relays.allows(address),
         false => !is_private_address(address),
@@ -172,6 +181,7 @@ pub(super) fn invitation_warning(settings: &Settings, invitation: &str) -> Optio
     if invitation.addresses().any(is_usable) {
         return None;
     }
+
     let (cause, hint) = if settings.uses(TransportName::Iroh) {
         let hint = "to use it, add --relay with that address, or --public-relays if the inviter \
                     has that option";

@@ -53,14 +53,17 @@ impl Service {
             Some(address) => Some(http::bind(address, "--metrics").await?),
             None => None,
         };
-        // With a handler for SIGXFSZ, a write beyond the file size limit fails like one to a full
-        // disk.
+
+        // By default, a write beyond the file size limit kills the process with SIGXFSZ. With a
+        // handler, it fails like a write to a full disk. The handler outlives its listener.
         #[cfg(unix)]
         drop(tokio::signal::unix::signal(
             rustix::process::Signal::XFSZ.as_raw().into(),
         ));
+
         let (migrator, applications) = migration::channel(&config.data_dir, network.clone());
         let log = Log::new(output, args.rpc);
+        // An embedded bot ignores signals, and ends with its parent process.
         let shutdown = if args.embedded {
             embedded::parent_exit().boxed()
         } else {
@@ -68,6 +71,7 @@ impl Service {
                 .context("cannot handle signals")?
                 .boxed()
         };
+
         Ok(Self {
             config,
             migrator,
@@ -89,6 +93,7 @@ impl Service {
         self.network.for_listening(builder)
     }
 
+    /// Starts the bot, and prepares its JSON-RPC server.
     pub(super) async fn start(&self, builder: Builder) -> Result<Instance> {
         let started = builder.start_with_server().await;
         let (bot, mut server) = started.map_err(|error| match error.kind {
@@ -99,6 +104,8 @@ impl Service {
             ),
             _ => error,
         })?;
+
+        // With `--rpc`, the bot can do without a control socket, because its parent controls it.
         if let Some(error) = server.socket_error() {
             if !self.is_rpc {
                 return Err(error.clone());
@@ -107,6 +114,7 @@ impl Service {
                 "Warning: {error}. Only the program that has started this bot can control it."
             ));
         }
+
         if self.is_rpc {
             server.use_stdio();
         }
@@ -130,7 +138,8 @@ impl Service {
         result
     }
 
-    /// Serves a bot until it stops, or until a migration has restarted it.
+    /// Serves a bot until it stops, or until a migration has restarted it. In the latter case,
+    /// returns the new instance.
     async fn serve_instance(
         &mut self,
         Instance {
@@ -139,11 +148,15 @@ impl Service {
             is_applying,
         }: Instance,
     ) -> Result<Option<Instance>> {
-        // The parent of an RPC bot subscribes itself, and must get the warnings from the start.
+        // With `--rpc`, the events are left to the parent process. It subscribes itself, and must
+        // get the warnings from the start, which the log would otherwise take.
         if !self.is_rpc {
             self.announce(&bot).await?;
             self.log.follow(&bot);
         }
+
+        // Wherever the bot is stopped below, the server is polled too, so that it tells its
+        // clients.
         let mut server = std::pin::pin!(server.serve());
         let monitoring = async {
             match &self.monitoring {
@@ -161,11 +174,14 @@ impl Service {
             }
             migration = self.applications.next_admitted(&bot, &self.log) => migration,
         };
+
+        // Another community has admitted the bot. Move it, and start it again.
         let finish = async {
             self.applications.finish(migration, &self.log).await;
             let _ = bot.stop().await;
         };
         let _ = tokio::join!(finish, server);
+
         if self.is_rpc {
             // The parent has been told that the bot stopped, and has to register everything again.
             self.log.flush().await;
@@ -174,9 +190,11 @@ impl Service {
         self.start(self.builder()).await.map(Some)
     }
 
+    /// Logs that the bot has started, with what its owner should know about it.
     async fn announce(&self, bot: &Bot) -> Result<()> {
         let status = bot.status().await?;
         let metrics = self.monitoring.as_ref().map(|(_, address)| *address);
+
         let mut text = format!(
             "Started {} in {}",
             label(&status.bot),
@@ -188,6 +206,7 @@ impl Service {
         text += &format!(": {}", views::membership(&status).text);
         let started = json!({ "type": "started", "status": status, "metrics": metrics });
         self.log.entry(started, Some(escape(&text)));
+
         if let Some(problem) = crate::doctor::permission_problem(&self.config.data_dir) {
             self.log.notice(&format!("Warning: {problem}."));
         }
@@ -221,12 +240,14 @@ async fn application_failure(bot: &Bot) -> Option<Error> {
                 | JoinPhase::UpgradeRequired
         )
     };
+
+    // Subscribe before reading the status, so that no progress between the two is missed.
     let mut events = bot.events();
     let mut latest = bot.status().await.ok()?.joining;
     loop {
         if let Some(progress) = latest.take_if(|progress| has_failed(progress)) {
             let error = match progress.phase {
-                // A member that rejoins still has its data to serve.
+                // A bot that is a member already keeps running, because it has data to serve.
                 JoinPhase::UpgradeRequired if bot.status().await.ok()?.is_member => return None,
                 JoinPhase::UpgradeRequired => {
                     Error::new(ErrorKind::UnsupportedVersion, "this bot cannot join yet")
@@ -235,6 +256,7 @@ async fn application_failure(bot: &Bot) -> Option<Error> {
             };
             return Some(error.with_hint(progress.message));
         }
+
         if let Ok(Event::JoinProgress(progress)) = events.next().await? {
             latest = Some(*progress);
         }
