@@ -37,12 +37,16 @@ impl CatchUpArgs {
     /// Waits until the bot meets `requirement`. Fails with [`ErrorKind::Unavailable`] on a timeout,
     /// and at once if the bot is outdated.
     pub(super) async fn wait(&self, session: &Session, requirement: Requirement) -> Result<()> {
-        let (start, mut is_announced) = (Instant::now(), false);
+        let start = Instant::now();
+        let mut is_announced = false;
+
         while let Some(obstacle) = obstacle(session, requirement).await? {
             if self.no_wait {
                 session.output.warning(&obstacle);
                 break;
             }
+
+            // Waiting cannot help a bot that needs an upgrade.
             if session.request(api::GetStatus::new()).await?.is_outdated() {
                 return Err(Error::new(ErrorKind::UnsupportedVersion, obstacle)
                     .with_hint("nothing was written; upgrade, restart the bot and try again"));
@@ -58,7 +62,9 @@ impl CatchUpArgs {
                 };
                 return Err(Error::new(ErrorKind::Unavailable, obstacle).with_hint(hint));
             }
-            if start.elapsed() >= QUIET_WAIT && !std::mem::replace(&mut is_announced, true) {
+
+            if start.elapsed() >= QUIET_WAIT && !is_announced {
+                is_announced = true;
                 let message = escape(&format!("Waiting, because {obstacle}."));
                 session.output.note(&message);
             }

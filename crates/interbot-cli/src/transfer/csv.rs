@@ -91,11 +91,14 @@ pub(super) fn write(rows: &[Row]) -> Result<String> {
     String::from_utf8(writer.into_inner().map_err(invalid)?).map_err(invalid)
 }
 
+/// Returns a string as it is if that is safe, and otherwise the value as JSON.
 fn write_cell(value: &Json) -> (String, CellType) {
     match value.decode::<String>() {
         Ok(text) if !text.contains(is_unsafe) && !has_formula(&text) => (text, CellType::String),
         _ => {
-            // A negative number is no formula, and no other value starts like one.
+            // JSON is safe at the start of a cell: only a negative number starts like a formula,
+            // and it is none. But a formula could follow a semicolon in a string, and then all
+            // semicolons are escaped.
             let json = escape_json(&value.to_string());
             let is_split_safely = json
                 .split_once(';')

@@ -54,21 +54,26 @@ fn parse_time(text: &str) -> std::result::Result<UnixMillis, &'static str> {
 }
 
 impl ExportArgs {
+    /// Exports the namespace. Unlike an import, this does not wait for the bot to catch up.
     pub(crate) async fn execute(self, session: &Session) -> Result<()> {
-        let (output, file) = (session.output, &self.file);
+        let output = session.output;
+        let file = &self.file;
         if let Some(obstacle) = obstacle(session, Requirement::Synchronised).await? {
             output.warning(&format!("the export may be outdated, because {obstacle}"));
         }
+
+        // Namespaces of several kinds can have the same name.
         let mut kinds = match self.at {
-            // The namespace may have no values now.
+            // A namespace that had values at that time may have none now, so try every kind.
             Some(_) => Kind::value_variants().to_vec(),
             None => Kind::existing(session, &self.namespace).await?,
         };
         kinds.retain(|kind| self.kind.is_none_or(|chosen| chosen == *kind));
         if kinds.is_empty() {
-            // The scan then checks the name.
+            // Scan all the same, so that an invalid name is reported as an error.
             kinds.push(self.kind.unwrap_or(Kind::Map));
         }
+
         let mut rows = Vec::new();
         for kind in kinds {
             rows.extend(self.scan(session, kind).await?);
@@ -80,6 +85,7 @@ impl ExportArgs {
                 None => format!("`{namespace}` has no such values"),
             });
         }
+
         let format = self.format.or(Format::of_file(file));
         let text = format.unwrap_or(Format::Jsonl).write(&rows)?;
         if file == Path::new("-") {
@@ -96,12 +102,18 @@ impl ExportArgs {
         })
     }
 
+    /// Returns the rows of the namespace of this `kind`.
     async fn scan(&self, session: &Session, kind: Kind) -> Result<Vec<Row>> {
-        let (bot, namespace, prefix) = (&session.client, &self.namespace, &self.prefix);
+        let bot = &session.client;
+        let namespace = &self.namespace;
+        let prefix = &self.prefix;
+
+        // A counter is exported as its total, which has no author or date.
         let counter_row = |key, total| Row {
             kind: Some(Kind::Counter),
             ..Row::new(key, total)
         };
+
         let entries = match self.at {
             Some(at) => transfer::export_past(bot, namespace, kind.into(), prefix, at).await?,
             None if kind == Kind::Counter => {
@@ -116,6 +128,7 @@ impl ExportArgs {
             let rows = entries.into_iter().map(|it| counter_row(it.key, it.value));
             return Ok(rows.collect());
         }
+
         let own = session.request(api::GetStatus::new()).await?.bot.id;
         let rows = entries.into_iter().map(|entry| Row {
             key: entry.key,

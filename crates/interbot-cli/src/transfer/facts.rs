@@ -65,6 +65,7 @@ impl ImportFactsArgs {
                 .with_hint("nothing was written")
         })?;
         let facts = screen(facts, &mut report);
+
         let multiline = facts.iter().filter(|fact| fact.text.trim().contains('\n'));
         if let multiline @ 1.. = multiline.count() as u64 {
             report.note(format!(
@@ -72,9 +73,11 @@ impl ImportFactsArgs {
                 count(multiline, "factoid has", "factoids have")
             ));
         }
+
         self.catch_up
             .wait(session, Requirement::Synchronised)
             .await?;
+
         let progress = ProgressBar::new(facts.len() as u64);
         let options = ImportOptions {
             overwrite: self.overwrite,
@@ -82,13 +85,8 @@ impl ImportFactsArgs {
         };
         let write = async {
             for batch in facts.chunks(BATCH_LEN) {
-                let result: ImportReport = session
-                    .client
-                    .call(
-                        "chat.import_facts",
-                        json!({ "facts": batch, "options": options }),
-                    )
-                    .await?;
+                let params = json!({ "facts": batch, "options": options });
+                let result: ImportReport = session.client.call("chat.import_facts", params).await?;
                 report.written += result.written;
                 report.skipped += result.skipped;
                 add_rejections(&mut report, result.rejected);
@@ -96,6 +94,8 @@ impl ImportFactsArgs {
             }
             Ok(())
         };
+
+        // The report is printed even after a failure, because earlier batches have been written.
         let result = write.await;
         progress.finish_and_clear();
         report.finish(session, result)
@@ -131,25 +131,30 @@ fn read(file: &Path) -> Result<Vec<u8>> {
     Ok(bytes)
 }
 
+/// Reads factoids from rows whose values are exported factoids or plain texts.
 fn from_rows(format: Format, file: &[u8], report: &mut Report) -> Result<Vec<Fact>> {
     let text = str::from_utf8(file)
         .map_err(invalid)?
         .trim_start_matches('\u{feff}');
+
     let mut facts = Vec::new();
     for Row { key, value, .. } in format.read(text)? {
         match (value.decode::<Fact>(), value.decode()) {
             (Ok(fact), _) => match import::entry("chat-facts", &key, &value, now()) {
+                // The stored key of a channel's factoid starts with the channel, which would be
+                // lost here.
                 Ok((stored, _))
                     if !fact
                         .key
                         .parse()
-                        .is_ok_and(|key: interbot_chat::Key| key.folded() == stored) =>
+                        .is_ok_and(|key: Key| key.folded() == stored) =>
                 {
                     let error = invalid("the factoid belongs to a channel");
                     report.reject(key, error.with_hint("use `interbot import chat-facts`"));
                 }
-                // An export also has the factoids that were forgotten recently.
-                Ok(_) => facts.extend(Some(fact).filter(|fact| !fact.text.is_empty())),
+                // An export also has the factoids that were forgotten recently, with empty texts.
+                Ok(_) if fact.text.is_empty() => {}
+                Ok(_) => facts.push(fact),
                 Err(error) => report.reject(key, error),
             },
             (_, Ok::<String, _>(text)) => facts.push(Fact::new(key, text, "")),

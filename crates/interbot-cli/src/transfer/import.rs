@@ -64,6 +64,8 @@ impl ImportArgs {
             self.default_kind().is_none() && rows.iter().any(|row| row.kind.is_none());
         let mut groups = self.group_by_kind(rows)?;
 
+        // Imported counters add to those of every member, so the bot must know them all. For other
+        // kinds, the data of the reachable members suffices.
         let requirement = if groups.contains_key(&Kind::Counter) {
             Requirement::AllMembers
         } else {
@@ -73,6 +75,7 @@ impl ImportArgs {
         if is_kind_guessed {
             self.check_map_is_meant(session).await?;
         }
+
         let skipped = match (self.overwrite, self.restore_deleted) {
             (true, _) => "Keys that have the same value are skipped",
             (false, true) => "Keys that exist are skipped (see --overwrite)",
@@ -100,6 +103,8 @@ impl ImportArgs {
             }
             Ok(())
         };
+
+        // The report is printed even after a failure, because earlier batches have been written.
         let result = write.await;
         progress.finish_and_clear();
         report.finish(session, result)
@@ -120,6 +125,7 @@ impl ImportArgs {
             let kind = row.kind.or(self.default_kind()).unwrap_or(Kind::Map);
             groups.entry(kind).or_default().push(row);
         }
+
         if let Some(chosen) = self.kind
             && let Some(other) = groups.keys().find(|kind| **kind != chosen)
         {
@@ -154,8 +160,9 @@ impl ImportArgs {
 
     /// Keeps the per-author rows that this bot is to write as its own.
     ///
-    /// Copying a row endorses it. Without `--author`, only the rows of this bot are kept, and those
-    /// that the exporting bot wrote, unless that is another member, whose rows would count twice.
+    /// Copying a row endorses it. Without `--author`, only two sorts of rows are kept: those of
+    /// this bot, and the exporting bot's own. The latter are skipped too if that bot is another
+    /// member, because they would then count twice.
     async fn select_author(
         &self,
         session: &Session,
@@ -165,7 +172,9 @@ impl ImportArgs {
         let local = session.request(api::GetStatus::new()).await?.bot.id;
         let members = session.request(api::ListMembers::new()).await?;
         let is_member = |id| members.iter().any(|member| member.id == id);
-        let (total, mut others) = (rows.len(), BTreeSet::new());
+
+        let total = rows.len();
+        let mut others = BTreeSet::new();
         rows.retain(|row| {
             let Some(author) = row.author else {
                 return true;
@@ -179,6 +188,7 @@ impl ImportArgs {
             }
             is_kept
         });
+
         let skipped = (total - rows.len()) as u64;
         if skipped > 0 {
             report.skipped += skipped;
@@ -193,7 +203,8 @@ impl ImportArgs {
 
     /// Converts the rows, and rejects repeated keys and the rows that cannot be sent.
     fn screen(&self, kind: Kind, rows: Vec<Row>, report: &mut Report) -> Vec<BatchEntry> {
-        let (mut keys, mut entries) = (BTreeSet::new(), Vec::new());
+        let mut keys = BTreeSet::new();
+        let mut entries = Vec::new();
         for row in rows {
             match self.entry(kind, &row) {
                 Ok(entry) if keys.insert(entry.key.clone()) => entries.push(entry),
@@ -204,12 +215,14 @@ impl ImportArgs {
         entries
     }
 
+    /// Converts a row to an entry. The chat layer normalises the rows of its own namespaces.
     fn entry(&self, kind: Kind, row: &Row) -> Result<BatchEntry> {
         let (key, mut value) = if self.chat_kind() == Some(kind) {
             interbot_chat::import::entry(&self.namespace, &row.key, &row.value, now())?
         } else {
             (row.key.clone(), row.value.clone())
         };
+
         // In CSV without a `type` column, a total is a string.
         if kind == Kind::Counter
             && let Ok(text) = value.decode::<String>()
@@ -217,6 +230,7 @@ impl ImportArgs {
         {
             value = Json::encode(&total)?;
         }
+
         // The escapes of an export can make a value longer than it was.
         if value.as_bytes().len() > MAX_VALUE_LEN {
             value = value.normalised();
@@ -226,6 +240,7 @@ impl ImportArgs {
             let message = format!("{len} bytes exceed the limit of {MAX_VALUE_LEN}");
             return Err(Error::new(ErrorKind::TooLarge, message));
         }
+
         Ok(BatchEntry::new(key, value)
             .with_expires_at(row.expires_at)
             .with_written_at(row.written_at))

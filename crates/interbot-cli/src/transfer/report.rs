@@ -77,6 +77,7 @@ impl Report {
             dry_run,
             skip_rule,
         } = self;
+
         let prefix = if *dry_run { "Dry run: " } else { "" };
         let mut text = format!(
             "{prefix}{written} written, {skipped} skipped, {} rejected",
@@ -88,19 +89,14 @@ impl Report {
         for note in notes {
             let _ = write!(text, "\n{}", escape(note));
         }
+
         for Rejection { key, error } in rejected.iter().take(MAX_LISTED) {
-            let _ = write!(
-                text,
-                "\n{}",
-                escape(&format!("rejected `{key:.128}`: {error}"))
-            );
+            let line = escape(&format!("rejected `{key:.128}`: {error}"));
+            let _ = write!(text, "\n{line}");
         }
         if rejected.len() > MAX_LISTED {
-            let _ = write!(
-                text,
-                "\nand {} more, which --json lists",
-                rejected.len() - MAX_LISTED
-            );
+            let unlisted = rejected.len() - MAX_LISTED;
+            let _ = write!(text, "\nand {unlisted} more, which --json lists");
         }
         text
     }

@@ -66,18 +66,19 @@ enum LogVerb {
 
 impl LogArgs {
     pub(super) async fn execute(self, session: &Session) -> Result<()> {
-        let (scope, output) = (self.scope, session.output);
+        let scope = self.scope;
+        let output = session.output;
         let table = |records: &[LogRecord]| views::records(records).to_string();
+
         match self.verb {
             LogVerb::Append {
                 namespace,
                 value,
                 ttl,
             } => {
-                let (value, ttl_ms) = (value.read()?, ttl.map(millis));
-                let request = api::Append::new(namespace, value)
+                let request = api::Append::new(namespace, value.read()?)
                     .with_scope(scope)
-                    .with_ttl_ms(ttl_ms);
+                    .with_ttl_ms(ttl.map(millis));
                 session.show(request, String::clone).await
             }
             LogVerb::Get { namespace, id } => {
@@ -145,7 +146,9 @@ pub(crate) struct ElementArgs {
 
 impl SetVerb {
     pub(super) async fn execute(self, session: &Session) -> Result<()> {
+        // A set is a map whose keys are the elements, each with the value `true`.
         let kind = MergeKind::LastWriterWins;
+
         match self {
             Self::Add(ElementArgs { namespace, key }) => {
                 let value = Json::encode(&true)?;

@@ -206,61 +206,17 @@ impl DataVerb {
     pub(crate) async fn execute(self, session: &Session) -> Result<()> {
         match self {
             Self::Get(args) => get(session, args).await,
-            Self::Put {
-                target:
-                    WriteArgs {
-                        kind: Kind::Counter,
-                        ..
-                    },
-                ..
-            } => Err(invalid("a counter cannot be set").with_hint("use `interbot increment`")),
-            Self::Put {
-                target:
-                    WriteArgs {
-                        namespace,
-                        key,
-                        kind,
-                    },
-                value,
-                ttl,
-            } => {
-                let (kind, value, ttl_ms) = (kind.into(), value.read()?, ttl.map(millis));
-                session
-                    .perform(
-                        api::Put::new(namespace, key, value)
-                            .with_kind(kind)
-                            .with_ttl_ms(ttl_ms),
-                    )
-                    .await
-            }
+            Self::Put { target, value, ttl } => put(session, target, value, ttl).await,
             Self::Increment {
                 namespace,
                 key,
                 amount,
             } => {
-                session
-                    .show(api::Increment::new(namespace, key, amount), i64::to_string)
-                    .await
+                let request = api::Increment::new(namespace, key, amount);
+                session.show(request, i64::to_string).await
             }
-            Self::Delete(WriteArgs {
-                namespace,
-                key,
-                kind,
-            }) => {
-                let mut missing = no_value(&namespace, &key);
-                if kind != Kind::Counter
-                    && Kind::existing(session, &namespace).await? == [Kind::Counter]
-                {
-                    missing = missing.with_hint("it has counters, so add `--kind counter`");
-                }
-                if !session
-                    .request(api::Delete::new(namespace, key).with_kind(kind.into()))
-                    .await?
-                {
-                    return Err(missing);
-                }
-                session.output.print(&true, String::new)
-            }
+            Self::Delete(target) => delete(session, target).await,
+
             Self::List {
                 namespace: None, ..
             } => {
@@ -274,20 +230,7 @@ impl DataVerb {
                 namespace: Some(namespace),
                 prefix,
                 kind,
-            } => match Kind::resolve(kind, session, &namespace).await? {
-                MergeKind::Counter => {
-                    let counters = scan_counters(&session.client, &namespace, &prefix).await?;
-                    session
-                        .output
-                        .print(&counters, || views::counters(&counters).to_string())
-                }
-                kind => {
-                    let entries = scan_entries(&session.client, &namespace, kind, &prefix).await?;
-                    session
-                        .output
-                        .print(&entries, || views::entries(&entries).to_string())
-                }
-            },
+            } => list(session, &namespace, &prefix, kind).await,
             Self::Len {
                 namespace,
                 prefix,
@@ -312,20 +255,11 @@ impl DataVerb {
                     .show(request, |top| views::counters(top).to_string())
                     .await
             }
+
             Self::Log(args) => args.execute(session).await,
             Self::Set(verb) => verb.execute(session).await,
-            Self::History(args) => {
-                let (kind, author) = args.resolve(session).await?;
-                if kind == MergeKind::Counter {
-                    return Err(invalid("counters have no history"));
-                }
-                let request = api::History::new(args.namespace, args.key)
-                    .with_kind(kind)
-                    .with_author(author);
-                session
-                    .show(request, |revisions| views::history(revisions).to_string())
-                    .await
-            }
+
+            Self::History(args) => history(session, args).await,
             Self::PurgeHistory { member } => {
                 let describe = |report: &api::PurgeReport| {
                     format!(
@@ -347,6 +281,7 @@ impl DataVerb {
                     .with_prefix(prefix);
                 session.follow(request, count, async |_| Ok(())).await
             }
+
             Self::Import(args) => args.execute(session).await,
             Self::ImportFacts(args) => args.execute(session).await,
             Self::Export(args) => args.execute(session).await,
@@ -355,6 +290,7 @@ impl DataVerb {
 }
 
 impl ReadArgs {
+    /// Returns the kind of the namespace, and the id of the author if one is given.
     async fn resolve(&self, session: &Session) -> Result<(MergeKind, Option<BotId>)> {
         let author = match &self.author {
             // A former member can be given only by its full id.
@@ -369,10 +305,8 @@ impl ReadArgs {
             }),
             None => None,
         };
-        Ok((
-            Kind::resolve(self.kind, session, &self.namespace).await?,
-            author,
-        ))
+        let kind = Kind::resolve(self.kind, session, &self.namespace).await?;
+        Ok((kind, author))
     }
 }
 
@@ -384,16 +318,76 @@ async fn get(session: &Session, args: ReadArgs) -> Result<()> {
             .show(api::GetCounter::new(namespace, key), i64::to_string)
             .await;
     }
+
     let missing = no_value(&namespace, &key);
-    let entry = session
-        .request(
-            api::Get::new(namespace, key)
-                .with_kind(kind)
-                .with_author(author),
-        )
-        .await?
-        .ok_or(missing)?;
+    let request = api::Get::new(namespace, key)
+        .with_kind(kind)
+        .with_author(author);
+    let entry = session.request(request).await?.ok_or(missing)?;
     print_value(session, &entry, &entry.value)
+}
+
+async fn put(
+    session: &Session,
+    target: WriteArgs,
+    value: ValueArg,
+    ttl: Option<Duration>,
+) -> Result<()> {
+    if target.kind == Kind::Counter {
+        return Err(invalid("a counter cannot be set").with_hint("use `interbot increment`"));
+    }
+    let request = api::Put::new(target.namespace, target.key, value.read()?)
+        .with_kind(target.kind.into())
+        .with_ttl_ms(ttl.map(millis));
+    session.perform(request).await
+}
+
+async fn delete(session: &Session, target: WriteArgs) -> Result<()> {
+    let WriteArgs {
+        namespace,
+        key,
+        kind,
+    } = target;
+
+    // Unlike a read, a write does not take its kind from the existing data. If that consists of
+    // counters, the error says which option is missing.
+    let mut missing = no_value(&namespace, &key);
+    if kind != Kind::Counter && Kind::existing(session, &namespace).await? == [Kind::Counter] {
+        missing = missing.with_hint("it has counters, so add `--kind counter`");
+    }
+
+    let request = api::Delete::new(namespace, key).with_kind(kind.into());
+    if !session.request(request).await? {
+        return Err(missing);
+    }
+    session.output.print(&true, String::new)
+}
+
+async fn list(session: &Session, namespace: &str, prefix: &str, kind: Option<Kind>) -> Result<()> {
+    let output = session.output;
+    match Kind::resolve(kind, session, namespace).await? {
+        MergeKind::Counter => {
+            let counters = scan_counters(&session.client, namespace, prefix).await?;
+            output.print(&counters, || views::counters(&counters).to_string())
+        }
+        kind => {
+            let entries = scan_entries(&session.client, namespace, kind, prefix).await?;
+            output.print(&entries, || views::entries(&entries).to_string())
+        }
+    }
+}
+
+async fn history(session: &Session, args: ReadArgs) -> Result<()> {
+    let (kind, author) = args.resolve(session).await?;
+    if kind == MergeKind::Counter {
+        return Err(invalid("counters have no history"));
+    }
+    let request = api::History::new(args.namespace, args.key)
+        .with_kind(kind)
+        .with_author(author);
+    session
+        .show(request, |revisions| views::history(revisions).to_string())
+        .await
 }
 
 /// Prints `value`, or with `--json` the whole `item` that it belongs to.
@@ -401,7 +395,8 @@ pub(super) fn print_value(session: &Session, item: &impl Serialize, value: &Json
     if session.output.json {
         return session.output.print(item, String::new);
     }
-    // A script gets the exact value.
+
+    // Escape the value only for a terminal. A script needs it unchanged.
     let text = value_text(value);
     let text = if std::io::stdout().is_terminal() {
         escape_lines(&text)

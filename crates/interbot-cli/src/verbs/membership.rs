@@ -242,6 +242,7 @@ pub(crate) enum YesNo {
 impl MembershipVerb {
     pub(crate) async fn execute(self, session: &Session) -> Result<()> {
         match self {
+            // Members and invitations.
             Self::Members { full_ids } => {
                 let status = session.request(api::GetStatus::new()).await?;
                 let format_id = if full_ids {
@@ -277,22 +278,9 @@ impl MembershipVerb {
                     })
                     .await
             }
-            Self::Proposals { all } => {
-                let request = api::ListProposals::new().with_include_closed(all);
-                let list = session.request(request).await?;
-                session
-                    .output
-                    .print(&list, || views::proposals(&list).to_string())?;
-                for proposal in &list {
-                    for warning in &proposal.warnings {
-                        let number = proposal.number;
-                        session
-                            .output
-                            .warning(&format!("proposal {number}: {warning}"));
-                    }
-                }
-                Ok(())
-            }
+
+            // Proposals and votes.
+            Self::Proposals { all } => list_proposals(session, all).await,
             Self::Propose {
                 change,
                 reason,
@@ -309,21 +297,7 @@ impl MembershipVerb {
                 proposal,
                 choice,
                 yes,
-            } => {
-                let choice = match choice {
-                    YesNo::Yes => Choice::Yes,
-                    YesNo::No => Choice::No,
-                };
-                // Any error is left to the vote, which waits for a proposal that is on its way.
-                let request = api::GetProposal::new(proposal.clone());
-                if !yes
-                    && choice == Choice::Yes
-                    && let Ok(found) = session.request(request).await
-                {
-                    confirm_despite(session, &found.warnings, "Vote yes?")?;
-                }
-                submit(session, api::Vote::new(proposal, choice)).await
-            }
+            } => vote(session, proposal, choice, yes).await,
             Self::Withdraw { proposal } => submit(session, api::Withdraw::new(proposal)).await,
             Self::Explain {
                 proposal,
@@ -347,6 +321,8 @@ impl MembershipVerb {
                     .show(api::GetRules::new(), |rules| table(rules).to_string())
                     .await
             }
+
+            // Names, departures and recovery.
             Self::Rename { name, member } => rename(session, member, name).await,
             Self::Resign(Confirmation { yes }) => {
                 warn_of_resignation(session).await?;
@@ -401,6 +377,46 @@ impl Change {
     }
 }
 
+/// Prints the proposals, and then the warnings about them.
+async fn list_proposals(session: &Session, include_closed: bool) -> Result<()> {
+    let output = session.output;
+    let request = api::ListProposals::new().with_include_closed(include_closed);
+    let list = session.request(request).await?;
+    output.print(&list, || views::proposals(&list).to_string())?;
+
+    for proposal in &list {
+        for warning in &proposal.warnings {
+            output.warning(&format!("proposal {}: {warning}", proposal.number));
+        }
+    }
+    Ok(())
+}
+
+/// Votes on a proposal. A yes vote despite warnings needs confirmation, unless it `is_confirmed`.
+async fn vote(
+    session: &Session,
+    proposal: String,
+    choice: YesNo,
+    is_confirmed: bool,
+) -> Result<()> {
+    let choice = match choice {
+        YesNo::Yes => Choice::Yes,
+        YesNo::No => Choice::No,
+    };
+
+    // The proposal may not have reached this bot yet. The vote waits for it, and reports any other
+    // error too, so a failure of this request is ignored.
+    let request = api::GetProposal::new(proposal.clone());
+    if !is_confirmed
+        && choice == Choice::Yes
+        && let Ok(found) = session.request(request).await
+    {
+        confirm_despite(session, &found.warnings, "Vote yes?")?;
+    }
+
+    submit(session, api::Vote::new(proposal, choice)).await
+}
+
 /// Lets a person at a terminal reconsider after `warnings`. A script finds them in the receipt.
 fn confirm_despite(session: &Session, warnings: &[String], question: &str) -> Result<()> {
     if warnings.is_empty() || session.output.json || !io::stdin().is_terminal() {
@@ -438,6 +454,8 @@ async fn rename(session: &Session, member: Option<String>, name: String) -> Resu
         true => "change the name in the member list of every bot".into(),
         false => format!("ask a voter to run `interbot rename {name:?} --member {member}`"),
     };
+
+    // A member without a vote cannot propose, so its error gets a hint at what it can do.
     let request = api::Propose::new(ProposedChange::rename(member, name));
     let result = submit(session, request).await;
     if status.is_member && !views::is_voter(&status) {
@@ -453,13 +471,12 @@ async fn invite(session: &Session, role: Invited, lifetime: Option<Duration>) ->
         Invited::Reader => InvitedRole::Reader,
         Invited::Rejoin => InvitedRole::Rejoin,
     };
-    let created = session
-        .request(
-            api::Invite::new()
-                .with_role(role)
-                .with_lifetime_ms(lifetime.map(millis)),
-        )
-        .await?;
+    let request = api::Invite::new()
+        .with_role(role)
+        .with_lifetime_ms(lifetime.map(millis));
+    let created = session.request(request).await?;
+
+    // Only the invitation goes to standard output, so that a script can capture it.
     let output = session.output;
     output.print(&created, || created.invitation.clone())?;
     output.note(&format!(
@@ -478,6 +495,7 @@ async fn invite(session: &Session, role: Invited, lifetime: Option<Duration>) ->
     Ok(())
 }
 
+/// Starts a migration or, without an invitation, prints the outcome of the latest one.
 async fn migrate(session: &Session, invitation: Option<String>) -> Result<()> {
     let Session { client, output } = session;
     let Some(invitation) = invitation else {
@@ -490,10 +508,12 @@ async fn migrate(session: &Session, invitation: Option<String>) -> Result<()> {
             )
         });
     };
+
     let invitation = crate::run::read_invitation(&invitation, *output)?;
     let parsed = interbot_host::parse_invitation(&invitation)?;
     let status = session.request(api::GetStatus::new()).await?;
     output.note(interbot_chat::migration_notice(&status, &parsed));
+
     let result: serde_json::Value = client
         .call("migrate", json!({ "invitation": invitation }))
         .await?;

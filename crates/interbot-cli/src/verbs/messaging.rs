@@ -96,11 +96,11 @@ impl MessagingVerb {
                     .follow(api::Subscribe::new(topic), count, async |_| Ok(()))
                     .await
             }
+
             Self::Send { member, body, ttl } => {
-                let (body, ttl_ms) = (body.read()?, ttl.map(millis));
-                session
-                    .perform(api::SendMessage::new(member, body).with_ttl_ms(ttl_ms))
-                    .await?;
+                let request =
+                    api::SendMessage::new(member, body.read()?).with_ttl_ms(ttl.map(millis));
+                session.perform(request).await?;
                 if session.request(api::GetStatus::new()).await?.links == 0 {
                     session.output.warning(
                         "no other member is connected. The message is stored, and is sent when one \
@@ -120,6 +120,7 @@ impl MessagingVerb {
                 };
                 session.follow(api::Inbox::new(), count, after).await
             }
+
             Self::Call(args) => args.execute(session).await,
             Self::Reply {
                 command,
@@ -130,6 +131,8 @@ impl MessagingVerb {
                 let after = async |event: &Event| {
                     if let Event::Invocation(call) = event {
                         let response = api::Respond::new(call.id).with_result(result.clone());
+                        // One failed response, as after the caller's timeout, does not end the
+                        // command.
                         if let Err(error) = session.request(response).await {
                             session.output.warning(&error.message);
                         }
@@ -150,17 +153,16 @@ impl CallArgs {
             Some(arguments) => read_value(arguments, self.parse)?,
             None => Json::NULL,
         };
-        let (command, timeout_ms) = (self.command, self.timeout.map(millis));
+        let timeout_ms = self.timeout.map(millis);
+
         if self.all {
-            return call_all(
-                session,
-                api::CallAll::new(command)
-                    .with_arguments(arguments)
-                    .with_timeout_ms(timeout_ms),
-            )
-            .await;
+            let request = api::CallAll::new(self.command)
+                .with_arguments(arguments)
+                .with_timeout_ms(timeout_ms);
+            return call_all(session, request).await;
         }
-        let request = api::Call::new(command)
+
+        let request = api::Call::new(self.command)
             .with_arguments(arguments)
             .with_member(self.on)
             .with_timeout_ms(timeout_ms);
@@ -174,7 +176,9 @@ impl CallArgs {
 async fn call_all(session: &Session, request: api::CallAll) -> Result<()> {
     let command = request.command.clone();
     let mut events = session.client.subscribe(request).await?;
-    let (mut total, mut failed) = (0, 0);
+
+    let mut total = 0;
+    let mut failed = 0;
     while let Some(event) = events.next().await {
         session
             .output
@@ -182,6 +186,7 @@ async fn call_all(session: &Session, request: api::CallAll) -> Result<()> {
         total += 1;
         failed += u64::from(matches!(event, Event::CallResult { error: Some(_), .. }));
     }
+
     match (total, failed) {
         (0, _) => Err(Error::new(
             ErrorKind::UnknownCommand,

@@ -54,11 +54,15 @@ pub(super) async fn export(session: &Session, proposal: String, file: &Path) -> 
         .request(api::GetProof::new(proposal.id.to_string()))
         .await?;
     let bytes = hex::decode(&proof.hex).map_err(invalid)?;
-    let (shown, community, checkpoint) = (file.display(), &proof.community, proof.checkpoint);
+
+    let shown = file.display();
     // A mistyped name must not overwrite a key.
     File::create_new(file)
         .and_then(|mut file| file.write_all(&bytes))
         .context(format_args!("cannot create {shown}"))?;
+
+    let community = &proof.community;
+    let checkpoint = proof.checkpoint;
     let result = json!({ "proposal": proposal, "community": community, "checkpoint": checkpoint });
     session.output.print(&result, || {
         format!(

@@ -38,24 +38,16 @@ impl RecoveryVerb {
     pub(super) async fn execute(self, session: &Session) -> Result<()> {
         match self {
             Self::Recover { voters, height } => {
-                session
-                    .show(
-                        api::PrepareRecovery::new(voters).with_height(height),
-                        describe,
-                    )
-                    .await
+                let request = api::PrepareRecovery::new(voters).with_height(height);
+                session.show(request, describe).await
             }
             Self::Follow { checkpoint, source } => {
                 let format = |preview: &Option<RecoveryPreview>| match preview {
                     Some(preview) => describe(preview),
                     None => "This bot already follows that checkpoint.".into(),
                 };
-                session
-                    .show(
-                        api::FetchCheckpoint::new(checkpoint).with_source(source),
-                        format,
-                    )
-                    .await
+                let request = api::FetchCheckpoint::new(checkpoint).with_source(source);
+                session.show(request, format).await
             }
             Self::Confirm { checkpoint } => {
                 let status = session.request(api::GetStatus::new()).await?;

@@ -69,9 +69,11 @@ pub(crate) enum StatusVerb {
 
 impl StatusVerb {
     pub(crate) async fn execute(self, data_dir: &Path, output: Output) -> Result<()> {
+        // `ready` also waits for the bot to start, so it must not fail for lack of a connection.
         if let Self::Ready { timeout } = self {
             return wait_until_ready(data_dir, timeout, output).await;
         }
+
         let session = Session::connect(data_dir, output).await?;
         match self {
             Self::Ready { .. } => Ok(()),
@@ -119,30 +121,45 @@ impl StatusVerb {
                     })
                     .await
             }
-            Self::Rpc { method, params } => {
-                let not_json =
-                    |error| invalid(format_args!("the parameters are not JSON: {error}"));
-                serde_json::from_str::<&RawValue>(&params).map_err(not_json)?;
-                // A request is one line. In JSON, line breaks occur only between tokens.
-                let params = RawValue::from_string(params.replace('\n', " ")).map_err(not_json)?;
-                let result: Box<RawValue> = session.client.call(&method, params).await?;
-                output.print(&result, || escape_json(&indent_json(&result)))
-            }
-            Self::Stop => {
-                let stopped = match session.request(api::Stop::new()).await {
-                    // A program that embeds the bot may exit before the response is written.
-                    Err(error) if error.kind == ErrorKind::Stopped => Ok(()),
-                    result => result,
-                };
-                let deadline = Instant::now() + RELEASE_TIMEOUT;
-                // The bot closes its socket after it has unlocked the directory.
-                while connect(data_dir).await.is_ok() && Instant::now() < deadline {
-                    tokio::time::sleep(POLL_INTERVAL).await;
-                }
-                stopped.and_then(|()| output.print(&json!(null), String::new))
-            }
+            Self::Rpc { method, params } => call(&session, &method, &params).await,
+            Self::Stop => stop(&session, data_dir).await,
         }
     }
+}
+
+/// Sends one JSON-RPC request. The parameters and the result stay JSON text, so that their numbers
+/// are not converted.
+async fn call(session: &Session, method: &str, params: &str) -> Result<()> {
+    let not_json = |error| invalid(format_args!("the parameters are not JSON: {error}"));
+    serde_json::from_str::<&RawValue>(params).map_err(not_json)?;
+
+    // A request must be one line. Valid JSON has line breaks only between tokens, so after the
+    // check above, replacing them changes no value.
+    let params = RawValue::from_string(params.replace('\n', " ")).map_err(not_json)?;
+
+    let result: Box<RawValue> = session.client.call(method, params).await?;
+    session
+        .output
+        .print(&result, || escape_json(&indent_json(&result)))
+}
+
+/// Stops the bot, and waits until it has released `data_dir`.
+async fn stop(session: &Session, data_dir: &Path) -> Result<()> {
+    let stopped = match session.request(api::Stop::new()).await {
+        // A program that embeds the bot may exit before the response is written.
+        Err(error) if error.kind == ErrorKind::Stopped => Ok(()),
+        result => result,
+    };
+
+    // The bot closes its socket after it has unlocked the directory, so a failure to connect shows
+    // that the directory is free.
+    let deadline = Instant::now() + RELEASE_TIMEOUT;
+    while connect(data_dir).await.is_ok() && Instant::now() < deadline {
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+
+    stopped?;
+    session.output.print(&json!(null), String::new)
 }
 
 fn describe_resume(report: &api::ResumeReport) -> String {
@@ -168,6 +185,8 @@ async fn wait_until_ready(
 ) -> Result<()> {
     let start = Instant::now();
     let remaining = || timeout.map(|timeout| timeout.saturating_sub(start.elapsed()));
+
+    // The bot may not have started yet.
     let session = loop {
         match Session::connect(data_dir, output).await {
             Err(error)
@@ -178,6 +197,7 @@ async fn wait_until_ready(
             result => break result?,
         }
     };
+
     session
         .perform(api::Ready::new().with_timeout_ms(remaining().map(millis)))
         .await
