@@ -169,89 +169,43 @@ impl Action {
         )
     }
 
+    /// Sends the action's requests to the bot, and returns the outcome for the page to display.
     pub(super) async fn perform(self, client: &Client) -> Result<Outcome> {
-        let limit = Some(PAGE_LEN);
         let receipt = |receipt: api::Receipt| confirmation(&receipt.message);
+
         Ok(match self {
-            Self::Browse {
-                namespace,
-                kind: MergeKind::Counter,
-                prefix,
-                cursor,
-            } => {
-                let page = client
-                    .request(
-                        api::ScanCounters::new(namespace)
-                            .with_prefix(prefix)
-                            .with_cursor(cursor)
-                            .with_limit(limit),
-                    )
-                    .await?;
-                Outcome::Page {
-                    table: views::counters(&page.items),
-                    keys: page.items.into_iter().map(|entry| entry.key).collect(),
-                    next: page.next,
-                }
-            }
             Self::Browse {
                 namespace,
                 kind,
                 prefix,
                 cursor,
-            } => {
-                let request = api::Scan::new(namespace)
-                    .with_kind(kind)
-                    .with_prefix(prefix)
-                    .with_cursor(cursor)
-                    .with_limit(limit);
-                let page = client.request(request).await?;
-                let table = views::entries(&page.items);
-                let keys = page.items.into_iter().map(|entry| entry.key).collect();
-                Outcome::Page {
-                    table,
-                    keys,
-                    next: page.next,
-                }
-            }
+            } => browse(client, namespace, kind, prefix, cursor).await?,
             Self::History {
                 namespace,
                 kind,
                 key,
             } => {
-                let revisions = client
-                    .request(api::History::new(namespace, key).with_kind(kind))
-                    .await?;
+                let request = api::History::new(namespace, key).with_kind(kind);
+                let revisions = client.request(request).await?;
                 Outcome::History {
                     table: views::history(&revisions),
                 }
             }
-            Self::Vote { proposal, choice } => receipt(
-                client
-                    .request(api::Vote::new(proposal.to_string(), choice))
-                    .await?,
-            ),
+
+            Self::Vote { proposal, choice } => {
+                let request = api::Vote::new(proposal.to_string(), choice);
+                receipt(client.request(request).await?)
+            }
             Self::Propose {
                 change,
                 reason,
                 seen,
-            } => {
-                let change = change.resolve(client).await?;
-                let check = api::CheckProposal::new(change.clone());
-                let warnings = client.request(check).await?;
-                let warnings: Vec<_> = warnings.iter().map(|text| escape(text)).collect();
-                if warnings.iter().any(|warning| !seen.contains(warning)) {
-                    return Ok(Outcome::Warnings { warnings });
-                }
-                receipt(
-                    client
-                        .request(api::Propose::new(change).with_reason(reason))
-                        .await?,
-                )
-            }
+            } => propose(client, change, reason, &seen).await?,
             Self::Withdraw { proposal } => {
                 let proposal = proposal.to_string();
                 receipt(client.request(api::Withdraw::new(proposal)).await?)
             }
+
             Self::Get {
                 namespace,
                 kind,
@@ -299,29 +253,89 @@ impl Action {
                 let total = client.request(request).await?;
                 confirmation(&format!("{key} is now {total}."))
             }
+
             Self::Revoke { invitation } => {
                 client
                     .request(api::RevokeInvitation::new(invitation))
                     .await?;
                 confirmation("The invitation is revoked.")
             }
-            Self::Invite { role } => {
-                let created = client.request(api::Invite::new().with_role(role)).await?;
-                let mut message = format!(
-                    "Send this privately. One bot can join with it, through {}, until {}.",
-                    created.addresses.join(", "),
-                    time(created.expires_at)
-                );
-                if let Some(warning) = created.warning {
-                    message = format!("{message} Warning: {warning}.");
-                }
-                Outcome::Invitation {
-                    invitation: created.invitation,
-                    message,
-                }
-            }
+            Self::Invite { role } => invite(client, role).await?,
         })
     }
+}
+
+/// Reads one page of a namespace. Counters have a request and a table of their own.
+async fn browse(
+    client: &Client,
+    namespace: String,
+    kind: MergeKind,
+    prefix: String,
+    cursor: Option<String>,
+) -> Result<Outcome> {
+    if kind == MergeKind::Counter {
+        let request = api::ScanCounters::new(namespace)
+            .with_prefix(prefix)
+            .with_cursor(cursor)
+            .with_limit(Some(PAGE_LEN));
+        let page = client.request(request).await?;
+        return Ok(Outcome::Page {
+            table: views::counters(&page.items),
+            keys: page.items.into_iter().map(|entry| entry.key).collect(),
+            next: page.next,
+        });
+    }
+
+    let request = api::Scan::new(namespace)
+        .with_kind(kind)
+        .with_prefix(prefix)
+        .with_cursor(cursor)
+        .with_limit(Some(PAGE_LEN));
+    let page = client.request(request).await?;
+    Ok(Outcome::Page {
+        table: views::entries(&page.items),
+        keys: page.items.into_iter().map(|entry| entry.key).collect(),
+        next: page.next,
+    })
+}
+
+/// Proposes `change` if the owner has `seen` all warnings about it, and otherwise returns them.
+async fn propose(
+    client: &Client,
+    change: Change,
+    reason: String,
+    seen: &[String],
+) -> Result<Outcome> {
+    let change = change.resolve(client).await?;
+
+    // `seen` holds the warnings as the page has received them, so they are compared escaped.
+    let check = api::CheckProposal::new(change.clone());
+    let warnings = client.request(check).await?;
+    let warnings: Vec<_> = warnings.iter().map(|text| escape(text)).collect();
+    if warnings.iter().any(|warning| !seen.contains(warning)) {
+        return Ok(Outcome::Warnings { warnings });
+    }
+
+    let request = api::Propose::new(change).with_reason(reason);
+    let receipt = client.request(request).await?;
+    Ok(confirmation(&receipt.message))
+}
+
+async fn invite(client: &Client, role: InvitedRole) -> Result<Outcome> {
+    let created = client.request(api::Invite::new().with_role(role)).await?;
+
+    let mut message = format!(
+        "Send this privately. One bot can join with it, through {}, until {}.",
+        created.addresses.join(", "),
+        time(created.expires_at)
+    );
+    if let Some(warning) = created.warning {
+        message = format!("{message} Warning: {warning}.");
+    }
+    Ok(Outcome::Invitation {
+        invitation: created.invitation,
+        message,
+    })
 }
 
 fn confirmation(message: &str) -> Outcome {
@@ -330,7 +344,8 @@ fn confirmation(message: &str) -> Outcome {
     }
 }
 
-/// Offers a string as plain text only if a text field shows all of it, and returns it unchanged.
+/// Returns a value in the form in which the owner edits it. That is plain text for a string that a
+/// text field shows completely and returns unchanged, and JSON for anything else.
 fn editable(entry: Option<api::Entry>) -> Outcome {
     let is_plain = |text: &String| text.chars().all(|c| c == '\n' || !is_unsafe(c));
     let (text, is_json) = match entry.as_ref().map(|entry| &entry.value) {

@@ -28,6 +28,7 @@ impl Monitor {
     pub(super) async fn start(data_dir: &Path) -> Result<Self> {
         let snapshot = Snapshot::take(&connect(data_dir).await?, data_dir, None).await?;
         let (sender, snapshots) = watch::channel(snapshot);
+
         let dir = data_dir.to_owned();
         tokio::spawn(async move {
             loop {
@@ -37,6 +38,7 @@ impl Monitor {
                 sleep(REFRESH_INTERVAL).await;
             }
         });
+
         Ok(Self {
             data_dir: data_dir.into(),
             snapshots,
@@ -51,6 +53,9 @@ impl Monitor {
 /// Publishes snapshots until the connection to the bot fails.
 async fn follow(data_dir: &Path, sender: &watch::Sender<Snapshot>) -> Result<Infallible> {
     let client = connect(data_dir).await?;
+
+    // Checking the reachability can take a minute, so it runs beside the refreshes, which use its
+    // latest result.
     let latest = watch::Sender::new(None);
     let check = async {
         loop {
@@ -65,6 +70,7 @@ async fn follow(data_dir: &Path, sender: &watch::Sender<Snapshot>) -> Result<Inf
             sleep(REFRESH_INTERVAL).await;
         }
     };
+
     tokio::select! {
         failure = check => failure,
         failure = refresh => failure,

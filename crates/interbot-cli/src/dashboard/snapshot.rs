@@ -103,12 +103,17 @@ impl Snapshot {
         let requests = requests.unwrap_or_default();
         let checks = doctor::diagnose(data_dir, &facts, reachability);
 
-        let (status, mut proposals) = (&facts.status, facts.proposals);
+        // The proposals arrive oldest first. Put the open ones in front, the newest first in each
+        // part, and keep only the latest closed ones.
+        let mut proposals = facts.proposals;
         proposals.reverse();
         proposals.sort_by_key(|proposal| proposal.outcome.is_some());
         let open = proposals.partition_point(|proposal| proposal.outcome.is_none());
         proposals.truncate(open + MAX_CLOSED_PROPOSALS);
-        let (local, is_voter) = (status.bot.id, views::is_voter(status));
+
+        let status = &facts.status;
+        let local = status.bot.id;
+        let is_voter = views::is_voter(status);
         let details = proposals.iter().map(|proposal| {
             let is_open = proposal.outcome.is_none();
             ProposalDetails {
@@ -120,6 +125,7 @@ impl Snapshot {
                 table: views::proposal(proposal),
             }
         });
+
         let members = facts.members.iter();
         Ok(Self {
             title: escape(&label(&status.bot)),

@@ -45,19 +45,19 @@ impl Cluster {
         name: &'static str,
         invitation: Option<String>,
     ) -> Result<Bot> {
-        let (listener, relay) = (bind().await?, bind().await?);
-        tokio::spawn(forward(
-            relay.0,
-            listener.1,
-            self.is_partitioned.subscribe(),
-        ));
+        let (listener, address) = bind().await?;
+        let (relay, relay_address) = bind().await?;
+        tokio::spawn(forward(relay, address, self.is_partitioned.subscribe()));
+
         let builder =
             Builder::with_storage(Identity::from_seed(random_seed()), MemoryStorage::default())
                 .name(name)
-                .listener(listener.0.into_std().context("cannot listen")?)
-                .advertise(relay.1.to_string())
+                .listener(listener.into_std().context("cannot listen")?)
+                .advertise(relay_address.to_string())
                 .create_or_join(invitation)
                 .configure(shorten_keepalive);
+
+        // The bot runs on a single thread of its own, which `kill` can block.
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()
@@ -70,10 +70,11 @@ impl Cluster {
             });
         });
         let bot = started.await.map_err(|_| Error::stopped())??;
+
         self.members.push(Member {
             name,
             bot: bot.clone(),
-            address: relay.1,
+            address: relay_address,
         });
         Ok(bot)
     }

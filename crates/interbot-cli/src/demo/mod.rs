@@ -11,7 +11,9 @@ use std::time::Duration;
 use clap::Args;
 use futures_util::future::select_all;
 use futures_util::stream::{self, StreamExt};
-use interbot::api::{Choice, Error, ErrorKind, Event, Peer, ProposalOutcome, ProposedChange};
+use interbot::api::{
+    Choice, Error, ErrorKind, Event, InvitedRole, Peer, ProposalOutcome, ProposedChange,
+};
 use interbot::client::{Bot, Command};
 use interbot::crypto::RustCrypto;
 use interbot::membership::Proof;
@@ -44,6 +46,7 @@ pub(crate) async fn run(args: &DemoArgs, output: Output) -> Result<()> {
     if text.is_empty() {
         return Err(invalid("the text is empty"));
     }
+
     output.note("Starting four bots, each with its own key and TCP socket.\n");
     let mut cluster = Cluster::default();
     step(output, "handshake", handshake(&mut cluster)).await?;
@@ -53,6 +56,7 @@ pub(crate) async fn run(args: &DemoArgs, output: Output) -> Result<()> {
     step(output, "Merkle sync", merkle_sync(&cluster, &text)).await?;
     step(output, "keepalive", keepalive(&mut cluster)).await?;
     step(output, "leave vote", leave_vote(&cluster)).await?;
+
     output.note("\nAll checks passed. To start a community of your own, run `interbot create`.");
     Ok(())
 }
@@ -67,31 +71,23 @@ async fn step<const N: usize>(
     let lines = result
         .unwrap_or_else(|elapsed| Err(Error::new(ErrorKind::Timeout, elapsed)))
         .map_err(|error| error.context(feature))?;
+
     let style = Tone::Good.style().bold();
-    output.print(
-        &json!({ "feature": feature, "message": lines.join(" ") }),
-        || {
-            format!(
-                "{style}{feature:<13}{style:#}{}",
-                lines.join(&format!("\n{:13}", ""))
-            )
-        },
-    )
+    let value = json!({ "feature": feature, "message": lines.join(" ") });
+    output.print(&value, || {
+        let text = lines.join(&format!("\n{:13}", ""));
+        format!("{style}{feature:<13}{style:#}{text}")
+    })
 }
 
+/// Starts the first two bots, and shows the challenge of the link between them.
 async fn handshake(cluster: &mut Cluster) -> Result<[String; 3]> {
     let ann = cluster.start("ann", None).await?;
-    let bob = cluster
-        .start(
-            "bob",
-            Some(
-                ann.invite_as(interbot::api::InvitedRole::Voter)
-                    .await?
-                    .invitation,
-            ),
-        )
-        .await?;
+    let invitation = ann.invite_as(InvitedRole::Voter).await?.invitation;
+    let bob = cluster.start("bob", Some(invitation)).await?;
     bob.ready().await?;
+
+    // Wait for a link that both ends report with the same challenge.
     let open_links = async |bot: &Bot| -> Result<Vec<Peer>> {
         Ok(bot
             .peers()
@@ -101,8 +97,8 @@ async fn handshake(cluster: &mut Cluster) -> Result<[String; 3]> {
             .collect())
     };
     loop {
-        let (of_ann, of_bob) = (open_links(&ann).await?, open_links(&bob).await?);
-        // A link opens only if the dialling bot has received its challenge reversed (L-26).
+        let of_ann = open_links(&ann).await?;
+        let of_bob = open_links(&bob).await?;
         if let Some(link) = of_bob
             .iter()
             .find(|link| of_ann.iter().any(|other| other.challenge == link.challenge))
@@ -113,6 +109,8 @@ async fn handshake(cluster: &mut Cluster) -> Result<[String; 3]> {
             } else {
                 ["ann", "bob"]
             };
+            // A link opens only if the dialling bot has received its challenge reversed (L-26), so
+            // the response follows from the challenge.
             let reversed: String = challenge.chars().rev().collect();
             return Ok([
                 format!("Two bots prove their keys. {client} sends {challenge},"),
@@ -125,24 +123,21 @@ async fn handshake(cluster: &mut Cluster) -> Result<[String; 3]> {
     }
 }
 
+/// Admits two more bots by vote.
 async fn join_vote(cluster: &mut Cluster) -> Result<[String; 2]> {
-    let (ann, bob) = (cluster.bot("ann")?.clone(), cluster.bot("bob")?.clone());
+    let ann = cluster.bot("ann")?.clone();
+    let bob = cluster.bot("bob")?.clone();
     until_all_vote(cluster).await?;
+
     for name in ["cleo", "dave"] {
-        let applicant = cluster
-            .start(
-                name,
-                Some(
-                    ann.invite_as(interbot::api::InvitedRole::Voter)
-                        .await?
-                        .invitation,
-                ),
-            )
-            .await?;
+        let invitation = ann.invite_as(InvitedRole::Voter).await?.invitation;
+        let applicant = cluster.start(name, Some(invitation)).await?;
         approve(&bob).await?;
         applicant.ready().await?;
         until_all_vote(cluster).await?;
     }
+
+    // The admissions of bob, cleo and dave are the proposals 1 to 3.
     let decision = ann.proposal(3).await?;
     check(
         decision.outcome == Some(ProposalOutcome::Passed),
@@ -158,8 +153,10 @@ async fn join_vote(cluster: &mut Cluster) -> Result<[String; 2]> {
     ])
 }
 
+/// Teaches one bot a factoid, asks two for it, and checks that only one answers.
 async fn one_answer(cluster: &Cluster) -> Result<[String; 4]> {
-    let (ann, bob) = (cluster.bot("ann")?, cluster.bot("bob")?);
+    let ann = cluster.bot("ann")?;
+    let bob = cluster.bot("bob")?;
     let (anns_chat, anns_events) = Chat::open(ann, Config::new("demo", "ann"))?;
     let (bobs_chat, bobs_events) = Chat::open(bob, Config::new("demo", "bob"))?;
     let mut answers = stream::select(anns_events, bobs_events).filter_map(|event| {
@@ -168,7 +165,8 @@ async fn one_answer(cluster: &Cluster) -> Result<[String; 4]> {
             _ => None,
         })
     });
-    let (lesson, question) = ("!learn oolong = 90 °C, 3 minutes", "!what oolong");
+    let lesson = "!learn oolong = 90 °C, 3 minutes";
+    let question = "!what oolong";
 
     anns_chat.handle_message(Message::in_channel("#tea", "eve", lesson));
     answers.next().await.ok_or_else(Error::stopped)?;
@@ -189,11 +187,13 @@ async fn one_answer(cluster: &Cluster) -> Result<[String; 4]> {
     ])
 }
 
+/// Registers a command on one bot, and calls it from another that has learned of it by gossip.
 async fn head_gossip(cluster: &Cluster) -> Result<[String; 2]> {
     let cleo = cluster.bot("cleo")?;
     let weather = Command::<(), String>::new("weather");
     cleo.register(weather.clone(), |_, ()| async { Ok("rain".into()) })
         .await?;
+
     for bot in cluster.bots() {
         until(async || {
             let has_all_heads = bot
@@ -205,6 +205,7 @@ async fn head_gossip(cluster: &Cluster) -> Result<[String; 2]> {
         })
         .await?;
     }
+
     let reply = cluster.bot("dave")?.call(weather, ()).reply().await?;
     check(reply.from.id == cleo.id(), "the call reached the wrong bot")?;
     Ok([
@@ -216,12 +217,16 @@ async fn head_gossip(cluster: &Cluster) -> Result<[String; 2]> {
     ])
 }
 
+/// Lets two bots write alternate lines of `text` during a partition, and checks that all bots have
+/// the whole text after it.
 async fn merkle_sync(cluster: &Cluster, text: &str) -> Result<[String; 2]> {
     let lines: Vec<String> = text.split_inclusive('\n').map(String::from).collect();
     cluster.partition();
     for bot in cluster.bots() {
         until(async || Ok(bot.status().await?.links == 0)).await?;
     }
+
+    // The keys are padded line numbers, so that a scan returns the lines in order.
     let writers = [cluster.bot("ann")?, cluster.bot("bob")?];
     for (first, writer) in writers.into_iter().enumerate() {
         let half = lines.iter().enumerate().skip(first).step_by(2);
@@ -243,6 +248,7 @@ async fn merkle_sync(cluster: &Cluster, text: &str) -> Result<[String; 2]> {
         })
         .await?;
     }
+
     let expected = root(writers[0]).await?;
     for bot in cluster.bots() {
         check(
@@ -250,6 +256,7 @@ async fn merkle_sync(cluster: &Cluster, text: &str) -> Result<[String; 2]> {
             "equal data has different roots",
         )?;
     }
+
     Ok([
         format!(
             "During a partition, ann and bob each write half of a text of {} lines.",
@@ -262,9 +269,12 @@ async fn merkle_sync(cluster: &Cluster, text: &str) -> Result<[String; 2]> {
     ])
 }
 
+/// Kills a bot, and waits until a neighbour notices its silence.
 async fn keepalive(cluster: &mut Cluster) -> Result<[String; 2]> {
     until(async || Ok(cluster.bot("dave")?.status().await?.links > 0)).await?;
     let dave = cluster.bot("dave")?.id();
+
+    // Subscribe before the kill, and at every survivor, since any of them may be dave's neighbour.
     let survivors = cluster.bots().filter(|bot| bot.id() != dave);
     let detections: Vec<_> = survivors
         .map(|bot| {
@@ -286,6 +296,7 @@ async fn keepalive(cluster: &mut Cluster) -> Result<[String; 2]> {
             })
         })
         .collect();
+
     cluster.kill("dave").await?;
     let message = select_all(detections).await.0?;
     Ok([
@@ -299,6 +310,7 @@ async fn keepalive(cluster: &mut Cluster) -> Result<[String; 2]> {
     ])
 }
 
+/// Removes the dead bot by vote, and verifies the proof of that decision.
 async fn leave_vote(cluster: &Cluster) -> Result<[String; 2]> {
     let ann = cluster.bot("ann")?;
     let change = ProposedChange::remove("dave", None);
@@ -308,6 +320,8 @@ async fn leave_vote(cluster: &Cluster) -> Result<[String; 2]> {
     for bot in cluster.bots() {
         until(async || Ok(bot.status().await?.members == 3)).await?;
     }
+
+    // The removal is proposal 4, after the three admissions.
     let file = ann.proof(4).await?;
     let community = file.community.parse().map_err(invalid)?;
     let bytes = hex::decode(&file.hex).map_err(invalid)?;
@@ -317,6 +331,7 @@ async fn leave_vote(cluster: &Cluster) -> Result<[String; 2]> {
         decision.outcome == Some(ProposalOutcome::Passed),
         "the removal did not pass",
     )?;
+
     Ok([
         format!(
             "ann proposes to remove dave, which passes with {} of {} votes.",

@@ -76,26 +76,30 @@ impl Facts {
             ("membership", Some(self.membership())),
             ("proxy", proxy),
         ];
-        let has_cause = self.status.is_outdated()
-            || (causes.iter().flat_map(|(_, finding)| finding))
-                .any(|finding| finding.outcome == Outcome::Failed);
+        let mut checked = causes.iter().flat_map(|(_, finding)| finding);
+        let has_cause =
+            self.status.is_outdated() || checked.any(|finding| finding.outcome == Outcome::Failed);
+
+        // If a cause has been found, the checks of links and quorum refer to it, and give no advice
+        // of their own.
         let is_member = self.status.is_member;
         let health = self.health.as_ref().filter(|_| is_member);
         // A member with another ledger has answered, so the network is not at fault.
         let is_explained = has_cause || !self.diverged().is_empty();
+        let votes = match health {
+            Some(health) if !self.status.is_outdated() => self.ignored_proposal(health),
+            _ => None,
+        };
         let effects = [
             ("links", is_member.then(|| self.connectivity(is_explained))),
             ("quorum", health.map(|one| self.quorum(one, has_cause))),
-            (
-                "votes",
-                health
-                    .filter(|_| !self.status.is_outdated())
-                    .and_then(|one| self.ignored_proposal(one)),
-            ),
+            ("votes", votes),
             ("clock", Some(self.clock())),
             ("quota", Some(quota(&self.status.quota))),
             ("invitations", self.unused_invitations()),
         ];
+
+        // A check without a finding does not apply, and is left out.
         let branches = self.status.other_branches.iter();
         let findings = std::iter::once(("version", self.version()))
             .chain(branches.map(|other| ("branch", Some(self.other_branch(other)))))
@@ -113,8 +117,8 @@ impl Facts {
 
     fn version(&self) -> Option<Finding> {
         let upgrade = self.status.upgrade.as_ref()?;
-        let is_cut_off = self.status.members > 1 && self.links().next().is_none()
-            || self.health.as_ref().is_some_and(|one| !one.can_decide);
+        let is_isolated = self.status.members > 1 && self.links().next().is_none();
+        let is_cut_off = is_isolated || self.health.as_ref().is_some_and(|one| !one.can_decide);
         let outcome = match upgrade.cause {
             UpgradeCause::Outdated => Outcome::Failed,
             UpgradeCause::Refused if is_cut_off => Outcome::Failed,
@@ -206,18 +210,26 @@ impl Facts {
         self.status.uptime_ms < STARTUP_MS
     }
 
+    /// Checks that the bot has a link. `has_cause` is `true` if another check explains a lack of
+    /// one.
     fn connectivity(&self, has_cause: bool) -> Finding {
-        let (links, members) = (self.links().count() as u64, self.status.members);
+        let links = self.links().count() as u64;
+        let members = self.status.members;
         if links > 0 || members == 1 {
-            let (links, online) = (count(links, "link", "links"), self.status.online_members);
+            let links = count(links, "link", "links");
+            let online = self.status.online_members;
             return Finding::ok(format_args!(
                 "{links}; {online} of {members} members online"
             ));
-        } else if has_cause {
+        }
+        if has_cause {
             return Finding::failed("no link with a member, because of the problem above");
-        } else if self.is_starting() {
+        }
+        if self.is_starting() {
             return Finding::warning("this bot has just started, and has no link yet");
         }
+
+        // The cause is unknown, so show how the latest link with each member has ended.
         let others = self.members.iter();
         let others = others.filter(|member| member.id != self.status.bot.id);
         let attempts = others.map(|member| match self.last_link_failure(member.id) {
@@ -225,6 +237,7 @@ impl Facts {
             None => named(member).to_string(),
         });
         let finding = Finding::failed(format_args!("no member is reachable: {}", list(attempts)));
+
         if self.status.upgrade.is_some() {
             return finding.advise(UPGRADE_FIRST);
         }
@@ -246,23 +259,33 @@ impl Facts {
         })
     }
 
+    /// Checks that enough voters are reachable for a decision. `has_cause` is `true` if another
+    /// check has found a problem of this bot, in which case the absent voters are not blamed.
     fn quorum(&self, health: &Health, has_cause: bool) -> Finding {
-        let (quorum, voters) = (health.thresholds.quorum, health.thresholds.voters);
+        let quorum = health.thresholds.quorum;
+        let voters = health.thresholds.voters;
         let counts = format!(
             "{} of {voters} voters are reachable, and a decision needs {quorum}",
             health.reachable.len()
         );
         let absent = list(health.unreachable.iter().map(|bot| self.absence(bot)));
-        if health.can_decide && (health.unreachable.is_empty() || has_cause) {
-            return Finding::ok(counts);
-        } else if health.can_decide {
-            return Finding::warning(format_args!("{counts}; missing: {absent}"))
-                .advise("ask their owners to check them; a voter that is gone can be removed");
-        } else if has_cause || health.unreachable.is_empty() {
-            return Finding::failed("nothing can be decided, because of another problem here");
-        } else if self.is_starting() {
+
+        let blames_voters = !has_cause && !health.unreachable.is_empty();
+        match (health.can_decide, blames_voters) {
+            (true, false) => return Finding::ok(counts),
+            (true, true) => {
+                return Finding::warning(format_args!("{counts}; missing: {absent}"))
+                    .advise("ask their owners to check them; a voter that is gone can be removed");
+            }
+            (false, false) => {
+                return Finding::failed("nothing can be decided, because of another problem here");
+            }
+            (false, true) => {}
+        }
+        if self.is_starting() {
             return Finding::warning(format_args!("this bot has just started; {counts}"));
         }
+
         let waiting = match health.pending_submissions {
             0 => String::new(),
             pending => format!(
@@ -273,20 +296,25 @@ impl Facts {
         let finding = Finding::failed(format_args!(
             "nothing can be decided: {counts}; missing: {absent}{waiting}"
         ));
+
+        // Recovery is the dangerous remedy, so it is advised only if no other explanation fits.
         if self.status.upgrade.is_some() {
             return finding.advise(UPGRADE_FIRST);
         }
+
         let is_diverged = |bot| health.diverged.contains(bot);
         let has_missed_recovery = (self.status.other_branches.iter()).any(|one| !one.is_behind);
         if has_missed_recovery || health.unreachable.iter().any(is_diverged) {
             return finding.advise("first agree with the other owners on one membership history");
         }
+
         // Recovery replaces voters that are gone. It cannot be right while enough of them run.
         let running = health.unreachable.iter().filter(|bot| self.is_running(bot));
         if health.reachable.len() + running.count() >= quorum {
             return finding
                 .advise("enough of them are running; ask their owners to run `interbot doctor`");
         }
+
         finding.advise(format_args!(
             "wait, or ask their owners to start them; nothing is lost meanwhile. One whose disk has \
              failed returns with its backup or `interbot invite --role rejoin`. Only if they are \
@@ -297,6 +325,7 @@ impl Facts {
 
     /// Returns `true` if there is evidence that `bot` runs, although it takes no part in decisions.
     fn is_running(&self, bot: &NamedBot) -> bool {
+        // A bot that has refused a link for one of these reasons was running at the time.
         let has_answered = |(reason, _)| matches!(reason, "not_a_member" | "version" | "full");
         let member = self.members.iter().find(|member| member.id == bot.id);
         member.is_some_and(|member| member.is_linked && member.presence == Presence::Online)
@@ -318,15 +347,19 @@ impl Facts {
     fn ignored_proposal(&self, health: &Health) -> Option<Finding> {
         let closed = self.proposals.iter().filter(|one| one.outcome.is_some());
         let latest = closed.max_by_key(|proposal| proposal.height)?;
+
         let has_voted = |bot: &&NamedBot| latest.yes.iter().any(|other| other.id == bot.id);
         let voters = health.reachable.iter().chain(&health.unreachable);
         let (active, silent): (Vec<_>, Vec<_>) = voters.partition(has_voted);
-        // M-67.3: bots of this release cannot vote yes on it, however active their owners are.
+
+        // An amendment to a later protocol version is no sign of inactive owners, because bots of
+        // this release cannot vote yes on it (M-67.3).
         let needs_upgrade = matches!(latest.change, ProposalSubject::Amend { rules, .. }
             if rules.protocol_version > PROTOCOL_VERSION);
         let was_ignored = latest.outcome == Some(ProposalOutcome::Rejected)
             && latest.no.is_empty()
             && !needs_upgrade;
+
         (was_ignored && !active.is_empty() && !silent.is_empty()).then(|| {
             let message = format!(
                 "proposal {} has failed although nobody voted no; no vote came from {}",
@@ -347,7 +380,8 @@ impl Facts {
         let is_risky =
             move |one: &&Proposal| is_voter && one.own_vote.is_none() && !one.warnings.is_empty();
         self.proposals.iter().filter(is_risky).map(|proposal| {
-            let (number, warnings) = (proposal.number, proposal.warnings.join(" "));
+            let number = proposal.number;
+            let warnings = proposal.warnings.join(" ");
             let summary = &proposal.summary;
             Finding::warning(format_args!(
                 "proposal {number} is to {summary}. {warnings}"
@@ -411,7 +445,8 @@ impl Facts {
     }
 
     fn data(&self) -> Finding {
-        let (status, data) = (&self.status, &self.status.data);
+        let status = &self.status;
+        let data = &status.data;
         let entries = count(data.entries, "entry", "entries");
         match data.phase {
             _ if status.is_member && status.members == 1 => Finding::ok(entries),

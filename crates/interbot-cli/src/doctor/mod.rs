@@ -68,7 +68,10 @@ impl Finding {
 impl Display for Finding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.message)?;
-        (self.advice.iter()).try_for_each(|advice| write!(f, "; {advice}"))
+        match &self.advice {
+            Some(advice) => write!(f, "; {advice}"),
+            None => Ok(()),
+        }
     }
 }
 
@@ -91,6 +94,8 @@ pub(crate) fn diagnose(
     in_order(data_dir, findings)
 }
 
+/// Adds the check of the permissions, and puts failures first. The sort is stable, so causes stay
+/// ahead of their effects.
 fn in_order(data_dir: &Path, mut findings: Vec<(&'static str, Finding)>) -> Vec<Check> {
     findings.push(("permissions", permissions::check(data_dir)));
     findings.sort_by_key(|(_, finding)| finding.outcome);
@@ -104,19 +109,18 @@ pub(crate) async fn run(data_dir: &Path, output: Output) -> Result<()> {
         Ok(client) => {
             output.note("Checking. An address that does not respond can take half a minute.");
             let reachability = Reachability::check(&client).await?;
-            diagnose(
-                data_dir,
-                &Facts::gather(&client).await?,
-                Some(&reachability),
-            )
+            let facts = Facts::gather(&client).await?;
+            diagnose(data_dir, &facts, Some(&reachability))
         }
         Err(error) => {
+            // A bot that is not running is a finding, but a directory without a bot is an error.
             crate::keys::require(data_dir)?;
             let finding = Finding::failed(&error).advise(error.hint.unwrap_or_default());
             in_order(data_dir, vec![("running", finding)])
         }
     };
     output.print(&checks, || table(&checks).to_string())?;
+
     let is_failure = |check: &&Check| check.finding.outcome == Outcome::Failed;
     match checks.iter().filter(is_failure).count() as u64 {
         0 => Ok(()),

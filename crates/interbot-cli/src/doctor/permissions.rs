@@ -30,11 +30,14 @@ pub(super) fn check(dir: &Path) -> Finding {
         Ok(None)
     }
 
-    let (key, shown) = (crate::keys::path(dir), dir.display());
+    let key = crate::keys::path(dir);
+    let shown = dir.display();
     let check = || {
         let metadata = dir.metadata()?;
         let owner = metadata.uid();
-        // A program with its own storage keeps the key elsewhere.
+
+        // The key file may be absent, because a program with its own storage keeps it elsewhere.
+        // The masks select any access, and write access, by the group and by others.
         std::io::Result::Ok(if key.exists() && key.metadata()?.mode() & 0o077 != 0 {
             Finding::failed("other users may open the key")
                 .advise(format_args!("run `chmod 600 {}`", key.display()))

@@ -45,10 +45,15 @@ impl Reachability {
             }
             relays => relays?,
         };
+
+        // For an advertised relay, the result of the relay's check replaces that of dialling.
         for one in &mut own.addresses {
             if relay::is_relay(&one.address) {
                 let check = relays.iter().find(|relay| relay.address == one.address);
-                one.error = check.map_or(Some(NOT_CONNECTED.into()), |relay| relay.error.clone());
+                one.error = match check {
+                    Some(relay) => relay.error.clone(),
+                    None => Some(NOT_CONNECTED.into()),
+                };
             }
         }
         Ok(Self { own, relays })
@@ -73,6 +78,8 @@ impl Reachability {
         addresses.chain(relays).chain([summary]).collect()
     }
 
+    /// Says whether other bots can reach this one, by the strongest evidence: an inbound link, then
+    /// a connection to a relay, and then an address that works from here.
     fn summary(&self, facts: &Facts) -> Finding {
         let is_public = |one: &&AddressCheck| !is_private_address(&one.address);
         let public: Vec<_> = self.own.addresses.iter().filter(is_public).collect();
@@ -81,6 +88,7 @@ impl Reachability {
             one.error.is_none() && (one.is_dialled || relay::is_relay(&one.address))
         };
         let inbound_links = facts.links().filter(|peer| !peer.is_outbound).count() as u64;
+
         if public.is_empty() {
             let message = match self.own.addresses.is_empty() {
                 true => "this bot only dials, so it cannot invite and needs a reachable member",
@@ -90,7 +98,8 @@ impl Reachability {
                 Some(_) => "set up an onion service and use --advertise",
                 None => REMEDY,
             };
-            // Most bots at home, and communities in one local network, need no more.
+            // Most bots at home or in a local network have no public address. That is no problem
+            // as long as they have a link.
             let finding = match facts.links().next() {
                 Some(_) => Finding::ok(format_args!("linked with members, although {message}")),
                 None => Finding::warning(message),
@@ -112,6 +121,8 @@ impl Reachability {
     }
 }
 
+/// Reports the bot's attempt to dial one of its own addresses. `listeners` are the URLs on which it
+/// listens.
 fn address_finding(check: &AddressCheck, listeners: &[String]) -> Finding {
     let address = &check.address;
     let is_onion = address.parse().is_ok_and(|url: Address| url.is_onion());
@@ -126,10 +137,13 @@ fn address_finding(check: &AddressCheck, listeners: &[String]) -> Finding {
             )),
         };
     };
+
+    // The attempt has failed. The advice names the listeners that this address should lead to.
     let is_websocket = |url: &str| url.starts_with("ws");
     let listeners = listeners.iter().map(String::as_str);
     let listeners = listeners.filter(|url| is_websocket(url) == is_websocket(address));
     let listeners = listeners.collect::<Vec<_>>().join(" or ");
+
     let advice = if listeners.is_empty() {
         "this bot does not listen, so add --listen".into()
     } else if is_onion {

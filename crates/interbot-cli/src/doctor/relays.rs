@@ -24,7 +24,8 @@ pub(crate) struct CheckRelays {}
 pub(crate) async fn check(bot: &Bot, network: &Network) -> Result<Vec<RelayCheck>> {
     let mut relays = network.relays.check().await;
     if network.settings.uses(TransportName::Iroh) && relays.is_empty() {
-        // Another member has supplied this address, so it is not dialled.
+        // Suggest a relay that a member advertises. Its address comes from another member, so it is
+        // only reported, and not dialled.
         let members = bot.members().await?.into_iter();
         let mut addresses = members.flat_map(|member| member.addresses);
         let known = addresses.find(|one| relay::is_relay(one));

@@ -8,6 +8,7 @@ use super::{count, escape, label, token, value_text};
 /// interest to people.
 pub(crate) fn describe_event(event: &Event) -> Option<String> {
     let text = match event {
+        // Shared data.
         Event::Changed(change) => match &change.entry {
             Some(entry) => {
                 format!(
@@ -30,6 +31,8 @@ pub(crate) fn describe_event(event: &Event) -> Option<String> {
                 change.total
             )
         }
+
+        // Messages and commands.
         Event::Post(post) => {
             format!(
                 "{} on {}: {}",
@@ -67,6 +70,8 @@ pub(crate) fn describe_event(event: &Event) -> Option<String> {
         Event::CallResult { from, result, .. } => {
             format!("{}: {}", label(from), value_text(result))
         }
+
+        // Voting and membership.
         Event::Proposed { proposal } => describe_open(proposal),
         Event::Reminder { proposal } => {
             format!("You have not voted yet. {}", describe_open(proposal))
@@ -118,6 +123,8 @@ pub(crate) fn describe_event(event: &Event) -> Option<String> {
         Event::CheckpointAdopted { checkpoint } => {
             format!("This bot now follows the checkpoint {checkpoint}.")
         }
+
+        // Links and synchronisation. A link that is replaced or no longer needed is routine.
         Event::LinkUp { peer } => format!("Linked with {}.", label(peer)),
         Event::LinkDown { reason, .. } if reason == "replaced" || reason == "not_needed" => {
             return None;
@@ -129,6 +136,7 @@ pub(crate) fn describe_event(event: &Event) -> Option<String> {
         Event::Merged { added, replaced } => {
             format!("Caught up on shared data: {added} new, {replaced} changed.")
         }
+
         Event::Warning(warning) => format!("Warning: {}", warning.message),
         Event::Lagged { count: dropped } => {
             format!("Skipped {} to keep up.", count(*dropped, "event", "events"))

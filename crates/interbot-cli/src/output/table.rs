@@ -103,6 +103,7 @@ impl fmt::Display for Table {
         if self.rows.is_empty() {
             return f.write_str(self.placeholder);
         }
+
         let widths = self.widths();
         let mut lines = Vec::new();
         if !self.header.is_empty() {
@@ -125,7 +126,9 @@ impl fmt::Display for Table {
 
 /// Joins styled cells into a line without trailing spaces.
 fn align(cells: impl Iterator<Item = (String, Style)>, widths: &[usize]) -> String {
-    let (mut line, mut padding) = (String::new(), 0);
+    // Padding is written only when a cell with text follows it.
+    let mut line = String::new();
+    let mut padding = 0;
     for ((text, style), width) in cells.zip(widths) {
         if !text.is_empty() {
             line += &format!("{}{style}{text}{style:#}", " ".repeat(padding));

@@ -56,19 +56,24 @@ pub(crate) fn escape_json(json: &str) -> String {
 
 /// Spreads compact JSON over indented lines, without converting its numbers.
 pub(crate) fn indent_json(json: &RawValue) -> String {
-    let (mut indented, mut depth) = (String::new(), 0);
-    let (mut is_in_string, mut is_escaped, mut previous) = (false, false, ' ');
+    let mut indented = String::new();
+    let mut depth = 0;
+    let mut is_in_string = false;
+    let mut is_escaped = false;
+    let mut previous = ' ';
+
     for character in json.get().chars() {
         if is_in_string {
+            // A string is copied unchanged, up to a quotation mark that is not escaped.
             is_in_string = is_escaped || character != '"';
             is_escaped = !is_escaped && character == '\\';
         } else {
-            let (has_opened, closes) = (
-                matches!(previous, '[' | '{'),
-                matches!(character, ']' | '}'),
-            );
+            let has_opened = matches!(previous, '[' | '{');
+            let closes = matches!(character, ']' | '}');
             depth = depth + usize::from(has_opened) - usize::from(closes);
-            // An empty array or object stays on its line.
+
+            // Start a line after an opening bracket or a comma, and before a closing bracket. An
+            // empty array or object stays on its line.
             if has_opened != closes || previous == ',' {
                 let _ = write!(indented, "\n{:width$}", "", width = 2 * depth);
             } else if previous == ':' {
@@ -135,7 +140,8 @@ pub(crate) fn millis(duration: Duration) -> u64 {
 /// Formats milliseconds by their two largest units, such as `6d 23h`, rounding down.
 pub(crate) fn duration(millis: u64) -> String {
     let seconds = millis / 1_000;
-    let (minutes, hours) = (seconds / 60, seconds / 3_600);
+    let minutes = seconds / 60;
+    let hours = seconds / 3_600;
     match seconds {
         0..60 => format!("{seconds}s"),
         60..3_600 => format!("{minutes}m {}s", seconds % 60),

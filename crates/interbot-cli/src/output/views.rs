@@ -15,8 +15,6 @@ use super::{
 
 /// Shows the state of a bot. `health` is `None` if the bot has no ledger.
 pub(crate) fn status(status: &Status, health: Option<&Health>) -> Table {
-    let data = &status.data;
-    let is_synchronised = data.phase == SyncPhase::Synchronised;
     let mut members = format!(
         "{} of {} online, {}",
         status.online_members,
@@ -28,15 +26,25 @@ pub(crate) fn status(status: &Status, health: Option<&Health>) -> Table {
     if elsewhere > 0 {
         members += &format!("; {elsewhere} on another branch");
     }
+
+    let data = &status.data;
+    let data_tone = if data.phase == SyncPhase::Synchronised {
+        Tone::Good
+    } else {
+        Tone::Normal
+    };
     let entries = format!(
         "{}, {}",
         count(data.entries, "entry", "entries"),
         token(&data.phase)
     );
+
     let addresses = match &status.addresses[..] {
         [] => "none; this bot only dials".into(),
         addresses => addresses.join(", "),
     };
+
+    // Problems come first, where the owner cannot miss them.
     let others = status.other_branches.iter();
     let upgrade = status.upgrade.iter().map(|upgrade| &upgrade.message);
     let mut rows: Vec<_> = upgrade
@@ -45,6 +53,7 @@ pub(crate) fn status(status: &Status, health: Option<&Health>) -> Table {
         .chain(&status.paused)
         .map(|message| ("Problem", Tone::Bad.cell(message)))
         .collect();
+
     rows.extend([
         ("Name", or_dash(&status.bot.name)),
         ("Id", status.bot.id.to_string().into()),
@@ -56,15 +65,7 @@ pub(crate) fn status(status: &Status, health: Option<&Health>) -> Table {
         ("Membership", membership(status)),
         ("Addresses", addresses.into()),
         ("Members", members.into()),
-        (
-            "Data",
-            if is_synchronised {
-                Tone::Good
-            } else {
-                Tone::Normal
-            }
-            .cell(entries),
-        ),
+        ("Data", data_tone.cell(entries)),
     ]);
     if let Some(health) = health {
         let summary = &health.summary;
@@ -137,6 +138,7 @@ pub(crate) fn members(
 ) -> Table {
     let mut members: Vec<&Member> = members.iter().collect();
     members.sort_by_key(|member| &member.name);
+
     let row = |member: &Member| {
         let presence = match member.presence {
             _ if member.id == status.bot.id => Tone::Good.cell("this bot"),
@@ -157,6 +159,7 @@ pub(crate) fn members(
             .iter()
             .map(|command| &*command.name)
             .collect();
+
         vec![
             or_dash(&member.name),
             Tone::Muted.cell(format_id(&member.id)),
@@ -167,6 +170,7 @@ pub(crate) fn members(
             or_dash(&commands.join(", ")),
         ]
     };
+
     let header = &[
         "Name",
         "Id",
@@ -190,30 +194,33 @@ pub(crate) fn peers(peers: &[Peer]) -> Table {
         } else {
             Tone::Warning
         };
+        let path = match (&peer.transport, peer.is_relayed) {
+            (None, _) => or_dash(""),
+            (Some(transport), false) => format!("{transport} direct").into(),
+            (Some(transport), true) => Tone::Warning.cell(format!("{transport} relayed")),
+        };
+        let address = match peer.address.as_deref() {
+            Some(address) => address,
+            None if peer.is_outbound => "-",
+            None => "inbound",
+        };
+        let posts = if peer.is_eager { "eager" } else { "lazy" };
+        let age = peer.open_ms.map(duration);
+        let round_trip = peer.round_trip_ms.map(|rtt| format!("{rtt} ms"));
+
         vec![
             label(&peer.bot).into(),
             tone.cell(token(&peer.state)),
-            match (&peer.transport, peer.is_relayed) {
-                (None, _) => or_dash(""),
-                (Some(transport), false) => format!("{transport} direct").into(),
-                (Some(transport), true) => Tone::Warning.cell(format!("{transport} relayed")),
-            },
-            peer.address
-                .as_deref()
-                .unwrap_or(if peer.is_outbound { "-" } else { "inbound" })
-                .into(),
-            if peer.is_eager { "eager" } else { "lazy" }.into(),
-            or_dash(&peer.open_ms.map(duration).unwrap_or_default()),
-            or_dash(
-                &peer
-                    .round_trip_ms
-                    .map(|rtt| format!("{rtt} ms"))
-                    .unwrap_or_default(),
-            ),
+            path,
+            address.into(),
+            posts.into(),
+            or_dash(&age.unwrap_or_default()),
+            or_dash(&round_trip.unwrap_or_default()),
             DecimalBytes(peer.sent_bytes).to_string().into(),
             DecimalBytes(peer.received_bytes).to_string().into(),
         ]
     };
+
     let header = &[
         "Peer", "State", "Path", "Address", "Posts", "Age", "RTT", "Sent", "Received",
     ];
@@ -247,6 +254,8 @@ fn proposal_state(proposal: &Proposal) -> Cell {
 
 /// Shows everything about one proposal.
 pub(crate) fn proposal(proposal: &Proposal) -> Table {
+    // A proposal passes at once with `early_yes` votes, or at its deadline with `min_yes` and a
+    // majority. The latter is mentioned only if it can need fewer votes.
     let thresholds = &proposal.thresholds;
     let at_deadline = format!("{} yes and a majority at the deadline", thresholds.min_yes);
     let needed = match thresholds.early_yes {
@@ -254,6 +263,9 @@ pub(crate) fn proposal(proposal: &Proposal) -> Table {
         Some(early) => format!("{early} yes, or {at_deadline}"),
         None => at_deadline,
     };
+
+    let voters = count(thresholds.voters as u64, "voter", "voters");
+
     let mut rows = vec![
         ("Proposal", proposal.number.to_string().into()),
         ("Change", proposal.summary.as_str().into()),
@@ -269,14 +281,7 @@ pub(crate) fn proposal(proposal: &Proposal) -> Table {
         ("Author", label(&proposal.author).into()),
         ("Reason", or_dash(&proposal.reason)),
         ("State", proposal_state(proposal)),
-        (
-            "Needs",
-            format!(
-                "{needed}, among {}",
-                count(thresholds.voters as u64, "voter", "voters")
-            )
-            .into(),
-        ),
+        ("Needs", format!("{needed}, among {voters}").into()),
         ("Yes", labels(&proposal.yes).into()),
         ("No", labels(&proposal.no).into()),
         ("Height", proposal.height.to_string().into()),

@@ -52,26 +52,27 @@ pub(crate) async fn web(data_dir: &Path, args: &WebArgs, output: Output) -> Resu
     if !address.ip().is_loopback() {
         output.warning("the dashboard has no TLS, so others in the network can read its token");
     }
+
     let token = hex::encode(&interbot_host::random_seed()[..16]);
     let url = format!("http://{address}/#{token}");
     output.print(&json!({ "url": url }), || url.clone())?;
     output.note("Open this link in a browser, and keep it private. Press Ctrl-C to stop.");
-    match http::serve(
-        &listener,
-        Site {
-            monitor,
-            token,
-            is_read_only: args.read_only,
-        },
-    )
-    .await {}
+
+    let site = Site {
+        monitor,
+        token,
+        is_read_only: args.read_only,
+    };
+    match http::serve(&listener, site).await {}
 }
 
 impl Handler for Site {
     async fn handle(&self, request: Request<Incoming>) -> Response {
         let asset = |content_type, body: &'static str| respond(StatusCode::OK, content_type, body);
         let script = |body| asset("text/javascript; charset=utf-8", body);
+
         let mut response = match (request.method(), request.uri().path()) {
+            // The static files need no token, because only the page's script can send it.
             (&Method::GET, "/") => asset("text/html; charset=utf-8", include_str!("index.html")),
             (&Method::GET, "/app.js") => script(include_str!("app.js")),
             (&Method::GET, "/data.js") => script(include_str!("data.js")),
@@ -80,6 +81,8 @@ impl Handler for Site {
             (&Method::GET, "/style.css") => {
                 asset("text/css; charset=utf-8", include_str!("style.css"))
             }
+
+            // All requests below need the token.
             _ if !self.is_authenticated(&request) => {
                 let message = "Open the link that `interbot web` printed when it last started.";
                 json_response(
@@ -98,6 +101,7 @@ impl Handler for Site {
             },
             _ => text(StatusCode::NOT_FOUND, "not found"),
         };
+
         let headers = response.headers_mut();
         headers.insert(CONTENT_SECURITY_POLICY, HeaderValue::from_static(POLICY));
         headers.insert(REFERRER_POLICY, HeaderValue::from_static("no-referrer"));
