@@ -13,7 +13,7 @@ type Result<T = ()> = std::result::Result<T, Box<dyn std::error::Error + Send + 
 const USAGE: &str = "usage: cargo run --release -- COMPARISON
 
 comparisons:
-  posts    posts, writes and calls among eleven bots, against NATS; needs nats-server
+  posts    posts, writes and calls among eleven bots, against gossipsub and NATS; needs nats-server
   memory   the same without the database, which shows its share
   delay    the same among five bots, with 20 ms of delay on every link
   store    bulk write, cold sync and online replica, against iroh-docs

@@ -1,5 +1,4 @@
-//! The interbot side of the comparison with NATS: the bots of one community, running on the
-//! tokio host.
+//! The interbot side of the comparison: the bots of one community, running on the tokio host.
 
 use std::net::TcpListener;
 use std::time::{Duration, Instant};
@@ -11,10 +10,13 @@ use tempfile::TempDir;
 use tokio::sync::mpsc;
 
 use super::delay::delayed_address;
-use super::{Backend, Delivery, READ_PREFIX, Setting, System, TIMEOUT, temp_dir};
+use super::{
+    Backend, Broadcast, Delivery, READ_PREFIX, Services, Setting, TIMEOUT, temp_dir,
+    wait_until_connected,
+};
 
 const ECHO: Command<u64, u64> = Command::new("echo");
-/// Only the first receiver offers this command.
+/// Only the responder offers this command.
 const SOLE_ECHO: Command<u64, u64> = Command::new("sole-echo");
 const TOPIC: &str = "bench";
 
@@ -28,107 +30,99 @@ fn text(bytes: Vec<u8>) -> String {
     String::from_utf8(bytes).expect("the benchmark's values are ASCII")
 }
 
-/// A running community of bots for the benchmark: one publishes posts, and the others receive them.
+/// Returns the builder of a bot that the others reach with the setting's delay.
+fn builder(setting: Setting, dir: &TempDir, name: &str) -> Builder {
+    let builder = match setting.backend {
+        Backend::Redb => Builder::new(dir.path().join(name)),
+        Backend::Memory => {
+            let identity = Identity::from_seed(blake3::hash(name.as_bytes()).into());
+            Builder::with_storage(identity, MemoryStorage::default())
+        }
+    };
+
+    let listener = TcpListener::bind("127.0.0.1:0").expect("failed to listen");
+    let address = listener
+        .local_addr()
+        .and_then(|address| delayed_address(address, setting.delay))
+        .expect("failed to start a proxy");
+    builder
+        .name(name)
+        .listener(listener)
+        .advertise(address.to_string())
+}
+
+/// Reports each post that `bot` receives from another member.
+fn report_posts(bot: &Bot, deliveries: mpsc::UnboundedSender<Delivery>) {
+    let mut posts = bot.topic::<String>(TOPIC).subscribe();
+    tokio::spawn(async move {
+        while let Some(post) = posts.next().await {
+            if post.is_ok() {
+                let _ = deliveries.send(Delivery::Post);
+            }
+        }
+    });
+}
+
+/// Reports each value that `bot` receives, after reading it if its key asks for that.
+fn report_values(bot: &Bot, deliveries: mpsc::UnboundedSender<Delivery>) {
+    let facts = bot.map::<String>("facts");
+    let mut changes = facts.watch("");
+    tokio::spawn(async move {
+        while let Some(Ok(change)) = changes.next().await {
+            if change.key.starts_with(READ_PREFIX) {
+                assert!(matches!(facts.get(&change.key).await, Ok(Some(_))));
+            }
+            let _ = deliveries.send(Delivery::Value);
+        }
+    });
+}
+
+/// A running community of bots for the benchmark.
 pub(super) struct Interbot {
     setting: Setting,
-    author: Bot,
-    receivers: Vec<Bot>,
+    /// The founder, the responder, and then the other members.
+    bots: Vec<Bot>,
     deliveries: mpsc::UnboundedReceiver<Delivery>,
     _dir: TempDir,
 }
 
 impl Interbot {
-    /// Creates the benchmark's community, admits the receiving bots, and waits until the publishing
-    /// bot's posts reach all of them.
+    /// Creates the community, admits its members, and waits until their posts reach all others.
     pub(super) async fn start(setting: Setting) -> Self {
         let dir = temp_dir();
-        let builder = |name: &str| {
-            let builder = match setting.backend {
-                Backend::Redb => Builder::new(dir.path().join(name)),
-                Backend::Memory => {
-                    let identity = Identity::from_seed(blake3::hash(name.as_bytes()).into());
-                    Builder::with_storage(identity, MemoryStorage::default())
-                }
-            };
-            let listener = TcpListener::bind("127.0.0.1:0").expect("failed to listen");
-            let address = listener
-                .local_addr()
-                .and_then(|address| delayed_address(address, setting.delay))
-                .expect("failed to start a proxy");
-            builder
-                .name(name)
-                .listener(listener)
-                .advertise(address.to_string())
-        };
-        let author = start(builder("author").create()).await;
-        let (sender, deliveries) = mpsc::unbounded_channel();
-        let mut receivers = Vec::new();
-        for index in 0..setting.receivers {
-            // Learners are admitted by the author's vote alone.
-            let invitation = author
-                .invite()
-                .await
-                .expect("failed to create an invitation");
-            let mut builder =
-                builder(&index.to_string()).command(ECHO, async |_, number| Ok(number));
-            if index == 0 {
+        let mut bots = vec![start(builder(setting, &dir, "founder").create()).await];
+        for index in 1..setting.nodes {
+            // Learners are admitted by the founder's vote alone.
+            let invitation = bots[0].invite().await;
+            let invitation = invitation.expect("failed to create an invitation");
+            let mut builder = builder(setting, &dir, &index.to_string())
+                .command(ECHO, async |_, number| Ok(number));
+            if index == 1 {
                 builder = builder.command(SOLE_ECHO, async |_, number| Ok(number));
             }
-            let receiver = start(builder.join(invitation)).await;
-            let (mut posts, sender) = (receiver.topic::<String>(TOPIC).subscribe(), sender.clone());
-            let facts = receiver.map::<String>(if index == 0 { "facts" } else { "unused" });
-            let mut changes = facts.watch("");
-            tokio::spawn(async move {
-                loop {
-                    let _ = sender.send(tokio::select! {
-                        Some(post) = posts.next() => if post.is_ok() { Delivery::Post } else { continue },
-                        Some(Ok(change)) = changes.next() => {
-                            if change.key.starts_with(READ_PREFIX) {
-                                assert!(matches!(facts.get(&change.key).await, Ok(Some(_))));
-                            }
-                            Delivery::Value
-                        }
-                        else => return,
-                    });
-                }
-            });
-            receivers.push(receiver);
+            bots.push(start(builder.join(invitation)).await);
         }
+
+        let (sender, deliveries) = mpsc::unbounded_channel();
+        for bot in &bots {
+            report_posts(bot, sender.clone());
+        }
+        report_values(&bots[1], sender);
+
         let mut interbot = Self {
             setting,
-            author,
-            receivers,
+            bots,
             deliveries,
             _dir: dir,
         };
-        interbot.wait_until_connected().await;
+        wait_until_connected(&mut interbot, setting).await;
         interbot
     }
 
-    /// Publishes probe posts until 20 in a row have reached all receiving bots, which shows that
-    /// the network is ready for the benchmark.
-    async fn wait_until_connected(&mut self) {
-        let (started, mut consecutive) = (Instant::now(), 0);
-        while consecutive < 20 {
-            assert!(
-                started.elapsed() < 2 * TIMEOUT,
-                "posts do not reach all bots"
-            );
-            self.post(b"probe".to_vec()).await;
-            tokio::time::sleep(Duration::from_millis(250)).await;
-            let deliveries = std::iter::from_fn(|| self.deliveries.try_recv().ok()).count();
-            consecutive = if deliveries == self.setting.receivers {
-                consecutive + 1
-            } else {
-                0
-            };
-        }
-    }
-
-    /// Returns the time that the publishing bot takes to win an uncontested claim of `key`.
+    /// Returns the time that the founder takes to win an uncontested claim of `key`.
     pub(super) async fn time_claim(&self, key: &str) -> Duration {
         let started = Instant::now();
-        let outcome = self.author.claim(TOPIC, key, TIMEOUT).await;
+        let outcome = self.bots[0].claim(TOPIC, key, TIMEOUT).await;
         let elapsed = started.elapsed();
         let claim = outcome.expect("failed to claim a task").won();
         let done = claim.expect("the task is new").done().await;
@@ -139,21 +133,29 @@ impl Interbot {
     }
 
     pub(super) async fn stop(self) {
-        for bot in self.receivers.iter().chain([&self.author]) {
+        for bot in &self.bots {
             bot.stop().await.expect("failed to stop a bot");
         }
     }
 }
 
-impl System for Interbot {
-    async fn post(&self, body: Vec<u8>) {
+impl Broadcast for Interbot {
+    async fn post(&self, author: usize, body: Vec<u8>) {
         // Like a NATS client, do not wait for the post to leave.
         let body = api::Json::encode(&text(body)).expect("a string is valid JSON");
-        self.author.request(api::Publish::new(TOPIC, body)).detach();
+        self.bots[author]
+            .request(api::Publish::new(TOPIC, body))
+            .detach();
     }
 
+    fn deliveries(&mut self) -> &mut mpsc::UnboundedReceiver<Delivery> {
+        &mut self.deliveries
+    }
+}
+
+impl Services for Interbot {
     async fn put(&self, key: &str, value: Vec<u8>) {
-        self.author
+        self.bots[0]
             .map("facts")
             .put(key, &text(value))
             .await
@@ -161,19 +163,15 @@ impl System for Interbot {
     }
 
     async fn call(&self, number: u64) -> u64 {
-        self.author
+        self.bots[0]
             .call(ECHO, number)
-            .on(self.receivers[0].id())
+            .on(self.bots[1].id())
             .await
             .expect("the echo call failed")
     }
 
     async fn call_any(&self, number: u64) -> u64 {
-        let result = self.author.call(SOLE_ECHO, number).await;
+        let result = self.bots[0].call(SOLE_ECHO, number).await;
         result.expect("the echo call failed")
-    }
-
-    fn deliveries(&mut self) -> &mut mpsc::UnboundedReceiver<Delivery> {
-        &mut self.deliveries
     }
 }

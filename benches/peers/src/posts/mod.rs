@@ -1,7 +1,8 @@
-//! Compares the tokio host with a NATS server and its client library, over loopback sockets with
-//! TLS, and with or without link delay.
+//! Compares the tokio host with libp2p's gossipsub and with NATS, over encrypted loopback
+//! connections, and with or without link delay.
 
 mod delay;
+mod gossipsub;
 mod interbot_bots;
 mod nats;
 
@@ -10,20 +11,23 @@ use std::time::{Duration, Instant};
 use tempfile::TempDir;
 use tokio::sync::mpsc;
 
+use self::gossipsub::Gossipsub;
 use self::interbot_bots::Interbot;
 use self::nats::Nats;
 use crate::{print_figure, print_ratio};
 
 /// The size in bytes of each post body and key-value store value in the benchmark.
 const BODY_LEN: usize = 200;
-/// The minimum duration of a benchmark round, which keeps the publishing bot below its rate limit
-/// of 5,000 posts in ten seconds.
+/// The minimum duration of a benchmark round, which keeps each bot below its rate limit of
+/// 5,000 posts in ten seconds.
 const MIN_ROUND_DURATION: Duration = Duration::from_millis(1_400);
 /// The number of posts per benchmark round that are sent back to back to measure throughput.
 const BURST: usize = 500;
+/// The number of single posts that each node publishes in each benchmark round.
+const POSTS_PER_NODE: usize = 2;
 /// The number of writes of each kind that are timed in each benchmark round.
 const PUTS: usize = 10;
-/// The start of the keys that the first receiver reads after its watch has reported them.
+/// The start of the keys that the responder reads after its watch has reported them.
 const READ_PREFIX: &str = "read";
 /// The number of remote calls of each kind that are timed in each benchmark round.
 const CALLS: u64 = 10;
@@ -48,25 +52,21 @@ enum Backend {
 #[derive(Clone, Copy)]
 pub(crate) struct Setting {
     backend: Backend,
-    /// The number of interbot bots or NATS clients that receive each post.
-    receivers: usize,
-    /// The one-way delay between any two bots, and between each NATS client and its server.
+    /// The number of interbot bots, of gossipsub nodes and of NATS clients.
+    nodes: usize,
+    /// The one-way delay between any two peers, and between each NATS client and its server.
     delay: Duration,
     /// The number of measured rounds. The computer's speed varies over time, so each round measures
-    /// both interbot and NATS, and ratios are computed within a round.
+    /// all three systems, and ratios are computed within a round.
     rounds: usize,
-    /// The number of posts per round that measure latency. Each is sent after the previous one has
-    /// been delivered.
-    posts: usize,
 }
 
 impl Setting {
     pub(crate) const LOOPBACK: Self = Self {
         backend: Backend::Redb,
-        receivers: 10,
+        nodes: 11,
         delay: Duration::ZERO,
-        rounds: 31,
-        posts: 60,
+        rounds: 33,
     };
     pub(crate) const MEMORY: Self = Self {
         backend: Backend::Memory,
@@ -74,11 +74,15 @@ impl Setting {
     };
     pub(crate) const DELAY: Self = Self {
         backend: Backend::Redb,
-        receivers: 4,
+        nodes: 5,
         delay: Duration::from_millis(20),
-        rounds: 11,
-        posts: 12,
+        rounds: 15,
     };
+
+    /// Returns the number of nodes that receive each post: all but its author.
+    fn receivers(self) -> usize {
+        self.nodes - 1
+    }
 
     /// Waits until the receivers have finished one kind of work.
     async fn settle(self) {
@@ -86,19 +90,23 @@ impl Setting {
     }
 }
 
-/// A messaging system to benchmark (interbot or NATS), with one publisher and several receivers.
-trait System {
-    /// Broadcasts `body` to all receivers.
-    async fn post(&self, body: Vec<u8>);
+/// A system in which each node can post to all others: interbot, gossipsub or NATS.
+trait Broadcast {
+    /// Posts `body` at the node with the index `author`.
+    async fn post(&self, author: usize, body: Vec<u8>);
+    /// Returns the channel on which the nodes report each post or value that reaches them.
+    fn deliveries(&mut self) -> &mut mpsc::UnboundedReceiver<Delivery>;
+}
+
+/// A system that also has a key-value store and remote calls: interbot or NATS. Node 0 writes and
+/// calls. Node 1, the *responder*, watches the store and answers the calls.
+trait Services: Broadcast {
     /// Writes `value` to the shared key-value store.
     async fn put(&self, key: &str, value: Vec<u8>);
-    /// Calls an echo service on the first receiver, and returns its response.
+    /// Calls an echo service on the responder, and returns its response.
     async fn call(&self, number: u64) -> u64;
-    /// Calls an echo service that only the first receiver offers, without naming that receiver.
+    /// Calls an echo service that only the responder offers, without naming it.
     async fn call_any(&self, number: u64) -> u64;
-    /// Returns the channel on which the benchmark's receivers report each post or value that
-    /// reaches them.
-    fn deliveries(&mut self) -> &mut mpsc::UnboundedReceiver<Delivery>;
 }
 
 /// A receiver's notification to the benchmark driver that a post or a key-value write has reached
@@ -107,28 +115,34 @@ trait System {
 enum Delivery {
     /// One of the benchmark's receivers has received a broadcast post.
     Post,
-    /// The benchmark's first receiver has a value that was just written to the shared
-    /// key-value store.
+    /// The responder has a value that was just written to the shared key-value store.
     Value,
 }
 
-/// The latencies of one system in one round, in microseconds.
-#[derive(Default)]
-struct Timings {
-    posts: Vec<f64>,
-    /// The elapsed time per post when many are sent back to back.
+/// The times of one system's posts in one round, in microseconds.
+struct PostTimes {
+    /// The median over all authors of the time until a single post has reached all receivers.
+    single: f64,
+    /// The elapsed time per post when one author sends many back to back.
     burst: f64,
-    watched_puts: Vec<f64>,
-    read_puts: Vec<f64>,
-    calls: Vec<f64>,
-    any_calls: Vec<f64>,
+}
+
+/// The median latencies of one system's services in one round, in microseconds.
+struct ServiceTimes {
+    put_to_watch: f64,
+    put_to_get: f64,
+    call: f64,
+    call_any: f64,
 }
 
 struct Round {
-    interbot: Timings,
-    nats: Timings,
-    /// The latencies of interbot's claims, in microseconds.
-    claims: Vec<f64>,
+    interbot_posts: PostTimes,
+    gossipsub_posts: PostTimes,
+    nats_posts: PostTimes,
+    interbot_services: ServiceTimes,
+    nats_services: ServiceTimes,
+    /// The median latency of interbot's claims, in microseconds.
+    claim: f64,
 }
 
 fn micros(since: Instant) -> f64 {
@@ -137,7 +151,7 @@ fn micros(since: Instant) -> f64 {
 
 /// Waits for `count` delivery notifications from the benchmark's receivers. Panics on a timeout, or
 /// if a notification is not of the `expected` kind.
-async fn await_deliveries(system: &mut impl System, expected: Delivery, count: usize) {
+async fn await_deliveries(system: &mut impl Broadcast, expected: Delivery, count: usize) {
     for _ in 0..count {
         let delivery = tokio::time::timeout(TIMEOUT, system.deliveries().recv())
             .await
@@ -146,52 +160,106 @@ async fn await_deliveries(system: &mut impl System, expected: Delivery, count: u
     }
 }
 
-/// Runs one benchmark round on `system`, timing posts sent one at a time, posts sent back to back,
-/// key-value writes and remote calls.
-async fn measure(system: &mut impl System, setting: Setting, round: usize) -> Timings {
-    let mut times = Timings::default();
-    // Warm up the caches.
-    for _ in 0..setting.posts / 4 {
-        system.post(vec![b'w'; BODY_LEN]).await;
-        await_deliveries(system, Delivery::Post, setting.receivers).await;
-    }
-    for _ in 0..setting.posts {
-        let start = Instant::now();
-        system.post(vec![b'p'; BODY_LEN]).await;
-        await_deliveries(system, Delivery::Post, setting.receivers).await;
-        times.posts.push(micros(start));
-    }
+/// Lets the nodes take turns to publish probes, until two in a row from each have reached all
+/// others.
+async fn wait_until_connected(system: &mut impl Broadcast, setting: Setting) {
+    let started = Instant::now();
+    let mut consecutive = 0;
+    while consecutive < 2 * setting.nodes {
+        assert!(
+            started.elapsed() < 2 * TIMEOUT,
+            "posts do not reach all nodes"
+        );
+        let author = consecutive % setting.nodes;
+        system.post(author, b"probe".to_vec()).await;
+        tokio::time::sleep(Duration::from_millis(250)).await;
 
-    let start = Instant::now();
-    for _ in 0..BURST {
-        system.post(vec![b'b'; BODY_LEN]).await;
-    }
-    await_deliveries(system, Delivery::Post, BURST * setting.receivers).await;
-    times.burst = micros(start) / BURST as f64;
-
-    for (prefix, puts) in [
-        (READ_PREFIX, &mut times.read_puts),
-        ("watch", &mut times.watched_puts),
-    ] {
-        for put in 0..PUTS {
-            let value = format!("{round} {put} {:BODY_LEN$}", "").into_bytes();
-            let start = Instant::now();
-            system.put(&format!("{prefix}{put}"), value).await;
-            await_deliveries(system, Delivery::Value, 1).await;
-            puts.push(micros(start));
+        let deliveries = std::iter::from_fn(|| system.deliveries().try_recv().ok()).count();
+        if deliveries == setting.receivers() {
+            consecutive += 1;
+        } else {
+            consecutive = 0;
         }
     }
-    // Only the first receiver has been waited for. The others are still merging the values.
+}
+
+/// Times single posts from every node, and then a burst from one.
+///
+/// The author must change. interbot has one broadcast tree for all authors, and a single author
+/// would shape that tree into its own shortest paths.
+async fn measure_posts(system: &mut impl Broadcast, setting: Setting, round: usize) -> PostTimes {
+    let mut singles = Vec::new();
+    for post in 0..POSTS_PER_NODE * setting.nodes {
+        let author = post % setting.nodes;
+        let start = Instant::now();
+        system.post(author, vec![b'p'; BODY_LEN]).await;
+        await_deliveries(system, Delivery::Post, setting.receivers()).await;
+        singles.push(micros(start));
+
+        // Duplicates and announcements may still be in transit, and would delay the next post.
+        setting.settle().await;
+    }
+
+    let author = round % setting.nodes;
+    let start = Instant::now();
+    for _ in 0..BURST {
+        system.post(author, vec![b'b'; BODY_LEN]).await;
+    }
+    await_deliveries(system, Delivery::Post, BURST * setting.receivers()).await;
+    let burst = micros(start) / BURST as f64;
+
+    // The work that a burst leaves behind grows with its length, and must not be charged to the
+    // system that is measured next.
+    tokio::time::sleep(start.elapsed()).await;
     setting.settle().await;
+    PostTimes {
+        single: median(&singles),
+        burst,
+    }
+}
+
+/// Returns the median time until the responder reports a write to a key that starts with `prefix`.
+async fn measure_puts(system: &mut impl Services, prefix: &str, round: usize) -> f64 {
+    let mut puts = Vec::new();
+    for put in 0..PUTS {
+        let value = format!("{round} {put} {:BODY_LEN$}", "").into_bytes();
+        let start = Instant::now();
+        system.put(&format!("{prefix}{put}"), value).await;
+        await_deliveries(system, Delivery::Value, 1).await;
+        puts.push(micros(start));
+    }
+    median(&puts)
+}
+
+/// Times key-value writes and remote calls.
+async fn measure_services(
+    system: &mut impl Services,
+    setting: Setting,
+    round: usize,
+) -> ServiceTimes {
+    let put_to_get = measure_puts(system, READ_PREFIX, round).await;
+    let put_to_watch = measure_puts(system, "watch", round).await;
+    // Only the responder has been waited for. The others are still merging the values.
+    setting.settle().await;
+
+    let mut calls = Vec::new();
+    let mut any_calls = Vec::new();
     for call in 0..CALLS {
         let start = Instant::now();
         assert_eq!(system.call(call).await, call);
-        times.calls.push(micros(start));
+        calls.push(micros(start));
+
         let start = Instant::now();
         assert_eq!(system.call_any(call).await, call);
-        times.any_calls.push(micros(start));
+        any_calls.push(micros(start));
     }
-    times
+
+    ServiceTimes {
+        put_to_watch,
+        put_to_get,
+        call: median(&calls),
+        call_any: median(&any_calls),
+    }
 }
 
 fn median(values: &[f64]) -> f64 {
@@ -206,10 +274,14 @@ fn temp_dir() -> TempDir {
 }
 
 async fn run_rounds(setting: Setting) -> Vec<Round> {
-    let (mut nats, mut interbot) = (Nats::start(setting).await, Interbot::start(setting).await);
+    let mut nats = Nats::start(setting).await;
+    let mut gossipsub = Gossipsub::start(setting).await;
+    let mut interbot = Interbot::start(setting).await;
     // Every claim of a bot takes the whole window during its first 15 s with a link.
     tokio::time::sleep(Duration::from_secs(15)).await;
-    let (mut rounds, mut interval) = (Vec::new(), tokio::time::interval(MIN_ROUND_DURATION));
+
+    let mut rounds = Vec::new();
+    let mut interval = tokio::time::interval(MIN_ROUND_DURATION);
     for round in 0..=setting.rounds {
         interval.tick().await;
         let mut claims = Vec::new();
@@ -218,12 +290,16 @@ async fn run_rounds(setting: Setting) -> Vec<Round> {
             claims.push(elapsed.as_secs_f64() * 1e6);
         }
         rounds.push(Round {
-            claims,
-            nats: measure(&mut nats, setting, round).await,
-            interbot: measure(&mut interbot, setting, round).await,
+            claim: median(&claims),
+            nats_posts: measure_posts(&mut nats, setting, round).await,
+            gossipsub_posts: measure_posts(&mut gossipsub, setting, round).await,
+            interbot_posts: measure_posts(&mut interbot, setting, round).await,
+            nats_services: measure_services(&mut nats, setting, round).await,
+            interbot_services: measure_services(&mut interbot, setting, round).await,
         });
     }
     interbot.stop().await;
+
     // Discard the warm-up round.
     rounds.split_off(1)
 }
@@ -240,25 +316,50 @@ pub(crate) fn compare(setting: Setting) {
     let rounds = runtime
         .block_on(runtime.spawn(run_rounds(setting)))
         .expect("the benchmark task panicked");
-    report(&rounds, "post", |times| median(&times.posts));
-    report(&rounds, "burst_post", |times| times.burst);
-    report(&rounds, "put_to_watch", |times| median(&times.watched_puts));
-    report(&rounds, "put_to_get", |times| median(&times.read_puts));
-    report(&rounds, "call", |times| median(&times.calls));
-    report(&rounds, "call_any", |times| median(&times.any_calls));
-    let claims: Vec<f64> = rounds.iter().map(|round| median(&round.claims)).collect();
-    let ratio = |(claim, round): (&f64, &Round)| claim / median(&round.interbot.calls);
-    let ratios: Vec<f64> = claims.iter().zip(&rounds).map(ratio).collect();
-    print_figure("claim_us", median(&claims));
-    print_ratio("claim_vs_call", median(&ratios));
+
+    report_posts(&rounds, "post", |times| times.single);
+    report_posts(&rounds, "burst_post", |times| times.burst);
+    report_services(&rounds, "put_to_watch", |times| times.put_to_watch);
+    report_services(&rounds, "put_to_get", |times| times.put_to_get);
+    report_services(&rounds, "call", |times| times.call);
+    report_services(&rounds, "call_any", |times| times.call_any);
+
+    let claim_vs_call = |round: &Round| round.claim / round.interbot_services.call;
+    print_figure("claim_us", median_of(&rounds, |round| round.claim));
+    print_ratio("claim_vs_call", median_of(&rounds, claim_vs_call));
 }
 
-/// Prints the medians over all rounds of `metric`, and of its ratio within a round.
-fn report(rounds: &[Round], name: &str, metric: fn(&Timings) -> f64) {
-    let interbot: Vec<f64> = rounds.iter().map(|round| metric(&round.interbot)).collect();
-    let nats: Vec<f64> = rounds.iter().map(|round| metric(&round.nats)).collect();
-    let ratios: Vec<f64> = interbot.iter().zip(&nats).map(|(a, b)| a / b).collect();
-    print_figure(&format!("{name}_us"), median(&interbot));
-    print_figure(&format!("{name}_nats_us"), median(&nats));
-    print_ratio(&format!("{name}_vs_nats"), median(&ratios));
+fn report_posts(rounds: &[Round], name: &str, metric: fn(&PostTimes) -> f64) {
+    let interbot = |round: &Round| metric(&round.interbot_posts);
+    let gossipsub = |round: &Round| metric(&round.gossipsub_posts);
+    let nats = |round: &Round| metric(&round.nats_posts);
+    print_figure(&format!("{name}_us"), median_of(rounds, interbot));
+    report_baseline(rounds, name, "gossipsub", interbot, gossipsub);
+    report_baseline(rounds, name, "nats", interbot, nats);
+}
+
+fn report_services(rounds: &[Round], name: &str, metric: fn(&ServiceTimes) -> f64) {
+    let interbot = |round: &Round| metric(&round.interbot_services);
+    let nats = |round: &Round| metric(&round.nats_services);
+    print_figure(&format!("{name}_us"), median_of(rounds, interbot));
+    report_baseline(rounds, name, "nats", interbot, nats);
+}
+
+/// Prints the medians over all rounds of a baseline's time, and of interbot's ratio to it.
+fn report_baseline(
+    rounds: &[Round],
+    name: &str,
+    baseline_name: &str,
+    interbot: impl Fn(&Round) -> f64,
+    baseline: impl Fn(&Round) -> f64,
+) {
+    let time = median_of(rounds, &baseline);
+    let ratio = median_of(rounds, |round| interbot(round) / baseline(round));
+    print_figure(&format!("{name}_{baseline_name}_us"), time);
+    print_ratio(&format!("{name}_vs_{baseline_name}"), ratio);
+}
+
+fn median_of(rounds: &[Round], metric: impl Fn(&Round) -> f64) -> f64 {
+    let values: Vec<f64> = rounds.iter().map(metric).collect();
+    median(&values)
 }

@@ -1,6 +1,7 @@
-//! The NATS baseline: a server process, one publishing client and several subscribing clients.
+//! The NATS baseline: a server process and several clients.
 
 use std::net::TcpListener;
+use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
@@ -12,11 +13,15 @@ use tempfile::TempDir;
 use tokio::sync::mpsc;
 
 use super::delay::delayed_address;
-use super::{Delivery, READ_PREFIX, Setting, System, temp_dir};
+use super::{Broadcast, Delivery, READ_PREFIX, Services, Setting, temp_dir, wait_until_connected};
+
+/// The name of the file with the server's self-signed certificate.
+const CERTIFICATE: &str = "cert.pem";
 
 /// A running NATS server and its clients.
 pub(super) struct Nats {
-    author: Client,
+    clients: Vec<Client>,
+    /// The first client's handle to the key-value store.
     facts: kv::Store,
     deliveries: mpsc::UnboundedReceiver<Delivery>,
     _server: Server,
@@ -33,139 +38,172 @@ impl Drop for Server {
     }
 }
 
+impl Server {
+    /// Starts a server whose files are in `dir`. Returns it with the port at which it is reached
+    /// with a one-way `delay`.
+    fn start(dir: &Path, delay: Duration) -> (Self, u16) {
+        let write = |name: &str, contents: String| {
+            let path = dir.join(name);
+            std::fs::write(&path, contents).expect("failed to write to the temporary directory");
+            path
+        };
+
+        let certified = rcgen::generate_simple_self_signed(["localhost".to_owned()])
+            .expect("localhost is a valid DNS name");
+        let cert = write(CERTIFICATE, certified.cert.pem());
+        let key = write("key.pem", certified.signing_key.serialize_pem());
+
+        let address = TcpListener::bind("127.0.0.1:0")
+            .and_then(|free| free.local_addr())
+            .expect("failed to find a free port");
+        let store = dir.join("store");
+        let settings = format!(
+            "listen: \"{address}\"\n\
+             tls {{ cert_file: {cert:?}, key_file: {key:?} }}\n\
+             jetstream {{ store_dir: {store:?} }}\n"
+        );
+
+        let child = Command::new("nats-server")
+            .arg("-c")
+            .arg(write("nats.conf", settings))
+            .stdout(Stdio::null())
+            .stderr(Stdio::null())
+            .spawn()
+            .expect("failed to start nats-server; is it installed?");
+        let server = Self(child);
+        let delayed = delayed_address(address, delay).expect("failed to start a proxy");
+        (server, delayed.port())
+    }
+}
+
+/// Connects a client, and retries while the server starts.
+async fn connect(dir: &Path, port: u16) -> Client {
+    for _ in 0..100 {
+        // As in the other systems, an author does not receive its own posts.
+        let options = ConnectOptions::new()
+            .no_echo()
+            .require_tls(true)
+            .add_root_certificates(dir.join(CERTIFICATE));
+        match options.connect(format!("localhost:{port}")).await {
+            Ok(client) => return client,
+            Err(_) => tokio::time::sleep(Duration::from_millis(50)).await,
+        }
+    }
+    panic!("failed to connect to nats-server");
+}
+
+/// Creates the bucket's stream by hand. `create_key_value` needs server 2.10, which Debian lacks.
+async fn create_bucket(client: &Client) {
+    let bucket = stream::Config {
+        name: "KV_facts".into(),
+        subjects: vec!["$KV.facts.>".into()],
+        storage: StorageType::Memory,
+        max_messages_per_subject: 1,
+        num_replicas: 1,
+        allow_direct: true,
+        allow_rollup: true,
+        ..stream::Config::default()
+    };
+    jetstream::new(client.clone())
+        .create_stream(bucket)
+        .await
+        .expect("failed to create the key-value bucket");
+}
+
+async fn open_bucket(client: &Client) -> kv::Store {
+    jetstream::new(client.clone())
+        .get_key_value("facts")
+        .await
+        .expect("failed to open the key-value bucket")
+}
+
+async fn answer_calls(client: Client) {
+    let mut calls = client.subscribe("echo").await.expect("failed to subscribe");
+    tokio::spawn(async move {
+        while let Some(call) = calls.next().await {
+            let reply_to = call.reply.expect("a request has a reply subject");
+            client
+                .publish(reply_to, call.payload)
+                .await
+                .expect("failed to publish a response");
+        }
+    });
+}
+
+/// Reports each value that `client` receives, after reading it if its key asks for that.
+async fn report_values(client: &Client, deliveries: mpsc::UnboundedSender<Delivery>) {
+    let facts = open_bucket(client).await;
+    let mut changes = facts
+        .watch_all()
+        .await
+        .expect("failed to watch the key-value bucket");
+    tokio::spawn(async move {
+        while let Some(Ok(change)) = changes.next().await {
+            if change.key.starts_with(READ_PREFIX) {
+                assert!(matches!(facts.get(change.key).await, Ok(Some(_))));
+            }
+            let _ = deliveries.send(Delivery::Value);
+        }
+    });
+}
+
+/// Reports each post that `client` receives from another.
+async fn report_posts(client: &Client, deliveries: mpsc::UnboundedSender<Delivery>) {
+    let mut posts = client
+        .subscribe("posts")
+        .await
+        .expect("failed to subscribe");
+    tokio::spawn(async move {
+        while posts.next().await.is_some() {
+            let _ = deliveries.send(Delivery::Post);
+        }
+    });
+}
+
 impl Nats {
     /// Starts a NATS server and connects the benchmark's clients to it.
     pub(super) async fn start(setting: Setting) -> Self {
         let dir = temp_dir();
-        let file = |name: &str| dir.path().join(name);
-        let certified = rcgen::generate_simple_self_signed(["localhost".to_owned()])
-            .expect("localhost is a valid DNS name");
-        std::fs::write(file("cert.pem"), certified.cert.pem())
-            .expect("failed to write to the temporary directory");
-        std::fs::write(file("key.pem"), certified.signing_key.serialize_pem())
-            .expect("failed to write to the temporary directory");
-        let address = TcpListener::bind("127.0.0.1:0")
-            .and_then(|free| free.local_addr())
-            .expect("failed to find a free port");
-        let port = delayed_address(address, setting.delay)
-            .expect("failed to start a proxy")
-            .port();
-        let settings = format!(
-            "listen: \"{address}\"\ntls {{ cert_file: {cert:?}, key_file: {key:?} }}\njetstream {{ store_dir: {store:?} }}\n",
-            cert = file("cert.pem"),
-            key = file("key.pem"),
-            store = file("store"),
-        );
-        std::fs::write(file("nats.conf"), settings)
-            .expect("failed to write to the temporary directory");
-        let mut server = Command::new("nats-server");
-        let started = server
-            .arg("-c")
-            .arg(file("nats.conf"))
-            .stdout(Stdio::null())
-            .stderr(Stdio::null())
-            .spawn();
-        let server = Server(started.expect("failed to start nats-server; is it installed?"));
-        let connect = async || {
-            for _ in 0..100 {
-                let options = ConnectOptions::new()
-                    .require_tls(true)
-                    .add_root_certificates(file("cert.pem"));
-                match options.connect(format!("localhost:{port}")).await {
-                    Ok(client) => return client,
-                    Err(_) => tokio::time::sleep(Duration::from_millis(50)).await,
-                }
-            }
-            panic!("failed to connect to nats-server");
-        };
-        let author = connect().await;
-        // Create the bucket's stream by hand: `create_key_value` needs server 2.10, and Debian's is
-        // older.
-        let bucket = stream::Config {
-            name: "KV_facts".into(),
-            subjects: vec!["$KV.facts.>".into()],
-            storage: StorageType::Memory,
-            max_messages_per_subject: 1,
-            num_replicas: 1,
-            allow_direct: true,
-            allow_rollup: true,
-            ..stream::Config::default()
-        };
-        let jetstream = jetstream::new(author.clone());
-        jetstream
-            .create_stream(bucket)
-            .await
-            .expect("failed to create the key-value bucket");
-        let facts = jetstream
-            .get_key_value("facts")
-            .await
-            .expect("failed to open the key-value bucket");
+        let (server, port) = Server::start(dir.path(), setting.delay);
+
         let (sender, deliveries) = mpsc::unbounded_channel();
-        for index in 0..setting.receivers {
-            let (client, sender) = (connect().await, sender.clone());
-            let mut posts = client
-                .subscribe("posts")
-                .await
-                .expect("failed to subscribe");
-            if index == 0 {
-                let mut calls = client.subscribe("echo").await.expect("failed to subscribe");
-                let responder = client.clone();
-                tokio::spawn(async move {
-                    while let Some(call) = calls.next().await {
-                        let reply_to = call.reply.expect("a request has a reply subject");
-                        responder
-                            .publish(reply_to, call.payload)
-                            .await
-                            .expect("failed to publish a response");
-                    }
-                });
-                let facts = jetstream::new(client.clone())
-                    .get_key_value("facts")
-                    .await
-                    .expect("failed to open the key-value bucket");
-                let mut changes = facts
-                    .watch_all()
-                    .await
-                    .expect("failed to watch the key-value bucket");
-                let sender = sender.clone();
-                tokio::spawn(async move {
-                    while let Some(Ok(change)) = changes.next().await {
-                        if change.key.starts_with(READ_PREFIX) {
-                            assert!(matches!(facts.get(change.key).await, Ok(Some(_))));
-                        }
-                        let _ = sender.send(Delivery::Value);
-                    }
-                });
-            }
-            client
-                .flush()
-                .await
-                .expect("failed to flush the subscriptions");
-            tokio::spawn(async move {
-                let _client = client;
-                while posts.next().await.is_some() {
-                    let _ = sender.send(Delivery::Post);
-                }
-            });
+        let mut clients = Vec::new();
+        for _ in 0..setting.nodes {
+            let client = connect(dir.path(), port).await;
+            report_posts(&client, sender.clone()).await;
+            clients.push(client);
         }
-        Self {
-            author,
-            facts,
+
+        create_bucket(&clients[0]).await;
+        answer_calls(clients[1].clone()).await;
+        report_values(&clients[1], sender).await;
+
+        let mut nats = Self {
+            facts: open_bucket(&clients[0]).await,
+            clients,
             deliveries,
             _server: server,
             _dir: dir,
-        }
+        };
+        wait_until_connected(&mut nats, setting).await;
+        nats
     }
 }
 
-impl System for Nats {
-    async fn post(&self, body: Vec<u8>) {
-        self.author
+impl Broadcast for Nats {
+    async fn post(&self, author: usize, body: Vec<u8>) {
+        self.clients[author]
             .publish("posts", body.into())
             .await
             .expect("failed to publish");
     }
 
+    fn deliveries(&mut self) -> &mut mpsc::UnboundedReceiver<Delivery> {
+        &mut self.deliveries
+    }
+}
+
+impl Services for Nats {
     async fn put(&self, key: &str, value: Vec<u8>) {
         self.facts
             .put(key, value.into())
@@ -175,8 +213,7 @@ impl System for Nats {
 
     async fn call(&self, number: u64) -> u64 {
         let body = number.to_be_bytes().to_vec();
-        let response = self
-            .author
+        let response = self.clients[0]
             .request("echo", body.into())
             .await
             .expect("the echo request failed");
@@ -190,9 +227,5 @@ impl System for Nats {
     async fn call_any(&self, number: u64) -> u64 {
         // A request names only its subject.
         self.call(number).await
-    }
-
-    fn deliveries(&mut self) -> &mut mpsc::UnboundedReceiver<Delivery> {
-        &mut self.deliveries
     }
 }
