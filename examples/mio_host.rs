@@ -1,4 +1,5 @@
-//! A complete member on `mio`, without tokio: TLS, durable storage, creating, joining and resuming.
+//! A member on `mio`, without tokio, that can create, join and resume. Its TLS and durable storage
+//! are parts of `interbot-host` that need no runtime.
 //!
 //! ```sh
 //! cargo run --example mio_host -- DIR IP:PORT [INVITATION]

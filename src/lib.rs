@@ -88,7 +88,8 @@
 //! - No input or request causes a panic. A peer's protocol violation closes its link.
 //!
 //! This host runs two nodes without sockets: the bytes that one sends are passed to the other.
-//! `examples/mio_host.rs` in the repository is a complete host with TLS and storage.
+//! `examples/mio_host.rs` in the repository adds sockets, and the TLS and storage of
+//! `interbot-host`.
 //!
 //! ```
 //! # #[cfg(feature = "node")] {

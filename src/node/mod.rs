@@ -94,7 +94,7 @@ const MAX_STEPS: usize = 1 << 20;
 ///
 /// The [crate documentation](crate#writing-a-host) connects two nodes in memory. In the repository,
 /// `examples/blocking_host.rs` is a short host with sockets and threads, and `examples/mio_host.rs`
-/// a complete one.
+/// adds TLS and storage.
 pub struct Node {
     core: Box<Core>,
     requests: Box<Requests>,

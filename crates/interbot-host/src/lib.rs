@@ -46,8 +46,7 @@
 //! Without the feature `tokio`, the crate offers the parts that every host needs: the [`DataDir`]
 //! with the key and the [`FileStorage`], the [`StorageBatch`], the [`TlsConfig`] with non-blocking
 //! [`TlsStreams`], the [`AddressFilter`], and the [`Clock`]. `examples/mio_host.rs` builds a
-//! complete member from them, and the [host guide](interbot::manual::host) lists a host's
-//! obligations.
+//! member from them, and the [host guide](interbot::manual::host) lists a host's obligations.
 //!
 //! # Features
 //!
