@@ -30,7 +30,7 @@ macro_rules! program {
 }
 
 program!(bot, "../../../../examples/hello_bot.rs");
-program!(sans_io, "snippets/sans_io.rs");
+program!(handshake, "snippets/handshake.rs");
 include!("snippets/simulator.rs");
 
 fn run_snippet(name: &str, dir: &Path) -> Command {
@@ -95,7 +95,7 @@ fn readme_quotes_the_compiled_snippets() {
     let quoted = code_blocks("crates/interbot-host/README.md", "rust");
     assert_eq!(quoted, [hello_bot]);
     let compiled = [
-        include_str!("snippets/sans_io.rs"),
+        include_str!("snippets/handshake.rs"),
         include_str!("snippets/simulator.rs"),
     ];
     assert_eq!(code_blocks("README.md", "rust"), compiled);
@@ -121,9 +121,9 @@ fn quick_starts_form_one_community() {
 }
 
 #[test]
-fn sans_io_loop_gets_its_response() {
-    let printed = stdout(&mut run_snippet("sans_io", &TestBot::new().path("")));
-    assert!(printed.contains("durable: Increment(1)\n"), "{printed}");
+fn handshake_snippet_opens_its_link() {
+    let printed = stdout(&mut run_snippet("handshake", &TestBot::new().path("")));
+    assert!(printed.contains("Ann sent "), "{printed}");
 }
 
 #[test]
