@@ -56,7 +56,7 @@ struct EntrySpec {
 #[derive(Arbitrary, Clone, Debug)]
 struct SummarySpec {
     flags: u8,
-    cutoff: i16,
+    as_of: i16,
     /// Whether the adversary claims the same Merkle root as the replica under test, or a different
     /// one.
     same_root: bool,
@@ -78,7 +78,7 @@ enum Step {
     RootQuery {
         requester: u8,
         offset: i16,
-        cutoff: i16,
+        as_of: i16,
         forged: bool,
     },
     /// The adversary reports a Merkle root in a ROOT_REPORT message, in response to one of the last
@@ -373,8 +373,8 @@ impl Harness {
     }
 
     /// Encodes the summary (Merkle root, entry count and flags) that the adversary claims for its
-    /// store. If set, `cutoff` overrides the cutoff version in `summary`.
-    fn encode_summary(&mut self, summary: &SummarySpec, cutoff: Option<EntryVersion>) -> Vec<u8> {
+    /// store. If set, `as_of` overrides the as-of date in `summary`.
+    fn encode_summary(&mut self, summary: &SummarySpec, as_of: Option<EntryVersion>) -> Vec<u8> {
         let root = if summary.same_root {
             self.bot.replica.status().root.0
         } else {
@@ -384,9 +384,9 @@ impl Harness {
         let mut out = vec![flags];
         out.extend(if flags & 2 == 0 { [0; 32] } else { root });
         let numbers = [
-            cutoff.unwrap_or(version(summary.cutoff)).0,
+            as_of.unwrap_or(version(summary.as_of)).0,
             summary.entries.into(),
-            version(summary.cutoff).0,
+            version(summary.as_of).0,
         ];
         out.extend(numbers.iter().flat_map(|number| number.to_be_bytes()));
         out
@@ -419,7 +419,7 @@ impl Harness {
             Step::RootQuery {
                 requester,
                 offset,
-                cutoff,
+                as_of,
                 forged,
             } => {
                 let requester = signing_key(requester);
@@ -431,7 +431,7 @@ impl Harness {
                         .saturating_add_signed(i64::from(offset) * 100)
                         .to_be_bytes(),
                 );
-                query.extend(version(cutoff).0.to_be_bytes());
+                query.extend(version(as_of).0.to_be_bytes());
                 query.extend([7; 8]);
                 sign(requester, b"interbot root query 1\0", &mut query, forged);
                 self.query_ids.push(query_id(&query));

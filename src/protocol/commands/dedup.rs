@@ -134,7 +134,7 @@ impl DedupTable {
         let mut evictions = Vec::from_iter(self.evict_expired(caller, entry.created_at));
 
         if self.size() + entry.size() > self.max_total_bytes {
-            let cutoffs: Vec<(BotId, UnixMillis)> = self
+            let expiry_limits: Vec<(BotId, UnixMillis)> = self
                 .callers
                 .iter()
                 .filter_map(|(caller, entries)| {
@@ -142,21 +142,21 @@ impl DedupTable {
                     Some((*caller, latest))
                 })
                 .collect();
-            for (caller, cutoff) in cutoffs {
-                evictions.extend(self.evict_expired(&caller, cutoff));
+            for (caller, expiry_limit) in expiry_limits {
+                evictions.extend(self.evict_expired(&caller, expiry_limit));
             }
         }
         evictions
     }
 
     /// Evicts from the deduplication table the completed calls of `caller` that expired at or
-    /// before `cutoff`. Returns `None` if there are none.
-    fn evict_expired(&mut self, caller: &BotId, cutoff: UnixMillis) -> Option<Eviction> {
+    /// before `expiry_limit`. Returns `None` if there are none.
+    fn evict_expired(&mut self, caller: &BotId, expiry_limit: UnixMillis) -> Option<Eviction> {
         let entries = self.callers.get_mut(caller)?;
         let mut evicted = Vec::new();
         entries.calls.retain(|call, entry| {
             // K-2: a call that is running or has not expired must stay.
-            let is_evictable = entry.expires_at <= cutoff && entry.status.is_final();
+            let is_evictable = entry.expires_at <= expiry_limit && entry.status.is_final();
             if is_evictable {
                 entries.horizon = entries.horizon.max(entry.expires_at);
                 entries.size -= entry.size();
@@ -171,12 +171,12 @@ impl DedupTable {
         })
     }
 
-    /// Evicts the completed calls of all callers that expired at or before `cutoff`.
-    pub(super) fn sweep(&mut self, cutoff: UnixMillis) -> Vec<Eviction> {
+    /// Evicts the completed calls of all callers that expired at or before `expiry_limit`.
+    pub(super) fn sweep(&mut self, expiry_limit: UnixMillis) -> Vec<Eviction> {
         let callers: Vec<BotId> = self.callers.keys().copied().collect();
         callers
             .iter()
-            .filter_map(|caller| self.evict_expired(caller, cutoff))
+            .filter_map(|caller| self.evict_expired(caller, expiry_limit))
             .collect()
     }
 

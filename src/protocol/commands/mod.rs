@@ -388,8 +388,8 @@ impl Commands {
 
         if self.sweep_at <= now {
             self.sweep_at = now + SWEEP_INTERVAL;
-            let cutoff = UnixMillis(self.now.wall.0.saturating_sub(RETENTION_MS));
-            let evictions = self.dedup.sweep(cutoff);
+            let expiry_limit = UnixMillis(self.now.wall.0.saturating_sub(RETENTION_MS));
+            let evictions = self.dedup.sweep(expiry_limit);
             self.persist_evictions(evictions);
         }
 

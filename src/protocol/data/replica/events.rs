@@ -113,7 +113,7 @@ pub enum SyncState {
     /// Reachable members have confirmed the local Merkle root. The values of all entries are
     /// present, and neighbours now push new entries as they are written.
     ///
-    /// Roots are compared as of a recent cutoff, so the confirmation does not cover the very
+    /// Roots are compared as of a recent date, so the confirmation does not cover the very
     /// latest writes.
     Synchronised {
         /// Number of other members that reported the same Merkle root as this bot.

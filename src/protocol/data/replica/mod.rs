@@ -18,7 +18,7 @@
 //! # Terms
 //!
 //! - A *neighbour* is a member with which this bot has an open link.
-//! - Roots are compared at a *cutoff*: a date a few seconds ago, so that newer entries, which may
+//! - Roots are compared at an *as-of date*, a few seconds ago, so that newer entries, which may
 //!   still be in flight, do not look like differences (`watermark`).
 //! - A STATUS message announces a root to a neighbour. A BACKLOG is a STATUS whose sender has
 //!   entries that it did not push. The receiver *pulls* them, by starting a session at once.

@@ -273,9 +273,9 @@ impl DataNeighbours {
             neighbour.summary = Some(summary);
             neighbour.sync_at = None;
 
-            // The match says nothing about entries after its cutoff, so a backlog is settled only
-            // if there are none. A pull for a dropped push always stays scheduled.
-            let covers_all_entries = summary.cutoff >= summary.newest;
+            // The match says nothing about entries after its as-of date, so a backlog is settled
+            // only if there are none. A pull for a dropped push always stays scheduled.
+            let covers_all_entries = summary.as_of >= summary.newest;
             if covers_all_entries && !neighbour.has_dropped {
                 neighbour.pull_at = None;
             }
@@ -587,7 +587,7 @@ mod tests {
         let id = |seed| Identity::from_seed([seed; 32]).id();
         let (link, newest) = (LinkId(1), EntryVersion(1));
         let summary = RootSummary {
-            cutoff: newest,
+            as_of: newest,
             root: Some(Root([1; 32])),
             entries: 1,
             newest,

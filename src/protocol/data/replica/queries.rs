@@ -60,7 +60,7 @@ impl RootQueries {
     pub(super) fn sign_query(
         &mut self,
         now: Now,
-        cutoff: EntryVersion,
+        as_of: EntryVersion,
         nonce: [u8; 8],
     ) -> RootQuery {
         let last = self.own_query().map_or(0, |query| query.timestamp.0);
@@ -70,7 +70,7 @@ impl RootQueries {
             &*self.signer,
             self.local_id,
             timestamp,
-            cutoff,
+            as_of,
             nonce,
         );
         self.router.insert(now, &query, None);

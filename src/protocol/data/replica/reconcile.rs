@@ -14,7 +14,7 @@ use super::receive::EntryOrigin;
 use super::root_query::{RootQuery, RootReport, RootSummary};
 use super::round::{RoundTally, SyncRoundStep};
 use super::session::SyncSession;
-use super::watermark::max_cutoff;
+use super::watermark::max_as_of;
 use super::{DataEvent, DataMessageError, MergeReport, Replica, SyncState};
 use crate::identity::BotId;
 use crate::ids::LinkId;
@@ -36,7 +36,7 @@ impl Replica {
             self.now.instant,
             others,
             |query, member| is_sampled(query, member, members.len()),
-            |cutoff| self.store.root_at(cutoff),
+            |as_of| self.store.root_at(as_of),
         );
 
         if !unconfirmed.is_empty() {
@@ -113,37 +113,39 @@ impl Replica {
 
     // ---- Announcements ----
 
-    /// Describes the local replica at `cutoff`, for a STATUS or a root report.
-    fn root_summary(&mut self, cutoff: EntryVersion) -> RootSummary {
+    /// Describes the local replica at `as_of`, for a STATUS or a root report.
+    fn root_summary(&mut self, as_of: EntryVersion) -> RootSummary {
         // Neighbours leave it to a bot that is catching up to start the session, so claim
         // that only if a round is running or imminent. Without a neighbour, the round starts as
         // soon as one announces its root.
         let is_catching_up = self.round.confirmations().is_none()
             && (self.round.is_active(self.now.instant) || !self.neighbours.has_replica());
         RootSummary {
-            cutoff,
-            root: self.store.root_at(cutoff),
+            as_of,
+            root: self.store.root_at(as_of),
             entries: self.entry_count(),
             newest: self.store.newest(),
             is_synchronised: !is_catching_up,
-            has_newer_entries: cutoff < self.watermark.settled(self.now.wall),
+            has_newer_entries: as_of < self.watermark.settled(self.now.wall),
         }
     }
 
-    /// Returns `true` if `summary` has the local root at its cutoff, and that cutoff is recent.
+    /// Returns `true` if `summary` has the local root at its as-of date, and that as-of date is
+    /// recent.
     ///
-    /// Equal roots at an old cutoff prove nothing, because the sender may lack all later entries.
+    /// Equal roots at an old as-of date prove nothing, because the sender may lack all later
+    /// entries.
     fn matches_local_root(&mut self, summary: &RootSummary) -> bool {
-        summary.cutoff >= self.watermark.settled(self.now.wall)
+        summary.as_of >= self.watermark.settled(self.now.wall)
             && summary.root.is_some()
-            && summary.root == self.store.root_at(summary.cutoff)
+            && summary.root == self.store.root_at(summary.as_of)
     }
 
-    /// Announces the root at the latest permitted cutoff, so that it covers even the newest
-    /// entries. This suits a new link or the end of a session, when none are in flight to the
-    /// neighbour.
+    /// Announces the root at the latest permitted as-of date, so that it covers even the
+    /// newest entries. This suits a new link or the end of a session, when none are in flight to
+    /// the neighbour.
     pub(super) fn send_status(&mut self, link: LinkId) {
-        let summary = self.root_summary(max_cutoff(self.now.wall));
+        let summary = self.root_summary(max_as_of(self.now.wall));
         self.send_summary(link, summary);
     }
 
@@ -159,14 +161,14 @@ impl Replica {
             return;
         }
 
-        let summary = self.root_summary(self.watermark.cutoff(self.now.wall));
+        let summary = self.root_summary(self.watermark.as_of(self.now.wall));
         for link in self.neighbours.begin_announcement(now, summary.root) {
             self.send_summary(link, summary);
         }
 
         // A neighbour that has muted an author needs a root that covers the entries which it was
         // not pushed. This one leaves out the newest entries, so another must follow.
-        if summary.cutoff < summary.newest && self.queues.is_any_muted() {
+        if summary.as_of < summary.newest && self.queues.is_any_muted() {
             self.neighbours.announce_to_muted(now);
         }
     }
@@ -201,10 +203,10 @@ impl Replica {
             return;
         }
 
-        // The neighbour is behind if it says so, or if its cutoff precedes entries that should have
-        // reached every member by now.
+        // The neighbour is behind if it says so, or if its as-of date precedes entries that should
+        // have reached every member by now.
         let is_behind =
-            summary.cutoff < self.watermark.settled(self.now.wall) || !summary.is_synchronised;
+            summary.as_of < self.watermark.settled(self.now.wall) || !summary.is_synchronised;
         let local = self.extent();
         let needs_status = self
             .neighbours
@@ -259,7 +261,7 @@ impl Replica {
                 self.queues
                     .send_to_all(&DataMessage::RootQuery(*query), Some(link));
                 if must_report {
-                    let summary = self.root_summary(query.cutoff);
+                    let summary = self.root_summary(query.as_of);
                     let report = self.queries.sign_report(query, summary);
                     self.queues.send(link, DataMessage::RootReport(report));
                 }
@@ -314,7 +316,7 @@ impl Replica {
         let others = self.policy().members.len().saturating_sub(1);
         let step = self
             .round
-            .advance(now, others, |cutoff| self.store.root_at(cutoff));
+            .advance(now, others, |as_of| self.store.root_at(as_of));
         match step {
             SyncRoundStep::Query => self.send_root_query(),
             SyncRoundStep::CollectReports if self.session.is_none() => {
@@ -329,10 +331,10 @@ impl Replica {
 
     fn send_root_query(&mut self) {
         let wall = self.now.wall;
-        let cutoff = self.round.next_cutoff(wall, self.watermark.cutoff(wall));
+        let as_of = self.round.next_as_of(wall, self.watermark.as_of(wall));
         let mut nonce = [0; 8];
         self.random.fill(&mut nonce);
-        let query = self.queries.sign_query(self.now, cutoff, nonce);
+        let query = self.queries.sign_query(self.now, as_of, nonce);
         self.round.on_query_sent(self.now.instant, &query);
         self.queues
             .send_to_all(&DataMessage::RootQuery(query), None);
@@ -343,7 +345,7 @@ impl Replica {
     fn evaluate_round(&mut self) {
         let now = self.now.instant;
         let entries = self.entry_count();
-        let tally = self.round.tally(|cutoff| self.store.root_at(cutoff));
+        let tally = self.round.tally(|as_of| self.store.root_at(as_of));
 
         // Even if most members agree with this bot, a neighbour may have entries that they all
         // lack.

@@ -18,13 +18,13 @@ const HAS_ROOT: u8 = 2;
 const HAS_NEWER_ENTRIES: u8 = 4;
 
 /// What a replica announces about itself to other members: its Merkle root over the writes up to a
-/// cutoff timestamp, its entry count and its synchronisation state.
+/// as-of date, its entry count and its synchronisation state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RootSummary {
     /// The timestamp of the newest writes that the reported Merkle [`root`](Self::root) covers.
     /// Newer writes are excluded, because they may still be propagating.
-    pub cutoff: EntryVersion,
-    /// The sender's Merkle root over the writes up to the cutoff timestamp, or `None` if the sender
+    pub as_of: EntryVersion,
+    /// The sender's Merkle root over the writes up to the as-of date, or `None` if the sender
     /// can no longer reconstruct so old a state.
     pub root: Option<Root>,
     /// Current number of entries in the sender's replica, including those too recent to be covered
@@ -35,7 +35,7 @@ pub struct RootSummary {
     pub newest: EntryVersion,
     /// `true` unless the sender knows that it is missing entries and is catching up.
     pub is_synchronised: bool,
-    /// `true` if the reporting member has held entries newer than the query's cutoff timestamp for
+    /// `true` if the reporting member has held entries newer than the query's as-of date for
     /// over six seconds, which shows that the querying member is missing writes.
     pub has_newer_entries: bool,
 }
@@ -45,7 +45,7 @@ struct EncodedSummary {
     flags: u8,
     /// Zeros unless [`HAS_ROOT`] is set.
     root: [u8; 32],
-    cutoff: EntryVersion,
+    as_of: EntryVersion,
     entries: u64,
     newest: EntryVersion,
 }
@@ -53,7 +53,7 @@ struct EncodedSummary {
 struct_codec!(EncodedSummary {
     flags,
     root,
-    cutoff,
+    as_of,
     entries,
     newest
 });
@@ -66,7 +66,7 @@ impl Codec for RootSummary {
                 | flag(self.root.is_some(), HAS_ROOT)
                 | flag(self.has_newer_entries, HAS_NEWER_ENTRIES),
             root: self.root.map_or([0; 32], |root| root.0),
-            cutoff: self.cutoff,
+            as_of: self.as_of,
             entries: self.entries,
             newest: self.newest,
         };
@@ -77,7 +77,7 @@ impl Codec for RootSummary {
         let EncodedSummary {
             flags,
             root,
-            cutoff,
+            as_of,
             entries,
             newest,
         } = EncodedSummary::decode(reader)?;
@@ -90,7 +90,7 @@ impl Codec for RootSummary {
         }
 
         Ok(Self {
-            cutoff,
+            as_of,
             root: has_root.then_some(Root(root)),
             entries,
             newest,
@@ -124,7 +124,7 @@ pub struct RootQuery {
     pub timestamp: UnixMillis,
     /// The entry version as of which members must compute their Merkle roots, ignoring newer
     /// writes.
-    pub cutoff: EntryVersion,
+    pub as_of: EntryVersion,
     /// Random bytes that make the query id unique.
     pub nonce: [u8; 8],
     signature: [u8; 64],
@@ -133,7 +133,7 @@ pub struct RootQuery {
 struct_codec!(RootQuery {
     requester,
     timestamp,
-    cutoff,
+    as_of,
     nonce,
     signature
 });
@@ -145,13 +145,13 @@ impl RootQuery {
         signer: &dyn Signer,
         requester: BotId,
         timestamp: UnixMillis,
-        cutoff: EntryVersion,
+        as_of: EntryVersion,
         nonce: [u8; 8],
     ) -> Self {
         let mut query = Self {
             requester,
             timestamp,
-            cutoff,
+            as_of,
             nonce,
             signature: [0; 64],
         };
@@ -189,7 +189,7 @@ pub struct RootReport {
     pub query: RootQueryId,
     /// The member whose Merkle root is reported, and that signed the report.
     pub member: BotId,
-    /// The responding member's Merkle root at the cutoff timestamp that the query specified, with
+    /// The responding member's Merkle root at the as-of date that the query specified, with
     /// its entry count and synchronisation state.
     pub summary: RootSummary,
     signature: [u8; 64],

@@ -123,7 +123,7 @@ pub(super) struct SyncRound {
     queries_sent: u32,
     /// When the last two queries were sent, oldest first, for rate limiting.
     query_times: [Option<Instant>; 2],
-    /// The id and the cutoff of the latest query.
+    /// The id and the as-of date of the latest query.
     query: Option<(RootQueryId, EntryVersion)>,
     reports: BTreeMap<BotId, RootSummary>,
     /// `true` if more members have reported their Merkle roots since this bot last checked whether
@@ -142,7 +142,8 @@ pub(super) struct SyncRound {
     mismatches: u32,
 }
 
-/// Returns `true` if a member's `summary` shows the same data as the root `local` at its cutoff.
+/// Returns `true` if a member's `summary` shows the same data as the root `local` at its as-of
+/// date.
 fn confirms(summary: &RootSummary, local: Option<Root>) -> bool {
     !summary.has_newer_entries && local.is_some() && summary.root == local
 }
@@ -206,9 +207,9 @@ impl SyncRound {
         self.outcomes.contains_key(peer)
     }
 
-    /// Returns the cutoff of the latest query.
-    fn cutoff(&self) -> Option<EntryVersion> {
-        self.query.map(|(_, cutoff)| cutoff)
+    /// Returns the as-of date of the latest query.
+    fn as_of(&self) -> Option<EntryVersion> {
+        self.query.map(|(_, as_of)| as_of)
     }
 
     // ---- Scheduling ----
@@ -250,7 +251,7 @@ impl SyncRound {
 
     /// Advances the round as far as the time and the reports allow, and returns what to do next.
     ///
-    /// `others` is the number of other members. `root_at` computes the local root at a cutoff.
+    /// `others` is the number of other members. `root_at` computes the local root at an as-of date.
     pub(super) fn advance(
         &mut self,
         now: Instant,
@@ -289,11 +290,11 @@ impl SyncRound {
         }
     }
 
-    /// Returns the cutoff for the next query, given that of the watermark.
-    pub(super) fn next_cutoff(&self, wall: UnixMillis, watermark: EntryVersion) -> EntryVersion {
+    /// Returns the as-of date for the next query, given that of the watermark.
+    pub(super) fn next_as_of(&self, wall: UnixMillis, watermark: EntryVersion) -> EntryVersion {
         // The watermark follows the store's newest entry. At the first query the store may be
-        // stale, and so old a cutoff would leave out the very entries that this bot lacks. The wall
-        // clock therefore bounds it from below.
+        // stale, and so old an as-of date would leave out the very entries that this bot lacks. The
+        // wall clock therefore bounds it from below.
         let propagated = UnixMillis(wall.0.saturating_sub(PROPAGATION_DELAY.as_secs() * 1_000));
         match self.queries_sent {
             0 => watermark.max(EntryVersion::at(propagated)),
@@ -303,7 +304,7 @@ impl SyncRound {
 
     pub(super) fn on_query_sent(&mut self, now: Instant, query: &RootQuery) {
         self.query_times = [self.query_times[1], Some(now)];
-        self.query = Some((query.id(), query.cutoff));
+        self.query = Some((query.id(), query.as_of));
         self.queries_sent += 1;
         self.data_changed = false;
         self.reports.clear();
@@ -320,8 +321,8 @@ impl SyncRound {
         report: &RootReport,
         mut neighbours: impl Iterator<Item = BotId>,
     ) {
-        if self.query != Some((report.query, report.summary.cutoff)) {
-            trace!(member = %report.member, "dropping root report for another query or cutoff");
+        if self.query != Some((report.query, report.summary.as_of)) {
+            trace!(member = %report.member, "dropping root report for another query or as-of date");
             return;
         }
 
@@ -395,14 +396,14 @@ impl SyncRound {
         is_asked: impl Fn(&RootQueryId, &BotId) -> bool,
         root_at: impl FnOnce(EntryVersion) -> Option<Root>,
     ) -> Vec<BotId> {
-        let Some((query, cutoff)) = self.query else {
+        let Some((query, as_of)) = self.query else {
             return others.collect();
         };
         if !self.has_queried_within(now, REPORT_LIFETIME) {
             return others.collect();
         }
 
-        let local = root_at(cutoff);
+        let local = root_at(as_of);
         let has_confirmed = |member: &BotId| {
             self.outcomes.get(member) == Some(&SyncOutcome::Converged)
                 || self
@@ -430,10 +431,10 @@ impl SyncRound {
     ///
     pub(super) fn tally(&self, root_at: impl FnOnce(EntryVersion) -> Option<Root>) -> RoundTally {
         let mut tally = RoundTally::default();
-        let Some(cutoff) = self.cutoff() else {
+        let Some(as_of) = self.as_of() else {
             return tally;
         };
-        let local = root_at(cutoff);
+        let local = root_at(as_of);
 
         for (member, summary) in &self.reports {
             if confirms(summary, local) {

@@ -9,9 +9,9 @@ use crate::time::{Instant, UnixMillis};
 /// Interval at which the timestamp of the store's newest entry is sampled. It is half the time
 /// allowed for a write to reach all members, which takes ten hops of 100 ms among 1,000 bots.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(2);
-/// How far in the future a cutoff may lie. Entries further ahead are already accepted by
-/// some bots and still refused by others.
-const MAX_CUTOFF_AHEAD_MS: u64 = MAX_AHEAD_MS / 2;
+/// How far in the future an as-of date may lie. Entries further ahead are already accepted
+/// by some bots and still refused by others.
+const MAX_AS_OF_AHEAD_MS: u64 = MAX_AHEAD_MS / 2;
 
 /// Recent samples of the latest date in the store, used to tell which entries have had
 /// time to propagate.
@@ -52,10 +52,10 @@ impl Watermark {
         self.samples = [newest; 4];
     }
 
-    /// Returns the cutoff for queries and periodic announcements: the date that was the
+    /// Returns the as-of date for queries and periodic announcements: the one that was the
     /// latest two to four seconds ago. Synchronised members should have all entries up to it.
-    pub(super) fn cutoff(&self, wall: UnixMillis) -> EntryVersion {
-        self.samples[1].min(max_cutoff(wall))
+    pub(super) fn as_of(&self, wall: UnixMillis) -> EntryVersion {
+        self.samples[1].min(max_as_of(wall))
     }
 
     /// Returns the date that was the latest six to eight seconds ago. Even members that lag
@@ -65,7 +65,7 @@ impl Watermark {
     }
 }
 
-/// Returns the latest permitted cutoff, which allows for a few minutes of clock skew.
-pub(super) const fn max_cutoff(wall: UnixMillis) -> EntryVersion {
-    EntryVersion::at(UnixMillis(wall.0.saturating_add(MAX_CUTOFF_AHEAD_MS)))
+/// Returns the latest permitted as-of date, which allows for a few minutes of clock skew.
+pub(super) const fn max_as_of(wall: UnixMillis) -> EntryVersion {
+    EntryVersion::at(UnixMillis(wall.0.saturating_add(MAX_AS_OF_AHEAD_MS)))
 }

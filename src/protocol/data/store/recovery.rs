@@ -96,8 +96,8 @@ impl EntryStore {
         self.recompute_newest();
         self.review_all();
 
-        // A root at a cutoff undoes the logged changes with a later date. Those with a
-        // future date are later than every such cutoff, so they would revert these keys in all
+        // A root at an as-of date undoes the logged changes with a later date. Those with a
+        // future date are later than every such as-of date, so they would revert these keys in all
         // roots.
         self.log.retain(|date| !is_future(now, date));
         self.report_changes(ChangeCause::Repair);

@@ -53,7 +53,7 @@ fn attacks(bot: usize) -> Vec<(&'static str, Interceptor<DataMessage>)> {
     let mut first_summary = None;
     let repeat_first = forge_summaries(bot, move |_, summary| {
         *summary = RootSummary {
-            cutoff: summary.cutoff,
+            as_of: summary.as_of,
             ..*first_summary.get_or_insert(*summary)
         };
     });

@@ -92,7 +92,7 @@ fn root_query(seed: u8, timestamp: u64, nonce: u8) -> RootQuery {
 
 fn summaries() -> [(&'static str, RootSummary); 3] {
     let summary = RootSummary {
-        cutoff: EntryVersion(VERSION),
+        as_of: EntryVersion(VERSION),
         root: Some(Root(sha256(&[b"a root"]))),
         entries: 1_000,
         newest: EntryVersion(VERSION + 5),
@@ -105,7 +105,7 @@ fn summaries() -> [(&'static str, RootSummary); 3] {
         ..summary
     };
     let empty = RootSummary {
-        cutoff: EntryVersion(u64::MAX),
+        as_of: EntryVersion(u64::MAX),
         root: Some(bot(1).store.root()),
         entries: 0,
         newest: EntryVersion(0),
@@ -333,7 +333,7 @@ fn data_message_with_flipped_bit_has_no_effect() {
 
 fn summary_json(summary: &RootSummary) -> Json {
     json!({
-        "cutoff": summary.cutoff.0,
+        "cutoff": summary.as_of.0,
         "root": summary.root.map(|root| hex(&root.0)),
         "entries": summary.entries,
         "newest": summary.newest.0,
@@ -372,7 +372,7 @@ fn root_query_vectors() -> Vec<Json> {
         json!({
             "seed": seed,
             "timestamp": query.timestamp.0,
-            "cutoff": query.cutoff.0,
+            "cutoff": query.as_of.0,
             "nonce": hex(&query.nonce),
             "query": hex(&query.encoded()),
             "id": hex(&query.id().0),

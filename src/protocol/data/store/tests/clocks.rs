@@ -370,7 +370,7 @@ fn entry_from_a_backup_gives_way_to_its_replacement_although_a_fast_clock_dated_
 }
 
 #[test]
-fn root_at_a_cutoff_includes_the_entries_that_were_redated_after_a_fast_clock() {
+fn root_as_of_a_date_includes_the_entries_that_were_redated_after_a_fast_clock() {
     let mut store = store(1);
     put(&mut store, after(DAY), NOTES, "key", "value");
     store.redate(T0);
