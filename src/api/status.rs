@@ -225,7 +225,7 @@ api_types! {
         pub warning: Option<String>,
     }
 
-    /// The deletions that a bot has to keep until a member has dropped the values that they hide.
+    /// The deletions that a bot has to keep until a member has collected the values that they hide.
     #[non_exhaustive]
     pub struct HeldDeletions {
         /// The author of the hidden values.

@@ -272,7 +272,7 @@ fn status_and_error_name_the_member_whose_values_hold_the_quota() {
 
 /// The price of waiting for nobody, as `manual::limits` states it.
 #[test]
-fn late_write_takes_effect_only_if_the_later_deletion_has_been_dropped() {
+fn late_write_takes_effect_only_if_the_later_deletion_has_been_collected() {
     for (days, facts) in [(29, 0), (31, 1)] {
         Sim::run(1, async |sim| {
             let (ann, [bob, cleo]) = community(&sim, Rules::default(), ["bob", "cleo"]).await;

@@ -312,7 +312,7 @@ impl Schedule {
 
     /// Checks that no deletion uses the quota for good.
     async fn check_draining(&self) {
-        // Values expire, then the values that they hide are dropped, and so on down each chain.
+        // Values expire, then the values that they hide are collected, and so on down each chain.
         for _ in 0..4 {
             pass_days(&self.sim, 91).await;
         }

@@ -81,7 +81,7 @@ impl RetiredEntry {
     }
 }
 
-/// Returns the position of the version to drop, if these `versions` of one author's entry exceed
+/// Returns the position of the version to prune, if these `versions` of one author's entry exceed
 /// the limits: the one that was in the tree for the shortest time. The newest is spared, so that
 /// the last write to a key can be undone.
 pub(super) fn excess_version<'a>(
@@ -116,7 +116,7 @@ pub(super) struct ShelfId {
 struct_codec!(ShelfId { author, level });
 
 impl ShelfId {
-    /// Returns `true` if the shelf's entries are dropped after the retention period.
+    /// Returns `true` if the shelf's entries are pruned after the retention period.
     pub(super) const fn expires(self) -> bool {
         self.level != EXCLUDED
     }
@@ -257,7 +257,7 @@ impl History {
         Some((*id, row))
     }
 
-    /// Returns the entry to drop if a tail has too many versions of `tree_key`.
+    /// Returns the entry to prune if a tail has too many versions of `tree_key`.
     fn excess_in_tail(&self, id: ShelfId, tree_key: &TreeKey) -> Option<Row> {
         let tail = &self.shelves.get(&id)?.tail;
         let versions = tail.iter().enumerate();

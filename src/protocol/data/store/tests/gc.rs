@@ -136,7 +136,7 @@ fn bot_restores_the_reserve_for_a_backup_once_it_is_synchronised() {
 }
 
 #[test]
-fn full_tree_drops_the_entries_that_have_been_spare_for_longest() {
+fn full_tree_collects_the_entries_that_have_been_spare_for_longest() {
     let mut store = full_store();
     let vandalism = (0..12).map(|key| signed_at(4, after(1), TOPICS, &format!("{key}"), &None));
     merge_at(&mut store, T0, &Vec::from_iter(vandalism));
@@ -225,7 +225,7 @@ fn large_collection_proceeds_in_steps_that_change_no_value() {
 }
 
 #[test]
-fn deleted_value_is_dropped_after_two_retention_periods_whatever_that_costs() {
+fn deleted_value_is_collected_after_two_retention_periods_whatever_that_costs() {
     let mut store = synchronised_store(1);
     for key in 0..10 {
         put(&mut store, T0, TOPICS, &format!("{key}"), "x");

@@ -437,7 +437,7 @@ fn collection_does_not_overtake_the_return_of_own_entries() {
     put(&mut store, T0, NOTES, "garbage", "x");
     let tombstone = store.delete(T0, NOTES, "garbage").expect("key exists");
     write_keys(&mut store, 400, 9, &some_inline("x"));
-    // The renewal survives the cutoff, and a floor that drops it lies above the voided values.
+    // The renewal survives the cutoff, and a floor that voids it lies above the voided values.
     let versions = [EntryVersion::at(after(10)), tombstone.since()];
     let renewal = renewed(4, versions, None, (NOTES, "garbage"), &None);
     merge_at(&mut store, after(10), &[renewal]);

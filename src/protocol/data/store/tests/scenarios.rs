@@ -373,7 +373,7 @@ fn versions() -> Scenario {
         .write(2 * ahead, next(EntryVersion::at(at(2 * ahead))))
 }
 
-/// Returns the test scenario which shows that neither tombstones nor values are dropped merely
+/// Returns the test scenario which shows that neither tombstones nor values are collected merely
 /// because they are old.
 fn deleted() -> Scenario {
     let (key, late) = (
