@@ -1,20 +1,21 @@
 //! What a bot remembers about its own entries, in order to apply the quota and to collect garbage
 //! (E-4.1, E-10).
 //!
-//! A *value* is an entry that is neither a tombstone nor expired, and a *deletion* is any other.
-//! Each own entry is classified in two ways:
+//! A *live entry* is an entry that is neither a tombstone nor expired, and a *deletion* is any
+//! other. Each own entry is classified in two ways:
 //!
 //! | | *counts* against the quota, or else is *spare* | is *useless* |
 //! | --- | --- | --- |
-//! | a value | if it is effective | while a deletion hides it, or a base covers it |
-//! | a deletion | if it has hidden a value ever since it was written | while it hides no value |
+//! | a live entry | if it is effective | while a deletion hides it, or a base covers it |
+//! | a deletion | if it has hidden a live entry ever since it was written | while it hides no live entry |
 //!
-//! An overwritten value is spare but not useless, because it comes back if the member that
+//! An overwritten live entry is spare but not useless, because it comes back if the member that
 //! overwrote it is removed. A deletion does not start to count again if an older write arrives late
 //! and is hidden by it. Otherwise other members could use up this bot's quota with backdated
 //! writes.
 //!
-//! Only entries that are spare or hide a value have a [`Note`], so most values cost nothing here.
+//! Only entries that are spare or hide a live entry have a [`Note`], so most live entries cost
+//! nothing here.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -42,7 +43,8 @@ pub(super) struct Note {
     since: EntryVersion,
     size: u64,
     is_deletion: bool,
-    /// The author of a value that the entry hides, if it has hidden one ever since it was written.
+    /// The author of a live entry that the entry hides, if it has hidden one ever since it was
+    /// written.
     pinned_by: Option<BotId>,
     /// If the entry is spare, its position in the order in which entries became spare, from 1.
     pub(super) spare_rank: Option<u64>,
@@ -67,7 +69,7 @@ impl Note {
         }
     }
 
-    /// Returns the member because of whose value this deletion counts against the quota.
+    /// Returns the member because of whose live entry this deletion counts against the quota.
     fn holder(&self) -> Option<BotId> {
         self.pinned_by.filter(|_| self.is_deletion)
     }
@@ -87,8 +89,8 @@ pub(super) struct Notes {
     spare: QuotaUsage,
     /// The deletions that count against the quota, by [holder](Note::holder).
     held: BTreeMap<BotId, QuotaUsage>,
-    /// The deletions that hide nothing at present, but still count. The value that each of them hid
-    /// may only have been evicted, and may return as a renewal (E-10.4).
+    /// The deletions that hide nothing at present, but still count. The live entry that each of
+    /// them hid may only have been evicted, and may return as a renewal (E-10.4).
     in_doubt: BTreeSet<TreeKey>,
     last_rank: u64,
     /// The time for which the bot has run, in all its runs, on the monotonic clock.
@@ -162,7 +164,7 @@ impl Notes {
         old
     }
 
-    /// Returns the total that includes the entry of `note`, or `None` for a value that counts.
+    /// Returns the total that includes the entry of `note`, or `None` for a live entry that counts.
     fn sum_for(&mut self, note: &Note) -> Option<&mut QuotaUsage> {
         match note.spare_rank {
             Some(_) => Some(&mut self.spare),
@@ -177,8 +179,8 @@ impl EntryStore {
         self.index.total_usage(&self.local_id) - self.notes.spare
     }
 
-    /// Iterates over the members whose values this bot's deletions hide, each with the part of
-    /// [`counted_usage`](Self::counted_usage) that those deletions take.
+    /// Iterates over the members whose live entries this bot's deletions hide, each with the part
+    /// of [`counted_usage`](Self::counted_usage) that those deletions take.
     pub(crate) fn held_usage(&self) -> impl Iterator<Item = (BotId, QuotaUsage)> {
         let held = self.notes.held.iter();
         held.map(|(member, usage)| (*member, *usage))
@@ -294,9 +296,9 @@ impl EntryStore {
     fn classify(&self, signed: &SignedEntry, old: Option<Note>, is_new: bool) -> Option<Note> {
         let is_deletion = signed.is_deleted_at(self.index.clock());
 
-        // An entry is *pinned* if it has hidden a value ever since it was written, so one that has
-        // lost its pin never regains it. A pin only decides whether a deletion counts, so it is not
-        // tracked for a value that never expires.
+        // An entry is *pinned* if it has hidden a live entry ever since it was written, so one that
+        // has lost its pin never regains it. A pin only decides whether a deletion counts, so it is
+        // not tracked for a live entry that never expires.
         let old_pin = old.and_then(|old| old.pinned_by);
         let was_pinned = is_new || old_pin.is_some();
         let may_be_pinned = was_pinned && (is_deletion || signed.expiry().is_some());
@@ -306,9 +308,9 @@ impl EntryStore {
             None
         };
 
-        // A sync session that overfills an author's share can evict the hidden value before it
-        // delivers that value's renewal. Only the marker that follows shows whether the value is
-        // gone, so the pin stays while that author's share is nearly full (E-10.4).
+        // A sync session that overfills an author's share can evict the hidden live entry before it
+        // delivers that live entry's renewal. Only the marker that follows shows whether the live
+        // entry is gone, so the pin stays while that author's share is nearly full (E-10.4).
         let is_overfull = |author: &BotId| {
             let usage = self.index.total_usage(author);
             usage.exceeds(self.policy.capacity().scaled(7, 4))
@@ -324,7 +326,7 @@ impl EntryStore {
         let (is_spare, is_useless) = if is_deletion {
             (pinned_by.is_none(), hidden_author.is_none())
         } else if !self.index.is_hidden(signed) {
-            // An effective value.
+            // An effective live entry.
             (false, false)
         } else if signed.namespace().kind() == MergeKind::Counter {
             // A shard can also be hidden because its author has too many (E-13.2). It must be kept
@@ -332,7 +334,7 @@ impl EntryStore {
             let is_void = self.index.is_covered(signed) || self.index.is_deleted_shard(signed);
             (is_void, is_void)
         } else {
-            // A value that another member has overwritten or deleted.
+            // A live entry that another member has overwritten or deleted.
             let is_deleted = self.rivals(signed).any(|rival| {
                 rival.lww_order() > signed.lww_order() && rival.is_deleted_at(self.index.clock())
             });
@@ -355,7 +357,7 @@ impl EntryStore {
         })
     }
 
-    /// Returns the author of some value that `signed` hides, or `None` if it hides none.
+    /// Returns the author of some live entry that `signed` hides, or `None` if it hides none.
     pub(super) fn author_hidden_by(&self, signed: &SignedEntry) -> Option<BotId> {
         match signed.namespace().kind() {
             MergeKind::PerAuthor => None,
