@@ -102,7 +102,7 @@ pub(super) fn excess_version<'a>(
 }
 
 /// Returns a short hash of a key. A collision only makes a read load another page.
-pub(super) fn fingerprint(namespace: Namespace, key: &str) -> u16 {
+pub(super) fn short_key_hash(namespace: Namespace, key: &str) -> u16 {
     let [high, low, ..] = *blake3::hash(&key_path(namespace, key, None)).as_bytes();
     u16::from_be_bytes([high, low])
 }
@@ -129,7 +129,7 @@ pub(super) struct PageSummary {
     pub(super) retired_at: UnixMillis,
     entries: u64,
     bytes: u64,
-    /// The [`fingerprint`]s of the entries' keys, sorted.
+    /// The [`short_key_hash`]s of the entries' keys, sorted.
     pub(super) keys: Vec<u16>,
     /// The entries' blobs, except those that storage has lost.
     pub(super) blobs: Vec<ValueHash>,
@@ -148,7 +148,7 @@ impl PageSummary {
         let entries = page.iter().map(|retired| &retired.signed);
         let mut keys: Vec<u16> = entries
             .clone()
-            .map(|signed| fingerprint(signed.namespace(), signed.key()))
+            .map(|signed| short_key_hash(signed.namespace(), signed.key()))
             .collect();
         keys.sort_unstable();
         keys.dedup();

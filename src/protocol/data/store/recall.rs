@@ -10,7 +10,7 @@ use core::cmp::Reverse;
 
 use bytes::Bytes;
 
-use super::history::{self, RetiredEntry, ShelfId, excess_version, fingerprint};
+use super::history::{self, RetiredEntry, ShelfId, excess_version, short_key_hash};
 use super::index::{key_path, prefix_path};
 use super::past::{PastQuery, PastRead};
 use super::persist::{CHECKED_POLICY_KEY, PAGE_PREFIX, Row, blob_hash, row_key};
@@ -230,7 +230,7 @@ impl EntryStore {
                 let current = self.index.under(&path).map(|stored| stored.signed.clone());
                 read.current = current.collect();
                 only_author = read.author;
-                only_key = Some(fingerprint(read.namespace, &read.key));
+                only_key = Some(short_key_hash(read.namespace, &read.key));
             }
             RecallTask::ReadPast { read, .. } => {
                 let path = prefix_path(read.query.namespace, &read.query.prefix);
