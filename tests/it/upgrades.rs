@@ -103,7 +103,7 @@ async fn writes(bot: &Bot) -> u64 {
 }
 
 #[test]
-fn old_validator_is_warned_then_outdated_and_votes_again_after_its_upgrade() {
+fn old_voter_is_warned_then_outdated_and_votes_again_after_its_upgrade() {
     for seed in 0..4 {
         Sim::run(seed, async |sim| {
             let [ann, bob, old] = sim.community(["ann", "bob", "old"]).await;

@@ -83,7 +83,7 @@ fn outsiders_that_claim_a_longer_ledger_do_not_delay_block_sync() {
 }
 
 #[test]
-fn validator_that_has_left_supplies_the_block_of_its_departure() {
+fn voter_that_has_left_supplies_the_block_of_its_departure() {
     let mut community = Community::new(2, 1);
     let departure = Departure::Exit;
     community.filter = Some(Box::new(|from, _, item| {

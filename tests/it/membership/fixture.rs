@@ -310,8 +310,8 @@ impl Chain {
         valid_round: Option<u32>,
         block: &Block,
     ) -> BlockProposal {
-        let (tip, validators) = (self.ledger.tip(), self.ledger.state().voters());
-        let leader = validators[(tip.height as usize + 1 + round as usize) % validators.len()];
+        let (tip, voters) = (self.ledger.tip(), self.ledger.state().voters());
+        let leader = voters[(tip.height as usize + 1 + round as usize) % voters.len()];
         let mut proposal = BlockProposal {
             round,
             valid_round,

@@ -88,7 +88,7 @@ fn leader_crashing_at_any_write_never_signs_twice() {
 }
 
 #[test]
-fn all_validators_crashing_at_any_write_never_sign_twice() {
+fn all_voters_crashing_at_any_write_never_sign_twice() {
     crash_at_every_write(&[0, 1, 2, 3]);
 }
 
@@ -231,7 +231,7 @@ fn corrupted_log_entry_is_supplied_by_peers() {
 }
 
 #[test]
-fn restart_with_all_validators_linked_signs_at_once() {
+fn restart_with_all_voters_linked_signs_at_once() {
     let mut community = Community::new(4, 1);
     let parent = community.ledger(0).tip();
     community.restart(1);
@@ -241,7 +241,7 @@ fn restart_with_all_validators_linked_signs_at_once() {
 }
 
 #[test]
-fn restart_with_a_validator_missing_signs_after_five_seconds() {
+fn restart_with_a_voter_missing_signs_after_five_seconds() {
     let mut community = Community::new(4, 1);
     community.crash(3);
     community.restart(1);
@@ -296,7 +296,7 @@ fn laggard_without_a_transaction_reaches_a_proposal_in_a_later_round() {
 }
 
 #[test]
-fn restart_counts_validators_with_recent_heads_as_reachable() {
+fn restart_counts_voters_with_recent_heads_as_reachable() {
     let mut community = Community::stopped(4, Rules::default(), 1);
     community.start_all();
     community.link(0, 1);

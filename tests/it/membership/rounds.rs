@@ -92,7 +92,7 @@ fn dead_leader_is_replaced_after_the_propose_timeout() {
 }
 
 #[test]
-fn validators_in_a_line_commit_through_relays() {
+fn voters_in_a_line_commit_through_relays() {
     let mut community = Community::new(7, 1);
     for bot in 2..7 {
         for peer in 0..bot - 1 {
@@ -104,7 +104,7 @@ fn validators_in_a_line_commit_through_relays() {
 }
 
 #[test]
-fn validators_without_direct_links_commit_through_a_learner() {
+fn voters_without_direct_links_commit_through_a_learner() {
     let mut community = Community::new(2, 1);
     let learner = community.add_bot();
     let proposal = community.propose(

@@ -175,7 +175,7 @@ fn run_all(voters: usize, twins: usize, seeds: Range<u64>) -> Coverage {
 }
 
 #[test]
-fn one_twin_among_four_validators_neither_forks_nor_stalls() {
+fn one_twin_among_four_voters_neither_forks_nor_stalls() {
     let coverage = run_all(4, 1, 0..25);
     assert!(
         coverage.equivocations >= 5 && coverage.reproposals >= 5,
@@ -184,7 +184,7 @@ fn one_twin_among_four_validators_neither_forks_nor_stalls() {
 }
 
 #[test]
-fn two_twins_among_seven_validators_neither_fork_nor_stall() {
+fn two_twins_among_seven_voters_neither_fork_nor_stall() {
     let coverage = run_all(7, 2, 0..4);
     assert!(coverage.equivocations >= 1, "{coverage:?}");
 }
@@ -206,7 +206,7 @@ fn many_twins_scenarios_neither_fork_nor_stall() {
 
 #[test]
 #[should_panic(expected = "forks at height 1")]
-fn two_twins_among_four_validators_can_fork() {
+fn two_twins_among_four_voters_can_fork() {
     let mut community = community_with_twins(4, 2, 1);
     community.partition(&[0, 1, 2], &[3, 4, 5]);
     community.run_for(MINUTE);

@@ -155,7 +155,7 @@ fn certificate_needs_precommits_of_exactly_a_quorum() {
 
 /// M-22
 #[test]
-fn certificate_by_the_validators_of_another_height_is_invalid() {
+fn certificate_by_the_voters_of_another_height_is_invalid() {
     let before = Chain::new(4);
     let mut after = before.clone();
     after.resign(0);

@@ -320,7 +320,7 @@ fn admitted_voter_raises_the_quorum_only_after_activation() {
 
 /// M-7 and M-19
 #[test]
-fn decision_against_the_last_validator_only_voids_other_proposals() {
+fn decision_against_the_last_voter_only_voids_other_proposals() {
     for change in [remove(0), admit(0)] {
         let mut chain = Chain::new(1);
         let other = chain.propose(0, promote(0));

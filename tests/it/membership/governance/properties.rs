@@ -238,8 +238,8 @@ proptest! {
     fn any_history_keeps_quorums_intersecting(history in history(any_rules())) {
         history.run(|Transition { after, .. }| {
             let state = after.state();
-            let validators = state.members().filter(|(_, member)| member.status == MemberStatus::Voter);
-            assert!(validators.map(|(key, _)| key).eq(state.voters().iter().copied()));
+            let voters = state.members().filter(|(_, member)| member.status == MemberStatus::Voter);
+            assert!(voters.map(|(key, _)| key).eq(state.voters().iter().copied()));
             let max_faulty = match state.rules().fault_model {
                 FaultModel::Byzantine => (state.voters().len() - 1) / 3,
                 FaultModel::Crash => 0,

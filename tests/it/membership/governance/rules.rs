@@ -166,7 +166,7 @@ fn thresholds_match_worked_examples() {
 
 /// M-5 and section 15, for every size that M-7 allows.
 #[test]
-fn quorums_of_any_size_share_an_honest_validator() {
+fn quorums_of_any_size_share_an_honest_voter() {
     for rules in [Rules::default(), Rules::fixed_threshold(51, 40)] {
         for voters in 1..=100 {
             let all = rules.thresholds(voters);
@@ -195,7 +195,7 @@ fn default_quorum_is_reached_without_the_malicious_voters() {
 
 /// M-6
 #[test]
-fn genesis_state_has_every_founder_as_validator() {
+fn genesis_state_has_every_founder_as_voter() {
     let chain = Chain::new(3);
     let state = chain.state();
     assert_eq!(state.voters(), [key(0), key(1), key(2)]);

@@ -359,7 +359,7 @@ fn exit_makes_a_former_member_without_a_cutoff() {
 
 /// M-7 and M-13
 #[test]
-fn leave_by_the_last_validator_is_invalid() {
+fn leave_by_the_last_voter_is_invalid() {
     let chain = Chain::new(1);
     for departure in [Departure::Resign, Departure::Exit] {
         assert_eq!(chain.error(chain.departure(0, departure)), Some(LastVoter));
@@ -425,7 +425,7 @@ fn attested_transaction_with_one_foreign_signature_is_invalid() {
 
 /// M-15
 #[test]
-fn attested_transaction_refers_to_validators_after_the_preceding_one() {
+fn attested_transaction_refers_to_voters_after_the_preceding_one() {
     let mut chain = Chain::new(5);
     let id = chain.propose(0, admit(9));
     let resignation = chain.departure(0, Departure::Resign);

@@ -53,7 +53,7 @@ fn add_tarpit(community: &mut Community) -> String {
 }
 
 #[test]
-fn validators_commit_while_posts_overflow_their_slow_links() {
+fn voters_commit_while_posts_overflow_their_slow_links() {
     // The first message in each direction waits for about 200 KiB of the flood.
     commit_during_flood(10_000, 2 * MINUTE);
     commit_during_flood(30_000, 30 * SECOND);
@@ -90,7 +90,7 @@ fn commit_during_flood(bytes_per_second: u32, limit: Duration) {
 }
 
 #[test]
-fn restarted_validators_dial_the_signed_addresses() {
+fn restarted_voters_dial_the_signed_addresses() {
     let mut community = community();
     community.net.crash(bot(ATTACKER));
     for index in HONEST {
@@ -173,7 +173,7 @@ fn follower_whose_heads_refer_to_the_ledger_is_not_proposed_for_removal() {
 }
 
 #[test]
-fn validator_whose_head_arrives_with_an_overstated_age_is_reachable() {
+fn voter_whose_head_arrives_with_an_overstated_age_is_reachable() {
     let mut community = community();
     let reachable = |community: &Community| community.health(0).reachable.len();
     community.net.partition(&[&[bot(1)]]);

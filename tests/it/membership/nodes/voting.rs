@@ -10,9 +10,9 @@ use super::*;
 
 /// Returns the founder that leads round 0 at `height` (M-24).
 fn leader(founders: usize, height: u64) -> usize {
-    let mut validators: Vec<usize> = (0..founders).collect();
-    validators.sort_by_key(|index| id(*index));
-    validators[height as usize % founders]
+    let mut voters: Vec<usize> = (0..founders).collect();
+    voters.sort_by_key(|index| id(*index));
+    voters[height as usize % founders]
 }
 
 #[test]
@@ -308,7 +308,7 @@ fn health_follows_loss_and_return_of_quorum() {
 }
 
 #[test]
-fn health_reports_linked_validator_that_cannot_sign() {
+fn health_reports_linked_voter_that_cannot_sign() {
     let mut community = Community::new(4);
     community.net.crash(bot(3));
     community.net.fill_disk(bot(2), HOUR);

@@ -13,7 +13,7 @@ use interbot::internal::protocol::membership::consensus::{ConsensusParams, Round
 
 use super::{Input, Output, Value};
 
-/// Malachite's state of one validator at one height.
+/// Malachite's state of one voter at one height.
 pub(super) struct Malachite {
     params: ConsensusParams,
     driver: driver::Driver<Context>,
@@ -21,15 +21,15 @@ pub(super) struct Malachite {
 
 impl Malachite {
     pub(super) fn new(params: ConsensusParams) -> Self {
-        let validators = params.voters as u64;
+        let voters = params.voters as u64;
         // Malachite requires strictly more than the given fraction.
-        let at_least = |count: usize| ThresholdParam::new(count as u64 - 1, validators);
+        let at_least = |count: usize| ThresholdParam::new(count as u64 - 1, voters);
         let thresholds = ThresholdParams {
             quorum: at_least(params.quorum),
             honest: at_least(params.skip_threshold),
         };
-        let local = Number(params.local.expect("the bot is a validator").into());
-        let set = Validators((0..validators).map(Number).collect());
+        let local = Number(params.local.expect("the bot is a voter").into());
+        let set = Voters((0..voters).map(Number).collect());
         let driver = driver::Driver::new(Context, Number(params.height), set, local, thresholds);
         Self { params, driver }
     }
@@ -191,12 +191,12 @@ fn value(number: Number) -> Value {
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Context;
 
-/// A height, a value or a validator.
+/// A height, a value or a voter.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 struct Number(u64);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Validators(Vec<Number>);
+struct Voters(Vec<Number>);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Proposal {
@@ -222,14 +222,14 @@ impl types::Context for Context {
     type ProposalPart = Self;
     type Proposal = Proposal;
     type Validator = Number;
-    type ValidatorSet = Validators;
+    type ValidatorSet = Voters;
     type Timeouts = types::LinearTimeouts;
     type Value = Number;
     type Vote = Vote;
     type Extension = ();
     type SigningScheme = Self;
 
-    fn select_proposer<'a>(&self, set: &'a Validators, height: Number, round: Round) -> &'a Number {
+    fn select_proposer<'a>(&self, set: &'a Voters, height: Number, round: Round) -> &'a Number {
         &set.0[(height.0 as usize + number(round) as usize) % set.0.len()]
     }
 
@@ -360,7 +360,7 @@ impl types::Validator<Context> for Number {
     }
 }
 
-impl types::ValidatorSet<Context> for Validators {
+impl types::ValidatorSet<Context> for Voters {
     fn count(&self) -> usize {
         self.0.len()
     }

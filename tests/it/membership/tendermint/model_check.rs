@@ -242,7 +242,7 @@ fn votes((round, kind, value): Vote, count: usize) -> impl Iterator<Item = Input
 }
 
 #[test]
-fn four_validators_with_one_byzantine_agree_for_two_rounds() {
+fn four_voters_with_one_byzantine_agree_for_two_rounds() {
     let states = Agreement::new(Subject::Production, 4, 1, 2).verify();
     assert_eq!(
         Agreement::new(Subject::Mutant(None), 4, 1, 2).verify(),
@@ -251,7 +251,7 @@ fn four_validators_with_one_byzantine_agree_for_two_rounds() {
 }
 
 #[test]
-fn four_validators_with_two_byzantine_can_fork() {
+fn four_voters_with_two_byzantine_can_fork() {
     assert!(Agreement::new(Subject::Production, 4, 2, 1).can_fork());
 }
 

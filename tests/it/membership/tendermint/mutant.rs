@@ -16,7 +16,7 @@ pub(super) enum Fault {
     QuorumTooLarge,
     SkipsTooEarly,
     SkipsTooLate,
-    SkipCountsValidatorTwice,
+    SkipCountsVoterTwice,
     LeaderIgnoresHeight,
     LeaderIgnoresValidValue,
     LeaderOmitsValidRound,
@@ -46,7 +46,7 @@ impl Fault {
         Self::QuorumTooLarge,
         Self::SkipsTooEarly,
         Self::SkipsTooLate,
-        Self::SkipCountsValidatorTwice,
+        Self::SkipCountsVoterTwice,
         Self::LeaderIgnoresHeight,
         Self::LeaderIgnoresValidValue,
         Self::LeaderOmitsValidRound,
@@ -258,7 +258,7 @@ impl Mutant {
             .take_while(|&round| round > self.round)
             .find(|&round| {
                 let senders = self.senders(round, |_, _| true);
-                let count = if self.has(Fault::SkipCountsValidatorTwice) {
+                let count = if self.has(Fault::SkipCountsVoterTwice) {
                     senders.count()
                 } else {
                     senders.collect::<BTreeSet<_>>().len()

@@ -1,4 +1,4 @@
-//! `membership-consensus.json`: gossip items, and traces of one validator (M-24 to M-38).
+//! `membership-consensus.json`: gossip items, and traces of one voter (M-24 to M-38).
 
 use std::time::Duration;
 
@@ -105,7 +105,7 @@ fn gossip() -> Value {
             chain.polka_item(0, &[0, 1, 2, 3, 4], &block),
         ),
     ];
-    // The item tag, message tag, step, round, nil and validator index precede the signature.
+    // The item tag, message tag, step, round, nil and voter index precede the signature.
     let vote = chain.vote_item(Prevote, 0, 1, None).encoded();
     let edited = [
         ("item tag 4", changed(&vote, 0, 4)),
@@ -144,7 +144,7 @@ fn gossip() -> Value {
     json!({ "genesis": hex(&chain.ledger.genesis().encoded()), "blocks": blocks, "seed": hex(&KEYS[0].0), "items": items.collect::<Value>() })
 }
 
-/// Records the inputs and results of one validator at height 1.
+/// Records the inputs and results of one voter at height 1.
 struct Trace {
     chain: Chain,
     subject: Subject,
@@ -162,8 +162,8 @@ enum Name {
 use Name::{A, B, C};
 
 impl Trace {
-    fn record(name: &str, validators: usize, local: usize, script: fn(&mut Self)) -> Value {
-        let chain = Chain::new(validators, Rules::default());
+    fn record(name: &str, voters: usize, local: usize, script: fn(&mut Self)) -> Value {
+        let chain = Chain::new(voters, Rules::default());
         let mut trace = Self {
             subject: Subject::new(&chain, local),
             chain,
@@ -175,7 +175,7 @@ impl Trace {
         json!({ "name": name, "genesis": hex(&genesis), "seed": hex(&KEYS[local].0), "steps": trace.steps })
     }
 
-    /// Completes `step` with what the validator has done since the previous one.
+    /// Completes `step` with what the voter has done since the previous one.
     fn push(&mut self, mut step: Value) {
         let signed: Value = self
             .subject
@@ -274,7 +274,7 @@ fn first_round(t: &mut Trace) {
     t.operation(B);
     t.votes(Prevote, 0, &[0], Some(B));
     t.restart();
-    // The prevote came after the validator's last message, so it was not logged.
+    // The prevote came after the voter's last message, so it was not logged.
     t.votes(Prevote, 0, &[2, 0], Some(B));
     t.votes(Precommit, 0, &[0, 3], Some(B));
 }
@@ -288,7 +288,7 @@ fn six_rounds(t: &mut Trace) {
     t.votes(Prevote, 0, &[3], None);
     t.votes(Precommit, 0, &[2, 3], None);
     t.expire("precommit", 500);
-    // In round 1 the validator locks A, but the others do not.
+    // In round 1 the voter locks A, but the others do not.
     t.proposal(1, None, A);
     t.votes(Prevote, 1, &[1, 2], Some(A));
     t.votes(Precommit, 1, &[1, 2], None);
@@ -299,12 +299,12 @@ fn six_rounds(t: &mut Trace) {
     t.votes(Prevote, 2, &[2], None);
     t.expire("prevote", 1500);
     t.restart();
-    // Two distinct validators move it to round 3, which it leads with the lock from its log.
+    // Two distinct voters move it to round 3, which it leads with the lock from its log.
     t.votes(Prevote, 3, &[1], None);
     t.votes(Precommit, 3, &[1, 2], None);
     // Round 5 is too far ahead.
     t.votes(Prevote, 5, &[1, 2], None);
-    // In round 4 a later polka releases the lock. It has a second prevote of validator 2.
+    // In round 4 a later polka releases the lock. It has a second prevote of voter 2.
     t.votes(Prevote, 4, &[1, 2], Some(B));
     t.proposal(4, Some(2), B);
     let polka = t.chain.polka_item(2, &[1, 2, 3], &t.block(B));
@@ -339,7 +339,7 @@ fn late_polka(t: &mut Trace) {
     t.votes(Precommit, 1, &[0, 1], Some(A));
 }
 
-fn three_validators(t: &mut Trace) {
+fn three_voters(t: &mut Trace) {
     t.operation(A);
     t.votes(Prevote, 1, &[1, 2], Some(A));
     t.expire("propose", 3000);
@@ -368,7 +368,7 @@ fn membership_consensus_matches_test_vectors() {
             "one of three validators cannot skip a round",
             3,
             0,
-            three_validators,
+            three_voters,
         ),
     ];
     check(

@@ -1,4 +1,4 @@
-//! Sections 6 and 7 of the specification: the items and consensus of one validator at one height.
+//! Sections 6 and 7 of the specification: the items and consensus of one voter at one height.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,16 +15,16 @@ const PROPOSE: u8 = 0;
 const PREVOTE: u8 = 1;
 const PRECOMMIT: u8 = 2;
 
-/// The consensus messages that a validator has stored.
+/// The consensus messages that a voter has stored.
 #[derive(Clone, Default)]
 struct Messages {
     /// The round, block id and valid round of each proposal, in order of arrival.
     proposals: Vec<(u32, Hash, Option<u32>)>,
-    /// The round, step, validator index and value of each vote.
+    /// The round, step, voter index and value of each vote.
     votes: BTreeSet<(u32, u8, u16, Option<Hash>)>,
 }
 
-pub(super) struct Validator {
+pub(super) struct Voter {
     state: State,
     key: SigningKey,
     index: u16,
@@ -51,11 +51,11 @@ pub(super) struct Validator {
     committed: Option<(u32, Hash)>,
 }
 
-impl Validator {
+impl Voter {
     pub(super) fn new(state: State, seed: &[u8; 32]) -> Option<Self> {
         let key = SigningKey::from_bytes(seed);
         let index = state
-            .validators()
+            .voters()
             .iter()
             .position(|own| own == key.verifying_key().as_bytes())?;
         Some(Self {
@@ -79,7 +79,7 @@ impl Validator {
         })
     }
 
-    /// Returns what the validator has done since the last call, in the format of the vectors.
+    /// Returns what the voter has done since the last call, in the format of the vectors.
     pub(super) fn take_result(&mut self) -> Value {
         let signed = std::mem::take(&mut self.signed);
         match self.committed {
@@ -112,7 +112,7 @@ impl Validator {
             (1, bytes) => reading.parse(bytes, |reader| {
                 let signer = reader.array()?;
                 let (proposal, bytes) = reader.spanned(Reader::numbered_hash)?;
-                require(self.state.validators().contains(&signer))?;
+                require(self.state.voters().contains(&signer))?;
                 verify(
                     &signer,
                     &reading.labelled("interbot attestation 1", &[&branch, bytes]),
@@ -167,7 +167,7 @@ impl Validator {
     /// M-24.
     fn leader(&self, round: u32) -> usize {
         let height = self.state.tip.0 + u64::from(!self.state.reading.has(LeaderByParentHeight));
-        ((height + u64::from(round)) % self.state.validators().len() as u64) as usize
+        ((height + u64::from(round)) % self.state.voters().len() as u64) as usize
     }
 
     /// Authenticates and stores a message (M-26, M-27). Returns `None` if it is invalid.
@@ -196,10 +196,10 @@ impl Validator {
                 step,
                 round,
                 value,
-                validator,
+                voter,
                 signature,
             } => {
-                let key = *self.state.validators().get(usize::from(validator))?;
+                let key = *self.state.voters().get(usize::from(voter))?;
                 verify(
                     &key,
                     &self.state.statement(step, round, value, None),
@@ -209,9 +209,9 @@ impl Validator {
                     .stored
                     .votes
                     .iter()
-                    .any(|vote| (vote.0, vote.1, vote.2) == (round, step, validator));
+                    .any(|vote| (vote.0, vote.1, vote.2) == (round, step, voter));
                 if is_in_range(round) && (!has_voted || reading.has(SecondVotesStored)) {
-                    self.stored.votes.insert((round, step, validator, value));
+                    self.stored.votes.insert((round, step, voter, value));
                 }
             }
             ConsensusMessage::Polka(proposal, signatures) => {
@@ -223,13 +223,14 @@ impl Validator {
                 )?;
                 if is_in_range(round) {
                     self.store_proposal(round, proposal.block.bytes, proposal.valid_round);
-                    for (validator, _) in signatures {
-                        let has_voted =
-                            self.stored.votes.iter().any(|vote| {
-                                (vote.0, vote.1, vote.2) == (round, PREVOTE, validator)
-                            });
+                    for (voter, _) in signatures {
+                        let has_voted = self
+                            .stored
+                            .votes
+                            .iter()
+                            .any(|vote| (vote.0, vote.1, vote.2) == (round, PREVOTE, voter));
                         if !(has_voted && reading.has(PolkaObeysVoteLimit)) {
-                            self.stored.votes.insert((round, PREVOTE, validator, value));
+                            self.stored.votes.insert((round, PREVOTE, voter, value));
                         }
                     }
                 }
@@ -255,7 +256,7 @@ impl Validator {
             .state
             .statement(PROPOSE, *round, Some(block.id), *valid_round);
         verify(
-            &self.state.validators()[self.leader(*round)],
+            &self.state.voters()[self.leader(*round)],
             &statement,
             signature,
         )?;
@@ -271,7 +272,7 @@ impl Validator {
         id
     }
 
-    /// Counts the distinct validators that have a vote in `round` which satisfies `filter`.
+    /// Counts the distinct voters that have a vote in `round` which satisfies `filter`.
     fn count(&self, round: u32, filter: impl Fn(u8, Option<Hash>) -> bool) -> usize {
         let votes = self
             .stored

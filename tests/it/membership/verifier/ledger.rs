@@ -13,7 +13,7 @@ use super::{Reading, require};
 enum Status {
     Learner,
     Candidate,
-    Validator,
+    Voter,
 
     /// With its cutoff.
     Reader(u64),
@@ -29,7 +29,7 @@ struct Member {
 
 impl Member {
     fn is_voter(&self) -> bool {
-        self.status == Status::Validator
+        self.status == Status::Voter
     }
 }
 
@@ -120,7 +120,7 @@ impl State {
         }
         let founder = |name| Member {
             name,
-            status: Status::Validator,
+            status: Status::Voter,
             stamp: 0,
             voter_since: 1,
         };
@@ -150,7 +150,7 @@ impl State {
             .collect()
     }
 
-    pub(super) fn validators(&self) -> Vec<Key> {
+    pub(super) fn voters(&self) -> Vec<Key> {
         self.keys(Member::is_voter)
     }
 
@@ -159,7 +159,7 @@ impl State {
     }
 
     pub(super) fn thresholds(&self) -> Thresholds {
-        thresholds(self.reading, &self.rules, self.validators().len())
+        thresholds(self.reading, &self.rules, self.voters().len())
     }
 
     /// M-7.
@@ -169,9 +169,7 @@ impl State {
             Status::Candidate => !self.reading.has(CandidatesOutsideVoterLimit),
             _ => true,
         };
-        !self.validators().is_empty()
-            && self.keys(counts).len() <= 100
-            && self.members.len() <= 10_000
+        !self.voters().is_empty() && self.keys(counts).len() <= 100 && self.members.len() <= 10_000
     }
 
     /// Applies `change` unless the result violates M-7, and returns whether it did.
@@ -198,7 +196,7 @@ impl State {
 
     fn set_status(&mut self, key: &Key, status: Status) {
         let member = self.members.get_mut(key).expect("a member");
-        if status == Status::Validator && !member.is_voter() {
+        if status == Status::Voter && !member.is_voter() {
             member.voter_since = self.last_number + 1;
         }
         member.status = status;
@@ -223,20 +221,20 @@ impl State {
         }
     }
 
-    /// Checks that exactly q validators have signed `message` (M-15, M-22, M-26).
+    /// Checks that exactly q voters have signed `message` (M-15, M-22, M-26).
     pub(super) fn verify_quorum(&self, message: &[u8], signatures: &Signatures) -> Option<()> {
         let quorum = self.thresholds().quorum;
         require(
             signatures.len() == quorum
                 || (signatures.len() > quorum && self.reading.has(AtLeastQuorum)),
         )?;
-        let keys = self.validators();
+        let keys = self.voters();
         signatures.iter().try_for_each(|(index, signature)| {
             verify(keys.get(usize::from(*index))?, message, signature)
         })
     }
 
-    /// Returns the bytes that a validator signs in consensus (M-26).
+    /// Returns the bytes that a voter signs in consensus (M-26).
     pub(super) fn statement(
         &self,
         step: u8,
@@ -267,7 +265,7 @@ impl State {
         self.execute(block)?;
         match (&block.body, certificate) {
             (Body::Transactions(_), Some((round, signatures))) => {
-                let signers = if self.reading.has(CertifiedByNewValidators) {
+                let signers = if self.reading.has(CertifiedByNewVoters) {
                     &*self
                 } else {
                     &parent
@@ -338,7 +336,7 @@ impl State {
         }
         for (key, member) in members {
             let status = if keys.contains(&key) {
-                Status::Validator
+                Status::Voter
             } else if matches!(member.status, Status::Reader(_)) {
                 member.status
             } else {
@@ -359,7 +357,7 @@ impl State {
             Transaction::Signed(signed) => return self.apply_operation(signed),
             Transaction::PeriodOver(proposal, signatures) => (proposal, signatures),
         };
-        let signers = if self.reading.has(AttestedByParentValidators) {
+        let signers = if self.reading.has(AttestedByParentVoters) {
             parent
         } else {
             &*self
@@ -401,7 +399,7 @@ impl State {
         let may_vote = match author.status {
             Status::Learner | Status::Reader(_) => false,
             Status::Candidate => reading.has(CandidatesVote),
-            Status::Validator => true,
+            Status::Voter => true,
         };
         match &signed.operation {
             Operation::Propose { stamp, change } => {
@@ -482,7 +480,7 @@ impl State {
             Operation::Activate { stamp } => {
                 // M-14
                 require(*stamp == author.stamp && author.status == Status::Candidate)?;
-                self.set_status(&key, Status::Validator);
+                self.set_status(&key, Status::Voter);
             }
         }
         Some(())
@@ -505,7 +503,7 @@ impl State {
 
     /// M-18.1.
     fn passes_early(&self, proposal: &Proposal) -> bool {
-        let n = self.validators().len();
+        let n = self.voters().len();
         let yes = self.count(proposal, true);
         self.rules
             .early_percent
@@ -590,7 +588,7 @@ impl State {
             .is_some_and(|member| match member.status {
                 Status::Reader(_) => *role == Role::Reader,
                 Status::Learner => *role == Role::Learner,
-                Status::Candidate | Status::Validator => *role == Role::Voter,
+                Status::Candidate | Status::Voter => *role == Role::Voter,
             })
     }
 
@@ -657,7 +655,7 @@ impl State {
                 } else if *role == Role::Learner {
                     self.set_status(key, Status::Learner);
                 } else if reading.has(AdmissionSkipsCandidacy) {
-                    self.set_status(key, Status::Validator);
+                    self.set_status(key, Status::Voter);
                 } else if !member.is_voter() {
                     self.set_status(key, Status::Candidate);
                 }
@@ -672,7 +670,7 @@ impl State {
                 Status::Reader(cutoff) => &format!("reader:{cutoff}"),
                 Status::Learner => "learner",
                 Status::Candidate => "candidate",
-                Status::Validator => "validator",
+                Status::Voter => "validator",
             };
             let since = if member.is_voter() {
                 member.voter_since

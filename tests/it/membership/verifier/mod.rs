@@ -14,7 +14,7 @@ use std::sync::LazyLock;
 use interbot_testkit::vectors::{array, committed, hex, unhex};
 use serde_json::{Value, json};
 
-use consensus::Validator;
+use consensus::Voter;
 use encoding::{Reader, check_message, decode_text};
 use ledger::{State, thresholds, verify_proof};
 
@@ -47,7 +47,7 @@ misreadings! {
         FounderSignaturesOptional, GenesisIdIsCommunityId;
     check_ledgers: MapKeysMayRepeat, MixedOrderKeysAccepted, AtLeastQuorum,
         VotesOmitValidRound, ConsensusSignsBranchId, OperationsSignCommunityId,
-        CertifiedByNewValidators, AttestedByParentValidators, ParentHeightUnchecked,
+        CertifiedByNewVoters, AttestedByParentVoters, ParentHeightUnchecked,
         SizeLimitExcludesParent, EmptyBlocksAllowed, InvalidTransactionsSkipped,
         CandidatesOutsideVoterLimit, StampsCountPerMember,
         ProposingKeepsStamp, ProposingIsVoting, HashOfSignedOperation, ProposalHashUnchecked,
@@ -224,7 +224,7 @@ fn check_proofs(reading: Reading) -> Result<(), String> {
     })
 }
 
-fn validator(reading: Reading, vector: &Value) -> Validator {
+fn voter(reading: Reading, vector: &Value) -> Voter {
     let mut state = initial_state(reading, vector).expect("a valid genesis");
     for block in vector.get("blocks").map_or(&[][..], list) {
         let encoded = bytes(block);
@@ -233,29 +233,29 @@ fn validator(reading: Reading, vector: &Value) -> Validator {
             .expect("a block");
         state.commit(&block, certificate).expect("a valid block");
     }
-    Validator::new(state, &array(text(&vector["seed"]))).expect("the seed of a validator")
+    Voter::new(state, &array(text(&vector["seed"]))).expect("the seed of a voter")
 }
 
 fn check_items(reading: Reading) -> Result<(), String> {
     let gossip = &CONSENSUS["gossip"];
     check_all(&gossip["items"], |vector| {
-        let id = validator(reading, gossip).receive(&bytes(&vector["item"]))?;
+        let id = voter(reading, gossip).receive(&bytes(&vector["item"]))?;
         Some(json!({ "id": hex(&id) }))
     })
 }
 
 fn check_traces(reading: Reading) -> Result<(), String> {
     for trace in list(&CONSENSUS["traces"]) {
-        let mut validator = validator(reading, trace);
+        let mut voter = voter(reading, trace);
         check_all(&trace["steps"], |step| {
             if let Some(item) = step.get("item") {
-                validator.receive(&bytes(item))?;
+                voter.receive(&bytes(item))?;
             } else if let Some(millis) = step.get("wait") {
-                validator.wait(millis.as_u64()?);
+                voter.wait(millis.as_u64()?);
             } else {
-                validator.restart();
+                voter.restart();
             }
-            Some(validator.take_result())
+            Some(voter.take_result())
         })?;
     }
     Ok(())

@@ -111,12 +111,12 @@ impl World {
     /// proposes a block that censors all honest transactions, and the coalition votes for that
     /// block or for nil.
     fn consensus_messages(&mut self, state: &MembershipState, victim: usize) -> Vec<GossipItem> {
-        let mut validators = self.malicious.clone();
-        validators.retain(|bot| state.voter_index(&self.community.id(*bot)).is_some());
+        let mut voters = self.malicious.clone();
+        voters.retain(|bot| state.voter_index(&self.community.id(*bot)).is_some());
         let mut messages = Vec::new();
         for round in 0..2 {
             let leading = state.voters()[usize::from(leader(state, round))];
-            let attacker = validators
+            let attacker = voters
                 .iter()
                 .copied()
                 .find(|bot| self.community.id(*bot) == leading);
@@ -134,7 +134,7 @@ impl World {
                 messages.push(ConsensusMessage::Proposal(proposal));
                 block_id = Some(block.id()).filter(|_| !victim.is_multiple_of(3));
             }
-            for &bot in &validators {
+            for &bot in &voters {
                 for kind in [VoteKind::Prevote, VoteKind::Precommit] {
                     if self.chance(2) {
                         let vote = self.community.sign_vote(bot, state, kind, round, block_id);

@@ -104,8 +104,8 @@ impl World {
                 && community.state(other).branch() == state.branch()
                 && state.member(&community.id(other)).is_some()
         });
-        let is_validator = |other: &&usize| state.voter_index(&community.id(**other)).is_some();
-        (group.iter().filter(is_validator).count() >= state.thresholds().quorum).then_some(group)
+        let is_voter = |other: &&usize| state.voter_index(&community.id(**other)).is_some();
+        (group.iter().filter(is_voter).count() >= state.thresholds().quorum).then_some(group)
     }
 
     /// Checks that a connected quorum of honest voters has committed all commands of their
