@@ -31,7 +31,8 @@
 //!
 //! The [manual](crate::manual::mechanisms) has an example of each mechanism. A bot that uses all of
 //! them has one [`Voting`], one [`HeadGossip`] and one [`ChallengeCache`]. For each stream it has a
-//! [`Link`], a [`LinkId`] that it never reuses, and at most one [`SyncInitiator`]. The id of its
+//! [`Link`], a [`LinkId`] that no other open link has, and at most one [`SyncInitiator`]. An id is
+//! free again once both state machines have been given its [`GossipInput::LinkDown`]. The id of the
 //! community is that of the [genesis](crate::Genesis::community), of which every bot needs a copy.
 //!
 //! These are all the rules for its host. `examples/six_mechanisms` in the repository follows them

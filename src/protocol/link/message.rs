@@ -97,8 +97,11 @@ pub struct PeerParams {
     /// The id of the bot's latest recovery block or else of its genesis, or all zeros if it has no
     /// membership ledger.
     pub branch_id: [u8; 32],
-    /// The credentials that a bot presents in the handshake, at most 1,024 bytes: the hash of its
-    /// invitation token if it is applying to join, and otherwise empty.
+    /// The credentials that a bot presents in the handshake, at most 1,024 bytes.
+    ///
+    /// On a member link, a node sends its run id: 8 random bytes that it chooses at each start, by
+    /// which a server detects a second process with the same key (L-55.2). An applicant sends its
+    /// inviter the hash of its invitation token. The credentials may also be empty.
     pub credentials: Bytes,
 }
 
