@@ -1,4 +1,4 @@
-//! Checks that the tests which the manual cites exist.
+//! Checks that the tests which the manual cites exist, and that `cargo test` runs them.
 
 use interbot_testkit::citations;
 
