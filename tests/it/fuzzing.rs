@@ -6,6 +6,7 @@ use arbitrary::{Arbitrary, Unstructured};
 use interbot::api::{Method, MethodVisitor, Request};
 use interbot::prelude::*;
 use interbot::sim::{Deliveries, HostileHost, HostileMember, SimFailure};
+use interbot_testkit::small_or_full;
 use serde::{Deserialize, Serialize};
 
 /// Returns `count` values that are derived from reproducible random bytes.
@@ -128,7 +129,7 @@ fn type_or_sample_finds_planted_panic_in_handler_of_struct() {
         [HostileMember::with_type::<Quote>, |member| {
             member.with_sample(&sample())
         }];
-    for route in ["map", "log", "command"] {
+    for &route in small_or_full(&["command"][..], &["map", "log", "command"]) {
         for shape in shapes {
             let failure = (0..300)
                 .map(|seed| shape(HostileMember::from_seed(seed)))
@@ -145,6 +146,7 @@ fn type_or_sample_finds_planted_panic_in_handler_of_struct() {
 
 #[test]
 fn report_shows_whether_values_have_reached_handler_of_struct() {
+    const MEMBERS: u64 = small_or_full(3, 8);
     let application = async |bot: Bot| {
         // The application's own value is no delivery.
         let own = Quote {
@@ -155,7 +157,7 @@ fn report_shows_whether_values_have_reached_handler_of_struct() {
         bot.map::<Quote>("quotes").get("own").await?;
         receive(bot, "map", |quote| quote.text.clone()).await
     };
-    let members = || (0..8).map(HostileMember::from_seed);
+    let members = || (0..MEMBERS).map(HostileMember::from_seed);
     let blind: Deliveries = members()
         .map(|member| member.run_against(application))
         .sum();
@@ -168,7 +170,7 @@ fn report_shows_whether_values_have_reached_handler_of_struct() {
         .sum();
     println!("{blind}\n{informed}");
     informed.assert_reached();
-    assert!(informed.accepted::<Quote>() >= 8, "{informed}");
+    assert!(informed.accepted::<Quote>() >= MEMBERS, "{informed}");
 }
 
 #[test]
@@ -187,5 +189,5 @@ fn arbitrary_requests_include_every_method() {
 
 #[test]
 fn node_survives_arbitrary_inputs_and_requests() -> Result<(), SimFailure> {
-    generate::<HostileHost>(100).try_for_each(|host| host.run())
+    generate::<HostileHost>(small_or_full(3, 100)).try_for_each(|host| host.run())
 }

@@ -11,6 +11,7 @@ use interbot::internal::protocol::broadcast::{Post, PostDelivery};
 use interbot::link::{Capabilities, CloseCode, CloseReason, PeerError, Side};
 use interbot::sim::{Attack, BotRef, Latency, Network, PathConfig};
 use interbot::{BotId, Instant, Options, Start};
+use interbot_testkit::small_or_full;
 
 use crate::unadvertised;
 
@@ -46,15 +47,16 @@ fn close_reasons(net: &Network, bot: BotRef) -> Vec<CloseReason> {
 
 #[test]
 fn posts_reach_every_bot_once_in_per_author_fifo_order() {
+    const POSTS: u32 = small_or_full(4, 30);
     let (mut net, bots) = tree(1, 15);
-    for n in 0..30u32 {
+    for n in 0..POSTS {
         for author in [bots[0], bots[7], bots[14]] {
             net.publish(author, &n.to_be_bytes());
         }
         net.run_for(Duration::from_millis(7));
     }
     net.run_for(2 * SECOND);
-    let all: Vec<u64> = (1..=30).collect();
+    let all: Vec<u64> = (1..=POSTS.into()).collect();
     for bot in &bots {
         for author in [bots[0], bots[7], bots[14]] {
             let expected = if *bot == author { &[][..] } else { &all };
@@ -91,6 +93,7 @@ fn broadcast_terminates_in_cyclic_topology() {
 
 #[test]
 fn simulation_output_is_deterministic_despite_early_timer_calls() {
+    const POSTS: u8 = small_or_full(5, 50);
     let run = |seed, early: Option<u64>| {
         let mut net = Network::new(seed);
         if let Some(early) = early {
@@ -101,7 +104,7 @@ fn simulation_output_is_deterministic_despite_early_timer_calls() {
             net.dial(bots[index], bots[(index - 1) / 2]);
         }
         net.run_for(3 * SECOND);
-        for n in 0..50u8 {
+        for n in 0..POSTS {
             net.publish(bots[3], &[n; 100]);
             net.run_for(Duration::from_millis(3));
         }
@@ -113,12 +116,12 @@ fn simulation_output_is_deterministic_despite_early_timer_calls() {
         net.run_for(60 * SECOND);
         net.publish(bots[4], b"after");
         net.run_for(30 * SECOND);
-        assert_eq!(net.posts(bots[6]).len(), 51);
+        assert_eq!(net.posts(bots[6]).len(), usize::from(POSTS) + 1);
         net.transcript()
     };
     let plain = run(5, None);
     assert_eq!(run(5, None), plain);
-    for early in 0..5 {
+    for early in 0..small_or_full(1, 5) {
         assert_eq!(run(5, Some(early)), plain, "early wake-ups of seed {early}");
     }
     assert_ne!(run(6, None), plain);
@@ -146,27 +149,27 @@ fn links_time_out_in_partition_and_recover_after_heal() {
     );
 }
 
-fn assert_idle_network_stays_linked(duration: Duration) {
-    let (mut net, bots) = tree(4, 7);
+fn assert_idle_network_stays_linked(duration: Duration, count: usize) {
+    let (mut net, bots) = tree(4, count);
     net.enable_fast_mode();
     net.run_for(duration);
     for bot in &bots {
         assert_eq!(close_reasons(&net, *bot), []);
     }
-    net.publish(bots[5], b"still here");
+    net.publish(bots[count - 2], b"still here");
     net.run_for(SECOND);
-    assert_eq!(net.posts(bots[3]).len(), 1);
+    assert_eq!(net.posts(bots[count / 2]).len(), 1);
 }
 
 #[test]
 fn idle_network_stays_linked_for_two_hours() {
-    assert_idle_network_stays_linked(2 * 3600 * SECOND);
+    assert_idle_network_stays_linked(2 * 3600 * SECOND, small_or_full(2, 7));
 }
 
 #[test]
 #[ignore = "simulates every keepalive of a day; run by .ci/long"]
 fn idle_network_stays_linked_for_a_day() {
-    assert_idle_network_stays_linked(24 * 3600 * SECOND);
+    assert_idle_network_stays_linked(24 * 3600 * SECOND, 7);
 }
 
 #[test]
@@ -186,7 +189,7 @@ fn post_is_sent_only_after_incarnation_is_durable() {
 
 #[test]
 fn post_ids_stay_unique_across_crashes() {
-    for crash_after in 0..12 {
+    for crash_after in (0..12).step_by(small_or_full(5, 1)) {
         let (mut net, bots) = tree(6 + crash_after, 3);
         net.set_disk_latency(Duration::from_millis(4));
         let mut bodies = BTreeSet::new();
@@ -393,17 +396,18 @@ fn client_only_bot_dials_but_accepts_no_links() {
 
 #[test]
 fn peer_that_stops_reading_is_disconnected_and_others_lose_no_posts() {
+    let (posts, bytes, interval_ms) = small_or_full((150, 40_000, 200), (6000, 1000, 5));
     let (mut net, bots) = tree(11, 7);
     net.enable_fast_mode();
     net.set_reads_paused(bots[2], bots[0], true);
     let mut requests = Vec::new();
-    for _ in 0..6000 {
-        requests.extend(net.publish(bots[3], &[7; 1000]));
-        net.run_for(Duration::from_millis(5));
+    for _ in 0..posts {
+        requests.extend(net.publish(bots[3], &vec![7; bytes]));
+        net.run_for(Duration::from_millis(interval_ms));
     }
     net.run_for(10 * SECOND);
     let published = succeeded(&net, bots[3], &requests) as u64;
-    assert_eq!(published, 6000);
+    assert_eq!(published, posts);
     assert!(
         close_reasons(&net, bots[0]).contains(&PeerError::Stalled.into()),
         "{:?}",
@@ -422,11 +426,12 @@ fn peer_that_stops_reading_is_disconnected_and_others_lose_no_posts() {
 
 #[test]
 fn peer_that_reads_in_bursts_does_not_time_out() {
+    const TICKS: u64 = small_or_full(720, 6000);
     let (mut net, bots) = tree(14, 3);
     let mut requests = Vec::new();
     // Bot 1 reads for one second in nine, so keepalive responses are delayed behind the queued
     // posts.
-    for tick in 0..6000 {
+    for tick in 0..TICKS {
         let is_reading = tick % 180 < 20;
         net.set_reads_paused(bots[1], bots[0], !is_reading);
         requests.extend(net.publish(bots[0], &[9; 3000]));
@@ -440,7 +445,7 @@ fn peer_that_reads_in_bursts_does_not_time_out() {
     );
     let published = succeeded(&net, bots[0], &requests) as u64;
     let all: Vec<u64> = (1..=published).collect();
-    assert!(published > 1000, "{published}");
+    assert!(published > TICKS / 6, "{published}");
     assert_eq!(
         (
             seqs(&net, bots[1], net.id(bots[0])),
@@ -474,19 +479,21 @@ fn link_on_saturated_slow_network_does_not_time_out() {
 
 #[test]
 fn backpressure_propagates_to_publisher_without_losing_posts() {
-    let (mut net, bots) = tree(12, 7);
+    const POSTS: usize = small_or_full(400, 1_000);
+    const AUTHOR: usize = small_or_full(2, 6);
+    let (mut net, bots) = tree(12, AUTHOR + 1);
     net.set_latency(Duration::from_millis(200));
-    let requests: Vec<_> = (0..1_000)
-        .filter_map(|_| net.publish(bots[6], &[1; 4000]))
+    let requests: Vec<_> = (0..POSTS)
+        .filter_map(|_| net.publish(bots[AUTHOR], &[1; 4000]))
         .collect();
     net.run_for(SECOND / 10);
-    let accepted = succeeded(&net, bots[6], &requests);
-    assert!((1..500).contains(&accepted), "{accepted}");
+    let accepted = succeeded(&net, bots[AUTHOR], &requests);
+    assert!((1..POSTS / 2).contains(&accepted), "{accepted}");
     net.run_for(60 * SECOND);
-    assert_eq!(succeeded(&net, bots[6], &requests), 1_000);
-    let all: Vec<u64> = (1..=1_000).collect();
-    for bot in &bots[..6] {
-        assert_eq!(seqs(&net, *bot, net.id(bots[6])), all);
+    assert_eq!(succeeded(&net, bots[AUTHOR], &requests), POSTS);
+    let all: Vec<u64> = (1..=POSTS as u64).collect();
+    for bot in &bots[..AUTHOR] {
+        assert_eq!(seqs(&net, *bot, net.id(bots[AUTHOR])), all);
     }
     assert!(bots.iter().all(|bot| close_reasons(&net, *bot).is_empty()));
 }
@@ -521,7 +528,10 @@ fn unreachable_peer_is_redialled_within_30_seconds() {
 
 #[test]
 fn overlay_merges_within_a_minute_after_long_partition() {
-    for (seed, count) in (0..).zip([2, 2, 3, 4, 6, 10, 16, 24]) {
+    for (seed, count) in (0..)
+        .zip([2, 2, 3, 4, 6, 10, 16, 24])
+        .take(small_or_full(4, 8))
+    {
         let mut net = Network::new(seed);
         net.enable_fast_mode();
         let bots = net.open_fixed("test", count, move |options| {
@@ -543,10 +553,11 @@ fn overlay_merges_within_a_minute_after_long_partition() {
 fn congestion_on_all_links_of_a_ring_closes_no_link() {
     // More than the path, the send window and the high watermark of a link hold together.
     const POSTS: usize = 100;
-    for seed in 0..3 {
-        let (mut net, bots) = unlinked(200 + seed, 6);
-        for index in 0..6 {
-            net.dial(bots[index], bots[(index + 1) % 6]);
+    const BOTS: usize = small_or_full(3, 6);
+    for seed in 0..small_or_full(1, 3) {
+        let (mut net, bots) = unlinked(200 + seed, BOTS);
+        for index in 0..BOTS {
+            net.dial(bots[index], bots[(index + 1) % BOTS]);
         }
         net.run_for(5 * SECOND);
         // Fill all send queues during a partition.
@@ -563,26 +574,26 @@ fn congestion_on_all_links_of_a_ring_closes_no_link() {
         net.run_for(30 * SECOND);
         assert!(bots.iter().all(|bot| close_reasons(&net, *bot).is_empty()));
         let delivered: usize = bots.iter().map(|bot| net.posts(*bot).len()).sum();
-        assert_eq!(delivered, POSTS * 6 * 5, "seed {seed}");
+        assert_eq!(delivered, POSTS * BOTS * (BOTS - 1), "seed {seed}");
     }
 }
 
-/// Simulates 30 posts that travel from bot 1 via bot 0 to bot 2, optionally while another member
+/// Simulates posts that travel from bot 1 via bot 0 to bot 2, optionally while another member
 /// floods the network, and returns the highest latency in milliseconds.
 fn max_latency_millis(with_flooder: bool) -> u128 {
     let mut net = Network::new(21);
     net.enable_fast_mode();
     let flooder = Attack::Flooder {
-        posts_per_second: 20_000,
+        posts_per_second: small_or_full(3_000, 20_000),
     };
     let attack = |index| (index == 3).then_some(flooder);
     let bots = net.open_fixed_with("test", 3 + usize::from(with_flooder), attack, unadvertised);
     for index in 1..bots.len() {
         net.dial(bots[index], bots[0]);
     }
-    net.run_for(10 * SECOND);
+    net.run_for(small_or_full(1, 10) * SECOND);
     let mut latencies = Vec::new();
-    for number in 0..30_u8 {
+    for number in 0..small_or_full(2, 30_u8) {
         let published_at = net.now();
         net.publish(bots[1], &[number]);
         net.run_for(Duration::from_millis(300));
@@ -613,13 +624,14 @@ fn flooding_member_does_not_delay_other_posts() {
 
 #[test]
 fn suspended_members_stay_in_status_table_and_are_up_to_date_after_resuming() {
-    for seed in 0..10 {
+    const BOTS: usize = small_or_full(5, 12);
+    for seed in 0..small_or_full(1, 10) {
         let mut net = Network::new(seed);
-        let all: Vec<BotId> = (0..12)
+        let all: Vec<BotId> = (0..BOTS)
             .map(|index| Network::identity_of(index).id())
             .collect();
-        let bots = net.open_fixed("test", 12, unadvertised);
-        for index in 1..12 {
+        let bots = net.open_fixed("test", BOTS, unadvertised);
+        for index in 1..BOTS {
             net.dial(bots[index], bots[(index - 1) / 2]);
         }
         net.run_for(20 * SECOND);
@@ -631,7 +643,7 @@ fn suspended_members_stay_in_status_table_and_are_up_to_date_after_resuming() {
         };
         let before: Vec<_> = bots.iter().map(|bot| versions(&net, *bot)).collect();
         assert!(before.iter().flatten().all(Option::is_some));
-        let paused: Vec<BotRef> = (0..12)
+        let paused: Vec<BotRef> = (0..BOTS)
             .filter(|index| (index * 7 + seed as usize).is_multiple_of(3))
             .map(|index| bots[index])
             .collect();
@@ -641,7 +653,7 @@ fn suspended_members_stay_in_status_table_and_are_up_to_date_after_resuming() {
         for _ in 0..12 {
             net.run_for(100 * SECOND);
             for (bot, before) in bots.iter().zip(&before) {
-                assert_eq!(net.node(*bot).heads().members().len(), 12);
+                assert_eq!(net.node(*bot).heads().members().len(), BOTS);
                 assert!(
                     versions(&net, *bot)
                         .iter()
@@ -660,7 +672,7 @@ fn suspended_members_stay_in_status_table_and_are_up_to_date_after_resuming() {
         };
         assert_eq!(
             bots.iter().map(fresh).collect::<Vec<_>>(),
-            [12; 12],
+            [BOTS; BOTS],
             "seed {seed}: all HEADs are fresh again"
         );
     }
@@ -705,7 +717,7 @@ fn bodies(net: &Network, bot: BotRef) -> Vec<u8> {
 
 #[test]
 fn posts_are_delivered_at_most_once_in_order_across_receiver_crashes() {
-    for crash_after in 0..12 {
+    for crash_after in (0..12).step_by(small_or_full(5, 1)) {
         let (mut net, bots) = unlinked(30 + crash_after, 2);
         net.set_disk_latency(Duration::from_millis(4));
         net.dial(bots[1], bots[0]);
@@ -738,7 +750,7 @@ fn posts_are_delivered_at_most_once_in_order_across_receiver_crashes() {
 
 #[test]
 fn missed_posts_are_delivered_before_new_ones() {
-    for seed in 0..10 {
+    for seed in 0..small_or_full(1, 10) {
         let (mut net, bots) = unlinked(50 + seed, 4);
         for index in 1..4 {
             net.dial(bots[index], bots[index - 1]);
@@ -784,7 +796,7 @@ fn replayed_post_is_not_redelivered_after_crash() {
     net.publish(author, b"the server moves today");
     net.run_for(5 * SECOND);
     net.crash(reader);
-    net.run_for(3_600 * SECOND);
+    net.run_for(small_or_full(300, 3_600) * SECOND);
     net.restart(reader);
     net.dial(reader, relay);
     net.run_for(30 * SECOND);
@@ -1000,7 +1012,11 @@ fn sustained_calls(seconds: u32, configure: fn(&mut Options)) -> (usize, usize) 
 
 #[test]
 fn default_command_limits_sustain_100_calls_a_second_with_60_running() {
-    assert_eq!(sustained_calls(30, |_| {}), (3_000, 0));
+    let seconds = small_or_full(3, 30);
+    assert_eq!(
+        sustained_calls(seconds, |_| {}),
+        (100 * seconds as usize, 0)
+    );
 }
 
 #[test]
@@ -1012,8 +1028,9 @@ fn configured_call_rate_refuses_further_calls_as_busy() {
 
 #[test]
 fn posts_published_while_isolated_are_all_delivered_after_reconnecting() {
+    const BURSTS: u32 = small_or_full(3, 8);
     let (mut net, bots) = unlinked(12, 2);
-    for second in 0..8_u32 {
+    for second in 0..BURSTS {
         for number in 0..1_000 {
             // Each post is as long as a chat message. Together they exceed a link's send window.
             let text = format!("{:<60}", second * 1_000 + number);
@@ -1037,5 +1054,5 @@ fn posts_published_while_isolated_are_all_delivered_after_reconnecting() {
         .iter()
         .map(|post| number(&post.body()))
         .collect();
-    assert_eq!(received, (0..8_000).collect::<Vec<_>>());
+    assert_eq!(received, (0..BURSTS * 1_000).collect::<Vec<_>>());
 }

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use interbot::api::{Json, MergeKind};
 use interbot::sim::{Backup, Invariant};
+use interbot_testkit::small_or_full;
 
 use super::*;
 
@@ -329,7 +330,7 @@ fn run(seed: u64, writes: usize) -> BTreeSet<String> {
         let mut schedule = Schedule::start(sim, seed).await;
         let mallory = schedule.sim.bot("mallory");
         schedule.sim.stop(&mallory).await;
-        for _ in 0..300 {
+        for _ in 0..small_or_full(40, 300) {
             schedule.calm_step().await;
         }
         let mut violations = schedule.check().await;
@@ -353,7 +354,7 @@ fn check_seeds(seeds: std::ops::Range<u64>) {
 
 #[test]
 fn random_schedules_keep_the_promises() {
-    check_seeds(0..4);
+    check_seeds(small_or_full(1, 0)..small_or_full(2, 4));
 }
 
 #[test]
