@@ -578,22 +578,22 @@ fn congestion_on_all_links_of_a_ring_closes_no_link() {
     }
 }
 
-/// Simulates posts that travel from bot 1 via bot 0 to bot 2, optionally while another member
+/// Simulates 30 posts that travel from bot 1 via bot 0 to bot 2, optionally while another member
 /// floods the network, and returns the highest latency in milliseconds.
 fn max_latency_millis(with_flooder: bool) -> u128 {
     let mut net = Network::new(21);
     net.enable_fast_mode();
     let flooder = Attack::Flooder {
-        posts_per_second: small_or_full(3_000, 20_000),
+        posts_per_second: 20_000,
     };
     let attack = |index| (index == 3).then_some(flooder);
     let bots = net.open_fixed_with("test", 3 + usize::from(with_flooder), attack, unadvertised);
     for index in 1..bots.len() {
         net.dial(bots[index], bots[0]);
     }
-    net.run_for(small_or_full(1, 10) * SECOND);
+    net.run_for(10 * SECOND);
     let mut latencies = Vec::new();
-    for number in 0..small_or_full(2, 30_u8) {
+    for number in 0..30_u8 {
         let published_at = net.now();
         net.publish(bots[1], &[number]);
         net.run_for(Duration::from_millis(300));
@@ -614,6 +614,7 @@ fn max_latency_millis(with_flooder: bool) -> u128 {
 }
 
 #[test]
+#[cfg_attr(not(feature = "full"), ignore = "needs 20,000 posts a second")]
 fn flooding_member_does_not_delay_other_posts() {
     let (baseline, flooded) = (max_latency_millis(false), max_latency_millis(true));
     assert!(
