@@ -1,5 +1,7 @@
 //! Downgrades, forgeries, malformed input and floods on version 2 links.
 
+use interbot_testkit::small_or_full;
+
 use super::*;
 use crate::v2::message::Encoding;
 use crate::v2::pkstl::{Pkstl, PkstlError, PkstlOutput};
@@ -192,7 +194,7 @@ fn message_sender_must_match_authenticated_peer_of_encrypted_session() {
 
 #[test]
 fn reordered_forged_or_forked_chunk_of_blocks_is_invalid() {
-    let (a, b) = (chain(300, "a"), chain(300, "b"));
+    let [a, b] = ["a", "b"].map(|branch| chain(small_or_full(251, 300), branch));
     let last = a.stamp(249).unwrap();
     let blocks = |store: &MemoryChain, range: core::ops::Range<usize>| store.0[range].to_vec();
     let swapped = [
@@ -216,7 +218,7 @@ fn reordered_forged_or_forked_chunk_of_blocks_is_invalid() {
     ]
     .concat();
     // A validly signed block can have the maximum number, which must not overflow.
-    let greatest = block(u64::MAX, "a", [0; 32]);
+    let (greatest, _) = block(u64::MAX, "a", [0; 32]);
     let range = Query::Blocks { count: 5, from: 10 };
     for (query, texts, is_valid) in [
         (Query::Chunk { last }, blocks(&a, 0..250), true),
