@@ -1,5 +1,7 @@
 //! Tests of the handshake: message sizes, deadlines, negotiation and the challenge string.
 
+use interbot_testkit::small_or_full;
+
 use super::*;
 
 #[test]
@@ -65,7 +67,7 @@ fn handshake_fails_on_any_flipped_bit() {
     }
     for flight_index in 0..4 {
         let mut reasons = Vec::new();
-        for bit in 0.. {
+        for bit in (0..).step_by(small_or_full(9, 1)) {
             let Some(reason) = altered(flight_index, bit) else {
                 break;
             };
@@ -330,7 +332,7 @@ fn client_does_not_repeat_handshake_challenge_even_with_same_random_seed() {
 fn truncated_handshake_flight_waits_for_remaining_bytes() {
     for flight_index in 0..5 {
         let whole = before_flight(flight_index).2;
-        for len in 0..whole.len() {
+        for len in (0..whole.len()).step_by(small_or_full(9, 1)) {
             let (mut client, mut server, flight) = before_flight(flight_index);
             let to = if flight_index % 2 == 0 {
                 &mut server

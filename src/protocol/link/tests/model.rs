@@ -11,6 +11,7 @@ use alloc::vec;
 use std::collections::HashMap;
 use std::sync::{LazyLock, Mutex};
 
+use interbot_testkit::small_or_full;
 use stateright::{Checker, Model, Property};
 
 use super::*;
@@ -126,6 +127,8 @@ struct LinkModel {
     /// The maximum number of closed links in any state that the handshake model checker explores,
     /// which bounds the state space.
     max_closed: usize,
+    /// The maximum number of participants that have received a frame, which bounds it further.
+    max_active: usize,
     /// The handshake frames that the modelled attacker already knows, and can replay, when model
     /// checking starts.
     initial_frames: Vec<usize>,
@@ -136,11 +139,12 @@ struct LinkModel {
 }
 
 impl LinkModel {
-    fn new(fault: InjectedFault, real_crypto: bool, max_closed: usize) -> Self {
+    fn new(fault: InjectedFault, real_crypto: bool, max_closed: usize, max_active: usize) -> Self {
         let mut model = Self {
             fault: InjectedFault::None,
             real_crypto,
             max_closed,
+            max_active,
             initial_frames: Vec::new(),
             frames: Mutex::default(),
             cache: Default::default(),
@@ -498,20 +502,23 @@ impl Model for LinkModel {
 
     fn within_boundary(&self, state: &ModelState) -> bool {
         let done = |actor: LinkActor| state.0[actor as usize].closed.is_some();
+        let is_active = |history: &&LinkHistory| **history != LinkHistory::default();
         ACTORS.into_iter().filter(|actor| done(*actor)).count() <= self.max_closed
+            && state.0.iter().filter(is_active).count() <= self.max_active
     }
 }
 
 #[test]
 fn handshake_model_satisfies_authentication_and_key_agreement() {
-    let checker = LinkModel::new(InjectedFault::None, false, 3).check();
+    let (max_closed, max_active) = small_or_full((1, 3), (3, ACTORS.len()));
+    let checker = LinkModel::new(InjectedFault::None, false, max_closed, max_active).check();
     checker.assert_properties();
-    assert!(checker.unique_state_count() > 10_000);
+    assert!(checker.unique_state_count() > small_or_full(2_000, 10_000));
 }
 
 #[test]
 fn handshake_model_check_passes_with_real_crypto() {
-    LinkModel::new(InjectedFault::None, true, 1)
+    LinkModel::new(InjectedFault::None, true, 1, small_or_full(2, ACTORS.len()))
         .check()
         .assert_properties();
 }
@@ -529,7 +536,13 @@ fn handshake_model_check_detects_injected_faults() {
             "Bob opens a link with Ann only on frames that she sent in this session",
         ),
     ] {
-        let checker = LinkModel::new(fault, false, 1).check();
+        let checker = LinkModel::new(
+            fault,
+            false,
+            small_or_full(0, 1),
+            small_or_full(2, ACTORS.len()),
+        )
+        .check();
         assert!(
             checker.discovery(violated).is_some(),
             "{fault:?} was not detected"

@@ -1,10 +1,11 @@
 //! Tests of the replication, storage and deletion of blobs.
 
 use interbot_testkit::network::{Interceptor, Simulation};
+use interbot_testkit::small_or_full;
 
 use super::network::*;
 use super::*;
-use crate::crypto::InsecureCrypto;
+use crate::crypto::InsecureSigner;
 use crate::protocol::data::entry::UnsignedEntry;
 use crate::protocol::data::{EntryVersion, MAX_VALUE_LEN};
 use crate::storage::BLOB_PREFIX;
@@ -71,9 +72,10 @@ fn load(sim: &mut ReplicaSim, bot: usize, hash: ValueHash) -> Vec<Option<Bytes>>
 
 /// Returns a message that pushes an entry of `author` without its blob.
 fn push_of(sim: &ReplicaSim, author: usize, key: &str, value: &Value) -> DataMessage {
+    let id = identity(author).id();
     let version = EntryVersion::at(sim.clock(author).wall);
     let entry = UnsignedEntry {
-        author: identity(author).id(),
+        author: id,
         version,
         since: version,
         expiry: None,
@@ -81,10 +83,7 @@ fn push_of(sim: &ReplicaSim, author: usize, key: &str, value: &Value) -> DataMes
         key,
         value: Some(value),
     };
-    let signed = entry.sign(
-        &community(),
-        &*InsecureCrypto.signer(identity(author).seed()),
-    );
+    let signed = entry.sign(&community(), &InsecureSigner(*id.as_bytes()));
     DataMessage::Entry {
         signed: signed.bytes().clone(),
         value: Bytes::new(),
@@ -221,7 +220,8 @@ fn overwritten_blobs_are_collected_by_size() {
         sim.put(0, &format!("{key}"), "short");
     }
     let constant = blob(0, 2_000);
-    for round in 1..=200 {
+    let rounds = small_or_full(60, 200);
+    for round in 1..=rounds {
         sim.put(0, "hot", blob(round, MAX_VALUE_LEN));
         sim.put(0, "constant", constant.clone());
         sim.run_for(Duration::from_millis(50));
@@ -239,7 +239,9 @@ fn overwritten_blobs_are_collected_by_size() {
     );
     sim.run_for(60 * SECOND);
     for bot in 0..2 {
-        assert!(has_blob(&sim, bot, &constant) && has_blob(&sim, bot, &blob(200, MAX_VALUE_LEN)));
+        assert!(
+            has_blob(&sim, bot, &constant) && has_blob(&sim, bot, &blob(rounds, MAX_VALUE_LEN))
+        );
         let replica = sim.replica(bot);
         let referenced: usize = replica
             .store
@@ -431,7 +433,7 @@ fn flood_of_entries_whose_blobs_never_come_is_bounded_and_expires() {
     withhold_blobs(&mut sim, 2);
     let link = LinkId(sim.link(1, 2).0);
     sim.run_until_synced(&sim.all_bots(), SYNC_TIMEOUT);
-    for key in 0..9_000_u32 {
+    for key in 0..small_or_full(8_200, 9_000_u32) {
         let value = Value::Blob {
             length: 60_000,
             hash: ValueHash(*blake3::hash(&key.to_be_bytes()).as_bytes()),

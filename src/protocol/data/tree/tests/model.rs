@@ -4,6 +4,7 @@
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
+use interbot_testkit::small_or_full;
 use proptest::collection::vec;
 use proptest::prelude::*;
 
@@ -168,7 +169,7 @@ fn check(tree: &mut Tree, model: &Model) {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 64, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig::with_cases(small_or_full(2, 64)))]
 
     #[test]
     fn merkle_tree_matches_reference_model(steps in vec(steps(), 0..300)) {
