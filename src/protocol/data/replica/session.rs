@@ -42,6 +42,9 @@ const MAX_QUEUED_RESPONSES: usize = 128;
 /// Number of surplus local entries up to which the first request of a session is sized for them. A
 /// greater surplus is probably out of date, because the neighbour is fetching the entries itself.
 const MAX_TRUSTED_SURPLUS: u64 = 64;
+/// Maximum number of missing entries for which the first requests of a session are sized. It is
+/// about what the initiator requests in one round trip.
+const MAX_TRUSTED_DEFICIT: u64 = 4_096;
 /// Number of received entries between two [`DataEvent::Progress`] events.
 const PROGRESS_EVENT_INTERVAL: u64 = 1_000;
 
@@ -90,7 +93,11 @@ impl SyncSession {
         } else {
             remote.abs_diff(local)
         };
-        let diff_estimate = u32::try_from(diff_estimate).unwrap_or(u32::MAX);
+
+        // The announced count is only a claim. Taking a huge one at its word would split the tree
+        // into millions of empty subtrees, and request each. If more entries really are missing,
+        // the first responses say so.
+        let diff_estimate = diff_estimate.min(MAX_TRUSTED_DEFICIT) as u32;
 
         let mut initiator = Initiator::default();
         let mut requests = Vec::new();

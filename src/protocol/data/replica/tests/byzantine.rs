@@ -1,5 +1,8 @@
 //! Tests that honest replicas converge, and stay within their limits, despite a Byzantine member.
 
+use alloc::rc::Rc;
+use core::cell::Cell;
+
 use interbot_testkit::network::{Interceptor, Rng, Simulation};
 use interbot_testkit::small_or_full;
 
@@ -120,7 +123,7 @@ fn delete(sim: &mut ReplicaSim, bot: usize, key: &str) {
 #[test]
 fn honest_members_sync_despite_byzantine_member() {
     for attack in 0..attacks(0).len() {
-        for &bots in small_or_full(&[4][..], &[3, 4, 7]) {
+        for &bots in small_or_full(&[3][..], &[3, 4, 7]) {
             for byzantine in [0, 1, bots - 1].into_iter().take(small_or_full(1, 3)) {
                 let (name, interceptor) = attacks(byzantine).remove(attack);
                 std::println!("bot {byzantine} of {bots} {name}");
@@ -154,6 +157,37 @@ fn honest_members_sync_despite_byzantine_member() {
             }
         }
     }
+}
+
+/// Tests that a bot does not search a neighbour's tree for entries that exist only in the count
+/// which the neighbour has announced.
+#[test]
+fn inflated_entry_count_causes_few_sync_requests() {
+    let (honest, byzantine) = (0, 1);
+    let mut sim = ReplicaSim::new(2, 1);
+    let inflate_count = forge_summaries(byzantine, |rng, summary| {
+        summary.entries = u64::MAX;
+        summary.root = random_root(rng);
+    });
+    sim.intercept(byzantine, inflate_count);
+
+    let requests = Rc::new(Cell::new(0));
+    let counter = requests.clone();
+    let count_requests: Interceptor<DataMessage> = Box::new(move |_, message| {
+        if matches!(message, DataMessage::SyncRequest(_)) {
+            counter.set(counter.get() + 1);
+        }
+        vec![message]
+    });
+    sim.intercept(honest, count_requests);
+
+    sim.put(honest, "tea", "hot");
+    sim.put(byzantine, "tea", "cold");
+    sim.link(honest, byzantine);
+    sim.run_for(600 * SECOND);
+
+    assert!((1..300).contains(&requests.get()), "{requests:?}");
+    assert!(sim.is_synced(&[honest, byzantine]), "{}", sim.describe());
 }
 
 #[test]
