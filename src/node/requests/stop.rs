@@ -77,13 +77,14 @@ impl Stopping {
             return false;
         };
 
-        let has_work = unfinished + unsent_posts(core) + core.machines().data.pending_blobs() > 0;
+        let has_work =
+            || unfinished + unsent_posts(core) + core.machines().data.pending_blobs() > 0;
         let has_backlog = || {
             core.links()
                 .iter()
                 .any(|(_, entry)| entry.send_queue.has_backlog())
         };
-        let is_drained = core.is_durable() && !has_work && !has_backlog();
+        let is_drained = core.is_durable() && !has_work() && !has_backlog();
         is_drained || deadline <= core.now().instant
     }
 
