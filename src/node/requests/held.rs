@@ -212,7 +212,8 @@ fn start_up_obstacle(
     match request {
         // An outdated bot opens no member links, so waiting would not help (M-68.3).
         _ if machines.is_outdated() => None,
-        // The pause after a restore ends once this bot is linked with all other members.
+        // The pause after a restore ends once this bot has fetched everything from all other
+        // members (M-33.1), which its first links may achieve.
         _ if pause::refuses(core, request) => readiness
             .first_links_deadline()
             .filter(|_| !machines.is_alone()),

@@ -371,7 +371,7 @@ impl Engine {
         let events = self.ledger.append(committed, &*self.key.crypto)?;
         self.on_committed(now, events, out);
 
-        // M-33: a starting bot waits for further blocks. Only a verified block extends that wait,
+        // M-33: a starting bot waits for further blocks. Only proven progress extends that wait,
         // so a peer cannot keep the bot from signing by merely claiming a higher tip.
         self.prolong_startup(now.instant);
         Ok(())

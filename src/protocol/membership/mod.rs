@@ -845,7 +845,7 @@ impl Membership {
             .filter_map(|peer| peer.gossip.as_mut());
         let retry_at = gossip::schedule_requests(now, links, &engine.inventory);
 
-        // M-35: items are offered only to peers with the same tip.
+        // M-36.1: items are offered only to peers with the same tip.
         let mut waiting = self
             .peers
             .values_mut()

@@ -107,7 +107,7 @@ pub(super) struct EventLoop {
     signal: Option<BoxFuture<'static, ()>>,
     timer: Pin<Box<Sleep>>,
     /// The time for which `timer` is set. A running timer is reset only for an earlier deadline,
-    /// which is rare. For a later one it just fires early, and the node ignores that timeout.
+    /// which is rare. For a later one it fires early, and `poll_timer` then sets it again.
     timer_at: Instant,
     /// The node's latest deadline.
     wake_at: Option<Instant>,
