@@ -54,6 +54,7 @@ impl InfoCache {
     /// Schedules a request for the bot info of `member`, unless it is cached. The first request
     /// goes to the link `from`.
     pub(super) fn request(&mut self, now: Instant, hash: BotInfoHash, from: LinkId, member: BotId) {
+        // `NONE` means that the member publishes no bot info.
         if hash == BotInfoHash::NONE || self.known.contains_key(&hash) {
             return;
         }

@@ -10,6 +10,23 @@
 //!
 //! The entry point is [`Heads`]. Rules H-1 to H-14 of the [specification](crate::manual::network)
 //! define the protocol.
+//!
+//! # Terms
+//!
+//! - A HEAD's *version* is its incarnation and then its sequence number. An *incarnation* is a
+//!   number that a bot derives from its wall clock at each start, or *run*, and that only grows
+//!   (H-2).
+//! - *Bot info* is a member's rarely changing metadata, such as its addresses. A HEAD has only its
+//!   hash.
+//! - The *epoch* is the ledger height and block hash that identify a member list.
+//! - A *refresh* is a HEAD without news: it is recent, its author remains online, and the
+//!   incarnation and the bot info are unchanged (H-7.1).
+//! - A member *equivocates* if it signs two different HEADs with one version. The two are a *proof*
+//!   (H-9).
+//! - A bot *takes over* by starting an incarnation above that of a HEAD of its own key which is
+//!   newer than its latest (H-8).
+//! - A *rollback* is a bot's stored state going back in time, such as to a backup (H-13).
+//! - Relays pass a HEAD on with a *hop count* and an *age* in seconds. Neither is signed.
 
 mod clock;
 mod events;
@@ -146,6 +163,8 @@ impl Heads {
             self.links_with_output.insert(link);
         }
         self.peers.insert(link, state);
+        // H-8: a peer that has restarted with too small an incarnation must learn of its greater
+        // one, so that it takes over.
         self.report_later_run(link, &peer);
 
         // H-12.5: the peer's bot info may still be missing because other neighbours have withheld

@@ -197,6 +197,7 @@ impl Heads {
     /// Signs a new local HEAD and queues it on all links, if one is due (H-3).
     pub(super) fn publish(&mut self) {
         let now = self.now.instant;
+        // A bot that is not in its own member list has no place in the table for a HEAD.
         let Some(index) = self.table.index_of(&self.local_id) else {
             return;
         };
@@ -235,6 +236,7 @@ impl Heads {
             &self.community,
             &*self.signer,
         );
+        // The HEAD originates here: its hop count and age are 0, and no neighbour has delivered it.
         self.table
             .set(index, TableEntry::new(head, now, 0, 0, None));
 
@@ -322,6 +324,7 @@ impl Heads {
     pub(super) fn handle_newer_own_head(&mut self, head: Head, age: u32) {
         let HeadVersion { incarnation, .. } = head.version();
         let uptime_secs = self.now.instant.since(self.local.started_at).as_secs();
+        // Each relay rounds the age down, so a HEAD can be older than it seems.
         let predates_this_run = u64::from(age) + AGE_ERROR_SECS >= uptime_secs;
 
         if predates_this_run {

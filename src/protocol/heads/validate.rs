@@ -40,6 +40,7 @@ impl Heads {
             HeadMessage::Heads(relayed) => return self.handle_heads(from, &relayed),
             HeadMessage::Proof(proof) => self.handle_proof(from, *proof)?,
             HeadMessage::Announce(ids) => self.handle_announcement(from, &ids),
+            // L-55: the peer reports that another process has dialled it with this bot's key.
             HeadMessage::SecondProcess => self.notify(HeadEvent::DuplicateIdentity {
                 member: self.local_id,
                 reporter: self.peers.get(&from).map(|peer| peer.id),
@@ -289,7 +290,7 @@ impl Heads {
     }
 
     /// Emits the events that follow from replacing a member's `previous` HEAD by the one in
-    /// `entry`, and requests the member's metadata if necessary.
+    /// `entry`, and requests the member's bot info if necessary.
     fn handle_head_change(
         &mut self,
         from: LinkId,
@@ -397,6 +398,7 @@ impl Heads {
         // minute, which it cannot evade by starting a new incarnation.
         self.proofs.insert(member, ([one, other], now));
         if let Some(entry) = self.table.get_mut(index) {
+            // A proof also counts against all earlier incarnations.
             entry.has_equivocated |= entry.head.version().incarnation <= one.version().incarnation;
             entry.suspended_until = now + EQUIVOCATION_PENALTY;
         }
