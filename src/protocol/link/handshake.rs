@@ -4,6 +4,10 @@
 //! [`ConnectReceived`], [`WaitAck`], [`WaitChallenge`] and [`PeerAuthenticated`]. Each transition
 //! consumes its state, so a handshake cannot continue after an error. Variable names such as `th2`
 //! and `ee` are those of sections 5 and 6 of the [specification](crate::manual::protocol).
+//!
+//! The *verdict* is the server's last message: OK admits the client, and KO refuses it. The
+//! *channel binding* ties the handshake to the TLS session below it, if there is one (L-11). A
+//! *proof* is one side's id, parameters and signature, which are sent encrypted.
 
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -390,6 +394,8 @@ impl ConnectReceived {
         out: &mut BytesMut,
     ) -> Result<WaitAck, PeerError> {
         let ephemeral = config.crypto.ephemeral(random.secret());
+        // Like those in CONNECT, these random bytes make the transcript unique. They are not the
+        // challenge string.
         let mut challenge = [0; 32];
         random.fill(&mut challenge);
         let head2 = ConnectAckHeader {

@@ -3,6 +3,10 @@
 //! The server pings an idle link, and the client applies a plain idle timeout. Any valid record
 //! counts as activity. A client with a shortened timeout cannot rely on the server's PINGs, so it
 //! behaves like a server (L-43).
+//!
+//! An end is *paused* while it has stopped reading or has a backlog to send. An ECHO would be late
+//! through no fault of the peer, so no timeout applies (L-49). A *probe* is an extra PING that
+//! tests whether a link is still alive, and has its own deadline (L-48).
 
 use alloc::collections::VecDeque;
 use core::ops::RangeInclusive;

@@ -317,6 +317,8 @@ impl Link {
                             self.state = State::ConnectReceived(Box::new(connect));
                         }
                         Err(code) => {
+                            // The client offers no supported version. The 0 asks for no delay
+                            // before a retry.
                             write_cleartext_ko(code, 0, &mut self.out);
                             return Err(CloseReason::Local(code));
                         }
