@@ -2,6 +2,10 @@
 //!
 //! The [`Engine`] feeds the mempool from gossip, submissions and the observer, runs consensus on
 //! it, and applies each committed block to all of them.
+//!
+//! The *anchor* is the checkpoint that the owner last supplied, or the genesis. *Startup* is the
+//! period after a start in which the bot signs no consensus message, attestation or Activate. Its
+//! storage may be an old backup, so it first fetches what it may have signed before (M-33).
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -212,7 +216,8 @@ impl Engine {
 
         // A block or an anchor is written before the local state that reflects it, and a crash can
         // come in between. The local state then either lacks the blocks above `observed_height`, or
-        // still belongs to the ledger that ended at `abandoned_tip`.
+        // still belongs to the ledger that ended at `abandoned_tip`. `u64::MAX` means that no block
+        // is to be observed again: there is no local state, or it is of that other ledger.
         let mut observed_height = u64::MAX;
         let mut abandoned_tip = None;
         if let Some(local) = stored.local {
@@ -602,6 +607,8 @@ impl Engine {
     pub(super) fn run(&mut self, now: Now, reconciliation: Reconciliation, out: &mut ActionQueue) {
         self.observer.advance(now.instant, self.ledger.state());
 
+        // A bot that is not a member has no say, and an outdated one must sign nothing for a height
+        // whose version it does not implement (M-68.2).
         if self.is_participant() {
             self.update_startup(now.instant, reconciliation, out);
             self.driver.handle_timeout(now.instant);
@@ -609,6 +616,8 @@ impl Engine {
             // A committed block can make further work due at once, so repeat until none is.
             loop {
                 self.sponsor_applicants(now);
+                // M-33: the timers lead to attestations, which must wait for the end of the
+                // startup.
                 if !self.is_starting() {
                     self.act_on_timers(now, out);
                 }
@@ -679,6 +688,8 @@ impl Engine {
         for request in waiting {
             if state.is_voter(&local) {
                 let (change, reason) = request.admission(&self.ledger, &self.submissions);
+                // M-61: an invitation counts as the owner's yes, unless the applicant is a former
+                // member, or could be one with a new key because there has been a sanction since.
                 let includes_vote = self
                     .invitations
                     .includes_vote_for(&self.ledger, request.applicant);
@@ -796,7 +807,8 @@ impl Engine {
         let mut operations = self
             .submissions
             .ready(state, &local, self.durable_submission);
-        // An Activate is valid only for a candidate. For any other member, the check below fails.
+        // An Activate must wait for the end of the startup (M-33). It is valid only for a
+        // candidate, so for any other member the check below fails.
         if self.startup == Startup::Complete
             && let Some(member) = state.member(&local)
         {

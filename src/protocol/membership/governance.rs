@@ -596,13 +596,14 @@ impl Execution {
         }
     }
 
-    /// Makes the listed members the only voters, demotes the others to learners, and deletes
-    /// all proposals (M-23).
+    /// Makes the listed members the only voters, demotes the other voters and candidates to
+    /// learners, and deletes all proposals (M-23).
     fn recover(&mut self, recovery: &Recovery) -> Result<(), InvalidBlock> {
         let Recovery { voters, signer, .. } = recovery;
         if !self.state.members.contains_key(signer) {
             return Err(InvalidBlock::InvalidRecoverySignature);
         }
+        // M-23.1: the strictly ascending order also rules out duplicates.
         let is_valid = (1..=MAX_VOTERS).contains(&voters.len())
             && voters.is_sorted_by(|a, b| a < b)
             && voters
@@ -615,6 +616,7 @@ impl Execution {
         // No proposal survives a recovery, and void ones do not keep their slots.
         self.void_where(ProposalOutcome::Cancelled, |_| true);
         self.state.proposals.clear();
+        // M-61: invitations from before a recovery no longer count as their owners' yes votes.
         self.state.last_sanction = self.height;
 
         // Setting a status renews the member's stamp (M-8), so only those that change are set.

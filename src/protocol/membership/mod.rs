@@ -15,6 +15,37 @@
 //!
 //! `engine.rs` connects the layers on one bot. This file connects the engine to the links, and
 //! `owner.rs` to the bot's owner.
+//!
+//! # Terms
+//!
+//! - The *ledger* is the chain of committed blocks, from the *genesis* at height 0. A *checkpoint*
+//!   is the height and id of a block, and the *tip* is that of the latest.
+//! - A member is a *voter*, which votes and takes part in consensus, a *candidate*, which was
+//!   granted the vote and has yet to take it up with an Activate, a *learner*, which has no vote,
+//!   or a *reader*, which may not write shared data either.
+//! - A bot's *owner* is the person who runs it. Owners make proposals and vote on them. A
+//!   *submission* is such a command until it is committed (M-49).
+//! - A *void* proposal can no longer pass. It occupies one of its author's *slots* until its voting
+//!   period ends (M-10, M-12). An *attestation* is a voter's signed statement that the period has
+//!   ended (M-15).
+//! - A *stamp* is a number in a member's record that changes when it proposes or its status is set.
+//!   An operation that names a stamp is thus valid only once (M-8).
+//! - A *cutoff* is the time after which the data entries of a reader or former member are void.
+//! - A *sanction* is a removal or demotion. An exit and a recovery count as one too (M-61).
+//! - A *recovery* is a block that one member signs to replace the voters. It has no *certificate*,
+//!   the precommits of a quorum, so a bot follows it only if its owner supplies a checkpoint at or
+//!   above it. It starts a new *branch*, whose id is part of what members sign (M-23).
+//! - A bot *adopts* a checkpoint by replacing its ledger with one that ends there. A downloaded
+//!   ledger is *staged* while it waits for the owner's confirmation (M-55).
+//! - An *applicant* is a bot that asks to join, with the *token* in an invitation from its
+//!   *inviter*. An inviter that is a learner signs the request as its *sponsor* (M-53).
+//! - A *restricted* link carries only block sync and joining, for example because one end is not
+//!   known to be a member (M-46). Only a *member link* carries gossip.
+//! - The *inventory* holds the *items* that gossip offers to peers: operations, attestations, join
+//!   requests and consensus messages.
+//! - A bot is *outdated* if its ledger has reached a protocol version that it does not implement
+//!   (M-68). It is *restored* if its state comes from a backup, or if it has fetched a ledger that
+//!   lists it after losing its own (M-33).
 
 mod admission;
 mod applicant;
@@ -297,6 +328,7 @@ impl Membership {
                 .as_ref()
                 .is_some_and(|engine| engine.ledger.contains(checkpoint));
             if !has_checkpoint {
+                // The download has no deadline, because an applicant keeps trying.
                 fetch = Some(Fetch::new(checkpoint, None));
             }
         }
@@ -483,6 +515,7 @@ impl Membership {
             } => {
                 // JOIN is allowed only on a restricted link (M-46), and only once (M-52).
                 let token = token.hash();
+                // Only a member link has gossip state.
                 if peer.gossip.is_some() || peer.token.replace(token).is_some() {
                     return Err(MembershipViolation::Unexpected);
                 }
@@ -743,7 +776,7 @@ impl Membership {
         self.update_application();
         self.update_target();
 
-        // Decide what to send on each link.
+        // Schedule the requests and offers first, so that `update_peers` announces them.
         let sync_deadline = self.request_blocks(now.instant);
         let gossip_deadline = self.schedule_gossip(now.instant);
         self.link_deadline = sync_deadline.into_iter().chain(gossip_deadline).min();
@@ -1005,6 +1038,8 @@ impl Membership {
                 .persist(store::APPLICATION_KEY, &applicant.application);
             self.applicant = None;
         } else if state.is_failure() {
+            // Stop downloading the invitation's ledger, but not that of another checkpoint which
+            // the owner has supplied.
             self.fetch.take_if(|fetch| fetch.checkpoint == checkpoint);
 
             // A bot that is a member anyway loses nothing by a failed application, so it does not
@@ -1021,7 +1056,8 @@ impl Membership {
     }
 
     /// Asks the caller for a restricted link with the owner's source or the inviter, for as long as
-    /// one is needed.
+    /// one is needed. The source is the bot from which the owner wants a checkpoint to be
+    /// downloaded.
     fn update_target(&mut self) {
         if self.fetch.is_none() && self.staged.is_none() {
             self.source = None;

@@ -223,6 +223,7 @@ impl Membership {
         };
 
         // Refuse an invitation that could not lead to an admission at present.
+        // A newcomer has to dial its inviter, which therefore needs an address.
         if addresses.is_empty() {
             return Err(InviteError::ClientOnly);
         }

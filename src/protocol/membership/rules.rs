@@ -164,6 +164,7 @@ impl Rules {
             return Err(InvalidRules::ZeroProtocolVersion);
         }
 
+        // The ledger encodes the period in milliseconds, so a finer one would not survive encoding.
         let is_whole_millis = self.voting_period.subsec_nanos().is_multiple_of(1_000_000);
         if !VOTING_PERIODS.contains(&self.voting_period) || !is_whole_millis {
             return Err(InvalidRules::VotingPeriodOutOfRange);

@@ -218,6 +218,7 @@ impl MembershipState {
             name: name.into(),
             status: MemberStatus::Voter,
             stamp: 0,
+            // Proposals are numbered from 1, so a founder is a voter for all of them (M-20).
             voter_since: 1,
             cutoff: None,
         };

@@ -3,6 +3,9 @@
 //!
 //! A peer's claim to have more blocks causes a request and nothing else. Only verified blocks
 //! change the ledger, and a conflicting block never stops the bot.
+//!
+//! The *anchor* of a request is a checkpoint that the peer's ledger must contain, or it responds
+//! with no blocks (M-44.1). It is unrelated to the stored anchor of the engine.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -276,6 +279,8 @@ impl Membership {
             }
 
             if let Ancestry::Searching { common, differs } = peer.sync.ancestry {
+                // The `+ 1` keeps the height above `common`. A block names its parent, so the
+                // response also settles the height below.
                 let height = common.midpoint(differs) + 1;
                 peer.request_blocks(now, SyncPurpose::Compare(height), height, peer_tip);
             } else if engine.is_starting() && peer.gossip.is_some() && peer.is_ahead_of(tip) {

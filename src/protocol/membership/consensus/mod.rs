@@ -4,6 +4,9 @@
 //! consensus" (2018), without signatures, timers or block contents. The driver in `driver.rs` adds
 //! what the paper assumes or leaves out: authentication, memory bounds, the write-ahead log and
 //! certificates.
+//!
+//! A *polka* is a block proposal together with the prevotes of a quorum for its block in its round.
+//! A vote for *nil* is one for no block. The *core* is the driver's instance of `Tendermint`.
 
 mod driver;
 mod message;
