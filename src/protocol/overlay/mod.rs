@@ -7,6 +7,11 @@
 //!
 //! The entry point is [`Overlay`]. The N rules of the [specification](crate::manual::network)
 //! define its behaviour.
+//!
+//! The regular targets are drawn from *pools* of members: one for each URL scheme and, for a voter
+//! or candidate, one of the others that are (N-1). The *search* adds targets while the bot has no
+//! link at all (N-7). The *bridge* is one further target among the members that could not be
+//! reached (N-5).
 
 mod backoff;
 mod bridge;
