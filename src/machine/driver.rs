@@ -93,8 +93,9 @@ impl<M: Standalone> Driver<M> {
         driver
     }
 
-    /// Checks an input, and applies it unless it is a mistake of the host or comes after the
-    /// shutdown. An input that is rejected changes nothing, not even the time.
+    /// Checks an input, and applies it unless it is a mistake of the host. After the shutdown, only
+    /// `LinkDown` and `Persisted` are still applied. An input that is rejected changes nothing, not
+    /// even the time.
     pub(super) fn handle(&mut self, now: Now, input: GossipInput) -> Result<(), UsageError> {
         match &input {
             GossipInput::Message(..) | GossipInput::Timeout | GossipInput::ShutDown
