@@ -115,7 +115,8 @@ impl FrameReader {
         input: &mut &[u8],
         limit: impl FnOnce(FrameKind) -> Option<usize>,
     ) -> Result<Option<Frame<'a>>, FrameError> {
-        // Discard the frame that the previous call has returned.
+        // The frame that the previous call has returned borrows the buffer, so it could not be
+        // discarded until now.
         if core::mem::take(&mut self.done) {
             self.header_len = 0;
             self.body.clear();
@@ -144,7 +145,8 @@ impl FrameReader {
             }
         }
 
-        // Reserve room for the body before its first byte.
+        // The length has been checked, so one allocation can hold the whole body, however many
+        // pieces it arrives in.
         let body_len = length as usize - 1;
         let missing = body_len - self.body.len();
         if self.body.is_empty() {
