@@ -52,6 +52,7 @@ pub(crate) async fn back_up(config: &Config, file: &Path, output: Output) -> Res
         || format!("Wrote {}.", file.display()),
     )?;
     output.note("It contains the bot's secret key. Keep it private, and on another computer.");
+    // The only configuration file in a backup is `config.toml` in the data directory.
     if let Some(explicit) = &config.explicit_file {
         output.warning(&format!("{} is not in the backup", explicit.display()));
     }
@@ -94,6 +95,7 @@ pub(crate) fn restore(data_dir: &Path, args: &RestoreArgs, output: Output) -> Re
         false => backup.restore(data_dir).map(|()| None),
     };
     let previous = restored.map_err(|error| match error.kind {
+        // The directory already has stored state.
         ErrorKind::InvalidState => {
             error.with_hint("add --replace, or use an empty --data-dir; nothing was changed")
         }

@@ -109,6 +109,8 @@ impl Cli {
         let session = async || Session::connect(&config()?.data_dir, output).await;
 
         match self.verb {
+            // An error in the configuration is passed on, so that `--rpc` can report it to the
+            // parent process.
             Verb::Start(verb) => verb.execute(config(), output).await,
             Verb::Status(verb) => verb.execute(&config()?.data_dir, output).await,
             Verb::Membership(verb) => verb.execute(&session().await?).await,

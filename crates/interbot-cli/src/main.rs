@@ -6,6 +6,15 @@
 //! and dispatches them.
 //!
 //! Every failure is an [`interbot::api::Error`], whose kind determines the exit status ([`error`]).
+//!
+//! The *ledger* is the chain of blocks in which a community records its members and decisions. A
+//! bot with a fixed member list has none. A *recovery* replaces the voters without a vote, and
+//! starts a new *branch* of the ledger. Members on different branches exchange no data. A
+//! *checkpoint* identifies a block, and with it the whole history up to there.
+//!
+//! A bot is *outdated* if its community uses a protocol version that it does not implement. It is
+//! *paused* while it waits for other members before it signs something irreversible, as after a
+//! restore or a change of its clock.
 
 mod backup;
 mod cli;
