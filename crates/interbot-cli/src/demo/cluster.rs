@@ -66,6 +66,7 @@ impl Cluster {
         std::thread::spawn(move || {
             runtime.block_on(async {
                 let _ = sender.send(builder.start().await);
+                // The bot's tasks run only as long as `block_on` does.
                 std::future::pending::<()>().await;
             });
         });

@@ -80,7 +80,8 @@ async fn step<const N: usize>(
     })
 }
 
-/// Starts the first two bots, and shows the challenge of the link between them.
+/// Starts the first two bots, and shows the challenge of the link between them. That is a random
+/// string which the dialling bot sends in the handshake.
 async fn handshake(cluster: &mut Cluster) -> Result<[String; 3]> {
     let ann = cluster.start("ann", None).await?;
     let invitation = ann.invite_as(InvitedRole::Voter).await?.invitation;
@@ -132,6 +133,8 @@ async fn join_vote(cluster: &mut Cluster) -> Result<[String; 2]> {
     for name in ["cleo", "dave"] {
         let invitation = ann.invite_as(InvitedRole::Voter).await?.invitation;
         let applicant = cluster.start(name, Some(invitation)).await?;
+        // ann's invitation counts as her yes. With bob's, that makes 2 of 2 and then 2 of 3 votes,
+        // which reaches the default threshold of 66%.
         approve(&bob).await?;
         applicant.ready().await?;
         until_all_vote(cluster).await?;
@@ -153,7 +156,8 @@ async fn join_vote(cluster: &mut Cluster) -> Result<[String; 2]> {
     ])
 }
 
-/// Teaches one bot a factoid, asks two for it, and checks that only one answers.
+/// Teaches one bot a factoid (a text that chat users store under a key), asks two for it, and
+/// checks that only one answers.
 async fn one_answer(cluster: &Cluster) -> Result<[String; 4]> {
     let ann = cluster.bot("ann")?;
     let bob = cluster.bot("bob")?;
@@ -161,6 +165,7 @@ async fn one_answer(cluster: &Cluster) -> Result<[String; 4]> {
     let (bobs_chat, bobs_events) = Chat::open(bob, Config::new("demo", "bob"))?;
     let mut answers = stream::select(anns_events, bobs_events).filter_map(|event| {
         ready(match event {
+            // An answer has a zero-width space, so that other bots do not take it for a command.
             interbot_chat::Event::Say(line) => Some(line.text.replace('\u{200b}', "")),
             _ => None,
         })
@@ -168,6 +173,8 @@ async fn one_answer(cluster: &Cluster) -> Result<[String; 4]> {
     let lesson = "!learn oolong = 90 °C, 3 minutes";
     let question = "!what oolong";
 
+    // Consume ann's confirmation, so that it is not mistaken for the answer below. Then wait until
+    // bob has the factoid too, so that either bot could answer.
     anns_chat.handle_message(Message::in_channel("#tea", "eve", lesson));
     answers.next().await.ok_or_else(Error::stopped)?;
     let key: Key = "oolong".parse()?;
@@ -196,6 +203,7 @@ async fn head_gossip(cluster: &Cluster) -> Result<[String; 2]> {
 
     for bot in cluster.bots() {
         until(async || {
+            // A HEAD is a member's signed status report, which also announces its commands.
             let has_all_heads = bot
                 .members()
                 .await?
@@ -313,6 +321,7 @@ async fn keepalive(cluster: &mut Cluster) -> Result<[String; 2]> {
 /// Removes the dead bot by vote, and verifies the proof of that decision.
 async fn leave_vote(cluster: &Cluster) -> Result<[String; 2]> {
     let ann = cluster.bot("ann")?;
+    // With the default cutoff, the data that dave has written so far stays valid.
     let change = ProposedChange::remove("dave", None);
     ann.propose(change, "it does not respond").await?;
     approve(cluster.bot("bob")?).await?;
@@ -325,6 +334,7 @@ async fn leave_vote(cluster: &Cluster) -> Result<[String; 2]> {
     let file = ann.proof(4).await?;
     let community = file.community.parse().map_err(invalid)?;
     let bytes = hex::decode(&file.hex).map_err(invalid)?;
+    // No trusted checkpoint is needed, because the community has had no recovery.
     let proof = Proof::verify(&bytes, community, None, &RustCrypto);
     let decision = proof.map_err(invalid)?.proposal();
     check(
