@@ -1,4 +1,7 @@
 //! The checks that follow from what a running bot reports about itself and its community.
+//!
+//! A member has *diverged* if it is on another branch, or if its ledger conflicts with this bot's
+//! on the same branch (a fork).
 
 use indicatif::BinaryBytes;
 use interbot::api::{
@@ -86,6 +89,8 @@ impl Facts {
         let health = self.health.as_ref().filter(|_| is_member);
         // A member with another ledger has answered, so the network is not at fault.
         let is_explained = has_cause || !self.diverged().is_empty();
+        // This check can advise a recovery, which an outdated bot must never do (M-68.4). Its
+        // ledger also ends at the change of version, so it does not know the latest decision.
         let votes = match health {
             Some(health) if !self.status.is_outdated() => self.ignored_proposal(health),
             _ => None,
@@ -105,6 +110,8 @@ impl Facts {
             .chain(branches.map(|other| ("branch", Some(self.other_branch(other)))))
             .chain([("history", self.fork())])
             .chain(causes)
+            // A pause can hold up decisions, so it precedes the effects. It is not one of the
+            // `causes`, because it closes no link, and so does not explain why members are absent.
             .chain([("paused", self.pause())])
             .chain(effects);
         findings
@@ -297,12 +304,14 @@ impl Facts {
             "nothing can be decided: {counts}; missing: {absent}{waiting}"
         ));
 
-        // Recovery is the dangerous remedy, so it is advised only if no other explanation fits.
+        // Recovery is the dangerous remedy, so it is advised only if no other explanation fits. The
+        // voters may be absent only because they use a later version, or another ledger.
         if self.status.upgrade.is_some() {
             return finding.advise(UPGRADE_FIRST);
         }
 
         let is_diverged = |bot| health.diverged.contains(bot);
+        // Members on a branch that is not behind have followed a recovery that this bot has not.
         let has_missed_recovery = (self.status.other_branches.iter()).any(|one| !one.is_behind);
         if has_missed_recovery || health.unreachable.iter().any(is_diverged) {
             return finding.advise("first agree with the other owners on one membership history");
@@ -346,6 +355,7 @@ impl Facts {
     /// Reports that the latest decision has failed only because too few owners have voted.
     fn ignored_proposal(&self, health: &Health) -> Option<Finding> {
         let closed = self.proposals.iter().filter(|one| one.outcome.is_some());
+        // The height of a closed proposal is that of the block that has closed it.
         let latest = closed.max_by_key(|proposal| proposal.height)?;
 
         let has_voted = |bot: &&NamedBot| latest.yes.iter().any(|other| other.id == bot.id);
@@ -360,6 +370,8 @@ impl Facts {
             && latest.no.is_empty()
             && !needs_upgrade;
 
+        // The advice needs both groups: silent voters to name, and active ones that a recovery
+        // would keep.
         (was_ignored && !active.is_empty() && !silent.is_empty()).then(|| {
             let message = format!(
                 "proposal {} has failed although nobody voted no; no vote came from {}",

@@ -46,7 +46,8 @@ impl Reachability {
             relays => relays?,
         };
 
-        // For an advertised relay, the result of the relay's check replaces that of dialling.
+        // `check_reachability` does not dial a relay's address, and so reports no error for it. Use
+        // the result of the relay's own check instead.
         for one in &mut own.addresses {
             if relay::is_relay(&one.address) {
                 let check = relays.iter().find(|relay| relay.address == one.address);
@@ -78,12 +79,17 @@ impl Reachability {
         addresses.chain(relays).chain([summary]).collect()
     }
 
-    /// Says whether other bots can reach this one, by the strongest evidence: an inbound link, then
-    /// a connection to a relay, and then an address that works from here.
+    /// Says whether bots on the internet can reach this one. Without a public address they cannot,
+    /// even if a member nearby has connected. With one, the strongest evidence decides: an inbound
+    /// link, then a connection to a relay, and then an address that works from here.
     fn summary(&self, facts: &Facts) -> Finding {
         let is_public = |one: &&AddressCheck| !is_private_address(&one.address);
         let public: Vec<_> = self.own.addresses.iter().filter(is_public).collect();
+        // Reaching its own relay shows little, because a firewall may treat other computers
+        // differently. That relay counts only as an address that works from here.
         let is_connected = |relay: &RelayCheck| !relay.is_own && relay.error.is_none();
+        // An address that was not dialled has no error either. For a relay, `check` has supplied
+        // the result.
         let works = |one: &&AddressCheck| {
             one.error.is_none() && (one.is_dialled || relay::is_relay(&one.address))
         };
@@ -156,5 +162,6 @@ fn address_finding(check: &AddressCheck, listeners: &[String]) -> Finding {
              forward only connections from outside"
         )
     };
+    // This is only a warning, because an address that fails from here may work from outside.
     Finding::warning(format_args!("{address}: {error}")).advise(advice)
 }
