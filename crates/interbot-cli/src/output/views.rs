@@ -187,6 +187,7 @@ pub(crate) fn members(
     )
 }
 
+/// Lists the bot's links, including those that are not open yet.
 pub(crate) fn peers(peers: &[Peer]) -> Table {
     let row = |peer: &Peer| {
         let tone = if peer.state == LinkState::Open {
@@ -204,6 +205,7 @@ pub(crate) fn peers(peers: &[Peer]) -> Table {
             None if peer.is_outbound => "-",
             None => "inbound",
         };
+        // In Plumtree, an eager link carries posts in full, and a lazy one only their ids.
         let posts = if peer.is_eager { "eager" } else { "lazy" };
         let age = peer.open_ms.map(duration);
         let round_trip = peer.round_trip_ms.map(|rtt| format!("{rtt} ms"));
@@ -270,6 +272,7 @@ pub(crate) fn proposal(proposal: &Proposal) -> Table {
         ("Proposal", proposal.number.to_string().into()),
         ("Change", proposal.summary.as_str().into()),
     ];
+    // Names need not be unique, so show the full id of the member that the change affects.
     if let ProposalSubject::SetRole { bot, .. } | ProposalSubject::Remove { bot, .. } =
         &proposal.change
     {
