@@ -1,4 +1,9 @@
 //! The `chat.*` methods, which expose [`interbot_chat`].
+//!
+//! The client is an *integration*: the code that connects a chat bot's framework to this program.
+//! It opens one chat session, a `Chat`, for each chat network. A `Session` is something else,
+//! namely the client's JSON-RPC connection. Each method is documented at its parameters, at the end
+//! of this file.
 
 use std::collections::HashMap;
 use std::future::{Ready, ready};
@@ -49,7 +54,8 @@ fn register_sessions(methods: &mut Methods, migrator: Migrator) {
     );
 }
 
-/// Adds the methods that pass in the users' messages and the output of the bot's plugins.
+/// Adds the methods that pass in the users' messages and the output of the bot's plugins, and the
+/// one that names the permissions that a message needs.
 fn register_messages(methods: &mut Methods) {
     methods.add("chat.message", |session, params: ChatHandleMessage| {
         with_chat(&session, &params.network, |chat| {
@@ -73,6 +79,8 @@ fn register_messages(methods: &mut Methods) {
             chat.handle_output(params.output)
         })
     });
+    // For a command that the session has asked the bot to run, `chat.result` passes on one line of
+    // its output, and `chat.returned` reports that it has returned.
     methods.add("chat.result", |session, params: ChatHandleResult| {
         with_chat(&session, &params.network, |chat| {
             chat.handle_result(&params.nick, &params.text)
@@ -85,7 +93,9 @@ fn register_messages(methods: &mut Methods) {
     });
 }
 
-/// Adds the methods that report on the connection to the server, and on the lines sent over it.
+/// Adds the methods that report on the connection to the chat server, and on the lines sent over
+/// it. They tell the session which messages are replayed history, and when other bots must take
+/// over its answers.
 fn register_delivery(methods: &mut Methods) {
     methods.add("chat.join", |session, params: ChatHandleJoin| {
         with_chat(&session, &params.network, |chat| {
@@ -185,7 +195,8 @@ fn register_bans(methods: &mut Methods) {
     );
 }
 
-/// Adds the methods for factoids, which need no session.
+/// Adds the methods for factoids, the texts that chat users store under keys. They need no chat
+/// session.
 fn register_facts(methods: &mut Methods) {
     methods.add("chat.get_fact", |session, params: ChatGetFact| async move {
         let facts = facts_of(&session, params.channel);
