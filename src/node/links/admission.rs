@@ -258,7 +258,8 @@ impl Links {
             return AdmissionDecision::Refuse(CloseCode::UnknownMember, Duration::ZERO);
         }
 
-        // L-61: a member that relayed a forged signature is refused until its penalty ends.
+        // L-61: a member that relayed a forged signature is refused until its penalty ends. The
+        // rule prescribes the code `Full`, with the remaining time as the retry-after.
         if let Some(remaining) = self.table.penalties.remaining(cx.now.instant, &peer) {
             return AdmissionDecision::Refuse(CloseCode::Full, remaining);
         }

@@ -199,8 +199,9 @@ impl Links {
             LinkStage::Connected(link) => {
                 let reason = link.handle_timeout(now);
                 if reason.is_none() {
-                    // Broadcasts are held back for a limited time after a ledger message. If that
-                    // time is over, they can be sent now.
+                    // A ledger message must not queue behind a flood in the socket buffers, so
+                    // broadcasts are held back for a limited time after it (P-13.4). If that time
+                    // is over, they can be sent now.
                     entry.send_queue.fill_window(now, link);
                 }
                 reason

@@ -168,6 +168,8 @@ impl Links {
     pub(super) fn handle_members_changed(&mut self, cx: &mut LinkContext<'_>) {
         self.follow_branch(cx);
 
+        // A dial in progress has no `link` yet, and is checked by `handle_dialled`. On an outdated
+        // bot, a link that is still in its handshake is restricted later, by `on_open`.
         let revoked = self.table.ids_where(|entry| {
             let needs_membership = entry.restricted.is_none() && entry.link().is_some();
             let is_outdated = cx.machines.is_outdated() && entry.is_open();
@@ -446,6 +448,8 @@ impl Links {
         } else {
             info!(link = ?id, ?peer, %reason, ?detail, ?retry_at, "link closed");
         }
+        // An outdated bot goes on dialling, but closes every link after a short time (M-68.3), so
+        // none of these ends is worth reporting.
         cx.outbox.notify(Event::LinkDown {
             link: id,
             peer,
