@@ -81,6 +81,7 @@ impl Requests {
                 Ok(self.sleeps.wait(id, (), Some(deadline)))
             }
             Request::Cancel(params) => {
+                // A request that names itself would be answered twice, as cancelled and as done.
                 if params.request != id {
                     self.handlers.abandon_invocations(cx, params.request);
                     let error = Error::new(ErrorKind::Cancelled, "the request was cancelled");

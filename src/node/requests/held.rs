@@ -129,6 +129,7 @@ impl HeldRequests {
                 {
                     let total = timeout_ms.unwrap_or(DEFAULT_CALL_TIMEOUT_MS);
                     let waited = millis(core.now().instant.since(since));
+                    // A timeout of 0 would be refused as an invalid argument.
                     *timeout_ms = Some(total.saturating_sub(waited).max(1));
                 }
                 released.push((id, request));
@@ -212,8 +213,8 @@ fn start_up_obstacle(
     match request {
         // An outdated bot opens no member links, so waiting would not help (M-68.3).
         _ if machines.is_outdated() => None,
-        // The pause after a restore ends once this bot has fetched everything from all other
-        // members (M-33.1), which its first links may achieve.
+        // The pause after a restore ends once this bot is linked with all other members. A bot that
+        // is the only member expects no links, so it waits neither here nor below.
         _ if pause::refuses(core, request) => readiness
             .first_links_deadline()
             .filter(|_| !machines.is_alone()),

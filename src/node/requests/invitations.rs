@@ -24,6 +24,7 @@ fn id_of(token: &TokenHash) -> String {
 }
 
 pub(super) fn invite(cx: &mut RequestContext<'_>, params: &api::Invite) -> Result<Reply, Error> {
+    // Fail early if there is no ledger, as in a community with a fixed member list.
     cx.ledger()?;
     // A reader may not invite, except to rejoin: such an invitation admits nobody, and the reader
     // may be the only member that is left to make it.
@@ -36,6 +37,7 @@ pub(super) fn invite(cx: &mut RequestContext<'_>, params: &api::Invite) -> Resul
     let advertised = cx.core.addresses().iter().filter(|_| is_reachable);
     let list: AddressList = advertised.collect();
 
+    // `new` requires one address. The next line replaces this placeholder.
     let mut options = InvitationOptions::new("");
     options.addresses = list.iter().map(Into::into).collect();
     options.role = match params.role {
@@ -67,6 +69,8 @@ pub(super) fn invite(cx: &mut RequestContext<'_>, params: &api::Invite) -> Resul
     let state = cx.ledger()?.state();
     let local = cx.core.id();
     let makes_two = params.role == InvitedRole::Voter && state.voter_seats() == 1;
+    // A voter may have only a few proposals at a time, and keeps its last slot for a removal or a
+    // demotion to reader (M-49.5). An invitation to rejoin needs no proposal.
     let must_wait = params.role != InvitedRole::Rejoin
         && state.is_voter(&local)
         && state.used_slots(&local) >= UNRESERVED_SLOTS;
@@ -118,7 +122,8 @@ pub(super) fn revoke(
 ) -> Result<Reply, Error> {
     cx.ledger()?;
 
-    // The owner may give the invitation's short id, or the whole invitation.
+    // The owner may give the invitation's short id, which has two hexadecimal digits per byte, or
+    // the whole invitation.
     let text = params.invitation.trim();
     let id = if text.len() <= 2 * ID_LEN {
         text.to_ascii_lowercase()

@@ -186,8 +186,8 @@ impl Requests {
         let busy =
             |limit, what| Error::new(ErrorKind::Busy, format!("limit of {limit} {what} reached"));
         let is_full = self.replies.backlog() >= MAX_PENDING_REQUESTS;
-        // A node that is draining accepts requests only while commands are running, because their
-        // handlers may need them to finish.
+        // A node is draining while it completes its work before a stop. It then accepts requests
+        // only while commands are running, because their handlers may need them to finish.
         let is_accepting =
             self.stop.is_running() || (self.stop.is_draining() && self.handlers.running() > 0);
 

@@ -47,7 +47,8 @@ fn diagnose(core: &Core) -> (String, String) {
     let mut cause = format!("this bot has {values} values");
     let mut advice = format!("delete values that this bot wrote, let them expire, or {raise}");
 
-    // Name the member whose values account for the largest share of those deletions.
+    // Those deletions free the quota only when the other member drops its values, so the owner
+    // needs to know who that is. The member with the largest share comes first.
     let Some(&(id, usage)) = held.first() else {
         return (cause, advice);
     };

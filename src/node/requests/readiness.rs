@@ -80,7 +80,9 @@ impl Readiness {
         } else if !self.is_ready {
             self.member_since.get_or_insert(cx.now());
 
-            // Restart the stall timer whenever there has been progress.
+            // A large download takes long, but unreachable members must not keep the application
+            // waiting. The bot therefore gives up after `STALL_TIMEOUT` without a first link or a
+            // new entry, and after `MAX_WAIT` in any case.
             let progress = (self.has_linked, machines.data.synced_entries());
             if self.progress.is_none_or(|(last, _)| last != progress) {
                 self.progress = Some((progress, cx.now()));
@@ -105,7 +107,8 @@ impl Readiness {
         } else if !machines.is_applying()
             && let Err(error) = cx.require_membership()
         {
-            // This bot is no member, and has no application that could still succeed.
+            // Only an applicant can still become a member, so any other non-member would wait in
+            // vain.
             Err(error)
         } else {
             return;

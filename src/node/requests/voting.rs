@@ -377,6 +377,7 @@ fn resolve_change(
         } => {
             return Err(invalid_argument("only the role reader has a cutoff"));
         }
+        // An empty name leaves the member's name as it is (M-19.3).
         ProposedChange::SetRole { member, role, .. } => Change::SetRole {
             key: members.find(&member)?,
             role,

@@ -100,6 +100,8 @@ pub(super) fn put_batch(
         let message = format!("a batch has at most {MAX_BATCH_ENTRIES} entries");
         return Err(Error::new(ErrorKind::TooLarge, message));
     }
+    // Only the value of a new key can be dated back (E-8). A backdated overwrite could precede its
+    // author's removal cutoff, and so survive the removal.
     let is_dated = |entry: &api::BatchEntry| entry.written_at.is_some();
     if params.mode == WriteMode::Overwrite && params.entries.iter().any(is_dated) {
         return Err(
@@ -110,6 +112,7 @@ pub(super) fn put_batch(
     cx.require_writer()?;
 
     let now = cx.core.now();
+    // In a per-author namespace, only this bot's own value counts as existing.
     let author = value_author(cx.core, namespace, None);
     let mut report = api::BatchReport::default();
     // The keys that a dry run would have written so far.
@@ -131,7 +134,8 @@ pub(super) fn put_batch(
         let is_skipped = match params.mode {
             WriteMode::Overwrite => false,
             WriteMode::SkipExisting => exists(),
-            // A deleted key has no value, but still has a provenance.
+            // A deleted key has no value, but its provenance, the list of its signed entries, still
+            // has the deletion.
             WriteMode::SkipExistingAndDeleted => {
                 exists()
                     || store
