@@ -82,6 +82,7 @@ impl<'a> Members<'a> {
     }
 
     fn find_among(self, bots: &[BotId], text: &str) -> Result<BotId, Error> {
+        // The owner may have copied an abbreviated id together with its ellipsis.
         let wanted = fold_case(text.trim_end_matches('…'));
         let bots = bots.iter().copied();
         let matches: Vec<BotId> = if wanted.len() >= BotId::TEXT_LEN {

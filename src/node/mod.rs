@@ -19,6 +19,24 @@
 //!
 //! `Requests` calls `Core`, which answers only with events. The
 //! [architecture](crate::manual::architecture) follows a put, a post and a vote through the code.
+//!
+//! # Terms
+//!
+//! - A community is *voted* if a *ledger*, a chain of blocks, records its members. Otherwise it has
+//!   a *fixed* member list, which the owners configure.
+//! - A *voter* may write and vote, a *learner* may only write, and a *reader* may do neither. An
+//!   *applicant* has asked to join, and is not a member yet.
+//! - The entries of a reader or former member are void if they are dated after its *cutoff*.
+//! - A *recovery* is a block with which one member replaces a lost quorum. It starts a new *branch*
+//!   of the ledger. A *checkpoint* is the height and id of a block.
+//! - A bot is *outdated* if its community uses a protocol version that it does not implement. It
+//!   cannot learn of later removals, so it shares nothing but its ledger (M-68).
+//! - A *HEAD* is a member's signed status report, which spreads by gossip. It refers by hash to the
+//!   member's *bot info*, which lists its software, addresses and commands.
+//! - A *member link* carries all protocols. A *restricted link* carries only what is needed to join
+//!   or to obtain the ledger. Two bots are *linked* only if they have an open member link.
+//! - The *overlay* draws the members with which this bot keeps links, its *targets*, at random.
+//! - Labels such as M-68 are rules of the specification in the [manual](crate::manual).
 
 // Declared first, so that the constructor leads the documentation of `Node`.
 mod open;
@@ -128,7 +146,8 @@ impl Node {
             Input::Bytes(link, bytes) => self.read(link, &bytes)?,
             Input::Written(link, bytes) => {
                 // The write has made room in the send window. Unless queued messages or a shutdown
-                // were waiting for that, there is no new work and no need to settle.
+                // were waiting for that, there is no new work for `settle`, which runs the state
+                // machines and the requests until they are idle.
                 let has_unblocked = self.core.handle_written(link, bytes);
                 if !has_unblocked && !self.requests.is_draining() {
                     return Ok(());

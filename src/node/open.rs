@@ -265,7 +265,8 @@ impl Node {
         let chosen = stored.choose(&options, identity, nonce, &*crypto)?;
         let community = chosen.id();
         if matches!(stored.voted, Some(StoredCommunity::Application(other)) if other != community) {
-            // Discard the unfinished application to another community.
+            // This bot had asked to join another community, but has no ledger of it. It has joined
+            // nothing, so the stored request can be discarded.
             items.take(Membership::STORAGE_PREFIX);
         }
         for (peer, address) in &options.peers {
@@ -286,6 +287,8 @@ impl Node {
             ChosenCommunity::Fixed(_) => None,
             ChosenCommunity::Voted(bootstrap) => Some(bootstrap),
         };
+        // The marks record which direct messages the application has processed. They belong to
+        // `Requests`, so take them out before the core consumes `start`.
         let marks = start.stored.take(Mailbox::STORAGE_PREFIX);
         let mut core = Core::restore(&options, bootstrap, stored.settings, start)?;
         let mut node = Self {

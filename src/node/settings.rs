@@ -291,6 +291,7 @@ impl Settings {
         let text = |reader: &mut CborReader<'_>| {
             String::from_utf8(reader.bytes()?.into()).map_err(|_| CborError::OutOfRange)
         };
+        // The ids come from local storage, so their keys need not be validated again.
         let id = |reader: &mut CborReader<'_>| {
             reader
                 .byte_array()

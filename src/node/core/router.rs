@@ -131,7 +131,8 @@ impl Core {
             .ok_or(PeerError::BadMessage)?;
         let message = decoded(MembershipMessage::decode(bytes))?;
 
-        // A request is small, but costs extra for the work that it causes.
+        // A request is small, but costs extra for the work that it causes. `Status` counts as one,
+        // because it can make this bot offer all its gossip again (M-36).
         let request_tokens = match &message {
             MembershipMessage::Status { .. } | MembershipMessage::GetBlocks { .. } => {
                 SCAN_REQUEST_TOKENS
