@@ -100,6 +100,7 @@ impl Rules {
                 new = match value {
                     "default" => Self::default(),
                     "simple-majority" => Self::simple_majority(),
+                    // 66 % of all voters must approve, and at least one voter must be online.
                     "fixed-threshold" => Self::fixed_threshold(66, 1),
                     _ => return Err(expected("default, simple-majority or fixed-threshold")),
                 };
