@@ -70,6 +70,8 @@ impl MemberList {
         Ok(list)
     }
 
+    /// Adds one line of the file. `former` names a former member, whose writes after the cutoff are
+    /// void. `quota` sets each member's share of the store.
     fn add(&mut self, line: &str) -> Result<()> {
         let line = line.split('#').next().unwrap_or_default().trim();
         if line.is_empty() {

@@ -1,4 +1,11 @@
 //! The subcommands that start the bot: `create`, `join` and `run`.
+//!
+//! An *application* is a bot's request to join a community, which it makes with an invitation. In a
+//! *migration*, a bot applies to another community while it keeps running in its own, and moves
+//! once it is admitted.
+//!
+//! With `--rpc`, a *parent process* controls the bot through standard input and output. That is
+//! unrelated to the setting `parent`, which names the only member that the bot dials in hub mode.
 
 mod embedded;
 mod input;
@@ -203,6 +210,8 @@ impl StartVerb {
                 let wanted = apply_rules(Rules::default(), rules)?;
                 let builder = builder.create().rules(wanted).description(description);
                 let instance = service.start(builder).await?;
+                // `create` resumes a stored community if there is one, and that keeps its own
+                // rules.
                 if !rules.is_empty() && instance.bot.rules().await.ok() != Some(wanted) {
                     output
                         .warning("the bot resumes in its existing community, so --rule is ignored");
@@ -290,6 +299,7 @@ fn warn_of_unsaved_options(stored: &Settings, used: &Settings, output: Output) {
         );
     }
 
+    // These determine where the other members can reach this bot.
     for (name, differs) in [
         ("advertise", used.advertise != stored.advertise),
         ("serve-relay", used.serve_relay != stored.serve_relay),

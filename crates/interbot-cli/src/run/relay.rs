@@ -1,4 +1,7 @@
 //! The settings for iroh and its relays. A program without the feature `iroh` rejects them.
+//!
+//! iroh is a transport over QUIC for bots behind NAT. A *relay* is a server with a public address,
+//! through which such bots reach each other.
 
 use interbot::Invitation;
 use interbot::address::is_private_address;
@@ -148,9 +151,11 @@ fn configs(settings: &Settings) -> Result<(IrohConfig, IrohConfig)> {
     // relay.
     match (with_scheme("iroh"), with_scheme("tcp")) {
         (Some(relay), _) => server = server.advertise_relay(relay.host(), relay.port()),
+        // Port 0 stands for one that is not chosen yet, and iroh cannot dial through Tor.
         (None, Some(tcp)) if local.port() != 0 && !tcp.is_onion() => {
             server = server.advertise_relay(tcp.host(), local.port());
         }
+        // By default, the relay is advertised at this computer's IP address.
         _ => {}
     }
     Ok((client.dial_only(), server))

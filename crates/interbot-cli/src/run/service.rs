@@ -41,7 +41,7 @@ pub(crate) struct Service {
 /// A started bot, whose control socket is bound but not yet served.
 pub(crate) struct Instance {
     pub(super) bot: Bot,
-    /// `true` if the program ends when the bot's application fails.
+    /// `true` if the program ends when the bot's application to join fails.
     pub(super) is_applying: bool,
     server: Server,
 }
@@ -227,8 +227,8 @@ impl Service {
     }
 }
 
-/// Waits until the bot's application has failed for good. Returns `None` if the bot stops first,
-/// or should keep running.
+/// Waits until the bot's application to join has failed for good. Returns `None` if the bot stops
+/// first, or should keep running.
 async fn application_failure(bot: &Bot) -> Option<Error> {
     let has_failed = |progress: &JoinProgress| {
         matches!(
