@@ -129,6 +129,7 @@ impl ExportArgs {
             return Ok(rows.collect());
         }
 
+        // Mark this bot's own rows, because an import selects per-author rows by that mark.
         let own = session.request(api::GetStatus::new()).await?.bot.id;
         let rows = entries.into_iter().map(|entry| Row {
             key: entry.key,

@@ -1,4 +1,7 @@
 //! Importing factoids through the chat layer, which applies its rule for keys.
+//!
+//! A *factoid* is a text that chat users store under a key. Keys are stored in a folded form, so
+//! that they match in any case.
 
 use std::io::Read;
 use std::path::{Path, PathBuf};
@@ -157,6 +160,7 @@ fn from_rows(format: Format, file: &[u8], report: &mut Report) -> Result<Vec<Fac
                 Ok(_) => facts.push(fact),
                 Err(error) => report.reject(key, error),
             },
+            // A plain text does not say which chat user wrote it, so that name stays empty.
             (_, Ok::<String, _>(text)) => facts.push(Fact::new(key, text, "")),
             _ => report.reject(key, invalid("the value is neither a text nor a factoid")),
         }

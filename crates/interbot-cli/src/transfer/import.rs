@@ -72,6 +72,7 @@ impl ImportArgs {
             Requirement::Synchronised
         };
         self.catch_up.wait(session, requirement).await?;
+        // Check only now, because a bot that has not caught up may not know the namespace.
         if is_kind_guessed {
             self.check_map_is_meant(session).await?;
         }
@@ -176,6 +177,7 @@ impl ImportArgs {
         let total = rows.len();
         let mut others = BTreeSet::new();
         rows.retain(|row| {
+            // A row without an author is no copy of another bot's value, and is always kept.
             let Some(author) = row.author else {
                 return true;
             };

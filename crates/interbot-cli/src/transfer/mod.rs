@@ -1,4 +1,8 @@
 //! The subcommands `import` and `export`, which move the values of a namespace to and from files.
+//!
+//! A namespace has a *kind*, which says how writes merge. In a map, the last writer wins. In a
+//! per-author namespace, each member has its own value for a key. In a counter, the increments of
+//! all members add up.
 
 mod catch_up;
 mod csv;
