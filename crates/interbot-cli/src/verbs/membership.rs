@@ -483,6 +483,8 @@ async fn invite(session: &Session, role: Invited, lifetime: Option<Duration>) ->
         "Send this privately. It admits one bot until {}, with `interbot join -`.",
         time(created.expires_at)
     ));
+    // An invitation to rejoin is for a bot that is a member already. It admits nobody, and cannot
+    // be revoked.
     if role != InvitedRole::Rejoin {
         output.note(&format!(
             "To take it back, run `interbot revoke {}`.",

@@ -76,6 +76,7 @@ impl StatusVerb {
 
         let session = Session::connect(data_dir, output).await?;
         match self {
+            // This was handled above.
             Self::Ready { .. } => Ok(()),
             Self::Status => {
                 // A bot without a ledger has no health report.
@@ -109,6 +110,8 @@ impl StatusVerb {
             Self::Disconnect { member } => session.perform(api::Disconnect::new(member)).await,
             Self::Resume => {
                 session.show(api::Resume::new(), describe_resume).await?;
+                // The bot may still be paused. If it waits because of both a restore and its clock,
+                // one request ends only the first wait.
                 if let Some(paused) = session.request(api::GetStatus::new()).await?.paused {
                     output.warning(&paused);
                 }
