@@ -1,5 +1,10 @@
 //! Signed entries of the store, their canonical encoding (E-1), and the derivation of their Merkle
 //! tree keys.
+//!
+//! An entry's `since` is the time of the original write. Its `version` rises whenever the author
+//! signs it again, and so is never less. A *tombstone* records a deletion. A *blob* is a value that
+//! is too long for the entry, which holds only its hash and length. A *shard* is a part of one
+//! author's contribution to a counter.
 
 use alloc::vec::Vec;
 use core::fmt;
@@ -313,6 +318,7 @@ impl SignedEntry {
             FLAG_INLINE => {
                 let length = r.u16()?.into();
                 let value = r.bytes(length)?;
+                // The id `TOMBSTONE` is reserved for the tree key of the counter's tombstone.
                 let is_shard = || {
                     CounterShard::decode_exact(value)
                         .is_ok_and(|shard| shard.id != CounterShard::TOMBSTONE)

@@ -30,6 +30,9 @@
 //!   the store until its blob has arrived (`blobs`).
 //! - A *GC marker* is an entry with which an author deletes all its entries up to some version. The
 //!   author first *renews* those that it still needs, by signing them with a new version.
+//! - A *future entry* is dated too far ahead of the local clock, and is refused for now (E-6).
+//! - A neighbour *mutes* an author on a link if it gets that author's pushes on another
+//!   (`sources`).
 
 mod blobs;
 mod events;
@@ -170,6 +173,8 @@ impl Replica {
             .filter(|(key, value)| !blobs.insert(key, value));
         let (mut store, corrupted) =
             EntryStore::restore(crypto.clone(), identity, community, now.wall, others);
+        // Each run adds to counter shards of its own, so that a bot that was restored from a backup
+        // does not overwrite a newer total (E-13).
         store.choose_shards(Random::derive(&seed, "counter shard").below(u64::MAX));
 
         let mut replica = Self {
@@ -325,6 +330,8 @@ impl Replica {
         let old = self.policy();
         let has_new_quota = old.quota != policy.quota;
         let had_members = !old.members.is_empty();
+        // Former members and readers, which may not write, each have a cutoff after which their
+        // writes are void (E-3).
         let admits_other_entries = old.capacity() != policy.capacity()
             || old.former_members != policy.former_members
             || old.readers != policy.readers;
@@ -707,6 +714,7 @@ impl Replica {
         }
 
         match message {
+            // The last argument is `is_backlog`.
             DataMessage::Status(summary) => self.handle_status(link, sender, summary, false),
             DataMessage::Backlog(summary) => self.handle_status(link, sender, summary, true),
             DataMessage::Mute { author, is_muted } => self.handle_mute(link, author, is_muted),

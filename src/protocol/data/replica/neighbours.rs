@@ -314,6 +314,8 @@ impl DataNeighbours {
         // During a bulk write each bot pulls what it lacks. An ordinary session would also upload,
         // and the uploads of several neighbours would overlap. So while either side is
         // pulling, cancel the ordinary session. It is scheduled again below, as a late fallback.
+        // After an unproductive session, the scheduled one is already delayed by the backoff, and
+        // keeps its time.
         let is_neighbour_pulling =
             !is_first && neighbour.is_being_served(now) && local.is_ahead_of(&summary);
         let is_pulling = is_backlog || is_neighbour_pulling;

@@ -132,6 +132,8 @@ impl RootQueries {
             return Ok(QueryVerdict::Ignore);
         }
 
+        // The requester's neighbours always report their roots. Of the other members of a large
+        // community only a sample does, which bounds the number of reports.
         let must_report =
             sender == requester || is_sampled(&query.id(), &self.local_id, members.len());
         Ok(QueryVerdict::Forward { must_report })

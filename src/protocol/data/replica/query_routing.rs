@@ -93,7 +93,9 @@ impl QueryRouter {
             return QueryCheck::Superseded(requester.newest);
         }
 
-        // Two queries are allowed in each window, so the last but one must be outside it.
+        // Two queries are allowed in each window, so the last but one must be outside it. Queries
+        // whose timestamp is far from the local clock are counted separately, so that replays of
+        // old ones cannot use up the requester's limit.
         let times = if is_fresh(now, query) {
             &requester.fresh
         } else {

@@ -83,6 +83,7 @@ impl Replica {
         if self.store.is_early_marker(self.now.wall, &signed) {
             debug!(?link, %author, "dropping GC marker that would void needed entries");
             if let Some(peer) = self.peers.get_mut(&link) {
+                // Recognising it took a search through the author's entries, so it costs extra.
                 peer.charge_early_marker(self.now.instant);
             }
             return Err(DataMessageError::Dropped);

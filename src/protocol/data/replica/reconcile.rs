@@ -1,5 +1,8 @@
 //! Anti-entropy: connects the announcements of roots, the rounds and the sync sessions (R-5 to
 //!
+//!
+//! A GC marker that arrives in a session ahead of its author's renewals would delete entries that
+//! are still needed. It is therefore *held* until the other entries have been delivered (E-9.3).
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -300,6 +303,7 @@ impl Replica {
     /// Does what the round needs next: a root query, a sync session or its evaluation.
     fn advance_round(&mut self) {
         let now = self.now.instant;
+        // No neighbour has announced a root, so there is nobody to query or to sync with.
         if !self.neighbours.has_replica() {
             self.round.suspend(now, self.has_other_members());
             return;

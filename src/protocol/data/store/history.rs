@@ -339,7 +339,8 @@ impl EntryStore {
             self.forget(id, row);
         }
 
-        // This may be the first page. Without a stored digest, the next start would read it.
+        // This may be the first page. Record the digest of the present policy, or else the next
+        // start would read the page to look for entries that the policy admits again.
         self.persist_checked_policy();
     }
 

@@ -152,7 +152,9 @@ impl Notes {
             *sum = *sum + note.usage();
         }
 
-        // Only a deletion that is in doubt is useless without being spare.
+        // A deletion is *in doubt* if it hides nothing but still counts, because the live entry
+        // that it hid may only have been evicted and may return (E-10.4). No other entry is useless
+        // without being spare.
         if new.is_some_and(|note| note.spare_rank.is_none() && note.useless_since.is_some()) {
             self.in_doubt.insert(tree_key);
         } else {

@@ -59,7 +59,8 @@ impl EntryStore {
         })
     }
 
-    /// Writes this bot's future entries again, and moves all others to the history (E-7.1).
+    /// Writes this bot's future entries again with a present date (E-7.1). The future entries that
+    /// it cannot sign, which include those of other authors, move to the history.
     ///
     /// That cannot be undone, so the caller must know that the clock is right.
     pub(crate) fn redate(&mut self, now: UnixMillis) -> Redated {

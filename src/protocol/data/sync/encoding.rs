@@ -160,6 +160,7 @@ impl SyncResponse {
                 let absent = (0..count)
                     .map(|_| r.u32().map(KeyFingerprint))
                     .collect::<Result<Vec<_>, _>>()?;
+                // The encoding is canonical: the fingerprints ascend, and none is repeated.
                 if !absent.is_sorted_by(|a, b| a < b) {
                     return Err(DecodeError);
                 }

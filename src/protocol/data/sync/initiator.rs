@@ -287,7 +287,8 @@ impl Initiator {
             // are used up, the trees change faster than the session can follow.
             self.finish(SyncOutcome::Diverged);
         } else {
-            // D-12: compare the whole tree again to confirm the uploads.
+            // D-12: compare the whole tree again to confirm the uploads. No difference should
+            // remain, so the estimate is 0.
             self.previous_round = Some((self.remote_hash, hash));
             self.rounds += 1;
             self.request_root(store, 0, out);
@@ -402,7 +403,10 @@ impl Initiator {
             return;
         }
 
-        // If the local subtree is empty, every entry differs, so a sketch could save nothing.
+        // If the local subtree is empty, every entry differs, so a sketch could save nothing. All
+        // of it has to come in lists, and each one that overflows a response wastes a round trip.
+        // So these lists are sized by the length of the entries so far. The other cases apply only
+        // the fixed `MAX_LIST_LEN`, and split the subtree if a list does overflow.
         if local_count == 0 {
             if task.remote_count <= self.list_capacity() {
                 self.send_request(store, task, None, out);
@@ -412,8 +416,8 @@ impl Initiator {
             return;
         }
 
-        // T-5: all keys in a subtree of depth 32 or more have the same fingerprint, so it has no
-        // sketch.
+        // T-5: a fingerprint is the first 32 bits of a key. A sketch cannot tell apart the keys of
+        // a subtree of depth 32 or more, which all have the same one.
         let can_sketch = task.prefix.bits() < 32;
         let shape = if can_sketch {
             SketchShape::for_differences(task.diff_estimate)

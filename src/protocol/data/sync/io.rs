@@ -103,8 +103,10 @@ impl SyncInitiator {
                         .push_front(SyncAction::Merge(progress.received));
                 }
                 match progress.outcome {
-                    // The algorithm reports convergence once nothing is left to transfer. If the
-                    // store has withheld an upload, the trees differ nevertheless.
+                    // `SyncStore::should_upload` withholds an entry that the responder would
+                    // refuse. The algorithm then has nothing to transfer and reports convergence,
+                    // although the trees differ. Skips in earlier calls need not be remembered: the
+                    // final comparison of the whole trees finds those entries again.
                     Some(SyncOutcome::Converged) if has_skipped_upload => {
                         Some(Ok(SyncOutcome::Diverged))
                     }

@@ -5,6 +5,12 @@
 //! with invertible Bloom lookup tables, and verifies every result against the responder's subtree
 //! hashes. The responder is the stateless function [`respond`].
 //!
+//! Such a table is called a *sketch*. It identifies an entry by its *fingerprint*, the first 32
+//! bits of its key. An *estimator* is a summary of a whole tree from which the size of the
+//! difference is estimated. Received changes that do not yet match a hash are *staged*: they are
+//! not merged, but later requests are computed as if they were (D-11). The initiator *uploads* the
+//! entries that the responder lacks.
+//!
 //! The public [`merkle`](crate::merkle) module describes the algorithm. Rules
 //! D-1 to D-15 of the [specification](crate::manual::data) define the protocol.
 

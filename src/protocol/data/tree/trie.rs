@@ -69,6 +69,8 @@ impl Trie {
         }
     }
 
+    /// Inserts `entry` into this subtree, which is at `depth`, unless it has an entry with the same
+    /// key that is at least as new.
     pub(super) fn insert(&mut self, entry: TreeEntry, depth: u16) -> Insertion {
         let insertion = match &mut self.node {
             TrieNode::Branch { len, children } => {

@@ -1,7 +1,8 @@
 //! Fetching of blobs from the neighbours that offered their entries.
 //!
 //! Each neighbour has its own queue, request window and timeout, so a neighbour that withholds
-//! blobs delays only the entries that nobody else offers.
+//! blobs delays only the entries that nobody else offers. A queued blob is *skipped* while another
+//! neighbour is sending it.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
@@ -266,6 +267,7 @@ impl BlobFetcher {
 
         let value = core::mem::take(received).freeze();
         self.incoming = None;
+        // The entry's signature covers the blob only through its hash, so a mismatch is a forgery.
         if *blake3::hash(&value).as_bytes() != hash.0 {
             return Err(DataMessageError::InvalidSignature);
         }
