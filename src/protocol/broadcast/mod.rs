@@ -11,6 +11,10 @@
 //! [`Plumtree`] disseminates broadcasts. An envelope for one member uses the direct link if there
 //! is one, and otherwise the reverse path of that member's latest HEAD.
 //!
+//! A *HEAD* is a member's signed status report, which is gossiped to all members. An *incarnation*
+//! numbers one run of a bot between two restarts. A *delivery cursor* is the position up to which
+//! an author's posts have been delivered or skipped.
+//!
 //! The entry point is [`Broadcast`]. Rules S-1 to S-10 of the [network
 //! specification](crate::manual::network) define dissemination and envelopes. Rules P-2 to P-8,
 //! P-15 and P-19 of the [wire protocol](crate::manual::protocol) define posts.
@@ -323,7 +327,8 @@ impl Broadcast {
         let verdict = self.sequencer.classify(&post);
 
         // A post that was dropped for the rate limit has not advanced the delivery cursor, so a
-        // second copy is classified as new. Only the Plumtree cache can recognise that copy.
+        // second copy is classified as new. Only the Plumtree cache can recognise that copy. It
+        // need not be searched if no post has ever been dropped.
         let was_rate_limited = verdict == PostVerdict::New
             && self.stats.rate_limited > 0
             && self.plumtree.is_cached(message_id);

@@ -210,7 +210,8 @@ impl ReorderBuffer {
     }
 
     /// Puts a new post in its author's order, and releases the posts that need not wait any more.
-    /// `from` is `None` for a post that is to be skipped.
+    /// `from` is `None` for a post that is to be skipped. Such a post may have been delivered in an
+    /// earlier run, so it is reported as a gap instead (P-7.3).
     fn buffer(&mut self, now: Instant, from: Option<LinkId>, post: Post) {
         let id = post.id();
         let author = id.author;

@@ -161,6 +161,8 @@ impl MissingSet {
             let ids = requests.entry(slot).or_default();
             missing.requested_from.insert(PeerSet::single(slot));
             missing.requested_at = Some(now);
+            // Only the first message of a batch waits behind no other, so only its arrival measures
+            // the round-trip time.
             missing.is_first_of_batch = ids.is_empty();
 
             // Schedule the request to the next announcer, in case this one does not respond. It

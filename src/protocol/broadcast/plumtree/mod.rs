@@ -5,6 +5,9 @@
 //! links converge to a spanning tree. If an announced message does not arrive in time, the bot
 //! requests it and makes that link eager (GRAFT).
 //!
+//! A peer is identified by its *slot*, its index in the table of open links. The *holders* of a
+//! message are the peers that are known to have it.
+//!
 //! This implementation differs from the paper as follows:
 //!
 //! - Link modes are versioned, so that both ends agree after concurrent changes (S-4).
@@ -119,7 +122,8 @@ impl Plumtree {
             return;
         };
 
-        // Any control message shows that the peer implements Plumtree (S-1.3).
+        // Any control message shows that the peer implements Plumtree (S-1.3). GRAFT makes the link
+        // eager (`true`) and PRUNE makes it lazy, unless a later change supersedes that (S-4).
         peer.supports_lazy_push = true;
         match message {
             PlumtreeMessage::Graft { version, ids } => {
@@ -389,6 +393,8 @@ impl Plumtree {
 
         // Peers to which a message was sent in full count as its holders, and do not get its id.
         for (slot, peer) in self.peers.iter() {
+            // A peer that has sent no control message may not implement Plumtree. Its link stays
+            // eager, so it needs no ids (S-1.3).
             if !peer.supports_lazy_push {
                 continue;
             }
