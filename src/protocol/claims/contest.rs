@@ -1,4 +1,9 @@
 //! This bot's side of the competition for one task: waiting, bidding and holding (C-4 to C-8).
+//!
+//! A *claim* is one request of the local application for a task. All claims for a task share one
+//! *contest*, which is `Waiting` while another member is busy with the task, `Ready` while its bid
+//! waits to be sent, and then `Bidding` and `Holding`. A bid that meets no objection within its
+//! *window* wins. The earlier of two bids is the *better* one (C-4.2).
 
 use alloc::collections::{BTreeSet, VecDeque};
 use alloc::vec::Vec;
@@ -144,6 +149,8 @@ impl Claims {
         let Some(contest) = self.contests.get(&task) else {
             return;
         };
+        // Nobody wants the task any more, or this bot is no longer a member. A claim that holds the
+        // task is then lost to nobody in particular, and the waiting ones are aborted.
         if contest.claims.is_empty() || !self.members.contains(&self.local_id) {
             return self.end_contest(task, ClaimUpdate::Lost(None), ClaimUpdate::Aborted);
         }
@@ -265,6 +272,7 @@ impl Claims {
             self.deadlines.set(task, Some(now + window));
         }
 
+        // `Done` and `Released` are not ranked against bids, so their `bid_at` is 0.
         let (state, until, bid_at) = match (self.phase(task), self.finished_until(task)) {
             (_, Some(until)) => (TaskState::Done, until, UnixMillis(0)),
             // A bid lasts for two windows (C-4.1). The second keeps the other claimants waiting

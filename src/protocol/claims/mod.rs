@@ -224,6 +224,8 @@ impl Claims {
         for announcement in &message.0 {
             let task = announcement.task;
             self.store(from, announcement);
+            // This bot may have taken the bidder for offline. Unless its own bid awaits that
+            // member's agreement too, both could win (C-10.3).
             if announcement.state == TaskState::Bid {
                 self.add_rival(task, from);
             }
