@@ -1,5 +1,9 @@
 //! The calling side of remote commands: selects callees, retransmits with backoff, and collects
 //! statuses (K-4, K-6, K-9).
+//!
+//! `Busy` and `ClockSkew` refuse only one attempt, and another copy of the call may still run. The
+//! caller therefore counts each callee's *unanswered* attempts, and reports such a refusal as the
+//! outcome only if there are none (K-6.4).
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -164,6 +168,7 @@ impl Commands {
         self.random.fill(&mut id.0);
         let call = Call {
             id,
+            // `message_for` fills in the recipient and the cookie for each callee.
             to: None,
             created_at: self.now.wall,
             timeout_ms,
@@ -265,6 +270,8 @@ impl Commands {
         open.give_up_at = None;
         callee.unanswered = callee.unanswered.saturating_sub(1);
         callee.cookie = Some(cookie);
+        // Echo the cookie at once, but only a few times. Otherwise a callee could make this bot
+        // retransmit in a tight loop.
         if callee.cookie_retries < MAX_IMMEDIATE_COOKIE_RETRIES {
             callee.cookie_retries += 1;
             callee.send_at = now;

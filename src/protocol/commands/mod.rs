@@ -11,6 +11,9 @@
 //! reordering, restarts and wrong clocks. Results are kept only in memory. A stateless [`Cookie`]
 //! challenge keeps a delayed call from running after its caller has given up.
 //!
+//! Expired calls are evicted from the table. A caller's *horizon* is the latest expiry time among
+//! its evicted calls. A call that expires no later may be a replay, and is refused (K-2).
+//!
 //! The entry point is [`Commands`]. Its messages travel on a direct link, or else in signed
 //! [envelopes](crate::protocol::broadcast::Envelope), and it does not know which. Rules K-1 to K-9
 //! of the [specification](crate::manual::network) define the protocol.

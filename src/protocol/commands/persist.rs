@@ -70,6 +70,7 @@ impl Commands {
                 expires_at,
                 status_code,
             } = StoredCall::decode_exact(&body)?;
+            // Results are kept only in memory, so a restored status has no payload.
             let mut status =
                 CallStatus::from_parts(status_code, Bytes::new()).ok_or(DecodeError)?;
             if !status.is_final() {
