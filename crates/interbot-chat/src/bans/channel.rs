@@ -88,8 +88,9 @@ impl BanList {
         }
         self.other_entries = report.len() - self.listed.len();
 
-        // A report is complete only if it has `apply_bans`. Unless both this one and the previous
-        // one are, the absence of a ban does not show that it was removed.
+        // The integration sets `apply_bans` only while it knows the whole ban list. Unless this
+        // report and the previous one both have it, the absence of a ban does not show that it was
+        // removed.
         if self.channel.apply_bans && channel.apply_bans {
             for (key, missing) in old {
                 if !missing.is_confirmed {

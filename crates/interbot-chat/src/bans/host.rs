@@ -188,6 +188,7 @@ impl Range {
         if !is_address {
             return false;
         }
+        // Without a wildcard the pattern is no address, or it would have been parsed as a range.
         let Some(wildcard) = pattern.find(['*', '?']) else {
             return false;
         };

@@ -343,6 +343,7 @@ impl FromStr for Mask {
         if text.len() > MAX_MASK_LEN {
             return Err(InvalidMask::TooLong(text.len()));
         }
+        // The mask becomes a parameter of an IRC command, where these characters are syntax.
         if text.starts_with(':')
             || text.contains(|c: char| c.is_whitespace() || c.is_control() || c == ',')
         {
@@ -409,6 +410,7 @@ fn parse_target(text: &str, forms: &mut Forms) -> Result<Target, InvalidMask> {
             forms.push(&format!("{parameter}:"));
             return parse_target(mask, forms);
         }
+        // In Solanum this is every user who is logged in.
         ("$a", _) if argument.is_empty() => Target::Account("*".into()),
         // In UnrealIRCd this is every user who is not logged in.
         ("~a" | "~account", _) if argument == "0" => Target::Unknown,

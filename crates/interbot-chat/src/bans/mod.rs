@@ -1,4 +1,11 @@
 //! Shared bans: what they are, and which of them a bot refuses to set.
+//!
+//! A member *endorses* a ban by writing it to the shared data. The ban is *active* while enough
+//! voters, the members that have a vote, endorse it. Each bot then sets it in its channels, unless
+//! it has an *objection*. An *exemption* keeps one bot from setting an active ban, after its owner
+//! has removed it. A *lift* does the same for one channel, after an operator has removed it there.
+//!
+//! An *extban* is an IRC server's extension of the mask syntax, such as `$a:name` for an account.
 
 mod channel;
 mod glob;

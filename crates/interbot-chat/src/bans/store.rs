@@ -250,6 +250,8 @@ impl BanStore {
         let threshold = self.config.limits.ban_threshold;
         let end = ends.get(threshold as usize - 1);
         let active = end.is_some();
+        // An inactive ban lasts as long as any voter endorses it or, if none does, as long as its
+        // oldest endorsement.
         let expires_at = *end.or(ends.first()).unwrap_or(&first.expires_at);
 
         // An exemption records the newest endorsement at the time when it was made. If all present
@@ -331,6 +333,8 @@ impl BanStore {
         let mut remaining = Vec::new();
         for id in ids {
             self.records().delete(&id).await?;
+            // Other voters may keep the ban active. Without an exemption, this bot would go on
+            // setting it against its owner's wish.
             for mut ban in self.load(&id).await? {
                 if ban.active
                     && let Some(newest) = ban.last_endorsed_at()
@@ -368,6 +372,8 @@ impl BanStore {
             let id = ban_id(&record.mask, &record.scope);
             let old = own.remove(&id);
             record.mirror_of.clone_from(&mirror_of);
+            // A new creation time would make other bots take this for a new ban, and end their
+            // exemptions.
             record.created_at = old.as_ref().map_or(now, |old| old.value.created_at);
 
             // An endorsement from another source, such as an owner's command, is left alone.
@@ -375,6 +381,7 @@ impl BanStore {
                 let has_other_source = old.value.mirror_of != mirror_of;
                 has_other_source || (old.value == record && old.expires_at == expires_at)
             });
+            // The list can have one ban in several spellings. Only the first counts.
             if seen.insert(id.clone()) && !is_kept {
                 changes.push((id, record, expires_at));
             }
@@ -441,7 +448,8 @@ impl BanStore {
 
         let mask: Mask = mask.parse()?;
         match objection(&mask, &scope, &self.config) {
-            // Other bots may be able to set these.
+            // These two objections depend on this bot's network and on what it knows about itself
+            // and its owners. Other bots may be able to set the ban.
             None | Some(Objection::OtherNetwork | Objection::Unverifiable) => {}
             Some(objection) => return Err(invalid(format!("cannot ban {mask}: {objection}"))),
         }
