@@ -115,6 +115,8 @@ async fn status(bot: &Bot) -> Result<String, Error> {
         return Ok(format!("This bot is not a member. {progress}"));
     }
 
+    // A fixed member list has no invitations or votes to give advice about. A sole member is told
+    // how to get company, and any other how healthy its community is.
     let advice = match status.members {
         _ if status.has_fixed_members => String::new(),
         1 => "`invite` lets another bot in, and `join INVITATION` moves this one to another community.".into(),
@@ -206,6 +208,7 @@ async fn propose(bot: &Bot, words: &str) -> Result<String, Error> {
     // The options end at the first word without `=`. What then remains in `rest` is the reason.
     let mut role = None;
     let mut name = String::new();
+    // The time after which the writes of a removed or demoted member are void.
     let mut cutoff_at = None;
     while let Some((option, value)) = text::split_word(rest).0.split_once('=') {
         match (verb, option) {
@@ -276,6 +279,7 @@ async fn join(chat: &Chat, part: &str, nick: &str) -> Result<Reply, Error> {
 
     // An incomplete invitation fails its checksum, so keep the text and ask for the next part.
     if matches!(parsed, Err(ParseCodeError::InvalidChecksum)) && text.len() < MAX_INVITATION_LEN {
+        // Quoting the last characters shows the owner where to continue.
         let end: String = text
             .chars()
             .skip(text.chars().count().saturating_sub(8))
@@ -293,7 +297,7 @@ async fn join(chat: &Chat, part: &str, nick: &str) -> Result<Reply, Error> {
             .with_hint("ask for a new one, or check this bot's clock"));
     }
 
-    // The integration carries out the migration when it gets the event.
+    // The integration moves the bot to the invitation's community when it gets the event.
     let notice = migration_notice(&chat.bot().status().await?, &invitation);
     Ok(Reply {
         event: Some(Event::Migrate {

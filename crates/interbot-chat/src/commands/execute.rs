@@ -31,6 +31,8 @@ pub(crate) async fn execute(
     let karma = chat.karma(message);
 
     let text = match command {
+        // If the settings require the word `interbot` before commands, `qualify` adds it to those
+        // that a text recommends.
         Command::Help(name) => chat.qualify(&help(&name, message.role, &chat.config())?),
 
         // Factoids.

@@ -1,4 +1,7 @@
 //! The chat commands: their table, their parser and their execution.
+//!
+//! A command is *built in*, or *shared*: offered by a plugin of another member, and run there. Each
+//! built-in one requires a role of its sender: visitor (any user), trusted or owner.
 
 mod community;
 pub(crate) mod describe;
@@ -261,6 +264,7 @@ impl Invocation {
 
     /// Checks that the sender may use the command, and parses its arguments.
     pub(crate) fn parse(&self, message: &Message) -> Result<Command, Error> {
+        // U+FFFD stands for bytes that could not be decoded, so the text is not what was typed.
         if self.text.contains(char::REPLACEMENT_CHARACTER) {
             return Err(invalid("the message is not valid UTF-8")
                 .with_hint("set your chat client to UTF-8"));
