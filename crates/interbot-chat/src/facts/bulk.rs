@@ -180,6 +180,9 @@ fn involves(fact: &Fact, user: &str) -> bool {
 /// `None` if it did not exist. `history` starts with the current version, and `user` is
 /// case-folded.
 fn before_changes_by(history: Vec<FactVersion>, user: &str, since: UnixMillis) -> Option<Fact> {
+    // A version is unwanted if it is recent, and the user has made it or has written its text. A
+    // factoid's own date is used, because an import or a move keeps it. One from another bot's
+    // database has none, and so is never recent.
     let is_unwanted = |version: &FactVersion| {
         let fact = version.fact.as_ref();
         let changed_at = match fact {
@@ -202,6 +205,8 @@ fn before_changes_by(history: Vec<FactVersion>, user: &str, since: UnixMillis) -
             let (Some(old), Some(new)) = (&it.fact, &version.fact) else {
                 return false;
             };
+            // `editor` is set if a version restores, locks or unlocks an earlier text, and is
+            // `None` in the version that wrote the text.
             let restores_users_text = fold(&new.by) == user && new.editor.is_some();
             restores_users_text && old.editor.is_none() && old.text == new.text && old.by == new.by
         };
