@@ -65,7 +65,9 @@ impl Chat {
             }
 
             // Wait for something that can change the active bans. Only the endorsements of voters
-            // count, so other members cannot keep this bot busy by writing.
+            // count, so other members cannot keep this bot busy by writing. The voters can change
+            // with any membership event, also with `CheckpointAdopted`, which switches to another
+            // ledger. `Lagged` means that events were lost.
             let is_relevant = |event: &Option<Event>| match event {
                 Some(Event::Changed(change)) => voters.contains(&change.author.id),
                 Some(
@@ -172,6 +174,8 @@ impl Chat {
 
         for ban in bans {
             match ban.objection {
+                // An owner has asked for the exemption, and a ban for another network does not
+                // concern this session.
                 None | Some(Objection::Exempt | Objection::OtherNetwork) => {}
                 Some(Objection::Unverifiable) if !applies_bans => {}
                 Some(objection) => {
@@ -234,6 +238,7 @@ impl Chat {
             // After a change of the settings there are no bans until the next reload.
             let Some(bans) = bans else { continue };
 
+            // Each channel hears only of the bans that apply in it.
             let mut has_announced = false;
             for channel in channels {
                 let [old, new] = [&announced, &bans].map(|bans| {
@@ -304,13 +309,15 @@ fn drain(stream: &mut (impl Stream + Unpin)) {
     while let Some(Some(_)) = stream.next().now_or_never() {}
 }
 
-/// Describes how the bans in `new` differ from those in `old`, both by id. Returns `None` if
-/// nothing has changed, apart from bans that this bot refuses to set.
+/// Describes how the bans in `new` differ from those in `old`, both by id. Returns `None` if there
+/// is nothing to announce.
 fn describe_changes(
     old: &BTreeMap<String, &Ban>,
     new: &BTreeMap<String, &Ban>,
     now: UnixMillis,
 ) -> Option<String> {
+    // One bot announces for all. A ban that this bot merely cannot verify, or is exempt from, may
+    // be set by the others, so it is included. One with any other objection is left out.
     let is_acceptable = |ban: &Ban| {
         matches!(
             ban.objection,

@@ -225,8 +225,10 @@ impl Chat {
             }));
         }
 
-        // Otherwise the content identifies the message. Each of its forms gets a task, and the last
-        // is the main one: the exact form if this bot could decode it, and else the lossy one.
+        // Otherwise the content identifies the message, but bots can decode its bytes differently.
+        // The exact form is the decoded text, and the lossy form has U+FFFD wherever another bot
+        // may have failed. Each form that exists gets a task, and the last is the main one: the
+        // exact form if this bot could decode the message, and else the lossy one.
         let Fingerprint { exact, lossy } =
             Fingerprint::new(&message.nick, &text::plain(&redecode(&message.text)));
         let is_decoded = exact.is_some();
@@ -354,6 +356,8 @@ impl Task {
             // A reader may not claim.
             Err(error) if error.kind == ErrorKind::PermissionDenied => self.watch(stage).await?,
             Err(error) => {
+                // This bot cannot claim, for example as a former member. It still has to serve its
+                // channels.
                 tracing::debug!(%error, "answering without a claim");
                 None
             }

@@ -142,6 +142,8 @@ impl Chat {
         let task = self.command_task(&message).await?.filter(|_| is_shared);
 
         let now = self.now().await?;
+        // A shared command that no member offers gets no reply. This comes after creating the task,
+        // because all bots must count every occurrence of the message.
         if !self.is_available(&invocation).await? || self.is_ignored(now, &message).await {
             return Ok(());
         }
@@ -166,6 +168,7 @@ impl Chat {
             // The member that offers the command has seen the message itself, and has declined the
             // call. Leave the claim to it, for its own answer or error.
             Ok(reply) if reply.text.is_empty() => return Ok(()),
+            // The call has failed, but another bot's plugin may answer an observed message.
             Ok(reply) if reply.style == ReplyStyle::FailedCall && message.serial.is_some() => {
                 (reply, Stage::Error)
             }
@@ -279,6 +282,8 @@ pub(super) fn after_name<'a>(text: &'a str, config: &Config) -> Option<&'a str> 
 
 /// Finds the command in a message, or returns `None` if it has none that this bot handles.
 fn recognise(message: &Message, config: &Config) -> Option<Invocation> {
+    // Bots start their own lines with `BOT_MARK`. Taking such a line for a command would let a user
+    // run it with that bot's privileges.
     if message.text.len() > MAX_MESSAGE_LEN || is_own_or_marked(message, config) {
         return None;
     }
@@ -387,6 +392,8 @@ impl Responder {
         let is_action = reply.style == ReplyStyle::Action;
         let line = |text: String| match channel {
             Some(channel) => Line {
+                // The sender may be a bot, which would take a line that starts with its nickname
+                // for a command. The mark prevents that.
                 addressee: is_addressed.then(|| format!("{}{}", text::BOT_MARK, message.nick)),
                 ..Line::in_channel(channel, &text)
             },

@@ -2,6 +2,20 @@
 //!
 //! [`Chat`] accepts input and never waits for output. All work runs inside the [`Events`] stream:
 //! the watchers of bans and community events, and one task for each command.
+//!
+//! Terms:
+//!
+//! - The *integration* is the program that connects the session to the chat network. *Plugins* are
+//!   the bot's other features, whose output the session can hold back.
+//! - A *visitor* is a chat user who is neither trusted nor an owner of this bot.
+//! - A *reader* is a member that may not write, claim or offer commands.
+//! - Several bots can be in one channel. A *task* is something that only one of them should do,
+//!   such as answering a message. They *bid* for a *claim* on it, and the winner acts. If the
+//!   winner releases the claim or dies before completing it, another bot takes over.
+//! - A task has up to three *stages*, which are claimed separately: running a command, answering,
+//!   and reporting an error.
+//! - An *observed* message is one with a `serial`: the plugins of several bots may answer it.
+//! - *History* is the old messages that some servers replay to a bot that joins a channel.
 
 mod bans;
 mod claim;

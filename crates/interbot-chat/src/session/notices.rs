@@ -115,6 +115,8 @@ impl Chat {
                     )
                 }
                 Ok(Event::Decided { proposal }) => {
+                    // The bot's status only selects the advice on voting, which a closed proposal
+                    // does not get.
                     (Topic::Proposals, describe::proposal(&proposal, None))
                 }
                 Ok(Event::SubmissionEnded {
@@ -131,6 +133,8 @@ impl Chat {
                     Topic::Members,
                     format!("{} is now a member.", describe::bot(&member)),
                 ),
+                // A candidate has been granted the vote, and its bot takes that up by itself. The
+                // change to a voter is reported then.
                 Ok(Event::MemberChanged {
                     status: MemberStatus::Candidate,
                     ..

@@ -171,6 +171,7 @@ impl Chat {
                             self.spawn(self.clone().respond(invocation));
                         }
                     }
+                    // A result means that a change has ended the stream, and not the node.
                     if events.take_result().is_some() {
                         continue;
                     }
@@ -206,6 +207,7 @@ impl Chat {
 
         // The command runs for an invented user, whose nickname identifies the lines of its result.
         // A plugin may remember that nickname, so it must also differ from those of earlier runs.
+        // The 26 digits bring it to 40 characters, which is too long for a real user.
         let unique = format!("{} {}", self.bot().now().await?.wall.0, invocation.id);
         let nick = format!(
             "{CALLER_PREFIX}{:.26}",

@@ -2,6 +2,10 @@
 //!
 //! Every bot processes every message, so its plugins' data stays up to date. Only a bot that has
 //! output claims, so one that hangs or lacks the command delays nobody.
+//!
+//! The integration holds each line back until it gets a *verdict*: send or discard. A line is an
+//! *answer* if it names the message that has caused it, and the bots then claim that message. Any
+//! other is an *announcement*, and they claim its text.
 
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -116,6 +120,7 @@ impl Chat {
                 .decide_answers(message, task.clone(), is_history, receiver),
         );
 
+        // Forgetting the oldest message closes its channel, which ends its `decide_answers`.
         if state.held.causes.len() >= MAX_CAUSES {
             state.held.causes.pop_first();
         }
@@ -183,8 +188,9 @@ impl Chat {
                 continue;
             }
 
-            // Only a timely line to the message's channel or sender is an answer. Any other is
-            // queued again as an announcement, which the bots match by its text.
+            // Only a timely line to the message's channel or sender is an answer. A private message
+            // has no task, because no other bot sees it, so its output cannot be claimed as an
+            // answer either. All such lines are queued again without a cause.
             let target = text::fold_channel(&output.target);
             let mut places = cause.channel.iter().chain([&cause.nick]);
             let is_answer = places.any(|place| text::fold_channel(place) == target);
@@ -262,10 +268,13 @@ impl Chat {
         stage: Stage,
         claim: impl Future<Output = Result<Outcome, Error>>,
     ) -> Result<bool, Error> {
+        // The line would wait in this bot's send queue, so a bot that can send at once should win.
         if output.has_backlog {
             self.bot().sleep(HEAD_START).await?;
         }
 
+        // Lines take turns to bid, each when the earlier ones have been sent. Otherwise this bot
+        // could win more lines than it can send, while another bot is idle.
         let turn = self.take_turn().await;
         let outcome = match select(pin!(claim), pin!(task.taken(stage))).await {
             Either::Left((outcome, _)) => outcome,
@@ -280,6 +289,7 @@ impl Chat {
         let mut state = self.state();
         match outcome {
             Ok(Outcome::Won(claim)) => state.release_line(output.id, Some(claim)),
+            // It is unknown whether another bot sends the line. A duplicate is better than a loss.
             Ok(Outcome::TimedOut) | Err(_) => state.release_line(output.id, None),
             Ok(Outcome::Done) => {
                 state.discard_line(output.id);

@@ -124,6 +124,7 @@ impl Outbox {
         let event = item.events.pop_front();
         let sender = item.sender;
         if item.events.is_empty() {
+            // The claims are completed only when this last event has been carried out.
             self.sending = queue.pop_front()?.claims;
         }
 
@@ -132,6 +133,7 @@ impl Outbox {
             .make_contiguous()
             .sort_by_key(|item| item.sender == sender);
 
+        // `next_output` uses these counts to keep notices and bans from starving.
         self.lines_since_notice = match priority {
             Priority::Notice => 0,
             _ => self.lines_since_notice.saturating_add(1),
@@ -183,7 +185,9 @@ impl State {
             interval: Duration::from_millis(limits.line_interval_ms),
         };
 
-        // Unpaced events, including changes of expiry, go first and ignore the rate limit.
+        // Unpaced events, including changes of a ban's expiry, go first and ignore the rate limit.
+        // While `bans` is `None`, the shared bans have not been validated against the current
+        // settings, so no ban list may change.
         if self.outbox.unpaced.is_empty() && self.bans.is_some() {
             self.outbox.unpaced.extend(
                 self.channels
@@ -233,7 +237,8 @@ impl State {
             event = self.pop(Priority::Announcement);
         }
 
-        // An integration that reports its lines gets a receipt, and the claims wait for its report.
+        // With `ping`, the integration reports each line by its receipt number when it has sent it.
+        // The claims wait for that, so that another bot answers if the line is lost.
         if self.config.ping
             && let Some(Event::Say(line)) = &mut event
         {
