@@ -116,7 +116,8 @@ pub(crate) fn wrap_with_room(text: &str, max_lines: usize, room: usize) -> Vec<S
                 line = &line[..space];
             }
 
-            // Another bot may use the leading punctuation as its command prefix.
+            // Another bot may use the leading punctuation as its command prefix. The exceptions are
+            // the characters that open a quotation or a remark in ordinary text.
             let is_prefix = |c: char| c.is_ascii_punctuation() && !"`\"(>".contains(c);
             let mark = if line.starts_with(is_prefix) {
                 QUOTE_MARK
