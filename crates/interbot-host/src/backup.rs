@@ -5,6 +5,9 @@
 //!       ‖ (field(item key) ‖ field(item value))* ‖ field("") ‖ BLAKE3 of all preceding bytes
 //! field = length u32 ‖ bytes
 //! ```
+//!
+//! A restore builds the state in a staging directory, commits it by renaming that to `state.next`,
+//! and then installs it as `state`. A *move* to another community ends with the same two steps.
 
 use std::fs::{self, File};
 use std::io::{self, BufReader, BufWriter, Read, Seek, SeekFrom, Write};
