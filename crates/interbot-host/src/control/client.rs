@@ -237,6 +237,7 @@ impl Receivers {
         if let Some(id) = id {
             let result = match error {
                 None => Ok(result.unwrap_or_else(|| RawValue::NULL.to_owned())),
+                // The `data` of a JSON-RPC error is the bot's complete `Error`.
                 Some(error) => Err(error.data),
             };
             return self.respond(&id, result);

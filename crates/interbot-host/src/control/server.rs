@@ -47,6 +47,7 @@ impl Server {
         endpoints: Endpoints,
         backups: BackupSource,
     ) -> Self {
+        // A detached handle does not keep the bot running.
         let bot = bot.detached();
         let journal = Arc::<Mutex<Journal>>::default();
 
@@ -67,8 +68,9 @@ impl Server {
             },
         );
 
-        // These events fill the journal. The response is ignored: the request fails only if the bot
-        // has stopped, and the stream is then empty.
+        // These events fill the journal, from which `recent_events` tells a client what happened
+        // before it connected. The response is ignored: the request fails only if the bot has
+        // stopped, and the stream is then empty.
         let (_, events) = bot.subscribe(api::ObserveEvents::new());
         Self {
             bot,
