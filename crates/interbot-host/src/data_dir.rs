@@ -86,7 +86,8 @@ impl DataDir {
         let lock = DirLock::acquire(&path)?;
         Self::check_format(&path)?;
 
-        // Clean up after a process that was killed during a move, a restore or a backup.
+        // Clean up after a process that was killed during a move to another community, a restore or
+        // a backup.
         install_next_state(&path).map_err(io_error)?;
         remove_temporary_backups(&path);
 
