@@ -28,6 +28,8 @@ impl DirLock {
         check_owner(dir)?;
 
         let path = dir.join("lock");
+        // The file stays after its lock is released, so its existence does not mean that it is in
+        // use.
         let file = match create_private(&path) {
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
                 OpenOptions::new().write(true).open(&path)
