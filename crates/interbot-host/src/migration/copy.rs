@@ -27,6 +27,7 @@ pub(super) async fn copy_data(source: &Bot, target: &Bot) -> Result<MigrationRep
         namespace, kind, ..
     } in source.request(api::ListNamespaces::new()).await?
     {
+        // The markers describe the counters of `source`, so they are not data to take along.
         if (&*namespace, kind) == (MARKERS, MergeKind::PerAuthor) {
             continue;
         }

@@ -1,4 +1,9 @@
 //! Moves a bot to another community, or back into the one that it has left.
+//!
+//! The *applicant* is a second node with the bot's key, which joins the new community while the bot
+//! keeps running. A *sole member* is the only member of its community, and only it takes data
+//! along. It writes that to the *draft*, a duplicate of the applicant's state. A *reader* is a
+//! member that may not write.
 
 mod copy;
 mod report;
@@ -179,6 +184,7 @@ impl Migration {
     /// The move is atomic. After an error or a crash it is either complete, or nothing has been
     /// copied, and it can be repeated with the same invitation.
     pub async fn finish(self) -> Result<MigrationReport, Error> {
+        // A caller that wants reports of delays has called `admitted` itself.
         self.admitted(|_| {}).await?;
 
         // Stop the program's bot, and reopen its state in a node that only this function can reach.
@@ -199,6 +205,8 @@ impl Migration {
         // The applicant's state is about to be copied or renamed, so it must be closed.
         let role = applicant.status().await?.status;
         applicant.stop().await?;
+        // This node gets the program's transports, because it must reach the old community to leave
+        // it.
         let old = (self.configure)(old).start().await?;
         let result = self.switch(&old, role).await;
         let _ = old.stop().await;
@@ -232,7 +240,9 @@ impl Migration {
     ) -> Result<MigrationReport, Error> {
         let status = old.status().await?;
 
-        // Without data, the new state is the applicant's own. With data, it is a draft.
+        // Without data, the new state is the applicant's own. With data, it is a draft. An owner
+        // who has started the move as the sole member expects the data to come along, so the move
+        // fails if it no longer can for that reason.
         let mut state = self.staging.clone();
         let mut report = if !self.was_sole_member {
             without_data(MigrationOutcome::NotSoleMember)
