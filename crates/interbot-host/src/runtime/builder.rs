@@ -449,6 +449,8 @@ impl Builder {
         // that they can override it.
         options.addresses.clone_from(&network.addresses);
         options.prefer_aes |= has_aes();
+        // Tell the other members that this bot accepts no links. A custom transport may accept
+        // some, which cannot be seen here.
         if !has_custom_transports && !builtin.is_reachable {
             options.capabilities = Capabilities::CLIENT_ONLY;
         }

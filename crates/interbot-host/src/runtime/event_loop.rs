@@ -41,7 +41,8 @@ pub(super) struct Network {
     pub(super) listeners: Vec<SocketAddr>,
     /// The addresses that the owner chose to advertise. They come before those of the transports.
     pub(super) advertised: Vec<String>,
-    /// The latest addresses of the transports that are not fallbacks, from when they had any.
+    /// The latest addresses of the transports that are not fallbacks, from when they had any. A
+    /// fallback's addresses lead through an intermediary, such as a relay.
     pub(super) direct: Vec<String>,
     /// The addresses of all transports when they were last checked.
     pub(super) addresses: Vec<String>,
@@ -285,6 +286,8 @@ impl EventLoop {
             {
                 match result {
                     Ok((connection, path)) => {
+                        // The node must get the route before `Dialled`, or it assumes that the
+                        // first address has connected.
                         let dialled = Input::Dialled(link, connection.binding);
                         inputs.extend([self.add_connection(link, connection, path), dialled]);
                     }
@@ -373,6 +376,9 @@ impl EventLoop {
             } => {
                 let listeners = &self.network.listeners;
                 let advertised = &self.network.addresses;
+                // An address is untrusted if another member has supplied it. The filter keeps that
+                // member from directing this bot at services on its own computer, unless the bot's
+                // own addresses show that the community runs on loopback.
                 let targets = addresses.into_iter().map(|candidate| {
                     let filter =
                         AddressFilter::for_dial(candidate.is_untrusted, listeners, advertised);
