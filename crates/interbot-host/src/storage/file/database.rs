@@ -1,4 +1,7 @@
 //! One redb file of storage items.
+//!
+//! A *blob* is a large value that the node loads on demand. At the start it gets only the key, with
+//! a placeholder as the value.
 
 use std::fs::File;
 use std::io;

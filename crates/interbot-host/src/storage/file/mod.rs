@@ -7,6 +7,11 @@
 //! A damaged file is renamed, and a new one is built from the essential items of the other. Every
 //! step can be repeated, so a repair survives a crash or a full disk. The first database is
 //! replaced only if another member can refill it, or if the owner has renamed it.
+//!
+//! An item is *essential* if the bot needs it to know its community or to find the other members.
+//! To *set aside* a file is to rename it to the extension `damaged`. The *origin* is a record of
+//! the files' creation times, which reveals that they are copies. A copy may be older than what the
+//! bot has signed, so it gets *restore marks*: items that tell the node so.
 
 mod database;
 mod origin;
@@ -126,7 +131,8 @@ impl FileStorage {
             result => return result.map_err(Failure::into_io),
         };
 
-        // The backup can always be set aside, because it has only second copies.
+        // The first database may be set aside only if its data can be fetched again. The backup
+        // always may, because it has only second copies.
         let damaged = files.last_used;
         self.close();
         let defect = Defect::Damaged(symptom);
@@ -324,6 +330,7 @@ fn is_alone(identity: &Identity, essential: Vec<StorageItem>) -> bool {
         return false;
     };
 
+    // Without a status, the bot counts as alone, which keeps a repair from discarding its data.
     node.request(now, GetStatus::new());
     while let Output::Do(action) = node.poll() {
         if let Action::Respond {
@@ -472,6 +479,7 @@ impl StateDir {
         } else {
             copy_essential(&items, &mut backup)?;
         }
+        // The next batch must get a higher number than either file has, or it would look outdated.
         items.sequence = items.sequence.max(backup.sequence);
 
         Ok(Databases {

@@ -3,6 +3,8 @@
 //! They can make up most of a bot's data, and are rarely read. In the database they would slow down
 //! every start, which verifies the whole file. The node verifies a page when it reads it, never
 //! changes one, and deletes those that a crash has left behind.
+//!
+//! The *history* is the archive of past versions of the shared data.
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -117,6 +119,7 @@ impl PageDir {
 
         for (path, value) in &written {
             files::create_private_dir(&self.0)?;
+            // A crash may have left a file of this name, and `create_private` would then fail.
             files::remove_if_exists(path)?;
             let mut file = files::create_private(path)?;
             file.write_all(value)?;
