@@ -39,6 +39,8 @@ impl TlsConfig {
 
     fn build() -> Result<Self, Box<dyn std::error::Error + Send + Sync>> {
         let provider = crypto_provider();
+        // The certificate is never verified. It has a throwaway key and a generic name, so that it
+        // identifies neither the bot nor this software.
         let key = rcgen::KeyPair::generate()?;
         let mut params = rcgen::CertificateParams::new(["localhost".to_owned()])?;
         params
