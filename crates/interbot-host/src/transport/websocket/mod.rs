@@ -101,6 +101,7 @@ impl Transport for WebSocketTransport {
 
     fn accept(&self) -> BoxFuture<'_, io::Result<Incoming>> {
         Box::pin(async {
+            // A transport without a listener only dials.
             let Some(listener) = &self.listener else {
                 return std::future::pending().await;
             };
@@ -109,7 +110,9 @@ impl Transport for WebSocketTransport {
             let certificate = self.certificate.clone();
 
             Ok(Incoming::new(Some(source), move |limiter| async move {
-                // wss:// begins with the TLS handshake, for which the limiter is awaited.
+                // wss:// begins with the TLS handshake, which is expensive and so waits for the
+                // limiter. The request's `X-Forwarded-For` arrives only after that, and is not
+                // used.
                 if let Some(certificate) = certificate {
                     let hello = read_client_hello(stream, limiter).await?;
                     let config = spawn_blocking(move || certificate.reload()).await?;
@@ -203,6 +206,7 @@ async fn accept_upgrade(
     // Discarding its WebSocket loses no buffered data, because the handshake fails if the client
     // has sent more than its request.
     if let Err(error) = accept_hdr_async(&mut stream, inspect).await.map(drop) {
+        // The request is no WebSocket handshake; see `UPGRADE_REQUIRED`.
         if matches!(error, tungstenite::Error::Protocol(_)) {
             stream.write_all(UPGRADE_REQUIRED).await?;
         }
