@@ -56,6 +56,8 @@ impl Address {
             _ => (authority, default_port?),
         };
 
+        // TCP has no path, and a WebSocket URL no fragment (RFC 6455, section 3). The rest of an
+        // `iroh://` URL is left to that transport.
         let is_path_valid = match scheme {
             _ if path.is_empty() => true,
             "tcp" => false,
