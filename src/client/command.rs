@@ -157,9 +157,12 @@ impl Bot {
             help: command.help.into(),
             allow: command.allow,
         };
-        // The task below lives as long as the command, and must not keep the bot running.
+        // The task below lives as long as the command. It gets a detached handle, so that the bot
+        // still stops when the application drops its last one.
         let bot = self.detached();
         let handler = Arc::new(handler);
+        // Registering opens a subscription. Its response goes to the caller of this method, and its
+        // events, one for each call, go to the task.
         let (registered, mut invocations) = bot.open(
             request.into(),
             output::<api::RegisterCommand>,

@@ -188,6 +188,7 @@ impl<T> Stream for Subscription<T> {
                 }
                 event => (self.decode)(&self.values, event),
             };
+            // `None` means that the decoder skips this event, not that the stream has ended.
             if item.is_some() {
                 return Poll::Ready(item);
             }
